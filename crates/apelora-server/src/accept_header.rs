@@ -10,12 +10,12 @@ use http::{HeaderMap, header::ACCEPT};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Accept {
     text: String,
-    ranges: Option<Vec<Range>>,
+    ranges: Option<Vec<MediaRange>>,
 }
 
 /// The format of a router error's text inside `error_message`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ErrorText {
+pub(crate) enum ErrorFormat {
     Json,
     Html,
     Plain,
@@ -23,14 +23,14 @@ pub(crate) enum ErrorText {
 
 /// A media range, such as `text/*`, and its `q` value multiplied by 1,000.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Range {
+struct MediaRange {
     main: String,
     sub: String,
     weight: u16,
 }
 
 impl Accept {
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
         let values: Vec<_> =
             headers.get_all(ACCEPT).iter().map(|v| String::from_utf8_lossy(v.as_bytes())).collect();
         let text = values.join(", ");
@@ -39,7 +39,7 @@ impl Accept {
     }
 
     /// Whether the client accepts JSON. A missing or invalid header accepts everything.
-    pub(crate) fn json(&self) -> bool {
+    pub(crate) fn allows_json(&self) -> bool {
         self.weight("application", "json") > 0
     }
 
@@ -53,46 +53,46 @@ impl Accept {
         &self.text
     }
 
-    pub(crate) fn error_text(&self) -> ErrorText {
+    pub(crate) fn error_format(&self) -> ErrorFormat {
         if self.text.trim().is_empty() {
-            return ErrorText::Json;
+            return ErrorFormat::Json;
         }
-        let Some(ranges) = &self.ranges else { return ErrorText::Html };
+        let Some(ranges) = &self.ranges else { return ErrorFormat::Html };
         let json = weight(ranges, "application", "json");
         // Only an explicit `text/…` range selects HTML, because programs send `*/*`.
         let html = ranges.iter().filter(|r| r.main == "text" && (r.sub == "html" || r.sub == "*"));
         match html.map(|r| r.weight).max() {
-            Some(html) if html > 0 && html >= json => ErrorText::Html,
-            _ if json > 0 => ErrorText::Json,
-            _ => ErrorText::Plain,
+            Some(html) if html > 0 && html >= json => ErrorFormat::Html,
+            _ if json > 0 => ErrorFormat::Json,
+            _ => ErrorFormat::Plain,
         }
     }
 }
 
 /// Returns the weight of the most specific range that matches a type.
-fn weight(ranges: &[Range], main: &str, sub: &str) -> u16 {
-    let specific = |r: &&Range| (r.main != "*", r.sub != "*");
+fn weight(ranges: &[MediaRange], main: &str, sub: &str) -> u16 {
+    let specificity = |r: &&MediaRange| (r.main != "*", r.sub != "*");
     ranges
         .iter()
         .filter(|r| (r.main == main || r.main == "*") && (r.sub == sub || r.sub == "*"))
-        .max_by_key(specific)
+        .max_by_key(specificity)
         .map_or(0, |r| r.weight)
 }
 
 /// Parses the media ranges. `None` if there are none, or if one is invalid.
-fn parse(text: &str) -> Option<Vec<Range>> {
+fn parse(text: &str) -> Option<Vec<MediaRange>> {
     let elements = text.split(',').map(str::trim).filter(|e| !e.is_empty());
     let ranges = elements.map(parse_range).collect::<Option<Vec<_>>>()?;
     (!ranges.is_empty()).then_some(ranges)
 }
 
-fn parse_range(element: &str) -> Option<Range> {
+fn parse_range(element: &str) -> Option<MediaRange> {
     let mut parts = element.split(';').map(str::trim);
     let (main, sub) = parts.next()?.split_once('/')?;
-    let token = |t: &str| {
+    let is_token = |t: &str| {
         !t.is_empty() && t.bytes().all(|b| b.is_ascii_graphic() && !b"/\"(),;<=>?@[\\]{}".contains(&b))
     };
-    if !token(main) || !token(sub) || (main == "*" && sub != "*") {
+    if !is_token(main) || !is_token(sub) || (main == "*" && sub != "*") {
         return None;
     }
     let mut weight = 1_000;
@@ -107,7 +107,7 @@ fn parse_range(element: &str) -> Option<Range> {
             weight = (value * 1_000.0).round() as u16;
         }
     }
-    Some(Range { main: main.to_ascii_lowercase(), sub: sub.to_ascii_lowercase(), weight })
+    Some(MediaRange { main: main.to_ascii_lowercase(), sub: sub.to_ascii_lowercase(), weight })
 }
 
 #[cfg(test)]
@@ -119,12 +119,12 @@ mod tests {
     fn accept(text: &str) -> Accept {
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, HeaderValue::from_str(text).unwrap());
-        Accept::of(&headers)
+        Accept::from_headers(&headers)
     }
 
     #[test]
     fn json_is_accepted_unless_ruled_out() {
-        assert!(Accept::of(&HeaderMap::new()).json());
+        assert!(Accept::from_headers(&HeaderMap::new()).allows_json());
         for text in [
             "*/*",
             "application/json",
@@ -134,7 +134,7 @@ mod tests {
             "text/html, application/json",
             "a/b;q=x",
         ] {
-            assert!(accept(text).json(), "{text}");
+            assert!(accept(text).allows_json(), "{text}");
         }
         for text in [
             "text/html",
@@ -143,24 +143,24 @@ mod tests {
             "application/vnd.openstack.ironic.v1+json",
             "*/*;q=0",
         ] {
-            assert!(!accept(text).json(), "{text}");
+            assert!(!accept(text).allows_json(), "{text}");
         }
     }
 
     #[test]
     fn the_form_of_error_texts() {
         for (text, form) in [
-            ("", ErrorText::Json),
-            ("*/*", ErrorText::Json),
-            ("application/*", ErrorText::Json),
-            ("garbage", ErrorText::Html),
-            ("text/html", ErrorText::Html),
-            ("text/html, application/json", ErrorText::Html),
-            ("text/html;q=0.1, application/json", ErrorText::Json),
-            ("text/plain", ErrorText::Plain),
-            ("application/xml", ErrorText::Plain),
+            ("", ErrorFormat::Json),
+            ("*/*", ErrorFormat::Json),
+            ("application/*", ErrorFormat::Json),
+            ("garbage", ErrorFormat::Html),
+            ("text/html", ErrorFormat::Html),
+            ("text/html, application/json", ErrorFormat::Html),
+            ("text/html;q=0.1, application/json", ErrorFormat::Json),
+            ("text/plain", ErrorFormat::Plain),
+            ("application/xml", ErrorFormat::Plain),
         ] {
-            assert_eq!(accept(text).error_text(), form, "{text}");
+            assert_eq!(accept(text).error_format(), form, "{text}");
         }
     }
 }

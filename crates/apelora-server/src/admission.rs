@@ -98,11 +98,11 @@ mod tests {
     async fn some_work_some_wait_the_rest_is_turned_away() {
         let limits = ServerLimits { in_flight: 1, queued: 1, ..ServerLimits::default() };
         let admission = Admission::new(&limits);
-        let at_work = admission.acquire().await.unwrap();
+        let running = admission.acquire().await.unwrap();
         let (waited, refused) = tokio::join!(admission.acquire(), admission.acquire());
         assert_eq!(waited.unwrap_err(), Rejection::QueueWait);
         assert_eq!(refused.unwrap_err(), Rejection::QueueFull);
-        let (waited, ()) = tokio::join!(admission.acquire(), async { drop(at_work) });
+        let (waited, ()) = tokio::join!(admission.acquire(), async { drop(running) });
         assert!(waited.is_ok());
         drop(waited);
         admission.wait_until_idle().await;

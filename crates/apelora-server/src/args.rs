@@ -44,9 +44,9 @@ impl Args {
         }
     }
 
-    /// Returns an error if the request has an argument that is not in `known`.
-    pub(crate) fn only(&self, known: &[&str]) -> Result<(), ApiError> {
-        let unknown: Vec<_> = self.0.keys().map(String::as_str).filter(|k| !known.contains(k)).collect();
+    /// Returns an error if the request has an argument that is not in `allowed`.
+    pub(crate) fn deny_unknown(&self, allowed: &[&str]) -> Result<(), ApiError> {
+        let unknown: Vec<_> = self.0.keys().map(String::as_str).filter(|k| !allowed.contains(k)).collect();
         if unknown.is_empty() {
             return Ok(());
         }
@@ -61,8 +61,8 @@ impl Args {
     pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, ApiError> {
         match self.get(name) {
             None => Ok(None),
-            Some(Value::String(text)) => storable(name, text).map(Some),
-            Some(other) => Err(expected("string", name, other)),
+            Some(Value::String(text)) => reject_nul(name, text).map(Some),
+            Some(other) => Err(type_error("string", name, other)),
         }
     }
 
@@ -70,8 +70,8 @@ impl Args {
     pub(crate) fn mandatory_text(&self, name: &str) -> Result<&str, ApiError> {
         match self.0.get(name) {
             None => Err(ApiError::bad_request(format!("Missing mandatory parameter: {name}"))),
-            Some(Value::String(text)) => storable(name, text),
-            Some(other) => Err(expected("string", name, other)),
+            Some(Value::String(text)) => reject_nul(name, text),
+            Some(other) => Err(type_error("string", name, other)),
         }
     }
 
@@ -89,7 +89,7 @@ impl Args {
     pub(crate) fn limit(&self, max: u32) -> Result<u32, ApiError> {
         let Some(value) = self.get("limit") else { return Ok(max) };
         let digits = value.as_str().and_then(python_format::integer);
-        let digits = digits.ok_or_else(|| expected("an integer", "limit", value))?;
+        let digits = digits.ok_or_else(|| type_error("an integer", "limit", value))?;
         if digits.starts_with('-') || digits == "0" {
             return Err(ApiError::bad_request("Limit must be positive"));
         }
@@ -110,12 +110,12 @@ impl Args {
     /// Parses the argument `name` as a sequence number, the pagination marker of lists sorted by `seq`.
     pub(crate) fn seq(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let Some(text) = self.text(name)? else { return Ok(None) };
-        let seq = text.parse().map_err(|_| expected("the seq of a row", name, &text.into()))?;
+        let seq = text.parse().map_err(|_| type_error("the seq of a row", name, &text.into()))?;
         Ok(Some(seq))
     }
 
     /// Returns the URL of the next page: the same arguments with `last` as the marker.
-    pub(crate) fn next(&self, base: &str, path: &str, last: i64) -> String {
+    pub(crate) fn next_page_url(&self, base: &str, path: &str, last: i64) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
         let texts = self.0.iter().filter_map(|(name, value)| Some((name, value.as_str()?)));
         for (name, value) in texts.filter(|(name, _)| *name != "marker") {
@@ -130,7 +130,7 @@ impl Args {
             None => return Ok(None),
             Some(Value::String(text)) => vec![text],
             Some(Value::Array(items)) => items.iter().filter_map(Value::as_str).collect(),
-            Some(other) => return Err(expected("comma-separated list", name, other)),
+            Some(other) => return Err(type_error("comma-separated list", name, other)),
         };
         let mut names: Vec<String> = Vec::new();
         for item in texts.iter().flat_map(|t| t.split(',')).map(|t| t.trim().to_lowercase()) {
@@ -172,12 +172,12 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
 /// Parses a UUID. The usual spelling is converted to lower case, and other spellings stay as they are.
 pub(crate) fn uuid(name: &str, value: &Value) -> Result<String, ApiError> {
     let text = value.as_str().filter(|text| node_ident::is_uuid_like(text));
-    let text = text.ok_or_else(|| expected("UUID", name, value))?;
+    let text = text.ok_or_else(|| type_error("UUID", name, value))?;
     Ok(node_ident::canonical_uuid(text).unwrap_or_else(|| text.to_owned()))
 }
 
 /// Refuses text that contains U+0000, which not every database can store.
-pub(crate) fn storable<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiError> {
+pub(crate) fn reject_nul<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiError> {
     if text.contains('\0') {
         return Err(ApiError::bad_request(format!(
             "The {name} must not contain the character U+0000. Remove it"
@@ -187,8 +187,8 @@ pub(crate) fn storable<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiErro
 }
 
 /// 400 for a value of the wrong type.
-pub(crate) fn expected(what: &str, name: &str, value: &Value) -> ApiError {
-    ApiError::bad_request(format!("Expected {what} for {name}: {}", python_format::display(value)))
+pub(crate) fn type_error(type_name: &str, name: &str, value: &Value) -> ApiError {
+    ApiError::bad_request(format!("Expected {type_name} for {name}: {}", python_format::display(value)))
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
 
     use super::*;
 
-    fn text_of(error: ApiError) -> String {
+    fn error_text(error: ApiError) -> String {
         match error {
             ApiError::Resource(refusal) => refusal.text,
             other => panic!("{other:?}"),
@@ -209,7 +209,7 @@ mod tests {
         let mut args = Args::parse("reason=viaquery");
         args.merge([("reason".to_owned(), json!("viabody"))]);
         assert_eq!(
-            text_of(args.text("reason").unwrap_err()),
+            error_text(args.text("reason").unwrap_err()),
             "Expected string for reason: ['viaquery', 'viabody']"
         );
         assert_eq!(Args::parse("a=1&a=2&a=3").get("a"), Some(&json!(["1", "2", "3"])));
@@ -218,10 +218,10 @@ mod tests {
     #[test]
     fn unknown_arguments() {
         assert_eq!(
-            text_of(Args::parse("bogus=1&limit=2").only(&["limit"]).unwrap_err()),
+            error_text(Args::parse("bogus=1&limit=2").deny_unknown(&["limit"]).unwrap_err()),
             "Unexpected arguments: bogus"
         );
-        assert!(Args::parse("limit=2").only(&["limit"]).is_ok());
+        assert!(Args::parse("limit=2").deny_unknown(&["limit"]).is_ok());
     }
 
     #[test]
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(Args::parse("maintenance=Yes").bool("maintenance"), Ok(Some(true)));
         assert_eq!(Args::parse("").bool("maintenance"), Ok(None));
         assert_eq!(
-            text_of(Args::parse("maintenance=maybe").bool("maintenance").unwrap_err()),
+            error_text(Args::parse("maintenance=maybe").bool("maintenance").unwrap_err()),
             "Invalid maintenance: Unrecognized value 'maybe', acceptable values are: '0', '1', 'f', 'false', 'n', \
              'no', 'off', 'on', 't', 'true', 'y', 'yes'"
         );
@@ -244,9 +244,12 @@ mod tests {
             assert_eq!(Args::parse(query).limit(1_000), Ok(limit), "{query}");
         }
         for query in ["limit=0", "limit=-5"] {
-            assert_eq!(text_of(Args::parse(query).limit(1_000).unwrap_err()), "Limit must be positive");
+            assert_eq!(error_text(Args::parse(query).limit(1_000).unwrap_err()), "Limit must be positive");
         }
-        assert_eq!(text_of(Args::parse("limit=x").limit(9).unwrap_err()), "Expected an integer for limit: x");
+        assert_eq!(
+            error_text(Args::parse("limit=x").limit(9).unwrap_err()),
+            "Expected an integer for limit: x"
+        );
     }
 
     #[test]
@@ -257,7 +260,7 @@ mod tests {
         );
         assert_eq!(Args::parse("fields=").names("fields"), Ok(Some(vec![])));
         assert_eq!(
-            text_of(Args::parse("marker=node1").uuid("marker").unwrap_err()),
+            error_text(Args::parse("marker=node1").uuid("marker").unwrap_err()),
             "Expected UUID for marker: node1"
         );
     }

@@ -18,7 +18,7 @@ pub(crate) const NODE_CREATE_OWN: RuleName = "baremetal:node:create:self_owned_n
 pub(crate) const NODE_DELETE: RuleName = "baremetal:node:delete";
 pub(crate) const NODE_DELETE_OWN: RuleName = "baremetal:node:delete:self_owned_node";
 pub(crate) const NODE_GET: RuleName = "baremetal:node:get";
-pub(crate) const NODE_GET_WHOLE: RuleName = "baremetal:node:get:filter_threshold";
+pub(crate) const NODE_GET_UNFILTERED: RuleName = "baremetal:node:get:filter_threshold";
 pub(crate) const NODE_LIST: RuleName = "baremetal:node:list";
 pub(crate) const NODE_LIST_ALL: RuleName = "baremetal:node:list_all";
 pub(crate) const NODE_UPDATE: RuleName = "baremetal:node:update";
@@ -47,7 +47,7 @@ pub(crate) const SHOW_INSTANCE_SECRETS: RuleName = "show_instance_secrets";
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RequiredRules<'a> {
     /// A single rule that must allow the request.
-    One(RuleName),
+    Single(RuleName),
     /// Every listed rule must allow the request. The error names the first rule that denies it.
     All(&'a [RuleName]),
     /// At least one of the two rules must allow the request. If both deny it, the error names the second.
@@ -56,7 +56,7 @@ pub(crate) enum RequiredRules<'a> {
 
 impl From<RuleName> for RequiredRules<'_> {
     fn from(rule: RuleName) -> Self {
-        Self::One(rule)
+        Self::Single(rule)
     }
 }
 
@@ -67,7 +67,7 @@ impl RequiredRules<'_> {
     /// Returns 403 if policy denies the request. The message names the denying rule.
     pub(crate) fn check(self, caller: &Caller, node: &NodeFacts) -> Result<(), ApiError> {
         match self {
-            Self::One(rule) => authorise(caller, rule, Some(node)),
+            Self::Single(rule) => authorise(caller, rule, Some(node)),
             Self::All(rules) => rules.iter().try_for_each(|rule| authorise(caller, rule, Some(node))),
             Self::Either(first, second) => {
                 authorise(caller, first, Some(node)).or_else(|_| authorise(caller, second, Some(node)))
@@ -93,21 +93,21 @@ fn is_allowed(caller: &Caller, rule: RuleName, node: Option<&NodeFacts>, entry: 
         CallerKind::NoAuth | CallerKind::HttpBasic => true,
         CallerKind::Public => false,
         CallerKind::Keystone => {
-            let place = node.map(|node| (node.owner.as_deref(), node.lessee.as_deref()));
-            evaluate(caller, rule, place, entry)
+            let owner_and_lessee = node.map(|node| (node.owner.as_deref(), node.lessee.as_deref()));
+            evaluate(caller, rule, owner_and_lessee, entry)
         }
     }
 }
 
-/// Evaluates the rule regardless of how the caller was authenticated. `place` is the node's owner and lessee.
+/// Evaluates the rule regardless of how the caller was authenticated. `owner_and_lessee` is the node's owner and lessee.
 fn evaluate(
     caller: &Caller,
     rule: RuleName,
-    place: Option<(Option<&str>, Option<&str>)>,
+    owner_and_lessee: Option<(Option<&str>, Option<&str>)>,
     entry: Option<&Entry>,
 ) -> bool {
     let creds = &caller.creds;
-    let target = match place {
+    let target = match owner_and_lessee {
         Some((owner, lessee)) => PolicyTarget::node(creds, owner, lessee),
         None => PolicyTarget::caller(creds),
     };
@@ -138,11 +138,11 @@ fn evaluate(
 
 /// Whether policy lets the caller release `entry`.
 ///
-/// For `legacy` and `fault` entries, the caller needs only `governed_by`, the policy rule of the current
+/// For `legacy` and `fault` entries, the caller needs only `reserved_rule`, the policy rule of the current
 /// request. Other entry types have a separate release rule, which is evaluated against the stored entry.
-pub(crate) fn may_release(caller: &Caller, node: &NodeFacts, entry: &Entry, governed_by: RuleName) -> bool {
+pub(crate) fn may_release(caller: &Caller, node: &NodeFacts, entry: &Entry, reserved_rule: RuleName) -> bool {
     is_allowed(caller, ENTRY_REMOVE, Some(node), Some(entry))
-        || (entry.is_reserved() && is_allowed(caller, governed_by, Some(node), None))
+        || (entry.is_reserved() && is_allowed(caller, reserved_rule, Some(node), None))
 }
 
 /// Returns the caller's authority over `node`.
@@ -151,14 +151,14 @@ pub(crate) fn authority(caller: &Caller, node: &NodeFacts) -> Authority {
         CallerKind::Public => None,
         CallerKind::NoAuth | CallerKind::HttpBasic | CallerKind::Keystone => {
             let (owner, lessee) = (node.owner.as_deref(), node.lessee.as_deref());
-            apelora_policy::authority(&caller.creds, owner, lessee, &caller.operators).map(scope)
+            apelora_policy::authority(&caller.creds, owner, lessee, &caller.authority_settings).map(scope)
         }
     };
     Authority { scope, user: caller.user.clone(), project: caller.project.clone() }
 }
 
-fn scope(standing: Rank) -> Scope {
-    match standing {
+fn scope(rank: Rank) -> Scope {
+    match rank {
         Rank::System => Scope::System,
         Rank::Owner => Scope::Owner,
         Rank::Lessee => Scope::Lessee,
@@ -177,7 +177,7 @@ pub(crate) enum VisibleNodes {
 /// Decides which nodes `caller` may see in a list.
 ///
 /// A caller who passes the rule `all` sees every node. A caller who passes only `own` sees their project's
-/// nodes. `asked` is the project that the caller filters by.
+/// nodes. `requested` is the project that the caller filters by.
 ///
 /// # Errors
 /// Returns 403 if the caller may not list the requested nodes.
@@ -185,21 +185,21 @@ pub(crate) fn visible_nodes(
     caller: &Caller,
     all: RuleName,
     own: RuleName,
-    asked: Option<&str>,
+    requested: Option<&str>,
 ) -> Result<VisibleNodes, ApiError> {
-    let refused = match authorise(caller, all, None) {
+    let error = match authorise(caller, all, None) {
         Ok(()) => return Ok(VisibleNodes::All),
-        Err(refused) => refused,
+        Err(error) => error,
     };
     let project = caller.project.as_str();
-    if project.is_empty() || asked.is_some_and(|asked| asked != project) {
-        return Err(refused);
+    if project.is_empty() || requested.is_some_and(|requested| requested != project) {
+        return Err(error);
     }
     authorise(caller, own, None)?;
     Ok(VisibleNodes::Project(project.to_owned()))
 }
 
-/// Decides the owner of a new node. `asked` is the owner in the request.
+/// Decides the owner of a new node. `requested` is the owner in the request.
 ///
 /// If the caller has no system scope and passes the rule for self-owned nodes, the owner is the caller's
 /// project. If that caller has no project, the node gets no owner, as in Ironic. Any other caller must pass
@@ -208,17 +208,17 @@ pub(crate) fn visible_nodes(
 ///
 /// # Errors
 /// Returns 403 if policy denies the request, and 400 if the requested owner is not the caller's project.
-pub(crate) fn owner_at_creation(
+pub(crate) fn new_node_owner(
     caller: &Caller,
     rule: RuleName,
-    asked: Option<String>,
+    requested: Option<String>,
 ) -> Result<Option<String>, ApiError> {
     if caller.creds.text("system_scope") == Some("all") || !is_allowed(caller, NODE_CREATE_OWN, None, None) {
         authorise(caller, rule, None)?;
-        return Ok(asked);
+        return Ok(requested);
     }
     let own = Some(caller.project.clone()).filter(|project| !project.is_empty());
-    if asked.is_some() && asked != own {
+    if requested.is_some() && requested != own {
         return Err(ApiError::bad_request(
             "Cannot create a node as a project scoped admin with an owner other than your own project.",
         ));
@@ -232,25 +232,25 @@ pub(crate) struct FieldVisibility<'a> {
     caller: &'a Caller,
     owner: Option<&'a str>,
     lessee: Option<&'a str>,
-    whole: bool,
+    unfiltered: bool,
 }
 
 impl<'a> FieldVisibility<'a> {
     /// Creates the filter for a node with the given `owner` and `lessee`.
     pub(crate) fn new(caller: &'a Caller, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
-        let whole = caller.kind != CallerKind::Keystone
-            || evaluate(caller, NODE_GET_WHOLE, Some((owner, lessee)), None);
-        Self { caller, owner, lessee, whole }
+        let unfiltered = caller.kind != CallerKind::Keystone
+            || evaluate(caller, NODE_GET_UNFILTERED, Some((owner, lessee)), None);
+        Self { caller, owner, lessee, unfiltered }
     }
 
     /// Whether the caller may see the field protected by `rule`.
-    pub(crate) fn shows(&self, rule: RuleName) -> bool {
-        self.whole || evaluate(self.caller, rule, Some((self.owner, self.lessee)), None)
+    pub(crate) fn may_see(&self, rule: RuleName) -> bool {
+        self.unfiltered || evaluate(self.caller, rule, Some((self.owner, self.lessee)), None)
     }
 
     /// Whether the caller may see the secrets protected by `rule`. The rule is evaluated in every
     /// authentication mode.
-    pub(crate) fn reveals(&self, rule: RuleName) -> bool {
+    pub(crate) fn may_see_secrets(&self, rule: RuleName) -> bool {
         evaluate(self.caller, rule, Some((self.owner, self.lessee)), None)
     }
 }

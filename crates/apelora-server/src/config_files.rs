@@ -12,16 +12,16 @@ const SIZE_MAX: u64 = 4 << 20;
 /// # Errors
 /// Fails if the file is rejected or unreadable. The message names the file and the problem.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let cannot = |why: &dyn std::fmt::Display| format!("cannot read {}: {why}", path.display());
-    let metadata = std::fs::metadata(path).map_err(|e| cannot(&e))?;
+    let read_error = |reason: &dyn std::fmt::Display| format!("cannot read {}: {reason}", path.display());
+    let metadata = std::fs::metadata(path).map_err(|e| read_error(&e))?;
     if !metadata.is_file() {
-        return Err(cannot(&"it is not a regular file"));
+        return Err(read_error(&"it is not a regular file"));
     }
     let mut content = Vec::new();
-    let file = File::open(path).map_err(|e| cannot(&e))?;
-    file.take(SIZE_MAX + 1).read_to_end(&mut content).map_err(|e| cannot(&e))?;
+    let file = File::open(path).map_err(|e| read_error(&e))?;
+    file.take(SIZE_MAX + 1).read_to_end(&mut content).map_err(|e| read_error(&e))?;
     if content.len() as u64 > SIZE_MAX {
-        return Err(cannot(&format!("it is larger than {SIZE_MAX} bytes")));
+        return Err(read_error(&format!("it is larger than {SIZE_MAX} bytes")));
     }
     Ok(content)
 }

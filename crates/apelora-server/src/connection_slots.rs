@@ -10,8 +10,8 @@ use tokio::time::Instant;
 /// A fixed number of connection slots. When the last one is taken, an idle connection is closed.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
-    free: Arc<Semaphore>,
-    taken: Mutex<BTreeMap<u64, OpenConnection>>,
+    permits: Arc<Semaphore>,
+    connections: Mutex<BTreeMap<u64, OpenConnection>>,
 }
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ struct OpenConnection {
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
-    number: u64,
+    id: u64,
     close: Arc<Notify>,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -34,50 +34,48 @@ pub(crate) struct ConnectionSlot {
 impl ConnectionSlots {
     /// Creates `count` slots.
     pub(crate) fn new(count: usize) -> Arc<Self> {
-        Arc::new(Self { free: Arc::new(Semaphore::new(count)), taken: Mutex::default() })
+        Arc::new(Self { permits: Arc::new(Semaphore::new(count)), connections: Mutex::default() })
     }
 
     /// Waits until a slot is free. This cannot fail, because the semaphore is never closed.
-    pub(crate) async fn free(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).acquire_owned().await.ok()
+    pub(crate) async fn acquire_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.permits).acquire_owned().await.ok()
     }
 
     /// Takes a free slot for a new connection.
-    pub(crate) fn take(
+    pub(crate) fn register(
         self: &Arc<Self>,
         permit: Option<OwnedSemaphorePermit>,
         peer: IpAddr,
     ) -> ConnectionSlot {
         let close = Arc::new(Notify::new());
-        let mut taken = self.taken();
-        let number = taken.last_key_value().map_or(0, |(last, _)| last + 1);
+        let mut connections = self.connections();
+        let id = connections.last_key_value().map_or(0, |(last, _)| last + 1);
         // Make room first, so that the new connection is not the one to be closed.
-        self.make_room(&mut taken);
-        taken.insert(
-            number,
-            OpenConnection { peer, idle_since: Some(Instant::now()), close: Arc::clone(&close) },
-        );
-        drop(taken);
-        ConnectionSlot { slots: Arc::clone(self), number, close, _permit: permit }
+        self.evict_if_full(&mut connections);
+        connections
+            .insert(id, OpenConnection { peer, idle_since: Some(Instant::now()), close: Arc::clone(&close) });
+        drop(connections);
+        ConnectionSlot { slots: Arc::clone(self), id, close, _permit: permit }
     }
 
-    fn taken(&self) -> MutexGuard<'_, BTreeMap<u64, OpenConnection>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, OpenConnection>> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Closes an idle connection if no slot is free.
     ///
     /// It picks the client address with the most connections, and closes that client's oldest idle
     /// connection.
-    fn make_room(&self, taken: &mut BTreeMap<u64, OpenConnection>) {
-        if self.free.available_permits() > 0 {
+    fn evict_if_full(&self, connections: &mut BTreeMap<u64, OpenConnection>) {
+        if self.permits.available_permits() > 0 {
             return;
         }
         let mut per_address = BTreeMap::<_, usize>::new();
-        for connection in taken.values() {
+        for connection in connections.values() {
             *per_address.entry(connection.peer).or_default() += 1;
         }
-        let idle = taken.values_mut().filter(|connection| connection.idle_since.is_some());
+        let idle = connections.values_mut().filter(|connection| connection.idle_since.is_some());
         let oldest = idle.min_by_key(|connection| {
             (std::cmp::Reverse(per_address.get(&connection.peer).copied()), connection.idle_since)
         });
@@ -90,19 +88,19 @@ impl ConnectionSlots {
 
 impl ConnectionSlot {
     /// Marks the connection as busy.
-    pub(crate) fn request_began(&self) {
-        if let Some(connection) = self.slots.taken().get_mut(&self.number) {
+    pub(crate) fn set_busy(&self) {
+        if let Some(connection) = self.slots.connections().get_mut(&self.id) {
             connection.idle_since = None;
         }
     }
 
     /// Marks the connection as idle.
-    pub(crate) fn request_ended(&self) {
-        let mut taken = self.slots.taken();
-        if let Some(connection) = taken.get_mut(&self.number) {
+    pub(crate) fn set_idle(&self) {
+        let mut connections = self.slots.connections();
+        if let Some(connection) = connections.get_mut(&self.id) {
             connection.idle_since = Some(Instant::now());
         }
-        self.slots.make_room(&mut taken);
+        self.slots.evict_if_full(&mut connections);
     }
 
     /// Completes when this connection must close to make room for others.
@@ -113,6 +111,6 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.slots.taken().remove(&self.number);
+        self.slots.connections().remove(&self.id);
     }
 }

@@ -204,10 +204,12 @@ pub(crate) fn template(route: &Route) -> &'static str {
         Route::HistoryRecord(..) => HISTORY_RECORD,
         Route::States(_) => STATES,
         Route::StateChange(..) => STATE,
-        Route::NodePart(..) | Route::TooDeep(_) | Route::NodeRest(_) => "/v1/nodes/{node_ident}/{other}",
+        Route::NodeSubresource(..) | Route::TooDeep(_) | Route::UnknownSubresource(_) => {
+            "/v1/nodes/{node_ident}/{other}"
+        }
         Route::Drivers => DRIVERS,
         Route::Driver(_) => DRIVER,
-        Route::Elsewhere(_) => "/v1/{other}",
+        Route::Unsupported(_) => "/v1/{other}",
     }
 }
 
@@ -222,17 +224,19 @@ pub(crate) fn find(
 ) -> Result<Option<&'static ApiEndpoint>, ApiError> {
     let typed = version >= TYPED;
     let template = template(route);
-    let wanted = match route {
+    let method_name = match route {
         // The root accepts every method.
         Route::Root => "GET",
         Route::V1 if method == Method::HEAD => "GET",
         _ => method.as_str(),
     };
-    let found = ENDPOINTS.iter().find(|e| e.template == template && e.method == wanted);
+    let found = ENDPOINTS.iter().find(|e| e.template == template && e.method == method_name);
     match route {
         Route::Root => Ok(found),
         Route::V1 => found.map(Some).ok_or_else(response::v1_method_not_allowed),
-        Route::History(_) | Route::HistoryRecord(..) if version < HISTORY_SINCE => Err(ApiError::no_route()),
+        Route::History(_) | Route::HistoryRecord(..) if version < HISTORY_SINCE => {
+            Err(ApiError::route_not_found())
+        }
         Route::History(_)
         | Route::HistoryRecord(..)
         | Route::States(_)
@@ -241,30 +245,34 @@ pub(crate) fn find(
         | Route::Driver(_) => found.map(Some).ok_or_else(|| ApiError::method_not_allowed("GET")),
         Route::StateChange(..) => match method.as_str() {
             "PUT" => Ok(found),
-            "GET" => Err(ApiError::no_resource()),
+            "GET" => Err(ApiError::resource_not_found()),
             _ => Err(ApiError::method_not_allowed("GET")),
         },
         Route::Maintenance(_) => match found {
             Some(endpoint) if endpoint.since <= version => Ok(Some(endpoint)),
             // Routes for typed entries do not exist in earlier microversions.
-            _ if !typed && ["GET", "HEAD", "POST"].contains(&wanted) => Err(ApiError::no_resource()),
+            _ if !typed && ["GET", "HEAD", "POST"].contains(&method_name) => {
+                Err(ApiError::resource_not_found())
+            }
             _ if typed => Err(ApiError::method_not_allowed("DELETE, GET, POST, PUT")),
             _ => Err(ApiError::method_not_allowed("DELETE, PUT")),
         },
         Route::MaintenanceEntry(..) => match found {
             Some(endpoint) if typed => Ok(Some(endpoint)),
-            _ if !typed || wanted == "PUT" => Err(ApiError::no_resource()),
+            _ if !typed || method_name == "PUT" => Err(ApiError::resource_not_found()),
             _ => Err(ApiError::method_not_allowed("DELETE, GET")),
         },
         // In Ironic, one controller serves both the list and the node. It does not check which method fits which path.
-        Route::Nodes | Route::MissingIdent | Route::Node(_) | Route::NodePart(..) | Route::NodeRest(_) => {
-            match wanted {
-                "GET" | "POST" | "PATCH" | "DELETE" => Ok(found),
-                _ if matches!(route, Route::NodePart(..)) => Ok(None),
-                _ => Err(ApiError::method_not_allowed("DELETE, GET, PATCH, POST")),
-            }
-        }
-        Route::TooDeep(_) | Route::Elsewhere(_) => Ok(None),
+        Route::Nodes
+        | Route::MissingIdent
+        | Route::Node(_)
+        | Route::NodeSubresource(..)
+        | Route::UnknownSubresource(_) => match method_name {
+            "GET" | "POST" | "PATCH" | "DELETE" => Ok(found),
+            _ if matches!(route, Route::NodeSubresource(..)) => Ok(None),
+            _ => Err(ApiError::method_not_allowed("DELETE, GET, PATCH, POST")),
+        },
+        Route::TooDeep(_) | Route::Unsupported(_) => Ok(None),
     }
 }
 

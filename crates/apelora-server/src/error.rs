@@ -14,7 +14,7 @@ pub(crate) enum ApiError {
     /// An error from a resource handler, with all version headers (Ironic's error format 1).
     Resource(Refusal),
     /// 409, formatted like `Resource`: the node is still reserved by another service after all retries.
-    Reserved { uuid: String, by: String },
+    Reserved { uuid: String, host: String },
     /// An error from the router, without version headers (Ironic's error format 2). The `Accept` header
     /// selects the format of its text.
     Router {
@@ -32,7 +32,7 @@ pub(crate) enum ApiError {
     /// 401 in Keystone's format: there is no valid token. `uri` is where clients get one.
     TokenRequired { uri: String },
     /// 503 in Keystone's format: the token could not be validated. `retry_after` is in seconds.
-    NoDecision { retry_after: u16 },
+    KeystoneUnavailable { retry_after: u16 },
     /// The body was refused before it was parsed (Ironic's error format 4).
     Body { status: StatusCode, message: &'static str },
 }
@@ -76,12 +76,12 @@ impl ApiError {
     }
 
     /// Creates the 404 for an unknown node. The message quotes the name or UUID that the client sent.
-    pub(crate) fn no_node(ident: &str) -> Self {
+    pub(crate) fn node_not_found(ident: &str) -> Self {
         Self::not_found(format!("Node {ident} could not be found."))
     }
 
     /// 404 for a resource that the negotiated version does not have.
-    pub(crate) fn no_resource() -> Self {
+    pub(crate) fn resource_not_found() -> Self {
         Self::not_found("Resource could not be found.")
     }
 
@@ -102,7 +102,7 @@ impl ApiError {
     }
 
     /// 404 from the router.
-    pub(crate) fn no_route() -> Self {
+    pub(crate) fn route_not_found() -> Self {
         Self::router(StatusCode::NOT_FOUND, String::new())
     }
 
@@ -151,7 +151,7 @@ impl ApiError {
                 *status
             }
             Self::TokenRequired { .. } => StatusCode::UNAUTHORIZED,
-            Self::NoDecision { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            Self::KeystoneUnavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::Version(_) | Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             Self::Reserved { .. } => StatusCode::CONFLICT,
         }

@@ -8,7 +8,6 @@
 
 mod accept_header;
 mod admission;
-mod api;
 mod app;
 mod args;
 mod auth;
@@ -23,7 +22,7 @@ mod error;
 mod gateway;
 mod listener;
 mod machine_accounts;
-mod maintenance_api;
+mod maintenance_version;
 mod metrics;
 mod microversion;
 mod node;
@@ -34,6 +33,7 @@ mod public_address;
 mod python_format;
 mod reload;
 mod request;
+mod request_pipeline;
 mod response;
 mod route;
 mod server;

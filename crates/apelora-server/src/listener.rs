@@ -27,9 +27,9 @@ use crate::tls::Tls;
 /// Maximum size of the request line and headers, in bytes.
 const HEAD_MAX: usize = 128 << 10;
 /// The pause after a failed accept, for example when all file descriptors are in use.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a new connection may take to send its first request. For later requests, `head_timeout` applies.
-const FIRST_REQUEST_LIMIT: Duration = Duration::from_secs(10);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the shutdown waits for a connection that has not sent a request yet.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
 
@@ -81,18 +81,18 @@ async fn accept_connections(
     let mut connections = JoinSet::new();
     tokio::pin!(shutdown);
     loop {
-        let accepted = async { (slots.free().await, socket.accept().await) };
+        let accepted = async { (slots.acquire_permit().await, socket.accept().await) };
         tokio::select! {
             () = &mut shutdown => break,
             (permit, accepted) = accepted => match accepted {
                 Ok((stream, peer)) => {
-                    let slot = slots.take(permit, peer.ip());
+                    let slot = slots.register(permit, peer.ip());
                     let (tls, router, limits) = (tls.clone(), router.clone(), limits.clone());
-                    connections.spawn(connection(stream, peer, slot, tls, router, limits, stopping.clone()));
+                    connections.spawn(serve_connection(stream, peer, slot, tls, router, limits, stopping.clone()));
                 }
                 Err(error) => {
                     warn!(%error, "a connection could not be accepted");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             },
             Some(_) = connections.join_next() => {}
@@ -117,13 +117,13 @@ pub(crate) struct ConnectionInfo {
 impl ConnectionInfo {
     /// Completes when the connection is about to close. Endless responses, such as event streams, must then
     /// stop.
-    pub(crate) async fn is_closing(&mut self) {
+    pub(crate) async fn wait_for_close(&mut self) {
         // An error means that the connection is already closed.
         let _ = self.closing.wait_for(|closing| *closing).await;
     }
 }
 
-async fn connection(
+async fn serve_connection(
     stream: TcpStream,
     peer: SocketAddr,
     slot: ConnectionSlot,
@@ -134,15 +134,15 @@ async fn connection(
 ) {
     // Sends small responses immediately.
     let _ = stream.set_nodelay(true);
-    let served = match tls {
-        None => requests(stream, peer.ip(), &slot, router, &limits, stopping).await,
+    let result = match tls {
+        None => serve_requests(stream, peer.ip(), &slot, router, &limits, stopping).await,
         Some(tls) => {
             let accepted = tokio::select! {
-                accepted = timeout(first_request_limit(&limits), tls.accept(stream)) => accepted,
+                accepted = timeout(first_request_timeout(&limits), tls.accept(stream)) => accepted,
                 () = slot.evicted() => return,
             };
             match accepted {
-                Ok(Ok(stream)) => requests(stream, peer.ip(), &slot, router, &limits, stopping).await,
+                Ok(Ok(stream)) => serve_requests(stream, peer.ip(), &slot, router, &limits, stopping).await,
                 Ok(Err(error)) => {
                     debug!(%peer, %error, "no TLS connection");
                     return;
@@ -151,16 +151,16 @@ async fn connection(
             }
         }
     };
-    if let Err(error) = served {
+    if let Err(error) = result {
         debug!(%peer, %error, "a connection ended early");
     }
 }
 
-fn first_request_limit(limits: &ServerLimits) -> Duration {
-    limits.head_timeout.min(FIRST_REQUEST_LIMIT)
+fn first_request_timeout(limits: &ServerLimits) -> Duration {
+    limits.head_timeout.min(FIRST_REQUEST_TIMEOUT)
 }
 
-async fn requests<S>(
+async fn serve_requests<S>(
     stream: S,
     peer: IpAddr,
     slot: &ConnectionSlot,
@@ -174,14 +174,14 @@ where
     let has_request = AtomicBool::new(false);
     let router = TowerToHyperService::new(router);
     let (close, closing) = watch::channel(false);
-    let answer = service_fn(|mut request: http::Request<_>| {
+    let service = service_fn(|mut request: http::Request<_>| {
         has_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(ConnectionInfo { peer, closing: closing.clone() });
-        slot.request_began();
+        slot.set_busy();
         let response = router.call(request);
         async {
             let response = response.await;
-            slot.request_ended();
+            slot.set_idle();
             response
         }
     });
@@ -194,16 +194,16 @@ where
         .title_case_headers(true)
         // A client that closes its sending side still gets its response.
         .half_close(true)
-        .serve_connection(TokioIo::new(WriteDeadline::new(stream, limits.write_timeout)), answer);
+        .serve_connection(TokioIo::new(WriteDeadline::new(stream, limits.write_timeout)), service);
     tokio::pin!(connection);
     let first_request = async {
-        sleep(first_request_limit(limits)).await;
+        sleep(first_request_timeout(limits)).await;
         if has_request.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
     };
-    let makes_room = tokio::select! {
-        served = connection.as_mut() => return served,
+    let is_evicted = tokio::select! {
+        result = connection.as_mut() => return result,
         () = first_request => return Ok(()),
         () = slot.evicted() => true,
         // This cannot fail, because the sender lives as long as the server.
@@ -212,13 +212,13 @@ where
     // Close the connection after the response in progress, if there is one.
     connection.as_mut().graceful_shutdown();
     close.send_replace(true);
-    if makes_room && !has_request.load(Ordering::Relaxed) {
+    if is_evicted && !has_request.load(Ordering::Relaxed) {
         return Ok(());
     }
     // A client may have connected in advance. Wait briefly for its first request.
     if !has_request.load(Ordering::Relaxed) {
         match timeout(FIRST_REQUEST_GRACE, connection.as_mut()).await {
-            Ok(served) => return served,
+            Ok(result) => return result,
             Err(_) if has_request.load(Ordering::Relaxed) => {}
             Err(_) => return Ok(()),
         }
@@ -230,22 +230,22 @@ where
 struct WriteDeadline<S> {
     stream: S,
     limit: Duration,
-    stuck: Option<Pin<Box<Sleep>>>,
+    stall_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> WriteDeadline<S> {
     fn new(stream: S, limit: Duration) -> Self {
-        Self { stream, limit, stuck: None }
+        Self { stream, limit, stall_timer: None }
     }
 
     /// Passes on the result of polling a write. Returns a timeout error if the write has been pending for too
     /// long.
-    fn watch<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn check_timeout<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if polled.is_ready() {
-            self.stuck = None;
+            self.stall_timer = None;
             return polled;
         }
-        ready!(self.stuck.get_or_insert_with(|| Box::pin(sleep(self.limit))).as_mut().poll(cx));
+        ready!(self.stall_timer.get_or_insert_with(|| Box::pin(sleep(self.limit))).as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -263,7 +263,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteDeadline<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.watch(cx, polled)
+        self.check_timeout(cx, polled)
     }
 
     fn poll_write_vectored(
@@ -272,7 +272,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.watch(cx, polled)
+        self.check_timeout(cx, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -281,11 +281,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteDeadline<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(cx);
-        self.watch(cx, polled)
+        self.check_timeout(cx, polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.watch(cx, polled)
+        self.check_timeout(cx, polled)
     }
 }

@@ -12,15 +12,15 @@ use crate::auth::Caller;
 use crate::error::ApiError;
 
 /// The minimum interval between log messages about refused requests from one account.
-const LOG_EVERY: Duration = Duration::HOUR;
+const LOG_INTERVAL: Duration = Duration::HOUR;
 
 /// Refuses a plan if a machine account would release an entry whose type is not `legacy`.
 ///
 /// # Errors
 /// Returns 403 if the plan is refused. The message names the entry.
-pub(crate) fn check(caller: &Caller, on: &LockedNode, plan: &Plan) -> Result<(), ApiError> {
+pub(crate) fn check(caller: &Caller, locked: &LockedNode, plan: &Plan) -> Result<(), ApiError> {
     let Outcome::Released(entries) = plan.outcome() else { return Ok(()) };
-    if !caller.operators.machine_accounts.contains(&caller.user) {
+    if !caller.authority_settings.machine_accounts.contains(&caller.user) {
         return Ok(());
     }
     match entries.iter().find(|entry| entry.entry_type != registry::LEGACY) {
@@ -31,7 +31,7 @@ pub(crate) fn check(caller: &Caller, on: &LockedNode, plan: &Plan) -> Result<(),
             entry.uuid,
             entry.entry_type,
             entry.scope,
-            on.node.name.as_ref().unwrap_or(&on.node.uuid),
+            locked.node.name.as_ref().unwrap_or(&locked.node.uuid),
             caller.user,
         ))),
     }
@@ -46,16 +46,16 @@ impl RefusalLog {
     /// an hour per account.
     pub(crate) fn count(&self, user: &str, at: PrimitiveDateTime) -> Option<u64> {
         let mut users = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((logged, since)) = users.get_mut(user) else {
+        let Some((logged_at, unlogged)) = users.get_mut(user) else {
             users.insert(user.to_owned(), (at, 0));
             return Some(1);
         };
-        *since += 1;
-        if at < *logged + LOG_EVERY {
+        *unlogged += 1;
+        if at < *logged_at + LOG_INTERVAL {
             return None;
         }
-        *logged = at;
-        Some(std::mem::take(since))
+        *logged_at = at;
+        Some(std::mem::take(unlogged))
     }
 }
 

@@ -103,12 +103,12 @@ impl HttpMetrics {
         Self { requests, durations, in_flight }
     }
 
-    pub(crate) fn answered(
+    pub(crate) fn record_response(
         &self,
         route: Cow<'static, str>,
         method: &Method,
         status: StatusCode,
-        took: Duration,
+        elapsed: Duration,
     ) {
         let labels = RequestLabels {
             route: route.clone(),
@@ -116,7 +116,7 @@ impl HttpMetrics {
             status: status_label(status),
         };
         self.requests.get_or_create(&labels).inc();
-        self.durations.get_or_create(&RouteLabels { route }).observe(took.as_secs_f64());
+        self.durations.get_or_create(&RouteLabels { route }).observe(elapsed.as_secs_f64());
     }
 
     /// Counts a request as running until the guard is dropped.
@@ -156,7 +156,7 @@ impl GatewayMetrics {
 pub(crate) struct Metrics {
     registry: Registry,
     pub(crate) http: HttpMetrics,
-    pub(crate) turned_away: LabelledCounter,
+    pub(crate) rejections: LabelledCounter,
     pub(crate) auth_failures: LabelledCounter,
     /// Requests whose credentials could not be validated.
     pub(crate) undecided: LabelledCounter,
@@ -164,12 +164,12 @@ pub(crate) struct Metrics {
     policy_in_force: Gauge,
     denials: Family<RouteLabels, Counter>,
     pub(crate) panics: Counter,
-    pub(crate) refused_machines: Counter,
+    pub(crate) machine_account_refusals: Counter,
     pub(crate) holds_without_flag: Gauge,
     entries: Family<EntryLabels, Gauge>,
     cluster: ClusterGauges,
     /// Serializes scrapes, so that one does not update the gauges while another is encoding them.
-    scrape: Mutex<()>,
+    scrape_lock: Mutex<()>,
 }
 
 impl Metrics {
@@ -177,7 +177,7 @@ impl Metrics {
         let mut registry = Registry::with_prefix("apelora");
         let mut metrics = Self {
             http: HttpMetrics::new(&mut registry),
-            turned_away: LabelledCounter::new(
+            rejections: LabelledCounter::new(
                 register(&mut registry, "http_turned_away", "Requests rejected because the server was busy"),
                 "why",
                 &["queue_full", "queue_wait"],
@@ -212,7 +212,7 @@ impl Metrics {
                 "Requests refused by policy or for lack of authority over an entry",
             ),
             panics: register(&mut registry, "http_panics", "Requests that failed with an internal error"),
-            refused_machines: register(
+            machine_account_refusals: register(
                 &mut registry,
                 "machine_accounts_refused",
                 "Refused requests of the accounts in machine_accounts",
@@ -228,7 +228,7 @@ impl Metrics {
                 "Active maintenance entries by type and scope",
             ),
             cluster: ClusterGauges::new(&mut registry),
-            scrape: Mutex::new(()),
+            scrape_lock: Mutex::new(()),
             registry,
         };
         metrics.policy_in_force.set(1);
@@ -236,14 +236,14 @@ impl Metrics {
         metrics
     }
 
-    pub(crate) fn answered(
+    pub(crate) fn record_response(
         &self,
         route: Cow<'static, str>,
         method: &Method,
         status: StatusCode,
-        took: Duration,
+        elapsed: Duration,
     ) {
-        self.http.answered(route.clone(), method, status, took);
+        self.http.record_response(route.clone(), method, status, elapsed);
         if status == StatusCode::FORBIDDEN {
             self.denials.get_or_create(&RouteLabels { route }).inc();
         } else if status == StatusCode::UNAUTHORIZED {
@@ -263,7 +263,7 @@ impl Metrics {
         counts: Option<Vec<EntryCount>>,
         cluster: Option<ClusterSnapshot>,
     ) -> String {
-        let _alone = self.scrape.lock().await;
+        let _guard = self.scrape_lock.lock().await;
         if let Some(counts) = counts {
             self.set_entries(counts);
         }
@@ -307,14 +307,14 @@ impl Collector for StoreMetrics {
         let health = self.0.health();
         let Retries { deadlock, serialization, lock_wait, duplicate, connection } = health.retries;
         let retries = CounterFamily::default();
-        for (why, count) in [
+        for (reason, count) in [
             ("deadlock", deadlock),
             ("serialization", serialization),
             ("lock_wait", lock_wait),
             ("duplicate", duplicate),
             ("connection", connection),
         ] {
-            retries.get_or_create(&[("why", why)]).inc_by(count);
+            retries.get_or_create(&[("why", reason)]).inc_by(count);
         }
         let mut family = |name: &str, help: &str, metric: &dyn EncodeMetric| {
             metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)

@@ -56,23 +56,23 @@ pub enum BadVersion {
     Malformed,
     /// The version `1.N` is outside the supported range.
     #[error(
-        "Version {asked} was requested but the minor version is not supported by this service. The supported version range is: [{}, {max}].",
+        "Version {requested} was requested but the minor version is not supported by this service. The supported version range is: [{}, {max}].",
         Microversion::MIN
     )]
     Minor {
         /// The requested version, normalized.
-        asked: String,
+        requested: String,
         /// The highest supported version.
         max: Microversion,
     },
     /// The major version is not 1.
     #[error(
-        "Mutually exclusive versions requested. Version {asked} requested but not supported by this service. The supported version range is: [{}, {max}].",
+        "Mutually exclusive versions requested. Version {requested} requested but not supported by this service. The supported version range is: [{}, {max}].",
         Microversion::MIN
     )]
     Major {
         /// The requested version, normalized.
-        asked: String,
+        requested: String,
         /// The highest supported version.
         max: Microversion,
     },
@@ -93,8 +93,8 @@ impl BadVersion {
 /// # Errors
 /// Fails if the requested version is malformed or unsupported. The client then gets a 406.
 pub fn negotiate(headers: &HeaderMap, max: Microversion) -> Result<Microversion, BadVersion> {
-    let asked = in_shared_header(headers, SERVICE).or_else(|| legacy(headers));
-    parse(&asked.unwrap_or_default(), max)
+    let requested = standard_header_version(headers, SERVICE).or_else(|| legacy_header_version(headers));
+    parse(&requested.unwrap_or_default(), max)
 }
 
 /// Whether a trailing `.json` must be stripped from the request's path.
@@ -102,40 +102,40 @@ pub fn negotiate(headers: &HeaderMap, max: Microversion) -> Result<Microversion,
 /// True if `X-OpenStack-Ironic-API-Version` names a version below 1.91. The value `latest` and the header
 /// `OpenStack-API-Version` never cause stripping. Source: tests/data/ironic/README.md section 1.5.
 pub fn strips_json_suffix(headers: &HeaderMap) -> bool {
-    legacy(headers)
+    legacy_header_version(headers)
         .filter(|v| !v.trim().is_empty())
         .and_then(|v| parse(&v, Microversion::MAX).ok().filter(|_| !v.trim().eq_ignore_ascii_case("latest")))
         .is_some_and(|v| v < Microversion::new(91))
 }
 
-fn parse(asked: &str, max: Microversion) -> Result<Microversion, BadVersion> {
-    let asked = asked.trim();
-    if asked.is_empty() {
+fn parse(requested: &str, max: Microversion) -> Result<Microversion, BadVersion> {
+    let requested = requested.trim();
+    if requested.is_empty() {
         return Ok(Microversion::MIN);
     }
-    if asked.eq_ignore_ascii_case("latest") {
+    if requested.eq_ignore_ascii_case("latest") {
         return Ok(max);
     }
-    let asked = normalized(asked).ok_or(BadVersion::Malformed)?;
-    let Some(minor) = asked.strip_prefix("1.") else { return Err(BadVersion::Major { asked, max }) };
+    let requested = normalize(requested).ok_or(BadVersion::Malformed)?;
+    let Some(minor) = requested.strip_prefix("1.") else { return Err(BadVersion::Major { requested, max }) };
     match minor.parse().map(Microversion) {
         Ok(version) if (Microversion::MIN..=max).contains(&version) => Ok(version),
-        _ => Err(BadVersion::Minor { asked, max }),
+        _ => Err(BadVersion::Minor { requested, max }),
     }
 }
 
-/// Normalizes the version string `asked` by removing spaces and leading zeros.
+/// Normalizes the version string `requested` by removing spaces and leading zeros.
 ///
-/// Returns `None` if `asked` is not of the form `major.minor`.
-pub(crate) fn normalized(asked: &str) -> Option<String> {
-    let mut parts = asked.split('.').map(python_format::integer);
+/// Returns `None` if `requested` is not of the form `major.minor`.
+pub(crate) fn normalize(requested: &str) -> Option<String> {
+    let mut parts = requested.split('.').map(python_format::integer);
     match (parts.next(), parts.next(), parts.next()) {
         (Some(Some(major)), Some(Some(minor)), None) => Some(format!("{major}.{minor}")),
         _ => None,
     }
 }
 
-fn legacy(headers: &HeaderMap) -> Option<String> {
+fn legacy_header_version(headers: &HeaderMap) -> Option<String> {
     let value = headers.get_all(LEGACY_HEADER).iter().next_back()?;
     Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
 }
@@ -143,7 +143,7 @@ fn legacy(headers: &HeaderMap) -> Option<String> {
 /// Returns the version that the `OpenStack-API-Version` header requests for `service_type`.
 ///
 /// If the service type is listed more than once, the last version wins.
-pub(crate) fn in_shared_header(headers: &HeaderMap, service_type: &str) -> Option<String> {
+pub(crate) fn standard_header_version(headers: &HeaderMap, service_type: &str) -> Option<String> {
     let values = headers.get_all(STANDARD_HEADER);
     values.iter().rev().find_map(|value| {
         let value = String::from_utf8_lossy(value.as_bytes()).into_owned();
@@ -160,41 +160,43 @@ mod tests {
 
     use super::*;
 
-    fn headers(of: &[(&'static str, &str)]) -> HeaderMap {
-        of.iter().map(|(k, v)| (HeaderName::from_static(k), HeaderValue::from_str(v).unwrap())).collect()
+    fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
+        pairs.iter().map(|(k, v)| (HeaderName::from_static(k), HeaderValue::from_str(v).unwrap())).collect()
     }
 
-    fn asked(of: &[(&'static str, &str)]) -> Result<u16, String> {
-        negotiate(&headers(of), Microversion::MAX).map(Microversion::minor).map_err(|e| e.to_string())
+    fn negotiated_minor(pairs: &[(&'static str, &str)]) -> Result<u16, String> {
+        negotiate(&headers(pairs), Microversion::MAX).map(Microversion::minor).map_err(|e| e.to_string())
     }
 
     #[test]
     fn legacy_header() {
-        assert_eq!(asked(&[]), Ok(1));
+        assert_eq!(negotiated_minor(&[]), Ok(1));
         for (value, minor) in
             [("", 1), (" 1.78 ", 78), ("1.078", 78), ("latest", 116), ("LATEST", 116), ("1.1", 1)]
         {
-            assert_eq!(asked(&[(LEGACY_HEADER, value)]), Ok(minor), "{value}");
+            assert_eq!(negotiated_minor(&[(LEGACY_HEADER, value)]), Ok(minor), "{value}");
         }
-        assert_eq!(asked(&[(LEGACY_HEADER, "1.61"), (LEGACY_HEADER, "1.78")]), Ok(78));
+        assert_eq!(negotiated_minor(&[(LEGACY_HEADER, "1.61"), (LEGACY_HEADER, "1.78")]), Ok(78));
         for value in ["1", "1.1.1", "abc", "v1.78", "1.x", "1,78", ".", "1."] {
-            let refused = asked(&[(LEGACY_HEADER, value)]);
+            let error = negotiated_minor(&[(LEGACY_HEADER, value)]);
             assert_eq!(
-                refused.unwrap_err(),
+                error.unwrap_err(),
                 "Invalid value for X-OpenStack-Ironic-API-Version header",
                 "{value}"
             );
         }
         assert_eq!(
-            asked(&[(LEGACY_HEADER, "1.117")]).unwrap_err(),
+            negotiated_minor(&[(LEGACY_HEADER, "1.117")]).unwrap_err(),
             "Version 1.117 was requested but the minor version is not supported by this service. \
              The supported version range is: [1.1, 1.116]."
         );
         assert!(
-            asked(&[(LEGACY_HEADER, "1.99999999999999999999")]).unwrap_err().starts_with("Version 1.9999")
+            negotiated_minor(&[(LEGACY_HEADER, "1.99999999999999999999")])
+                .unwrap_err()
+                .starts_with("Version 1.9999")
         );
         for value in ["2.1", "0.1", "-1.1"] {
-            let text = asked(&[(LEGACY_HEADER, value)]).unwrap_err();
+            let text = negotiated_minor(&[(LEGACY_HEADER, value)]).unwrap_err();
             assert!(
                 text.starts_with(&format!("Mutually exclusive versions requested. Version {value} ")),
                 "{text}"
@@ -214,10 +216,17 @@ mod tests {
             ("baremetal1.61", 50),
             ("baremetal", 50),
         ] {
-            assert_eq!(asked(&[(STANDARD_HEADER, value), (LEGACY_HEADER, "1.50")]), Ok(minor), "{value}");
+            assert_eq!(
+                negotiated_minor(&[(STANDARD_HEADER, value), (LEGACY_HEADER, "1.50")]),
+                Ok(minor),
+                "{value}"
+            );
         }
         for value in ["baremetal bogus", "baremetal 1.61 x"] {
-            assert!(asked(&[(STANDARD_HEADER, value), (LEGACY_HEADER, "1.78")]).is_err(), "{value}");
+            assert!(
+                negotiated_minor(&[(STANDARD_HEADER, value), (LEGACY_HEADER, "1.78")]).is_err(),
+                "{value}"
+            );
         }
     }
 
@@ -236,9 +245,10 @@ mod tests {
     #[test]
     fn json_suffix_is_of_old_versions_only() {
         assert!(strips_json_suffix(&headers(&[(LEGACY_HEADER, "1.90")])));
-        for of in [&[][..], &[(LEGACY_HEADER, "1.91")], &[(LEGACY_HEADER, "latest")], &[(LEGACY_HEADER, "x")]]
+        for pairs in
+            [&[][..], &[(LEGACY_HEADER, "1.91")], &[(LEGACY_HEADER, "latest")], &[(LEGACY_HEADER, "x")]]
         {
-            assert!(!strips_json_suffix(&headers(of)));
+            assert!(!strips_json_suffix(&headers(pairs)));
         }
         assert!(!strips_json_suffix(&headers(&[(STANDARD_HEADER, "baremetal 1.78")])));
     }

@@ -43,7 +43,7 @@ pub(crate) fn is_valid_name(name: &str, version: Microversion) -> bool {
 }
 
 /// Whether nodes have names in `version`.
-pub(crate) fn names_exist(version: Microversion) -> bool {
+pub(crate) fn supports_names(version: Microversion) -> bool {
     version >= NAMES_SINCE
 }
 

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use apelora_policy::{AuthoritySettings, RuleSettings, Rules, Source};
 
 /// The directory next to the policy file. Its files are applied after the policy file.
-const FOLDER: &str = "policy.d";
+const POLICY_DIR: &str = "policy.d";
 /// Maximum number of bytes read from a file. It exceeds the largest file that the policy parser accepts.
 const READ_MAX: u64 = 2 << 20;
 
@@ -42,7 +42,7 @@ impl PolicyFiles {
         let mut sources = names.iter().zip(&files).map(|(name, (_, text))| Source { name, text });
         let main = sources.next();
         let sources = Source::in_order(main, sources.collect());
-        Rules::compile(&sources, &self.settings).map_err(|refused| refused.to_string())
+        Rules::compile(&sources, &self.settings).map_err(|error| error.to_string())
     }
 
     /// Reads the policy file and the files in the directory, in no particular order.
@@ -59,7 +59,7 @@ impl PolicyFiles {
     fn paths(&self) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
         let Some(main) = &self.file else { return Ok(Vec::new()) };
         let mut paths = vec![main.clone()];
-        let folder = main.with_file_name(FOLDER);
+        let folder = main.with_file_name(POLICY_DIR);
         let entries = match std::fs::read_dir(&folder) {
             Ok(entries) => entries,
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(paths),
@@ -147,17 +147,17 @@ impl Policy {
     /// Checks the files, and reads them again if they changed. Blocks on the file system.
     pub(crate) fn reload_if_changed(&self) -> PolicyReload {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = file_versions(&self.files);
-        if *versions == now {
+        let current = file_versions(&self.files);
+        if *versions == current {
             return PolicyReload::Unchanged;
         }
-        *versions = now;
+        *versions = current;
         match self.files.compile() {
             Ok(rules) => {
                 *self.rules.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(rules);
                 PolicyReload::Reloaded(self.warnings())
             }
-            Err(refused) => PolicyReload::Invalid(refused),
+            Err(error) => PolicyReload::Invalid(error),
         }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct PublicAddress {
     pub(crate) scheme: &'static str,
     pub(crate) local: SocketAddr,
     /// The configured address, without a trailing slash.
-    pub(crate) fixed: Option<String>,
+    pub(crate) public_endpoint: Option<String>,
     /// Whether to use a proxy's forwarding headers. If so, they override the configured address.
     pub(crate) proxy_headers: bool,
 }
@@ -24,9 +24,10 @@ pub(crate) struct PublicAddress {
 impl PublicAddress {
     /// Returns `scheme://host:port`, with the path prefix of a proxy if there is one.
     pub(crate) fn base(&self, uri: &Uri, headers: &HeaderMap) -> String {
-        let forwarded = if self.proxy_headers { Forwarded::of(headers) } else { Forwarded::default() };
-        if let Some(fixed) = self.fixed.as_ref().filter(|_| !self.proxy_headers) {
-            return fixed.clone();
+        let forwarded =
+            if self.proxy_headers { Forwarded::from_headers(headers) } else { Forwarded::default() };
+        if let Some(public_endpoint) = self.public_endpoint.as_ref().filter(|_| !self.proxy_headers) {
+            return public_endpoint.clone();
         }
         let host = || headers.get(HOST)?.to_str().ok().filter(|host| !host.is_empty()).map(str::to_owned);
         let host = forwarded
@@ -51,7 +52,7 @@ struct Forwarded {
 }
 
 impl Forwarded {
-    fn of(headers: &HeaderMap) -> Self {
+    fn from_headers(headers: &HeaderMap) -> Self {
         let first = |name: &str| {
             let text = headers.get(name)?.to_str().ok()?;
             text.split(',').next().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
@@ -59,9 +60,9 @@ impl Forwarded {
         let (scheme, host) = match first(FORWARDED.as_str()) {
             // The standard `Forwarded` header overrides `X-Forwarded-*`. Source: RFC 7239.
             Some(first) => {
-                let value = |wanted: &str| {
+                let value = |key: &str| {
                     let mut pairs = first.split(';').filter_map(|pair| pair.split_once('='));
-                    let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(wanted))?;
+                    let (_, value) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(key))?;
                     Some(value.trim().trim_matches('"').to_owned())
                 };
                 (value("proto"), value("host"))
@@ -84,11 +85,11 @@ mod tests {
 
     use super::*;
 
-    fn base(fixed: Option<&str>, proxy_headers: bool, headers: &[(&'static str, &str)]) -> String {
+    fn base(public_endpoint: Option<&str>, proxy_headers: bool, headers: &[(&'static str, &str)]) -> String {
         let address = PublicAddress {
             scheme: "http",
             local: "127.0.0.1:6385".parse().unwrap(),
-            fixed: fixed.map(str::to_owned),
+            public_endpoint: public_endpoint.map(str::to_owned),
             proxy_headers,
         };
         let headers =

@@ -22,19 +22,19 @@ pub(crate) async fn watch(
     // The files may have changed since the server read them at startup.
     let first = reload();
     if first.is_err() {
-        report(setting, first);
+        log_reload(setting, first);
     }
     loop {
         tokio::time::sleep(interval).await;
-        let now = file_versions(&files).await;
-        if now != version {
-            version = now;
-            report(setting, reload());
+        let current = file_versions(&files).await;
+        if current != version {
+            version = current;
+            log_reload(setting, reload());
         }
     }
 }
 
-fn report(setting: &'static str, outcome: Result<(), String>) {
+fn log_reload(setting: &'static str, outcome: Result<(), String>) {
     match outcome {
         Ok(()) => info!(setting, "read again"),
         Err(error) => warn!(setting, error, "cannot be reloaded, the previous contents stay in use"),
@@ -49,8 +49,8 @@ async fn file_versions(paths: &[PathBuf]) -> FileVersions {
     for path in paths {
         let path = path.clone();
         let metadata = tokio::task::spawn_blocking(move || std::fs::metadata(path)).await;
-        let known = metadata.ok().and_then(Result::ok);
-        versions.push(known.and_then(|m| Some((m.modified().ok()?, m.len()))));
+        let metadata = metadata.ok().and_then(Result::ok);
+        versions.push(metadata.and_then(|m| Some((m.modified().ok()?, m.len()))));
     }
     versions
 }

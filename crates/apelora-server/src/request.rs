@@ -17,7 +17,7 @@ use crate::accept_header::Accept;
 use crate::args::Args;
 use crate::auth::Caller;
 use crate::error::ApiError;
-use crate::maintenance_api::Versions;
+use crate::maintenance_version::Versions;
 
 /// Maximum size of a body in bytes.
 pub(crate) const BODY_MAX: usize = 1 << 20;
@@ -30,7 +30,7 @@ const DRAIN_MAX: usize = 8 << 20;
 
 /// A request with its complete body.
 #[derive(Debug)]
-pub(crate) struct Request {
+pub(crate) struct BufferedRequest {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
     pub(crate) headers: HeaderMap,
@@ -41,7 +41,7 @@ pub(crate) struct Request {
 #[derive(Debug)]
 pub(crate) struct AuthenticatedRequest {
     pub(crate) caller: Caller,
-    pub(crate) request: Request,
+    pub(crate) request: BufferedRequest,
     pub(crate) accept: Accept,
     pub(crate) version: Microversion,
     /// The versions that this service supports.
@@ -65,15 +65,20 @@ impl AuthenticatedRequest {
     ///
     /// # Errors
     /// Returns 400 if `path` is invalid.
-    pub(crate) fn derive(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Self, ApiError> {
+    pub(crate) fn internal_request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Self, ApiError> {
         let uri = path.parse().map_err(|_| ApiError::bad_request("The address is not valid."))?;
         let json = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let headers = HeaderMap::from_iter(body.map(|_| json));
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         Ok(Self {
             caller: self.caller.clone(),
-            accept: Accept::of(&headers),
-            request: Request { method, uri, headers, body },
+            accept: Accept::from_headers(&headers),
+            request: BufferedRequest { method, uri, headers, body },
             version: Microversion::MAX,
             versions: self.versions,
             base: self.base.clone(),
@@ -81,19 +86,23 @@ impl AuthenticatedRequest {
     }
 }
 
-impl Request {
-    /// Reads the body. `by` is the deadline.
+impl BufferedRequest {
+    /// Reads the body. `deadline` is the deadline.
     ///
     /// # Errors
     /// Fails if the body is too large, is nested too deeply, arrives too slowly or breaks off.
-    pub(crate) async fn read<B>(parts: request::Parts, mut body: B, by: Instant) -> Result<Self, ApiError>
+    pub(crate) async fn read<B>(
+        parts: request::Parts,
+        mut body: B,
+        deadline: Instant,
+    ) -> Result<Self, ApiError>
     where
         B: hyper::body::Body<Data = Bytes> + Unpin,
     {
         let request::Parts { method, uri, headers, .. } = parts;
-        let mut read = BytesMut::new();
+        let mut buffer = BytesMut::new();
         let mut received = 0_usize;
-        let slow = |_| {
+        let timed_out = |_| {
             let message = "The request body did not arrive in time.";
             ApiError::Body { status: StatusCode::REQUEST_TIMEOUT, message }
         };
@@ -101,21 +110,21 @@ impl Request {
             let message = "The request body could not be read.";
             ApiError::Body { status: StatusCode::BAD_REQUEST, message }
         };
-        while let Some(frame) = timeout_at(by, body.frame()).await.map_err(slow)? {
+        while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(timed_out)? {
             let Ok(data) = frame.map_err(unreadable)?.into_data() else { continue };
             received = received.saturating_add(data.len());
             if received > DRAIN_MAX {
                 break;
             }
             if received <= BODY_MAX {
-                read.extend_from_slice(&data);
+                buffer.extend_from_slice(&data);
             }
         }
         if received > BODY_MAX {
             let message = "Request body is too large. Please contact the service administrator.";
             return Err(ApiError::Body { status: StatusCode::PAYLOAD_TOO_LARGE, message });
         }
-        let request = Self { method, uri, headers, body: read.freeze() };
+        let request = Self { method, uri, headers, body: buffer.freeze() };
         if request.content_type_is_json() && is_too_deep(&request.body) {
             let message = "Request body JSON is nested too deeply. Please contact the service administrator.";
             return Err(ApiError::Body { status: StatusCode::BAD_REQUEST, message });
@@ -196,8 +205,9 @@ impl Request {
                 "Send the request body as JSON, with the header Content-Type: application/json",
             ));
         }
-        let read = serde_json::from_slice::<StrictObject>(&self.body);
-        read.map(|object| object.0)
+        let parsed = serde_json::from_slice::<StrictObject>(&self.body);
+        parsed
+            .map(|object| object.0)
             .map_err(|e| ApiError::bad_request(format!("The request body must be a JSON object: {e}")))
     }
 
@@ -230,26 +240,26 @@ impl<'de> Visitor<'de> for StrictObjectVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<StrictObject, A::Error> {
-        let mut read = Map::new();
+        let mut object = Map::new();
         while let Some((name, value)) = members.next_entry::<String, Value>()? {
-            if read.contains_key(&name) {
+            if object.contains_key(&name) {
                 return Err(A::Error::custom(format_args!("{name} is given twice")));
             }
-            read.insert(name, value);
+            object.insert(name, value);
         }
-        Ok(StrictObject(read))
+        Ok(StrictObject(object))
     }
 }
 
 /// Whether brackets nest deeper than [`DEPTH_MAX`]. It only counts brackets and does not parse.
 fn is_too_deep(body: &[u8]) -> bool {
-    let (mut depth, mut in_text, mut escaped) = (0_usize, false, false);
+    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
     for byte in body {
         match byte {
             _ if escaped => escaped = false,
-            b'\\' if in_text => escaped = true,
-            b'"' => in_text = !in_text,
-            _ if in_text => {}
+            b'\\' if in_string => escaped = true,
+            b'"' => in_string = !in_string,
+            _ if in_string => {}
             b'[' | b'{' => {
                 depth += 1;
                 if depth > DEPTH_MAX {
@@ -275,13 +285,13 @@ mod tests {
         uri: &str,
         content_type: Option<&str>,
         body: &[u8],
-    ) -> Result<Request, ApiError> {
+    ) -> Result<BufferedRequest, ApiError> {
         let mut builder = http::Request::builder().method(method).uri(uri).header(HOST, "h:1");
         if let Some(content_type) = content_type {
             builder = builder.header(CONTENT_TYPE, content_type);
         }
         let (parts, ()) = builder.body(()).unwrap().into_parts();
-        Request::read(parts, Full::new(Bytes::copy_from_slice(body)), Instant::now()).await
+        BufferedRequest::read(parts, Full::new(Bytes::copy_from_slice(body)), Instant::now()).await
     }
 
     #[tokio::test]
@@ -303,9 +313,9 @@ mod tests {
 
     #[tokio::test]
     async fn where_arguments_come_from() {
-        let names = |request: Result<Request, ApiError>| {
+        let names = |request: Result<BufferedRequest, ApiError>| {
             let args = request.unwrap().arguments().unwrap();
-            (args.get("reason").cloned(), args.only(&["reason"]).is_ok())
+            (args.get("reason").cloned(), args.deny_unknown(&["reason"]).is_ok())
         };
         let json = Some("application/json");
         let text = |t: &str| Some(Value::from(t));

@@ -17,7 +17,7 @@ use serde_json::json;
 use tracing::error;
 
 use crate::Microversion;
-use crate::accept_header::{Accept, ErrorText};
+use crate::accept_header::{Accept, ErrorFormat};
 use crate::error::{ApiError, Refusal};
 use crate::microversion::{LEGACY_HEADER, MAXIMUM_HEADER, MINIMUM_HEADER};
 
@@ -40,7 +40,7 @@ pub(crate) struct Success {
     /// The URL of the next page, sent in a `Link` header for formats such as CSV that cannot include it.
     next: Option<String>,
     /// Whether to omit the version headers and request ids, as for OPTIONS.
-    bare: bool,
+    omit_api_headers: bool,
 }
 
 impl Success {
@@ -75,7 +75,7 @@ impl Success {
     }
 
     /// Adds a `Link` header with the next page. Source: RFC 8288.
-    pub(crate) fn followed_by(self, next: Option<String>) -> Self {
+    pub(crate) fn with_next_link(self, next: Option<String>) -> Self {
         Self { next, ..self }
     }
 
@@ -86,12 +86,12 @@ impl Success {
 
     /// 202 or 204 without a body.
     pub(crate) fn empty(status: StatusCode) -> Self {
-        Self { status, body: None, content_type: JSON, location: None, next: None, bare: false }
+        Self { status, body: None, content_type: JSON, location: None, next: None, omit_api_headers: false }
     }
 
     /// The response to OPTIONS.
     pub(crate) fn options() -> Self {
-        Self { bare: true, ..Self::empty(StatusCode::OK) }
+        Self { omit_api_headers: true, ..Self::empty(StatusCode::OK) }
     }
 }
 
@@ -100,8 +100,8 @@ impl Success {
 /// # Errors
 /// Returns 500 if the value cannot be written. Only the log has the details.
 pub(crate) fn json_text(value: &impl Serialize) -> Result<String, ApiError> {
-    json::to_string(value).map_err(|why| {
-        error!(?why, "a response could not be written as JSON");
+    json::to_string(value).map_err(|error| {
+        error!(why = ?error, "a response could not be written as JSON");
         ApiError::internal()
     })
 }
@@ -159,10 +159,10 @@ impl ResponseContext {
         if success.body.is_none() {
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
-        if success.bare {
+        if success.omit_api_headers {
             return respond(success.status, headers, Bytes::new());
         }
-        self.put_versions(&mut headers, self.version);
+        self.add_version_headers(&mut headers, self.version);
         if let Some(location) = success.location.as_deref().and_then(|l| HeaderValue::from_str(l).ok()) {
             headers.insert(LOCATION, location);
         }
@@ -175,7 +175,7 @@ impl ResponseContext {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
             headers.insert(CONTENT_TYPE, success.content_type.clone());
         }
-        self.put_request_id(&mut headers);
+        self.add_request_id(&mut headers);
         respond(success.status, headers, body)
     }
 
@@ -183,9 +183,9 @@ impl ResponseContext {
         let status = error.status();
         match error {
             ApiError::Resource(refusal) => resource_body(status, &refusal.text),
-            ApiError::Reserved { uuid, by } => {
+            ApiError::Reserved { uuid, host } => {
                 let text = format!(
-                    "Node {uuid} is locked by host {by}, please retry after the current operation is completed."
+                    "Node {uuid} is locked by host {host}, please retry after the current operation is completed."
                 );
                 resource_body(status, &text)
             }
@@ -195,15 +195,17 @@ impl ResponseContext {
             ApiError::Version(bad) => self.router_body(status, &bad.to_string()),
             // Ironic writes only this format without spaces.
             ApiError::Authentication { message, .. } => {
-                format!("{{\"error\":{{\"message\":{},\"code\":{}}}}}", text(message), status.as_u16())
+                format!("{{\"error\":{{\"message\":{},\"code\":{}}}}}", to_json(message), status.as_u16())
             }
             ApiError::TokenRequired { .. } => {
                 keystone_body(status, "The request you have made requires authentication.")
             }
-            ApiError::NoDecision { .. } => {
+            ApiError::KeystoneUnavailable { .. } => {
                 keystone_body(status, "The Keystone service is temporarily unavailable.")
             }
-            ApiError::Body { message, .. } => text(&json!({"faultcode": "Client", "faultstring": message})),
+            ApiError::Body { message, .. } => {
+                to_json(&json!({"faultcode": "Client", "faultstring": message}))
+            }
         }
     }
 
@@ -211,14 +213,14 @@ impl ResponseContext {
         let mut headers = HeaderMap::new();
         match error {
             ApiError::Resource(_) | ApiError::Reserved { .. } => {
-                self.put_versions(&mut headers, self.version);
+                self.add_version_headers(&mut headers, self.version);
             }
-            ApiError::Version(bad) if bad.includes_range() => self.put_versions(&mut headers, None),
+            ApiError::Version(bad) if bad.includes_range() => self.add_version_headers(&mut headers, None),
             _ => {}
         }
         match error {
             ApiError::Resource(Refusal { retry_after: Some(retry_after), .. })
-            | ApiError::NoDecision { retry_after } => {
+            | ApiError::KeystoneUnavailable { retry_after } => {
                 headers.insert(RETRY_AFTER, HeaderValue::from(*retry_after));
             }
             ApiError::TokenRequired { uri } => {
@@ -243,12 +245,12 @@ impl ResponseContext {
         };
         headers.insert(CONTENT_TYPE, JSON);
         headers.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
-        self.put_request_id(&mut headers);
+        self.add_request_id(&mut headers);
         respond(error.status(), headers, body)
     }
 
     /// Adds the supported version range, and the `negotiated` version if there is one.
-    fn put_versions(&self, headers: &mut HeaderMap, negotiated: Option<Microversion>) {
+    fn add_version_headers(&self, headers: &mut HeaderMap, negotiated: Option<Microversion>) {
         headers.insert(MINIMUM_HEADER, version_value(Microversion::MIN));
         headers.insert(MAXIMUM_HEADER, version_value(self.max));
         if let Some(version) = negotiated {
@@ -256,7 +258,7 @@ impl ResponseContext {
         }
     }
 
-    fn put_request_id(&self, headers: &mut HeaderMap) {
+    fn add_request_id(&self, headers: &mut HeaderMap) {
         if let Ok(id) = HeaderValue::from_str(&self.request_id) {
             headers.insert("x-openstack-request-id", id.clone());
             headers.insert("openstack-request-id", id);
@@ -266,23 +268,24 @@ impl ResponseContext {
     /// Renders a routing error. `error_message` contains an error page, as HTML or plain text depending on
     /// `Accept`.
     fn router_body(&self, status: StatusCode, description: &str) -> String {
-        let title = reason(status);
+        let title = reason_phrase(status);
         let code = status.as_u16();
-        let page = match self.accept.error_text() {
-            ErrorText::Json => text(&json!({"code": code, "title": title, "description": description})),
-            ErrorText::Html => {
+        let page = match self.accept.error_format() {
+            ErrorFormat::Json => to_json(&json!({"code": code, "title": title, "description": description})),
+            ErrorFormat::Html => {
                 let (before, after) = self.explanation(status, "\n");
-                let body = format!("{}<br /><br />\n{}{after}", escape(&before), escape(description));
+                let body =
+                    format!("{}<br /><br />\n{}{after}", escape_html(&before), escape_html(description));
                 format!(
                     "<html>\n <head>\n  <title>{code} {title}</title>\n </head>\n <body>\n  <h1>{code} {title}</h1>\n  {body}\n </body>\n</html>"
                 )
             }
-            ErrorText::Plain => {
+            ErrorFormat::Plain => {
                 let (before, after) = self.explanation(status, " ");
                 format!("{code} {title}\n\n{before}\n\n {description}{}", after.replace('\n', " "))
             }
         };
-        text(&json!({"error_message": page}))
+        to_json(&json!({"error_message": page}))
     }
 
     /// Returns the fixed text that a routing error page has before and after the error's description.
@@ -312,21 +315,21 @@ pub(crate) fn v1_method_not_allowed() -> ApiError {
 /// Renders a resource error: JSON text inside `error_message`.
 pub(crate) fn resource_body(status: StatusCode, faultstring: &str) -> String {
     let faultcode = if status.is_server_error() { "Server" } else { "Client" };
-    let fault = text(&json!({"faultcode": faultcode, "faultstring": faultstring, "debuginfo": null}));
-    text(&json!({"error_message": fault}))
+    let fault = to_json(&json!({"faultcode": faultcode, "faultstring": faultstring, "debuginfo": null}));
+    to_json(&json!({"error_message": fault}))
 }
 
 /// Keystone's error format. Clients of all OpenStack services expect it for errors about tokens.
 fn keystone_body(status: StatusCode, message: &str) -> String {
-    text(&json!({"error": {"code": status.as_u16(), "title": reason(status), "message": message}}))
+    to_json(&json!({"error": {"code": status.as_u16(), "title": reason_phrase(status), "message": message}}))
 }
 
 /// Serializes a value that cannot fail to serialize.
-fn text<T: Serialize + ?Sized>(value: &T) -> String {
+fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
     json::to_string(value).unwrap_or_default()
 }
 
-fn escape(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -335,7 +338,7 @@ fn escape(text: &str) -> String {
 }
 
 /// Returns the HTTP reason phrase that Ironic sends. For 413, it differs from the current IANA name.
-fn reason(status: StatusCode) -> &'static str {
+fn reason_phrase(status: StatusCode) -> &'static str {
     match status {
         StatusCode::PAYLOAD_TOO_LARGE => "Request Entity Too Large",
         other => other.canonical_reason().unwrap_or("Error"),
@@ -363,7 +366,7 @@ mod tests {
     fn body_of(accept: &str, error: &ApiError) -> String {
         let mut headers = HeaderMap::new();
         headers.insert(http::header::ACCEPT, HeaderValue::from_str(accept).unwrap());
-        let accept = Accept::of(&headers);
+        let accept = Accept::from_headers(&headers);
         let context = ResponseContext {
             method: Method::GET,
             at_root: false,
@@ -382,11 +385,11 @@ mod tests {
     #[test]
     fn status_pages() {
         assert_eq!(
-            body_of("text/html", &ApiError::no_route()),
+            body_of("text/html", &ApiError::route_not_found()),
             r#"{"error_message": "<html>\n <head>\n  <title>404 Not Found</title>\n </head>\n <body>\n  <h1>404 Not Found</h1>\n  The resource could not be found.<br /><br />\n\n\n\n </body>\n</html>"}"#
         );
         assert_eq!(
-            body_of("text/plain", &ApiError::no_route()),
+            body_of("text/plain", &ApiError::route_not_found()),
             r#"{"error_message": "404 Not Found\n\nThe resource could not be found.\n\n   "}"#
         );
         assert_eq!(
@@ -394,7 +397,7 @@ mod tests {
             r#"{"error_message": "406 Not Acceptable\n\nThe resource could not be generated that was acceptable to your browser (content of type text/plain. \n\n "}"#
         );
         assert_eq!(
-            body_of("*/*", &ApiError::no_route()),
+            body_of("*/*", &ApiError::route_not_found()),
             r#"{"error_message": "{\"code\": 404, \"title\": \"Not Found\", \"description\": \"\"}"}"#
         );
         let hostile =

@@ -33,20 +33,20 @@ pub(crate) enum Route {
     HistoryRecord(Ident, String),
     /// `/v1/nodes/{ident}/states`
     States(Ident),
-    /// `/v1/nodes/{ident}/states/{what}`: changes of power, provision state and so on
+    /// `/v1/nodes/{ident}/states/{state}`: changes of power, provision state and so on
     StateChange(Ident, String),
     /// A node sub-resource that only Ironic serves, such as ports or traits.
-    NodePart(Ident, String),
+    NodeSubresource(Ident, String),
     /// Extra segments after a route that has no sub-resources. Ironic crashes on these paths.
     TooDeep(Ident),
     /// `/v1/nodes/{ident}/{anything else}`. Ironic treats this path as a request for the node itself.
-    NodeRest(Ident),
+    UnknownSubresource(Ident),
     /// `/v1/drivers`
     Drivers,
     /// `/v1/drivers/{name}`
     Driver(String),
     /// A resource that only Ironic has: ports, chassis and so on.
-    Elsewhere(&'static str),
+    Unsupported(&'static str),
 }
 
 /// A node ident in a path.
@@ -70,7 +70,7 @@ pub(crate) enum NoRoute {
 }
 
 /// Ironic's top-level resources that this service does not have.
-const ELSEWHERE: [&str; 16] = [
+const UNSUPPORTED_RESOURCES: [&str; 16] = [
     "allocations",
     "chassis",
     "conductors",
@@ -90,7 +90,7 @@ const ELSEWHERE: [&str; 16] = [
 ];
 
 /// The node sub-resources that Ironic serves and this service does not.
-const NODE_PARTS: [&str; 14] = [
+const NODE_SUBRESOURCES: [&str; 14] = [
     "allocation",
     "bios",
     "boot_devices",
@@ -108,13 +108,13 @@ const NODE_PARTS: [&str; 14] = [
 ];
 
 /// Percent-decodes a path.
-pub(crate) fn decoded(path: &str) -> Cow<'_, str> {
+pub(crate) fn decode_path(path: &str) -> Cow<'_, str> {
     percent_decode_str(path).decode_utf8_lossy()
 }
 
 /// Parses a path. If `strip_json` is true, a `.json` suffix is ignored, as in old API versions.
 pub(crate) fn parse(path: &str, strip_json: bool) -> Result<Route, NoRoute> {
-    let decoded = decoded(path);
+    let decoded = decode_path(path);
     let stripped = if strip_json { decoded.strip_suffix(".json") } else { None };
     let json_suffix = stripped.is_some();
     let path = stripped.unwrap_or(&decoded);
@@ -129,26 +129,28 @@ pub(crate) fn parse(path: &str, strip_json: bool) -> Result<Route, NoRoute> {
         }
     }
     match segments.split_first() {
-        Some((&"nodes", rest)) => nodes(rest, json_suffix),
+        Some((&"nodes", rest)) => parse_node_path(rest, json_suffix),
         Some((&"drivers", [] | [""])) => Ok(Route::Drivers),
         Some((&"drivers", [name] | [name, ""])) => Ok(Route::Driver((*name).to_owned())),
-        Some((&"drivers", _)) => Ok(Route::Elsewhere("drivers")),
-        Some((top, _)) => {
-            ELSEWHERE.iter().find(|e| *e == top).map(|e| Route::Elsewhere(e)).ok_or(NoRoute::Unknown)
-        }
+        Some((&"drivers", _)) => Ok(Route::Unsupported("drivers")),
+        Some((top, _)) => UNSUPPORTED_RESOURCES
+            .iter()
+            .find(|e| *e == top)
+            .map(|e| Route::Unsupported(e))
+            .ok_or(NoRoute::Unknown),
         None => Err(NoRoute::Unknown),
     }
 }
 
 /// Parses the segments after `nodes`.
-fn nodes(segments: &[&str], json_suffix: bool) -> Result<Route, NoRoute> {
+fn parse_node_path(segments: &[&str], json_suffix: bool) -> Result<Route, NoRoute> {
     let (ident, rest) = match segments {
         [] | [""] => return Ok(Route::Nodes),
         ["detail"] => return Ok(Route::NodesDetail),
         ["detail", ""] => return Err(NoRoute::NoResource),
-        ["validate"] | ["validate", ""] => return Ok(Route::Elsewhere("nodes/validate")),
+        ["validate"] | ["validate", ""] => return Ok(Route::Unsupported("nodes/validate")),
         ["", ..] => return Ok(Route::MissingIdent),
-        [part] | [part, ""] if is_part(part) => return Err(NoRoute::Unknown),
+        [part] | [part, ""] if is_subresource(part) => return Err(NoRoute::Unknown),
         [ident, rest @ ..] => (*ident, rest),
     };
     if !crate::node_ident::is_path_ident(ident) {
@@ -164,12 +166,12 @@ fn nodes(segments: &[&str], json_suffix: bool) -> Result<Route, NoRoute> {
         ["history"] => Route::History(ident),
         ["history", record] => Route::HistoryRecord(ident, record.to_owned()),
         ["states"] => Route::States(ident),
-        ["states", what] if STATE_CHANGES.contains(&what) => Route::StateChange(ident, what.to_owned()),
+        ["states", state] if STATE_CHANGES.contains(&state) => Route::StateChange(ident, state.to_owned()),
         ["maintenance" | "history" | "states", ..] => Route::TooDeep(ident),
-        [part, ..] if NODE_PARTS.contains(&part) || part == "volume" => {
-            Route::NodePart(ident, part.to_owned())
+        [part, ..] if NODE_SUBRESOURCES.contains(&part) || part == "volume" => {
+            Route::NodeSubresource(ident, part.to_owned())
         }
-        [..] => Route::NodeRest(ident),
+        [..] => Route::UnknownSubresource(ident),
     })
 }
 
@@ -177,11 +179,11 @@ fn nodes(segments: &[&str], json_suffix: bool) -> Result<Route, NoRoute> {
 const STATE_CHANGES: [&str; 8] =
     ["boot_mode", "console", "indicators", "power", "provision", "raid", "secure_boot", "service"];
 
-/// Whether Ironic reads `/v1/nodes/{word}` as a sub-resource rather than a node name.
+/// Whether Ironic reads `/v1/nodes/{segment}` as a sub-resource rather than a node name.
 ///
 /// Not every reserved node name is a sub-resource.
-fn is_part(word: &str) -> bool {
-    matches!(word, "history" | "maintenance" | "states" | "volume") || NODE_PARTS.contains(&word)
+fn is_subresource(segment: &str) -> bool {
+    matches!(segment, "history" | "maintenance" | "states" | "volume") || NODE_SUBRESOURCES.contains(&segment)
 }
 
 #[cfg(test)]
@@ -212,10 +214,10 @@ mod tests {
             ("/v1/nodes/x/history/detail", Route::HistoryRecord(ident("x"), "detail".into())),
             ("/v1/nodes/x/states/power", Route::StateChange(ident("x"), "power".into())),
             ("/v1/nodes/x/states/nope", Route::TooDeep(ident("x"))),
-            ("/v1/nodes/x/nope", Route::NodeRest(ident("x"))),
-            ("/v1/nodes/x/maintenance.json", Route::NodeRest(ident("x"))),
+            ("/v1/nodes/x/nope", Route::UnknownSubresource(ident("x"))),
+            ("/v1/nodes/x/maintenance.json", Route::UnknownSubresource(ident("x"))),
             ("/v1/nodes/srv.json", Route::Node(ident("srv.json"))),
-            ("/v1/ports", Route::Elsewhere("ports")),
+            ("/v1/ports", Route::Unsupported("ports")),
         ] {
             assert_eq!(parse(path, false), Ok(route), "{path}");
         }

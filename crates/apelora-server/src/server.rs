@@ -18,21 +18,21 @@ use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 
 use crate::admission::Admission;
-use crate::api::{self, Api};
 use crate::app::App;
 use crate::auth::{Authenticator, LoginLimit};
 use crate::config::{ClockAndIds, ServerConfig, StartError};
 use crate::listener::Listener;
 use crate::machine_accounts::RefusalLog;
-use crate::maintenance_api::Versions;
+use crate::maintenance_version::Versions;
 use crate::metrics::{self, Metrics};
 use crate::policy::{Policy, PolicyReload};
 use crate::public_address::PublicAddress;
+use crate::request_pipeline::{self, Api};
 use crate::ui::OpenPages;
 use crate::{baremetal, cluster, openapi, reload, ui};
 
 /// Database timeout for `/readyz` and `/metrics`.
-const READY_WAIT: Duration = Duration::from_secs(2);
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The value of the `Server` header.
 const NAME: HeaderValue = HeaderValue::from_static("apelora");
@@ -46,14 +46,18 @@ pub struct Server {
 }
 
 impl Server {
-    /// Binds the address and reads the configured files. `sources` provides the time and new ids.
+    /// Binds the address and reads the configured files. `clock_and_ids` provides the time and new ids.
     ///
     /// # Errors
     /// Fails if the server cannot start with `config`. The message names the wrong setting and says what to
     /// do.
-    pub async fn bind(config: ServerConfig, store: Store, sources: ClockAndIds) -> Result<Self, StartError> {
+    pub async fn bind(
+        config: ServerConfig,
+        store: Store,
+        clock_and_ids: ClockAndIds,
+    ) -> Result<Self, StartError> {
         config.check()?;
-        let authenticator = Authenticator::new(&config.auth, &sources)?;
+        let authenticator = Authenticator::new(&config.auth, &clock_and_ids)?;
         let policy = Policy::load(config.policy.clone(), authenticator.is_one_trust_domain())
             .map_err(StartError::Policy)?;
         for warning in policy.warnings() {
@@ -63,7 +67,7 @@ impl Server {
         let api = Arc::new(Api {
             admission: Admission::new(&config.limits),
             metrics: Metrics::new(store.clone()),
-            app: Arc::new(App::new(store, sources, config.host.clone(), config.settings.clone())),
+            app: Arc::new(App::new(store, clock_and_ids, config.host.clone(), config.settings.clone())),
             authenticator,
             login_limit: LoginLimit::new(config.proxy_headers),
             policy,
@@ -71,12 +75,12 @@ impl Server {
             address: PublicAddress {
                 scheme: listener.scheme(),
                 local: listener.address,
-                fixed: config.public_endpoint.clone(),
+                public_endpoint: config.public_endpoint.clone(),
                 proxy_headers: config.proxy_headers,
             },
             simulation: config.simulation.clone(),
             body_timeout: config.limits.body_timeout,
-            probe: Mutex::new(()),
+            probe_lock: Mutex::new(()),
             refusals: RefusalLog::default(),
         });
         Ok(Self { config, listener, api })
@@ -105,7 +109,7 @@ impl Server {
             () = serving => {}
             () = reload::watch("http_basic_user_file", users, config.limits.reload_interval, || api.authenticator.reload()) => {}
             () = watch_policy(Arc::clone(&api), config.limits.reload_interval) => {}
-            () = prepare(&api) => {}
+            () = log_in_to_keystone(&api) => {}
             () = open_pages.watch(&api.app) => {}
         }
         // A request may still be running after its client disconnected.
@@ -117,8 +121,8 @@ impl Server {
 }
 
 /// Logs in to Keystone before the first request, if Keystone is used. Then waits forever.
-async fn prepare(api: &Api) {
-    if let Some(tokens) = api.authenticator.tokens() {
+async fn log_in_to_keystone(api: &Api) {
+    if let Some(tokens) = api.authenticator.keystone() {
         tokens.log_in().await;
     }
     std::future::pending::<()>().await;
@@ -161,21 +165,22 @@ fn router(api: Arc<Api>, open_pages: Arc<OpenPages>) -> Router {
     let service = json::to_string(&api.versions.service()).unwrap_or_default();
     let apis = cluster.fallback(baremetal::dispatch).with_state(Arc::clone(&api.app));
     let pages = ui::routes(&api, open_pages, apis.clone(), &document);
-    let apis =
-        apis.layer(from_fn_with_state(Arc::clone(&api), api::serve)).layer(from_fn(ui::redirect_browsers));
+    let apis = apis
+        .layer(from_fn_with_state(Arc::clone(&api), request_pipeline::serve))
+        .layer(from_fn(ui::redirect_browsers));
     Router::new()
         .route("/healthz", get(|| async { (StatusCode::OK, "ok\n") }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics_page))
-        .route("/openapi.json", get(move || async move { json_page(document) }))
-        .route("/apelora/v1", get(move || async move { json_page(service) }))
+        .route("/openapi.json", get(move || async move { json_response(document) }))
+        .route("/apelora/v1", get(move || async move { json_response(service) }))
         .with_state(api)
         .merge(apis)
         .merge(pages)
         .layer(from_fn(add_headers))
 }
 
-fn json_page(text: impl IntoResponse) -> Response {
+fn json_response(text: impl IntoResponse) -> Response {
     ([(CONTENT_TYPE, "application/json")], text).into_response()
 }
 
@@ -192,12 +197,12 @@ async fn add_headers(request: Request, next: Next) -> Response {
 
 /// Handles `/readyz`, which reports whether the service can handle requests now.
 async fn ready(State(api): State<Arc<Api>>) -> Response {
-    let asked = async {
+    let query = async {
         // This page needs no authentication, so it is limited to one query at a time.
-        let _alone = api.probe.lock().await;
+        let _guard = api.probe_lock.lock().await;
         api.app.store().ping().await
     };
-    match tokio::time::timeout(READY_WAIT, asked).await {
+    match tokio::time::timeout(READY_TIMEOUT, query).await {
         Ok(Ok(())) => (StatusCode::OK, "ok\n").into_response(),
         Ok(Err(_)) | Err(_) => {
             (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "2")], "the database does not answer\n")
@@ -207,13 +212,13 @@ async fn ready(State(api): State<Arc<Api>>) -> Response {
 }
 
 async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
-    let asked = async {
-        let _alone = api.probe.lock().await;
+    let query = async {
+        let _guard = api.probe_lock.lock().await;
         let store = api.app.store();
         let holds_without_flag = store.holds_without_flag().await.ok();
         (store.entry_counts().await, api.app.snapshot().await, holds_without_flag)
     };
-    let (counts, cluster) = match tokio::time::timeout(READY_WAIT, asked).await {
+    let (counts, cluster) = match tokio::time::timeout(READY_TIMEOUT, query).await {
         Ok((counts, cluster, holds_without_flag)) => {
             if let Some(nodes) = holds_without_flag {
                 api.metrics.holds_without_flag.set(i64::try_from(nodes).unwrap_or(i64::MAX));

@@ -57,8 +57,8 @@ impl fmt::Debug for Tls {
     }
 }
 
-fn acceptor(named: &TlsFiles) -> Result<TlsAcceptor, String> {
-    let TlsFiles { cert, key } = named;
+fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor, String> {
+    let TlsFiles { cert, key } = files;
     let bad_cert = |e: &dyn fmt::Display| format!("tls_cert: cannot use {}: {e}", cert.display());
     let bad_key = |e: &dyn fmt::Display| format!("tls_key: cannot use {}: {e}", key.display());
     let chain = config_files::read(cert).map_err(|e| bad_cert(&e))?;

@@ -10,14 +10,14 @@ use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
 
 /// The number of entries per follow-up query, used when filtering has left the page incomplete.
-const STEP: u32 = 1_000;
+const REFILL_LIMIT: u32 = 1_000;
 
 /// A page of entries, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct EntryPage {
     pub(crate) entries: Vec<EntryWithNode>,
     /// Whether there may be further entries.
-    pub(crate) more: bool,
+    pub(crate) has_more: bool,
 }
 
 /// An entry with its node.
@@ -57,26 +57,28 @@ impl App {
                 other => store_error(other),
             })?;
             let Some(last) = page.last().map(|placed| placed.entry.uuid.to_string()) else {
-                return Ok(EntryPage { entries, more: false });
+                return Ok(EntryPage { entries, has_more: false });
             };
-            let whole = page.len() == query.limit as usize;
+            let is_full = page.len() == query.limit as usize;
             for placed in page {
-                entries.extend(visible(caller, placed).filter(|redacted| redacted.stale || !stale_only));
+                entries.extend(
+                    redact_if_visible(caller, placed).filter(|redacted| redacted.stale || !stale_only),
+                );
                 if entries.len() == limit as usize {
-                    return Ok(EntryPage { entries, more: true });
+                    return Ok(EntryPage { entries, has_more: true });
                 }
             }
-            if !whole {
-                return Ok(EntryPage { entries, more: false });
+            if !is_full {
+                return Ok(EntryPage { entries, has_more: false });
             }
             query.marker = Some(last);
-            query.limit = STEP;
+            query.limit = REFILL_LIMIT;
         }
     }
 }
 
 /// Redacts an entry for the caller. Returns `None` if the caller may not see the entry at all.
-fn visible(caller: &Caller, placed: PlacedEntry) -> Option<EntryWithNode> {
+fn redact_if_visible(caller: &Caller, placed: PlacedEntry) -> Option<EntryWithNode> {
     let PlacedEntry { node, entry } = placed;
     let facts = NodeFacts {
         uuid: node.uuid.clone(),

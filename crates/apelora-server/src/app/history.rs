@@ -2,14 +2,14 @@
 
 use apelora_store::{Direction, HistoryColumn, HistoryQuery, HistoryRecord, StoreError};
 
-use super::{App, Context, store_error};
+use super::{App, RequestContext, store_error};
 use crate::authorise;
 use crate::error::ApiError;
 use crate::route::Ident;
 
 /// The history records of one node, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct HistoryPage {
+pub(crate) struct NodeHistory {
     pub(crate) node_uuid: String,
     pub(crate) records: Vec<RedactedRecord>,
 }
@@ -28,39 +28,39 @@ impl App {
     /// Lists a node's history (GET …/history).
     pub(crate) async fn history(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         sort: (HistoryColumn, Direction),
         marker: Option<String>,
         limit: u32,
-    ) -> Result<HistoryPage, ApiError> {
+    ) -> Result<NodeHistory, ApiError> {
         let row = self.node(cx, ident, cx.rule, &[]).await?;
         let node = row.facts();
         let query = HistoryQuery { sort, marker, limit };
         let records = self.store.history(&node.uuid, &query).await.map_err(|failure| match failure {
-            StoreError::UnknownMarker(marker) => no_record(&marker),
+            StoreError::UnknownMarker(marker) => record_not_found(&marker),
             other => store_error(other),
         })?;
         let reader = authorise::authority(cx.caller, &node).scope;
         let records = records.into_iter().map(|record| redact_record(record, reader)).collect();
-        Ok(HistoryPage { node_uuid: node.uuid, records })
+        Ok(NodeHistory { node_uuid: node.uuid, records })
     }
 
     /// Reads one history record (GET …/history/{record}).
     pub(crate) async fn history_record(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         uuid: &str,
-    ) -> Result<HistoryPage, ApiError> {
+    ) -> Result<NodeHistory, ApiError> {
         let row = self.node(cx, ident, cx.rule, &[]).await?;
         let node = row.facts();
         // Do not query for a text that is not a UUID: it cannot match, and some databases would reject it.
-        let known = crate::node_ident::canonical_uuid(uuid).ok_or_else(|| no_record(uuid))?;
-        let found = self.store.history_record(&node.uuid, &known).await.map_err(store_error)?;
-        let record = found.ok_or_else(|| no_record(uuid))?;
+        let canonical = crate::node_ident::canonical_uuid(uuid).ok_or_else(|| record_not_found(uuid))?;
+        let found = self.store.history_record(&node.uuid, &canonical).await.map_err(store_error)?;
+        let record = found.ok_or_else(|| record_not_found(uuid))?;
         let reader = authorise::authority(cx.caller, &node).scope;
-        Ok(HistoryPage { records: vec![redact_record(record, reader)], node_uuid: node.uuid })
+        Ok(NodeHistory { records: vec![redact_record(record, reader)], node_uuid: node.uuid })
     }
 }
 
@@ -74,7 +74,7 @@ fn redact_record(mut record: HistoryRecord, reader: Option<apelora_maintenance::
     RedactedRecord(record)
 }
 
-fn no_record(uuid: &str) -> ApiError {
+fn record_not_found(uuid: &str) -> ApiError {
     ApiError::not_found(format!("Node history record {uuid} could not be found."))
 }
 
@@ -101,7 +101,7 @@ mod tests {
             duration_seconds: None,
             author_visible_from,
         };
-        let shown = |from, reader| {
+        let shows_author = |from, reader| {
             let redacted = redact_record(record(from), reader);
             assert_eq!(redacted.record().event.as_deref(), Some("text"));
             assert_eq!(redacted.record().user.is_some(), redacted.record().project.is_some());
@@ -109,11 +109,11 @@ mod tests {
         };
         for reader in Scope::ALL {
             // Records written by other services are never redacted.
-            assert!(shown(None, Some(reader)));
+            assert!(shows_author(None, Some(reader)));
             for from in Scope::ALL {
-                assert_eq!(shown(Some(from), Some(reader)), reader >= from, "{from} {reader}");
+                assert_eq!(shows_author(Some(from), Some(reader)), reader >= from, "{from} {reader}");
             }
         }
-        assert!(shown(None, None) && !shown(Some(Scope::Lessee), None));
+        assert!(shows_author(None, None) && !shows_author(Some(Scope::Lessee), None));
     }
 }

@@ -4,7 +4,7 @@ use apelora_maintenance::{Authority, Entry, LockedNode, Operation, Plan, Scope, 
 use apelora_store::{ChangedNode, NodeColumn, NodeKey};
 use uuid::Uuid;
 
-use super::{App, Context, check_access, store_error};
+use super::{App, RequestContext, check_access, store_error};
 use crate::auth::{Caller, CallerKind};
 use crate::authorise::{self, RuleName};
 use crate::error::ApiError;
@@ -43,30 +43,37 @@ impl App {
         caller: &Caller,
         node_uuid: &str,
     ) -> Result<PermittedChanges, ApiError> {
-        let Some(on) = self.read_entries(node_uuid).await? else { return Ok(PermittedChanges::default()) };
-        let authority = authorise::authority(caller, &on.node);
+        let Some(current) = self.read_entries(node_uuid).await? else {
+            return Ok(PermittedChanges::default());
+        };
+        let authority = authorise::authority(caller, &current.node);
         let is_operator = authority.scope == Some(Scope::System);
         let may_add = authority.scope.is_some()
-            && authorise::authorise(caller, authorise::ENTRY_ADD, Some(&on.node)).is_ok();
+            && authorise::authorise(caller, authorise::ENTRY_ADD, Some(&current.node)).is_ok();
         let stamp = self.stamp();
         let may_release = |entry: &Entry| {
             // Releasing another person's power lock requires a note.
             let operation = Operation::Release { entry: entry.uuid, note: Some("preview".to_owned()) };
-            plan_operation(caller, &operation, &on, authorise::MAINTENANCE_CLEAR, &stamp).is_ok()
+            plan_operation(caller, &operation, &current, authorise::MAINTENANCE_CLEAR, &stamp).is_ok()
         };
         Ok(PermittedChanges {
             add: registry::assertable()
-                .filter(|known| may_add && (is_operator || !known.locks_power))
-                .map(|known| known.name)
+                .filter(|entry_type| may_add && (is_operator || !entry_type.locks_power))
+                .map(|entry_type| entry_type.name)
                 .collect(),
-            release: on.entries.iter().filter(|entry| may_release(entry)).map(|entry| entry.uuid).collect(),
+            release: current
+                .entries
+                .iter()
+                .filter(|entry| may_release(entry))
+                .map(|entry| entry.uuid)
+                .collect(),
         })
     }
 
     /// Sets a node's maintenance flag (PUT …/maintenance).
     pub(crate) async fn set_maintenance(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         reason: Option<String>,
     ) -> Result<(), ApiError> {
@@ -75,7 +82,11 @@ impl App {
     }
 
     /// Releases all entries of a node, which clears its flag (DELETE …/maintenance).
-    pub(crate) async fn clear_maintenance(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
+    pub(crate) async fn clear_maintenance(
+        &self,
+        cx: RequestContext<'_>,
+        ident: &Ident,
+    ) -> Result<(), ApiError> {
         self.change_entries(cx, ident, cx.rule, &Operation::ReleaseAll).await.map(drop)
     }
 
@@ -84,7 +95,7 @@ impl App {
     /// Returns the entry, and whether this request created it.
     pub(crate) async fn add_entry(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         operation: &Operation,
     ) -> Result<(NodeEntries, bool), ApiError> {
@@ -101,7 +112,7 @@ impl App {
     /// Releases one entry (DELETE …/maintenance/{entry}).
     pub(crate) async fn release_entry(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         entry: &str,
         note: Option<String>,
@@ -109,7 +120,7 @@ impl App {
         let Some(uuid) = entry_uuid(entry) else {
             // Check access to the node first. Otherwise the error would reveal whether an entry exists.
             self.node(cx, ident, authorise::ENTRY_GET, &[]).await?;
-            return Err(no_entry(entry));
+            return Err(entry_not_found(entry));
         };
         let operation = Operation::Release { entry: uuid, note };
         self.change_entries(cx, ident, authorise::ENTRY_GET, &operation).await.map(drop)
@@ -119,13 +130,17 @@ impl App {
     ///
     /// # Errors
     /// Returns the error that [`Self::clear_maintenance`] would return.
-    pub(crate) async fn check_release(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
-        let on = self.node_with_entries(cx, ident).await?;
-        plan_operation(cx.caller, &Operation::ReleaseAll, &on, cx.rule, &self.stamp()).map(drop)
+    pub(crate) async fn check_release(&self, cx: RequestContext<'_>, ident: &Ident) -> Result<(), ApiError> {
+        let current = self.node_with_entries(cx, ident).await?;
+        plan_operation(cx.caller, &Operation::ReleaseAll, &current, cx.rule, &self.stamp()).map(drop)
     }
 
     /// Lists a node's active entries (GET …/maintenance).
-    pub(crate) async fn entries(&self, cx: Context<'_>, ident: &Ident) -> Result<NodeEntries, ApiError> {
+    pub(crate) async fn entries(
+        &self,
+        cx: RequestContext<'_>,
+        ident: &Ident,
+    ) -> Result<NodeEntries, ApiError> {
         let LockedNode { node, entries } = self.node_with_entries(cx, ident).await?;
         check_access(cx, &ident.text, cx.rule.into(), &node)?;
         let reader = authorise::authority(cx.caller, &node);
@@ -138,22 +153,26 @@ impl App {
     /// Reads one entry (GET …/maintenance/{entry}).
     pub(crate) async fn entry(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         entry: &str,
     ) -> Result<NodeEntries, ApiError> {
         let NodeEntries { node_uuid, entries } = self.entries(cx, ident).await?;
-        let wanted = entry_uuid(entry);
+        let uuid = entry_uuid(entry);
         let found: Vec<_> =
-            entries.into_iter().filter(|redacted| Some(redacted.entry.uuid) == wanted).collect();
-        if found.is_empty() { Err(no_entry(entry)) } else { Ok(NodeEntries { node_uuid, entries: found }) }
+            entries.into_iter().filter(|redacted| Some(redacted.entry.uuid) == uuid).collect();
+        if found.is_empty() {
+            Err(entry_not_found(entry))
+        } else {
+            Ok(NodeEntries { node_uuid, entries: found })
+        }
     }
 
     /// Reads a node with its entries, after checking visibility and policy. It takes no lock.
-    async fn node_with_entries(&self, cx: Context<'_>, ident: &Ident) -> Result<LockedNode, ApiError> {
+    async fn node_with_entries(&self, cx: RequestContext<'_>, ident: &Ident) -> Result<LockedNode, ApiError> {
         let row = self.node(cx, ident, cx.rule, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
-        self.read_entries(uuid).await?.ok_or_else(|| ApiError::no_node(&ident.text))
+        self.read_entries(uuid).await?.ok_or_else(|| ApiError::node_not_found(&ident.text))
     }
 
     async fn read_entries(&self, node_uuid: &str) -> Result<Option<LockedNode>, ApiError> {
@@ -162,7 +181,7 @@ impl App {
 
     async fn change_entries(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         rule: RuleName,
         operation: &Operation,
@@ -170,14 +189,15 @@ impl App {
         let row = self.node(cx, ident, rule, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
-        let governed_by = release_rule(operation, rule);
-        let plan = |on: &LockedNode| plan_operation(cx.caller, operation, on, governed_by, &stamp);
+        let reserved_rule = release_rule(operation, rule);
+        let plan =
+            |current: &LockedNode| plan_operation(cx.caller, operation, current, reserved_rule, &stamp);
         // Callers who may not release the current entries never take the lock.
         if cx.caller.kind == CallerKind::Keystone
             && may_be_blocked(operation)
-            && let Some(on) = self.read_entries(uuid).await?
+            && let Some(current) = self.read_entries(uuid).await?
         {
-            plan(&on)?;
+            plan(&current)?;
         }
         self.change(cx, &ident.text, uuid, rule.into(), &stamp, |locked| Ok(plan(&locked.node)?.into())).await
     }
@@ -200,14 +220,14 @@ fn release_rule(operation: &Operation, rule: RuleName) -> RuleName {
 pub(super) fn plan_operation(
     caller: &Caller,
     operation: &Operation,
-    on: &LockedNode,
-    governed_by: RuleName,
+    current: &LockedNode,
+    reserved_rule: RuleName,
     stamp: &Stamp,
 ) -> Result<Plan, ApiError> {
-    let authority = authorise::authority(caller, &on.node);
-    let mut may_release = |entry: &Entry| authorise::may_release(caller, &on.node, entry, governed_by);
-    let plan = plan(operation, on, &authority, &mut may_release, stamp)?;
-    machine_accounts::check(caller, on, &plan)?;
+    let authority = authorise::authority(caller, &current.node);
+    let mut may_release = |entry: &Entry| authorise::may_release(caller, &current.node, entry, reserved_rule);
+    let plan = plan(operation, current, &authority, &mut may_release, stamp)?;
+    machine_accounts::check(caller, current, &plan)?;
     Ok(plan)
 }
 
@@ -233,7 +253,7 @@ fn entry_uuid(text: &str) -> Option<Uuid> {
     node_ident::canonical_uuid(text)?.parse().ok()
 }
 
-fn no_entry(entry: &str) -> ApiError {
+fn entry_not_found(entry: &str) -> ApiError {
     ApiError::not_found(format!("Maintenance entry {entry} could not be found."))
 }
 

@@ -30,13 +30,14 @@ use crate::{Microversion, node_ident};
 pub(crate) const RETRY_AFTER: u16 = 2;
 
 /// The columns that policy and authority checks need.
-const FACTS: [NodeColumn; 4] = [NodeColumn::Uuid, NodeColumn::Name, NodeColumn::Owner, NodeColumn::Lessee];
+const FACT_COLUMNS: [NodeColumn; 4] =
+    [NodeColumn::Uuid, NodeColumn::Name, NodeColumn::Owner, NodeColumn::Lessee];
 
 /// The application behind the API.
 #[derive(Debug, Clone)]
 pub(crate) struct App {
     store: Store,
-    sources: ClockAndIds,
+    clock_and_ids: ClockAndIds,
     host: String,
     settings: Vec<SettingStatus>,
     has_majority: bool,
@@ -44,7 +45,7 @@ pub(crate) struct App {
 
 /// The caller of a request, the negotiated version and the policy rule of the endpoint.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Context<'a> {
+pub(crate) struct RequestContext<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) rule: RuleName,
     pub(crate) version: Microversion,
@@ -53,11 +54,11 @@ pub(crate) struct Context<'a> {
 impl App {
     pub(crate) fn new(
         store: Store,
-        sources: ClockAndIds,
+        clock_and_ids: ClockAndIds,
         host: String,
         settings: Vec<SettingStatus>,
     ) -> Self {
-        Self { store, sources, host, settings, has_majority: true }
+        Self { store, clock_and_ids, host, settings, has_majority: true }
     }
 
     /// Returns a read-only `App` with the last known data, if the database has lost quorum.
@@ -77,7 +78,7 @@ impl App {
 
     /// Returns the time in UTC.
     pub(crate) fn now(&self) -> time::PrimitiveDateTime {
-        self.sources.now()
+        self.clock_and_ids.now()
     }
 
     /// Returns this service's name.
@@ -92,35 +93,40 @@ impl App {
 
     /// Returns a new id.
     pub(crate) fn new_id(&self) -> uuid::Uuid {
-        self.sources.new_id()
+        self.clock_and_ids.new_id()
     }
 
     /// Generates the timestamp and the ids for one change.
     ///
     /// They are generated before the node is locked, so that a retried transaction writes identical rows.
     pub(crate) fn stamp(&self) -> Stamp {
-        Stamp::new(self.sources.new_id(), self.sources.new_id(), self.sources.now(), self.host.clone())
+        Stamp::new(
+            self.clock_and_ids.new_id(),
+            self.clock_and_ids.new_id(),
+            self.clock_and_ids.now(),
+            self.host.clone(),
+        )
     }
 
     /// Reads columns of a node, after checking visibility and policy.
     pub(crate) async fn node(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
-        needs: impl Into<RequiredRules<'_>>,
+        rules: impl Into<RequiredRules<'_>>,
         columns: &[NodeColumn],
     ) -> Result<NodeRow, ApiError> {
-        let needs = needs.into();
-        let mut wanted = FACTS.to_vec();
-        wanted.extend_from_slice(columns);
-        let mut found = self.look_up(&ident.text, cx.version, &wanted).await?;
-        let mut shown = ident.text.clone();
+        let rules = rules.into();
+        let mut all_columns = FACT_COLUMNS.to_vec();
+        all_columns.extend_from_slice(columns);
+        let mut found = self.look_up(&ident.text, cx.version, &all_columns).await?;
+        let mut tried_ident = ident.text.clone();
         if found.is_none() && ident.json_suffix {
-            shown.push_str(".json");
-            found = self.look_up(&shown, cx.version, &wanted).await?;
+            tried_ident.push_str(".json");
+            found = self.look_up(&tried_ident, cx.version, &all_columns).await?;
         }
-        let Some(row) = found else { return Err(ApiError::no_node(&shown)) };
-        check_access(cx, &shown, needs, &row.facts())?;
+        let Some(row) = found else { return Err(ApiError::node_not_found(&tried_ident)) };
+        check_access(cx, &tried_ident, rules, &row.facts())?;
         Ok(row)
     }
 
@@ -139,10 +145,10 @@ impl App {
     /// Policy is checked again on the locked row. Then `decide` computes the change from this row.
     async fn change(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &str,
         uuid: &str,
-        needs: RequiredRules<'_>,
+        rules: RequiredRules<'_>,
         stamp: &Stamp,
         mut decide: impl FnMut(&LockedRow) -> Result<NodeChange, ApiError> + Send,
     ) -> Result<ChangedNode, ApiError> {
@@ -150,15 +156,15 @@ impl App {
         let outcome = self
             .store
             .change_node(&key, stamp, |locked| {
-                check_access(cx, ident, needs, &locked.node.node)?;
+                check_access(cx, ident, rules, &locked.node.node)?;
                 decide(locked)
             })
             .await;
         match outcome {
             Ok(changed) => Ok(changed),
-            Err(ChangeError::NotFound) => Err(ApiError::no_node(ident)),
+            Err(ChangeError::NotFound) => Err(ApiError::node_not_found(ident)),
             Err(ChangeError::Refused(refusal)) => Err(refusal),
-            Err(ChangeError::Reserved { by }) => Err(ApiError::Reserved { uuid: uuid.to_owned(), by }),
+            Err(ChangeError::Reserved { by }) => Err(ApiError::Reserved { uuid: uuid.to_owned(), host: by }),
             Err(other) => Err(change_error(other, uuid)),
         }
     }
@@ -166,13 +172,14 @@ impl App {
 
 /// Checks the policy rules for a node. Callers who may not see the node get a 404.
 fn check_access(
-    cx: Context<'_>,
+    cx: RequestContext<'_>,
     ident: &str,
-    needs: RequiredRules<'_>,
+    rules: RequiredRules<'_>,
     node: &NodeFacts,
 ) -> Result<(), ApiError> {
-    authorise::authorise(cx.caller, authorise::NODE_GET, Some(node)).map_err(|_| ApiError::no_node(ident))?;
-    needs.check(cx.caller, node)
+    authorise::authorise(cx.caller, authorise::NODE_GET, Some(node))
+        .map_err(|_| ApiError::node_not_found(ident))?;
+    rules.check(cx.caller, node)
 }
 
 /// Converts a node's UUID or name to a lookup key. `None` if `ident` cannot match any node.
@@ -183,7 +190,7 @@ fn key(ident: &str, version: Microversion) -> Result<Option<NodeKey>, ApiError> 
     if let Some(uuid) = node_ident::canonical_uuid(ident) {
         return Ok(Some(NodeKey::Uuid(uuid)));
     }
-    if !node_ident::names_exist(version) || node_ident::is_uuid_like(ident) {
+    if !node_ident::supports_names(version) || node_ident::is_uuid_like(ident) {
         return Ok(None);
     }
     if !node_ident::is_valid_name(ident, version) {
@@ -196,7 +203,7 @@ fn key(ident: &str, version: Microversion) -> Result<Option<NodeKey>, ApiError> 
 #[expect(clippy::needless_pass_by_value, reason = "handed to map_err")]
 pub(crate) fn store_error(failure: StoreError) -> ApiError {
     match &failure {
-        StoreError::UnknownMarker(marker) => ApiError::no_node(marker),
+        StoreError::UnknownMarker(marker) => ApiError::node_not_found(marker),
         StoreError::Unavailable(cause) => {
             error!(?cause, "the database is not available");
             ApiError::unavailable(failure.to_string(), RETRY_AFTER)

@@ -4,29 +4,30 @@ use apelora_maintenance::{LockedNode, NodeFacts, Operation, plan};
 use apelora_store::{LockedRow, NodeChange, NodeColumn, NodeFilter, NodePatch, NodeQuery, NodeRow};
 
 use super::maintenance::plan_operation;
-use super::{App, Context, change_error, store_error};
+use super::{App, RequestContext, change_error, store_error};
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
 use crate::node::create::NewNode;
 use crate::node::patch::Patch;
-use crate::node::rules;
+use crate::node::state_rules;
 use crate::route::Ident;
 
 impl App {
-    /// Returns a page of the nodes that the caller may see. `asked` is the project that the caller filters by.
+    /// Returns a page of the nodes that the caller may see. `project_filter` is the project that the caller filters by.
     pub(crate) async fn nodes(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         mut query: NodeQuery,
-        asked: Option<&str>,
+        project_filter: Option<&str>,
     ) -> Result<Vec<NodeRow>, ApiError> {
-        let visible_nodes = authorise::visible_nodes(cx.caller, cx.rule, authorise::NODE_LIST, asked)?;
+        let visible_nodes =
+            authorise::visible_nodes(cx.caller, cx.rule, authorise::NODE_LIST, project_filter)?;
         // Owner and lessee determine which fields the caller may see.
         query.columns.extend([NodeColumn::Owner, NodeColumn::Lessee]);
         if let VisibleNodes::Project(project) = visible_nodes {
             if let Some(marker) = &query.marker {
-                let row = self.look_up(marker, cx.version, &super::FACTS).await?;
-                let node = row.ok_or_else(|| ApiError::no_node(marker))?.facts();
+                let row = self.look_up(marker, cx.version, &super::FACT_COLUMNS).await?;
+                let node = row.ok_or_else(|| ApiError::node_not_found(marker))?.facts();
                 super::check_access(cx, marker, RequiredRules::All(&[]), &node)?;
             }
             query.filters.push(NodeFilter::project(&project));
@@ -35,23 +36,27 @@ impl App {
     }
 
     /// Creates a node (POST /v1/nodes).
-    pub(crate) async fn create_node(&self, cx: Context<'_>, new: &NewNode) -> Result<NodeRow, ApiError> {
+    pub(crate) async fn create_node(
+        &self,
+        cx: RequestContext<'_>,
+        new: &NewNode,
+    ) -> Result<NodeRow, ApiError> {
         if let Some(ironic) = self.store.ironic_url() {
             return Err(ApiError::conflict(format!(
                 "Ironic manages the nodes of this database. Create the node there: POST {ironic}/v1/nodes. Apelora \
                  sees it at once"
             )));
         }
-        let owner = authorise::owner_at_creation(cx.caller, cx.rule, new.owner.clone())?;
+        let owner = authorise::new_node_owner(cx.caller, cx.rule, new.owner.clone())?;
         let parent = self.parent(cx, new.parent.as_deref()).await?;
-        let uuid = new.uuid().map_or_else(|| self.sources.new_id().to_string(), str::to_owned);
-        let fields = new.complete(&uuid, owner, parent)?;
+        let uuid = new.uuid().map_or_else(|| self.clock_and_ids.new_id().to_string(), str::to_owned);
+        let fields = new.with_defaults(&uuid, owner, parent)?;
         let stamp = self.stamp();
         let first_entry = if new.maintenance {
             let facts = NodeRow::from_cells(fields.cells().iter().cloned()).facts();
             let authority = authorise::authority(cx.caller, &facts);
-            let on = LockedNode { node: facts, entries: Vec::new() };
-            Some(plan(&Operation::SetFlag, &on, &authority, &mut |_| false, &stamp)?)
+            let empty_node = LockedNode { node: facts, entries: Vec::new() };
+            Some(plan(&Operation::SetFlag, &empty_node, &authority, &mut |_| false, &stamp)?)
         } else {
             None
         };
@@ -64,35 +69,35 @@ impl App {
     /// Updates a node (PATCH /v1/nodes/{ident}).
     pub(crate) async fn update_node(
         &self,
-        cx: Context<'_>,
+        cx: RequestContext<'_>,
         ident: &Ident,
         patch: &Patch,
     ) -> Result<NodeRow, ApiError> {
         let rules = patch.rules(cx.rule);
-        let needs = RequiredRules::All(&rules);
-        let row = self.node(cx, ident, needs, NodeColumn::ALL).await?;
+        let required = RequiredRules::All(&rules);
+        let row = self.node(cx, ident, required, NodeColumn::ALL).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let parent = self.parent(cx, patch.parent()).await?;
         // Report errors in the patch itself before waiting for the lock.
         patch.apply(&row, &ident.text)?;
         let stamp = self.stamp();
         let changed = self
-            .change(cx, &ident.text, uuid, needs, &stamp, |locked| {
-                let mut effect = patch.apply(&locked.row, &ident.text)?;
-                if effect.fields.get(NodeColumn::Owner).is_some() {
+            .change(cx, &ident.text, uuid, required, &stamp, |locked| {
+                let mut changes = patch.apply(&locked.row, &ident.text)?;
+                if changes.fields.get(NodeColumn::Owner).is_some() {
                     check_new_owner(cx, locked)?;
                 }
                 if let Some(parent) = &parent {
-                    effect.fields.set(NodeColumn::ParentNode, parent.as_str());
+                    changes.fields.set(NodeColumn::ParentNode, parent.as_str());
                 }
-                let mut change = match effect.maintenance {
+                let mut change = match changes.maintenance {
                     Some(flag) => {
                         let operation = if flag { Operation::SetFlag } else { Operation::ReleaseAll };
                         plan_operation(cx.caller, &operation, &locked.node, cx.rule, &stamp)?.into()
                     }
                     None => NodeChange::default(),
                 };
-                change.fields = effect.fields;
+                change.fields = changes.fields;
                 Ok(change)
             })
             .await?;
@@ -100,13 +105,13 @@ impl App {
     }
 
     /// Deletes a node (DELETE /v1/nodes/{ident}).
-    pub(crate) async fn delete_node(&self, cx: Context<'_>, ident: &Ident) -> Result<(), ApiError> {
-        let needs = RequiredRules::Either(cx.rule, authorise::NODE_DELETE_OWN);
-        let row = self.node(cx, ident, needs, &[]).await?;
+    pub(crate) async fn delete_node(&self, cx: RequestContext<'_>, ident: &Ident) -> Result<(), ApiError> {
+        let required = RequiredRules::Either(cx.rule, authorise::NODE_DELETE_OWN);
+        let row = self.node(cx, ident, required, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
-        self.change(cx, &ident.text, uuid, needs, &stamp, |locked| {
-            rules::check_deletable(&locked.row)?;
+        self.change(cx, &ident.text, uuid, required, &stamp, |locked| {
+            state_rules::check_deletable(&locked.row)?;
             let plan = plan_operation(cx.caller, &Operation::DeleteNode, &locked.node, cx.rule, &stamp)?;
             Ok(NodeChange { fields: NodePatch::new(), remove_node: true, ..plan.into() })
         })
@@ -123,9 +128,9 @@ impl App {
     }
 
     /// Returns the UUID of the parent node, if the request names one.
-    async fn parent(&self, cx: Context<'_>, ident: Option<&str>) -> Result<Option<String>, ApiError> {
+    async fn parent(&self, cx: RequestContext<'_>, ident: Option<&str>) -> Result<Option<String>, ApiError> {
         let Some(ident) = ident else { return Ok(None) };
-        let row = self.look_up(ident, cx.version, &super::FACTS).await?;
+        let row = self.look_up(ident, cx.version, &super::FACT_COLUMNS).await?;
         let visible =
             |facts: &NodeFacts| authorise::authorise(cx.caller, authorise::NODE_GET, Some(facts)).is_ok();
         row.map(|row| row.facts()).filter(visible).map(|facts| Some(facts.uuid)).ok_or_else(|| {
@@ -140,9 +145,9 @@ impl App {
 /// instance.
 ///
 /// Source: Ironic's handler for PATCH of a node.
-fn check_new_owner(cx: Context<'_>, locked: &LockedRow) -> Result<(), ApiError> {
+fn check_new_owner(cx: RequestContext<'_>, locked: &LockedRow) -> Result<(), ApiError> {
     let state = locked.row.text(NodeColumn::ProvisionState).unwrap_or_default();
-    if state != rules::IN_USE {
+    if state != state_rules::IN_USE {
         return Ok(());
     }
     let node = &locked.node.node;

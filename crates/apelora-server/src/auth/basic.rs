@@ -27,11 +27,11 @@ use crate::error::ApiError;
 /// Maximum length of a password in bytes. bcrypt ignores the rest, so longer ones are refused.
 const PASSWORD_MAX: usize = 72;
 /// Maximum number of concurrent password checks.
-const CHECKS: usize = 4;
+const CONCURRENT_CHECKS: usize = 4;
 /// How long a password check may wait for a free slot.
-const CHECK_WAIT: Duration = Duration::from_secs(5);
+const CHECK_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a correct password is cached.
-const CACHE_TIME: Duration = Duration::from_secs(60);
+const CACHE_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of cached passwords.
 const CACHE_MAX: usize = 1_024;
 
@@ -41,24 +41,24 @@ pub(crate) struct BasicAuth {
     users: RwLock<Arc<Users>>,
     key: hmac::Key,
     cached: RwLock<HashMap<[u8; 32], Instant>>,
-    checks: Semaphore,
+    check_slots: Semaphore,
 }
 
 /// The credentials in an `Authorization` header.
-struct Credentials {
+struct BasicCredentials {
     user: String,
     password: Zeroizing<Vec<u8>>,
 }
 
 impl BasicAuth {
-    pub(crate) fn open(path: &Path, sources: &ClockAndIds) -> Result<Self, String> {
-        let key: Vec<u8> = (0..4).flat_map(|_| sources.new_id().into_bytes()).collect();
+    pub(crate) fn open(path: &Path, clock_and_ids: &ClockAndIds) -> Result<Self, String> {
+        let key: Vec<u8> = (0..4).flat_map(|_| clock_and_ids.new_id().into_bytes()).collect();
         Ok(Self {
-            users: RwLock::new(Arc::new(read(path)?)),
+            users: RwLock::new(Arc::new(read_users(path)?)),
             path: path.to_owned(),
             key: hmac::Key::new(hmac::HMAC_SHA256, &key),
             cached: RwLock::default(),
-            checks: Semaphore::new(CHECKS),
+            check_slots: Semaphore::new(CONCURRENT_CHECKS),
         })
     }
 
@@ -67,7 +67,7 @@ impl BasicAuth {
     }
 
     pub(crate) fn reload(&self) -> Result<(), String> {
-        let users = Arc::new(read(&self.path)?);
+        let users = Arc::new(read_users(&self.path)?);
         *self.users.write().unwrap_or_else(PoisonError::into_inner) = users;
         Ok(())
     }
@@ -78,34 +78,36 @@ impl BasicAuth {
         parts: &request::Parts,
         limit: &LoginLimit,
     ) -> Result<String, ApiError> {
-        let Credentials { user, password } = credentials(&parts.headers)?;
+        let BasicCredentials { user, password } = parse_credentials(&parts.headers)?;
         let users = Arc::clone(&self.users.read().unwrap_or_else(PoisonError::into_inner));
         // Checking an unknown user takes as long as checking a known one.
-        let known = users.get(&user);
-        let Some(hash) = known.or_else(|| users.values().next()).cloned() else {
+        let user_hash = users.get(&user);
+        let Some(hash) = user_hash.or_else(|| users.values().next()).cloned() else {
             return Err(wrong_credentials());
         };
         if password.len() > PASSWORD_MAX || password.contains(&0) {
             return Err(wrong_credentials());
         }
         let digest = self.digest(&user, &hash, &password);
-        if known.is_some() && self.is_cached(&digest) {
+        if user_hash.is_some() && self.is_cached(&digest) {
             return Ok(user);
         }
-        let client = limit.client(parts);
+        let client = limit.client_address(parts);
         limit.check(client, &user).map_err(|wait| {
             let text = "Too many wrong passwords for this user. Please retry later";
             let seconds = u16::try_from(wait.as_secs() + 1).unwrap_or(u16::MAX);
             ApiError::retry_later(StatusCode::TOO_MANY_REQUESTS, text, seconds)
         })?;
         let busy = || ApiError::unavailable("Too many password checks are pending. Please retry", 2);
-        let permit = tokio::time::timeout(CHECK_WAIT, self.checks.acquire()).await.map_err(|_| busy())?;
+        let permit = tokio::time::timeout(CHECK_QUEUE_TIMEOUT, self.check_slots.acquire())
+            .await
+            .map_err(|_| busy())?;
         let _permit = permit.map_err(|_| busy())?;
         let matches =
             tokio::task::spawn_blocking(move || bcrypt::verify(password.as_slice(), &hash).unwrap_or(false))
                 .await;
-        if known.is_none() || !matches.unwrap_or(false) {
-            limit.count(client, &user);
+        if user_hash.is_none() || !matches.unwrap_or(false) {
+            limit.record_failure(client, &user);
             return Err(wrong_credentials());
         }
         self.cache(digest);
@@ -137,7 +139,7 @@ impl BasicAuth {
             cached.retain(|_, until| now < *until);
         }
         if cached.len() < CACHE_MAX {
-            cached.insert(digest, now + CACHE_TIME);
+            cached.insert(digest, now + CACHE_TTL);
         }
     }
 }
@@ -148,32 +150,32 @@ impl fmt::Debug for BasicAuth {
     }
 }
 
-fn read(path: &Path) -> Result<Users, String> {
+fn read_users(path: &Path) -> Result<Users, String> {
     let text = String::from_utf8(config_files::read(path)?)
         .map_err(|_| format!("{}: it is not UTF-8 text", path.display()))?;
     htpasswd::parse(&text).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-fn credentials(headers: &HeaderMap) -> Result<Credentials, ApiError> {
-    let bad = |message: String| ApiError::Authentication { status: StatusCode::BAD_REQUEST, message };
+fn parse_credentials(headers: &HeaderMap) -> Result<BasicCredentials, ApiError> {
+    let bad_request = |message: String| ApiError::Authentication { status: StatusCode::BAD_REQUEST, message };
     let Some(header) = headers.get(AUTHORIZATION) else {
         let message = "Authorization required".to_owned();
         return Err(ApiError::Authentication { status: StatusCode::UNAUTHORIZED, message });
     };
     let header = String::from_utf8_lossy(header.as_bytes());
     let Some((scheme, token)) = header.trim().split_once(char::is_whitespace) else {
-        return Err(bad("Could not parse Authorization header".to_owned()));
+        return Err(bad_request("Could not parse Authorization header".to_owned()));
     };
     if !scheme.eq_ignore_ascii_case("basic") {
-        return Err(bad(format!("Unsupported authorization type \"{scheme}\"")));
+        return Err(bad_request(format!("Unsupported authorization type \"{scheme}\"")));
     }
     let decoded = STANDARD.decode(token.trim()).ok().map(Zeroizing::new);
     let parts = decoded.and_then(|bytes| {
         let colon = bytes.iter().position(|b| *b == b':')?;
         let user = std::str::from_utf8(bytes.get(..colon)?).ok()?.to_owned();
-        Some(Credentials { user, password: Zeroizing::new(bytes.get(colon + 1..)?.to_vec()) })
+        Some(BasicCredentials { user, password: Zeroizing::new(bytes.get(colon + 1..)?.to_vec()) })
     });
-    parts.ok_or_else(|| bad("Could not decode authorization token".to_owned()))
+    parts.ok_or_else(|| bad_request("Could not decode authorization token".to_owned()))
 }
 
 fn wrong_credentials() -> ApiError {
@@ -192,7 +194,7 @@ mod tests {
         if let Some(value) = value {
             headers.insert(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
         }
-        credentials(&headers).map(|c| c.user).map_err(|e| match e {
+        parse_credentials(&headers).map(|c| c.user).map_err(|e| match e {
             ApiError::Authentication { status, message } => (status.as_u16(), message),
             other => panic!("{other:?}"),
         })

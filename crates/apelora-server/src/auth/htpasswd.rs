@@ -24,19 +24,21 @@ pub(crate) fn parse(text: &str) -> Result<Users, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let at = i + 1;
+        let line_number = i + 1;
         let Some((user, hash)) = line.split_once(':') else {
-            return Err(format!("line {at} has no colon: write user:hash"));
+            return Err(format!("line {line_number} has no colon: write user:hash"));
         };
         if user.is_empty() || user.chars().count() > USER_MAX || user.chars().any(char::is_control) {
-            return Err(format!("line {at}: a user name has 1 to {USER_MAX} printable characters"));
+            return Err(format!("line {line_number}: a user name has 1 to {USER_MAX} printable characters"));
         }
         if RESERVED_USERS.iter().any(|reserved| reserved.eq_ignore_ascii_case(user)) {
-            return Err(format!("line {at}: the service itself acts as '{user}', choose another name"));
+            return Err(format!(
+                "line {line_number}: the service itself acts as '{user}', choose another name"
+            ));
         }
         if !is_bcrypt(hash) {
             return Err(format!(
-                "line {at}: the hash of user '{}' is not bcrypt ($2y$, $2a$ or $2b$): make it with htpasswd -B",
+                "line {line_number}: the hash of user '{}' is not bcrypt ($2y$, $2a$ or $2b$): make it with htpasswd -B",
                 user.escape_debug()
             ));
         }

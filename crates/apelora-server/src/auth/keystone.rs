@@ -19,7 +19,7 @@ const STORAGE_TOKEN: HeaderName = HeaderName::from_static("x-storage-token");
 const SERVICE_TOKEN: HeaderName = HeaderName::from_static("x-service-token");
 
 /// Timeout for a validation in seconds. It is longer than the validator's own timeouts.
-const DECISION_SECS: u64 = 60;
+const TIMEOUT_SECS: u64 = 60;
 
 /// Validates the tokens of requests.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl TokenAuth {
     }
 
     /// Returns a 401 error that tells the client where to get a token.
-    pub(crate) fn refusal(&self) -> ApiError {
+    pub(crate) fn token_required(&self) -> ApiError {
         ApiError::TokenRequired { uri: self.public_url.clone() }
     }
 
@@ -73,42 +73,42 @@ impl TokenAuth {
         parts: &request::Parts,
         now: OffsetDateTime,
     ) -> Result<Identity, (AuthFailure, ApiError)> {
-        let refused = || (AuthFailure::InvalidCredentials, self.refusal());
-        let raw = if parts.headers.contains_key(TOKEN) { TOKEN } else { STORAGE_TOKEN };
-        let token = header(&parts.headers, &raw).ok_or_else(refused)?;
-        let token = Token::read(token).map_err(|_| refused())?;
+        let unauthorized = || (AuthFailure::InvalidCredentials, self.token_required());
+        let header_name = if parts.headers.contains_key(TOKEN) { TOKEN } else { STORAGE_TOKEN };
+        let token = single_header(&parts.headers, &header_name).ok_or_else(unauthorized)?;
+        let token = Token::read(token).map_err(|_| unauthorized())?;
         // An empty service token counts as missing.
         let service_token = if parts.headers.get_all(SERVICE_TOKEN).iter().all(http::HeaderValue::is_empty) {
             None
         } else {
-            let value = header(&parts.headers, &SERVICE_TOKEN).ok_or_else(refused)?;
-            Some(Token::read(value).map_err(|_| refused())?)
+            let value = single_header(&parts.headers, &SERVICE_TOKEN).ok_or_else(unauthorized)?;
+            Some(Token::read(value).map_err(|_| unauthorized())?)
         };
         // Use the path that the router sees. Otherwise another spelling could bypass an access rule.
-        let path = route::decoded(parts.uri.path());
-        let question = AuthRequest {
+        let path = route::decode_path(parts.uri.path());
+        let auth_request = AuthRequest {
             token: &token,
             service_token: service_token.as_ref(),
             method: parts.method.as_str(),
             path: &path,
         };
-        self.validator.validate(&question, now, deadline()).await.map_err(|why| match &why {
-            Refusal::Invalid(_) => refused(),
+        self.validator.validate(&auth_request, now, deadline()).await.map_err(|error| match &error {
+            Refusal::Invalid(_) => unauthorized(),
             Refusal::Unavailable { .. } | Refusal::OwnCredentials { .. } => {
-                let seconds = why.retry_after().map_or(1, |after| after.as_secs().max(1));
+                let seconds = error.retry_after().map_or(1, |after| after.as_secs().max(1));
                 let retry_after = u16::try_from(seconds).unwrap_or(u16::MAX);
-                (AuthFailure::Undecided(why.code()), ApiError::NoDecision { retry_after })
+                (AuthFailure::Undecided(error.code()), ApiError::KeystoneUnavailable { retry_after })
             }
         })
     }
 }
 
 fn deadline() -> Instant {
-    Instant::now() + std::time::Duration::from_secs(DECISION_SECS)
+    Instant::now() + std::time::Duration::from_secs(TIMEOUT_SECS)
 }
 
 /// Returns the value of the header `name`, or `None` if the header is missing or repeated.
-fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a [u8]> {
+fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a [u8]> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
         (Some(value), None) => Some(value.as_bytes()),

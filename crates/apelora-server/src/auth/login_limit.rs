@@ -13,7 +13,7 @@ use crate::listener::ConnectionInfo;
 /// Number of wrong passwords that a client may send for one user before it is throttled.
 const BURST: u32 = 10;
 /// The interval between the attempts of a throttled client.
-const PAUSE: Duration = Duration::from_secs(6);
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(6);
 /// Number of counters in the hash table. A collision only causes earlier throttling.
 const COUNTERS: usize = 4_096;
 
@@ -26,7 +26,7 @@ pub(crate) struct LoginLimit {
     proxy_headers: bool,
     hasher: RandomState,
     /// For each counter, the time at which it will have decayed to zero.
-    forgotten_at: Mutex<Vec<Option<Instant>>>,
+    expires_at: Mutex<Vec<Option<Instant>>>,
 }
 
 /// The header in which a proxy passes on the client's address.
@@ -35,11 +35,11 @@ const FORWARDED_FOR: &str = "x-forwarded-for";
 impl LoginLimit {
     /// Creates a rate limiter with all counters at zero.
     pub(crate) fn new(proxy_headers: bool) -> Self {
-        Self { proxy_headers, hasher: RandomState::new(), forgotten_at: Mutex::new(vec![None; COUNTERS]) }
+        Self { proxy_headers, hasher: RandomState::new(), expires_at: Mutex::new(vec![None; COUNTERS]) }
     }
 
     /// Returns the address of the client that sent a request.
-    pub(crate) fn client(&self, parts: &Parts) -> Option<IpAddr> {
+    pub(crate) fn client_address(&self, parts: &Parts) -> Option<IpAddr> {
         let peer = || parts.extensions.get::<ConnectionInfo>().map(|connection| connection.peer);
         if !self.proxy_headers {
             return peer();
@@ -56,28 +56,28 @@ impl LoginLimit {
     /// If the client is throttled, returns how long it must wait.
     pub(crate) fn check(&self, client: Option<IpAddr>, user: &str) -> Result<(), Duration> {
         let now = Instant::now();
-        let left = self.with_counter(client, user, |at| at.map_or(Duration::ZERO, |at| at - now));
-        match left.checked_sub(PAUSE * (BURST - 1)) {
+        let remaining = self.with_counter(client, user, |at| at.map_or(Duration::ZERO, |at| at - now));
+        match remaining.checked_sub(ATTEMPT_INTERVAL * (BURST - 1)) {
             Some(wait) if !wait.is_zero() => Err(wait),
             _ => Ok(()),
         }
     }
 
     /// Counts a wrong password.
-    pub(crate) fn count(&self, client: Option<IpAddr>, user: &str) {
+    pub(crate) fn record_failure(&self, client: Option<IpAddr>, user: &str) {
         let now = Instant::now();
-        self.with_counter(client, user, |at| *at = Some(at.map_or(now, |at| at.max(now)) + PAUSE));
+        self.with_counter(client, user, |at| *at = Some(at.map_or(now, |at| at.max(now)) + ATTEMPT_INTERVAL));
     }
 
     fn with_counter<T>(
         &self,
         client: Option<IpAddr>,
         user: &str,
-        use_it: impl FnOnce(&mut Option<Instant>) -> T,
+        action: impl FnOnce(&mut Option<Instant>) -> T,
     ) -> T {
         let hash = usize::try_from(self.hasher.hash_one((client, user)) % COUNTERS as u64).unwrap_or(0);
-        let mut counters = self.forgotten_at.lock().unwrap_or_else(PoisonError::into_inner);
-        use_it(&mut counters[hash])
+        let mut counters = self.expires_at.lock().unwrap_or_else(PoisonError::into_inner);
+        action(&mut counters[hash])
     }
 }
 
@@ -95,22 +95,22 @@ mod tests {
         let client = Some(IpAddr::V4(Ipv4Addr::LOCALHOST));
         for _ in 0..BURST {
             limit.check(client, "ada").unwrap();
-            limit.count(client, "ada");
+            limit.record_failure(client, "ada");
         }
-        assert_eq!(limit.check(client, "ada"), Err(PAUSE));
+        assert_eq!(limit.check(client, "ada"), Err(ATTEMPT_INTERVAL));
         assert_eq!(
             limit.check(Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1))), "ada"),
             Ok(()),
             "from elsewhere"
         );
-        advance(PAUSE).await;
+        advance(ATTEMPT_INTERVAL).await;
         limit.check(client, "ada").unwrap();
-        limit.count(client, "ada");
-        assert_eq!(limit.check(client, "ada"), Err(PAUSE));
-        advance(PAUSE * BURST).await;
+        limit.record_failure(client, "ada");
+        assert_eq!(limit.check(client, "ada"), Err(ATTEMPT_INTERVAL));
+        advance(ATTEMPT_INTERVAL * BURST).await;
         for _ in 0..BURST {
             limit.check(client, "ada").unwrap();
-            limit.count(client, "ada");
+            limit.record_failure(client, "ada");
         }
         limit.check(client, "ada").unwrap_err();
     }
@@ -119,7 +119,10 @@ mod tests {
     fn a_proxy_names_the_client_if_it_is_believed() {
         let request = http::Request::builder().header(FORWARDED_FOR, "10.0.0.1, 10.0.0.2");
         let (parts, ()) = request.header(FORWARDED_FOR, "10.0.0.3, 10.0.0.4").body(()).unwrap().into_parts();
-        assert_eq!(LoginLimit::new(true).client(&parts), Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 4))));
-        assert_eq!(LoginLimit::new(false).client(&parts), None);
+        assert_eq!(
+            LoginLimit::new(true).client_address(&parts),
+            Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 4)))
+        );
+        assert_eq!(LoginLimit::new(false).client_address(&parts), None);
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Caller {
     pub(crate) creds: Creds,
     pub(crate) rules: Arc<Rules>,
     /// The settings that define who counts as an operator.
-    pub(crate) operators: Arc<AuthoritySettings>,
+    pub(crate) authority_settings: Arc<AuthoritySettings>,
 }
 
 /// How a caller was authenticated.
@@ -53,21 +53,21 @@ pub(crate) enum CallerKind {
 }
 
 impl Caller {
-    fn new(kind: CallerKind, who: &Identity, policy: &Policy) -> Self {
-        let operators = policy.authority();
+    fn new(kind: CallerKind, identity: &Identity, policy: &Policy) -> Self {
+        let authority_settings = policy.authority();
         Self {
-            user: who.user_id.clone().unwrap_or_default(),
-            name: who.user_id.clone().unwrap_or_default(),
-            project: who.project_id.clone().unwrap_or_default(),
+            user: identity.user_id.clone().unwrap_or_default(),
+            name: identity.user_id.clone().unwrap_or_default(),
+            project: identity.project_id.clone().unwrap_or_default(),
             kind,
-            creds: Creds::of(who, operators.elevated_service_project.as_deref()),
+            creds: Creds::of(identity, authority_settings.elevated_service_project.as_deref()),
             rules: policy.rules(),
-            operators,
+            authority_settings,
         }
     }
 
     /// Creates a caller with full access, for authentication modes that give all users the same rights.
-    fn named(kind: CallerKind, user: &str, policy: &Policy) -> Self {
+    fn with_full_access(kind: CallerKind, user: &str, policy: &Policy) -> Self {
         Self::new(kind, &Identity { user_id: Some(user.to_owned()), ..Identity::default() }, policy)
     }
 
@@ -75,7 +75,7 @@ impl Caller {
     #[cfg(test)]
     pub(crate) fn operator() -> Self {
         let policy = Policy::load(crate::PolicyFiles::default(), true).unwrap();
-        Self::named(CallerKind::NoAuth, NOAUTH_USER, &policy)
+        Self::with_full_access(CallerKind::NoAuth, NOAUTH_USER, &policy)
     }
 
     fn public(policy: &Policy) -> Self {
@@ -106,11 +106,11 @@ impl Authenticator {
     ///
     /// # Errors
     /// Fails if the user file or the Keystone address is unusable.
-    pub(crate) fn new(strategy: &AuthStrategy, sources: &ClockAndIds) -> Result<Self, StartError> {
+    pub(crate) fn new(strategy: &AuthStrategy, clock_and_ids: &ClockAndIds) -> Result<Self, StartError> {
         match strategy {
             AuthStrategy::NoAuth => Ok(Self::NoAuth),
             AuthStrategy::HttpBasic { user_file } => {
-                let users = basic::BasicAuth::open(user_file, sources).map_err(StartError::Users)?;
+                let users = basic::BasicAuth::open(user_file, clock_and_ids).map_err(StartError::Users)?;
                 Ok(Self::HttpBasic(Box::new(users)))
             }
             AuthStrategy::Keystone(config) => Ok(Self::Keystone(Box::new(TokenAuth::new(config)?))),
@@ -123,7 +123,7 @@ impl Authenticator {
     }
 
     /// Returns the validator of Keystone tokens, if they are used.
-    pub(crate) fn tokens(&self) -> Option<&TokenAuth> {
+    pub(crate) fn keystone(&self) -> Option<&TokenAuth> {
         match self {
             Self::Keystone(tokens) => Some(tokens),
             Self::NoAuth | Self::HttpBasic(_) => None,
@@ -143,7 +143,7 @@ impl Authenticator {
         limit: &LoginLimit,
     ) -> Result<Caller, (AuthFailure, ApiError)> {
         match self {
-            Self::NoAuth => Ok(Caller::named(CallerKind::NoAuth, NOAUTH_USER, policy)),
+            Self::NoAuth => Ok(Caller::with_full_access(CallerKind::NoAuth, NOAUTH_USER, policy)),
             Self::HttpBasic(_) | Self::Keystone(_) if is_public(parts.uri.path()) => {
                 Ok(Caller::public(policy))
             }
@@ -151,21 +151,21 @@ impl Authenticator {
                 let user = basic
                     .authenticate(parts, limit)
                     .await
-                    .map_err(|why| (AuthFailure::InvalidCredentials, why))?;
-                Ok(Caller::named(CallerKind::HttpBasic, &user, policy))
+                    .map_err(|error| (AuthFailure::InvalidCredentials, error))?;
+                Ok(Caller::with_full_access(CallerKind::HttpBasic, &user, policy))
             }
             Self::Keystone(tokens) => {
-                let mut who = tokens.authenticate(parts, now().assume_utc()).await?;
-                let name = std::mem::take(&mut who.user_name);
-                let id = who.user_id.as_str();
+                let mut identity = tokens.authenticate(parts, now().assume_utc()).await?;
+                let name = std::mem::take(&mut identity.user_name);
+                let id = identity.user_id.as_str();
                 let too_long = |id: &str| id.chars().count() > ID_MAX;
                 if RESERVED_USERS.contains(&id)
                     || too_long(id)
-                    || who.project_id.as_deref().is_some_and(too_long)
+                    || identity.project_id.as_deref().is_some_and(too_long)
                 {
-                    return Err((AuthFailure::InvalidCredentials, tokens.refusal()));
+                    return Err((AuthFailure::InvalidCredentials, tokens.token_required()));
                 }
-                let caller = Caller::new(CallerKind::Keystone, &identity(who), policy);
+                let caller = Caller::new(CallerKind::Keystone, &policy_identity(identity), policy);
                 Ok(if name.is_empty() { caller } else { Caller { name, ..caller } })
             }
         }
@@ -192,27 +192,28 @@ impl Authenticator {
 }
 
 /// Converts an identity from Keystone for the policy rules.
-fn identity(who: apelora_keystone::Identity) -> Identity {
+fn policy_identity(identity: apelora_keystone::Identity) -> Identity {
     // Ignore the roles of an unscoped token, although Keystone returns none. They would apply to nodes
     // without an owner, because policy rules treat a missing project as equal to a missing owner.
-    let scoped = who.system_scope.is_some() || who.domain_id.is_some() || who.project_id.is_some();
-    let service = who.service;
-    let of_service = |field: fn(&ServiceIdentity) -> Option<String>| service.as_ref().and_then(field);
+    let scoped =
+        identity.system_scope.is_some() || identity.domain_id.is_some() || identity.project_id.is_some();
+    let service = identity.service;
+    let service_field = |field: fn(&ServiceIdentity) -> Option<String>| service.as_ref().and_then(field);
     Identity {
-        user_id: Some(who.user_id),
-        user_domain_id: who.user_domain_id,
-        system_scope: who.system_scope,
-        domain_id: who.domain_id,
-        project_id: who.project_id,
-        project_name: who.project_name,
-        project_domain_id: who.project_domain_id,
-        roles: if scoped { who.roles } else { Vec::new() },
-        is_admin_project: who.is_admin_project,
+        user_id: Some(identity.user_id),
+        user_domain_id: identity.user_domain_id,
+        system_scope: identity.system_scope,
+        domain_id: identity.domain_id,
+        project_id: identity.project_id,
+        project_name: identity.project_name,
+        project_domain_id: identity.project_domain_id,
+        roles: if scoped { identity.roles } else { Vec::new() },
+        is_admin_project: identity.is_admin_project,
         is_public_api: false,
-        service_user_id: of_service(|service| Some(service.user_id.clone())),
-        service_user_domain_id: of_service(|service| service.user_domain_id.clone()),
-        service_project_id: of_service(|service| service.project_id.clone()),
-        service_project_domain_id: of_service(|service| service.project_domain_id.clone()),
+        service_user_id: service_field(|service| Some(service.user_id.clone())),
+        service_user_domain_id: service_field(|service| service.user_domain_id.clone()),
+        service_project_id: service_field(|service| service.project_id.clone()),
+        service_project_domain_id: service_field(|service| service.project_domain_id.clone()),
         service_roles: service.as_ref().map(|service| service.roles.clone()).unwrap_or_default(),
     }
 }

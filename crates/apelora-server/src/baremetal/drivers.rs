@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::call::Call;
+use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::authorise::authorise;
 use crate::error::ApiError;
@@ -15,10 +15,10 @@ const KIND_SINCE: Microversion = Microversion::new(30);
 const PROPERTIES_SINCE: Microversion = Microversion::new(14);
 
 /// Handles `GET /v1/drivers`.
-pub(super) fn list(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     authorise(call.cx.caller, call.cx.rule, None)?;
     let args = call.request.query();
-    args.only(&["detail", "type"])?;
+    args.deny_unknown(&["detail", "type"])?;
     let kind = args.text("type")?;
     let detail = args.bool("detail")?;
     if (kind.is_some() || detail.is_some()) && call.cx.version < KIND_SINCE {
@@ -38,17 +38,17 @@ pub(super) fn list(call: &Call<'_>) -> Result<Success, ApiError> {
 }
 
 /// Handles `GET /v1/drivers/{name}`.
-pub(super) fn show(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) fn show(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     authorise(call.cx.caller, call.cx.rule, None)?;
-    call.request.query().only(&[])?;
-    let name = call.tail();
+    call.request.query().deny_unknown(&[])?;
+    let name = call.last_parameter();
     let driver = drivers::find(name).ok_or_else(|| {
         ApiError::not_found(format!("Could not find the following driver(s) or hardware type(s): {name}."))
     })?;
     json_text(&document(call, driver, true)).map(Success::json)
 }
 
-fn document(call: &Call<'_>, driver: &Driver, detail: bool) -> Value {
+fn document(call: &RoutedRequest<'_>, driver: &Driver, detail: bool) -> Value {
     let path = format!("drivers/{}", driver.name);
     let mut document = json!({"name": driver.name, "hosts": [call.app.host()], "links": call.links(&path)});
     if call.cx.version >= PROPERTIES_SINCE {
@@ -59,8 +59,8 @@ fn document(call: &Call<'_>, driver: &Driver, detail: bool) -> Value {
         if detail {
             for interface in driver.interfaces {
                 let kind = interface.kind;
-                document[format!("default_{kind}_interface")] = json!(interface.valid.first());
-                document[format!("enabled_{kind}_interfaces")] = json!(interface.valid);
+                document[format!("default_{kind}_interface")] = json!(interface.implementations.first());
+                document[format!("enabled_{kind}_interfaces")] = json!(interface.implementations);
             }
         }
     }

@@ -4,8 +4,8 @@ use apelora_maintenance::json::iso;
 use apelora_store::HistoryColumn;
 use serde_json::{Value, json};
 
-use super::call::Call;
 use super::node_list;
+use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::app::RedactedRecord;
 use crate::args::PAGE_MAX;
@@ -15,14 +15,14 @@ use crate::response::{Success, json_text};
 const PROJECT_SINCE: Microversion = Microversion::new(113);
 const STATE_SINCE: Microversion = Microversion::new(115);
 
-/// Maximum length of an event in lists, in characters. Longer ones are cut to `EVENT_CUT`.
+/// Maximum length of an event in lists, in characters. Longer ones are cut to `EVENT_PREFIX`.
 const EVENT_MAX: usize = 255;
-const EVENT_CUT: usize = 251;
+const EVENT_PREFIX: usize = 251;
 
 /// Handles `GET …/history`.
-pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
-    args.only(&["detail", "limit", "marker", "sort_dir", "sort_key"])?;
+    args.deny_unknown(&["detail", "limit", "marker", "sort_dir", "sort_key"])?;
     let detail = args.bool("detail")?.unwrap_or(false);
     let marker = args.uuid("marker")?;
     let limit = args.limit(PAGE_MAX)?;
@@ -52,15 +52,15 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
 }
 
 /// Handles `GET …/history/{record}`.
-pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
-    call.request.query().only(&[])?;
-    let page = call.app.history_record(call.cx, call.ident()?, call.tail()).await?;
+pub(super) async fn show(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let page = call.app.history_record(call.cx, call.ident()?, call.last_parameter()).await?;
     let redacted = page.records.first().ok_or_else(ApiError::internal)?;
     json_text(&record_json(call, &page.node_uuid, redacted, true)).map(Success::json)
 }
 
 /// Converts a record to JSON, with the fields in Ironic's order.
-fn record_json(call: &Call<'_>, node_uuid: &str, redacted: &RedactedRecord, detail: bool) -> Value {
+fn record_json(call: &RoutedRequest<'_>, node_uuid: &str, redacted: &RedactedRecord, detail: bool) -> Value {
     let record = redacted.record();
     let created_at = record.created_at.map(iso);
     let mut object = json!({"uuid": record.uuid, "created_at": created_at, "severity": record.severity});
@@ -78,16 +78,16 @@ fn record_json(call: &Call<'_>, node_uuid: &str, redacted: &RedactedRecord, deta
             object["duration_seconds"] = json!(record.duration_seconds);
         }
     } else {
-        object["event"] = json!(record.event.as_deref().map(shortened));
+        object["event"] = json!(record.event.as_deref().map(truncate_event));
     }
     let href = format!("{}/v1/nodes/{node_uuid}/history/{}", call.base, record.uuid);
     object["links"] = json!([{"href": href, "rel": "self"}]);
     object
 }
 
-fn shortened(event: &str) -> String {
+fn truncate_event(event: &str) -> String {
     if event.chars().count() <= EVENT_MAX {
         return event.to_owned();
     }
-    event.chars().take(EVENT_CUT).chain("...".chars()).collect()
+    event.chars().take(EVENT_PREFIX).chain("...".chars()).collect()
 }

@@ -7,7 +7,7 @@ use apelora_maintenance::{Operation, json};
 use http::StatusCode;
 use serde_json::Value;
 
-use super::call::Call;
+use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::app::{NodeEntries, RedactedEntry};
 use crate::args::{self, Args};
@@ -15,17 +15,17 @@ use crate::error::ApiError;
 use crate::response::{Success, json_text};
 
 /// Handles `PUT …/maintenance`.
-pub(super) async fn set(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) async fn set(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     let args = call.request.arguments()?;
-    args.only(&["reason"])?;
+    args.deny_unknown(&["reason"])?;
     let reason = args.text("reason")?.map(str::to_owned);
     call.app.set_maintenance(call.cx, call.ident()?, reason).await?;
     Ok(Success::empty(StatusCode::ACCEPTED))
 }
 
 /// Handles `DELETE …/maintenance`.
-pub(super) async fn clear(call: &Call<'_>) -> Result<Success, ApiError> {
-    call.request.arguments()?.only(&[])?;
+pub(super) async fn clear(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
+    call.request.arguments()?.deny_unknown(&[])?;
     call.app.clear_maintenance(call.cx, call.ident()?).await?;
     let status = if call.cx.version < Microversion::TYPED_MAINTENANCE {
         StatusCode::ACCEPTED
@@ -36,8 +36,8 @@ pub(super) async fn clear(call: &Call<'_>) -> Result<Success, ApiError> {
 }
 
 /// Handles `GET …/maintenance`.
-pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
-    call.request.query().only(&[])?;
+pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
+    call.request.query().deny_unknown(&[])?;
     let NodeEntries { node_uuid, entries } = call.app.entries(call.cx, call.ident()?).await?;
     let maintenance =
         entries.into_iter().map(|redacted| entry_to_response(call.base, &node_uuid, redacted)).collect();
@@ -45,32 +45,32 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
 }
 
 /// Handles `GET …/maintenance/{entry}`.
-pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
-    call.request.query().only(&[])?;
-    let read = call.app.entry(call.cx, call.ident()?, call.tail()).await?;
-    single(call, read).map(|(_, body)| Success::json(body))
+pub(super) async fn show(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let node_entries = call.app.entry(call.cx, call.ident()?, call.last_parameter()).await?;
+    render_single_entry(call, node_entries).map(|(_, body)| Success::json(body))
 }
 
 /// Handles `POST …/maintenance`.
-pub(super) async fn add(call: &Call<'_>) -> Result<Success, ApiError> {
-    call.request.query().only(&[])?;
-    let new = new_entry(call.request.json()?)?;
-    let (read, is_new) = call.app.add_entry(call.cx, call.ident()?, &new).await?;
-    let (location, body) = single(call, read)?;
+pub(super) async fn add(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let operation = parse_new_entry(call.request.json()?)?;
+    let (node_entries, is_new) = call.app.add_entry(call.cx, call.ident()?, &operation).await?;
+    let (location, body) = render_single_entry(call, node_entries)?;
     Ok(if is_new { Success::created(location, body) } else { Success::json(body) })
 }
 
 /// Handles `DELETE …/maintenance/{entry}`.
-pub(super) async fn release(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) async fn release(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     let args = call.request.arguments()?;
-    args.only(&["note"])?;
+    args.deny_unknown(&["note"])?;
     let note = args.text("note")?.map(str::to_owned);
-    call.app.release_entry(call.cx, call.ident()?, call.tail(), note).await?;
+    call.app.release_entry(call.cx, call.ident()?, call.last_parameter(), note).await?;
     Ok(Success::empty(StatusCode::NO_CONTENT))
 }
 
 /// Parses the body of the POST.
-fn new_entry(body: Value) -> Result<Operation, ApiError> {
+fn parse_new_entry(body: Value) -> Result<Operation, ApiError> {
     let Value::Object(members) = body else {
         return Err(ApiError::bad_request(format!(
             "The request body must be an object with type, reason and extra: {}",
@@ -79,11 +79,11 @@ fn new_entry(body: Value) -> Result<Operation, ApiError> {
     };
     let mut args = Args::default();
     args.merge(members);
-    args.only(&["type", "reason", "extra"])?;
+    args.deny_unknown(&["type", "reason", "extra"])?;
     let extra = match args.get("extra") {
         None => None,
         Some(Value::Object(extra)) => Some(json::to_string(extra).map_err(|_| ApiError::internal())?),
-        Some(other) => return Err(args::expected("object", "extra", other)),
+        Some(other) => return Err(args::type_error("object", "extra", other)),
     };
     Ok(Operation::Add {
         entry_type: args.mandatory_text("type")?.to_owned(),
@@ -93,10 +93,13 @@ fn new_entry(body: Value) -> Result<Operation, ApiError> {
 }
 
 /// Returns the `Location` header and the body for a single entry.
-fn single(call: &Call<'_>, read: NodeEntries) -> Result<(String, String), ApiError> {
-    let redacted = read.entries.into_iter().next().ok_or_else(ApiError::internal)?;
-    let location = url(call.base, &read.node_uuid, &redacted);
-    let body = json_text(&entry_to_response(call.base, &read.node_uuid, redacted))?;
+fn render_single_entry(
+    call: &RoutedRequest<'_>,
+    node_entries: NodeEntries,
+) -> Result<(String, String), ApiError> {
+    let redacted = node_entries.entries.into_iter().next().ok_or_else(ApiError::internal)?;
+    let location = url(call.base, &node_entries.node_uuid, &redacted);
+    let body = json_text(&entry_to_response(call.base, &node_entries.node_uuid, redacted))?;
     Ok((location, body))
 }
 

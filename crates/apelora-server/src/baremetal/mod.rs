@@ -1,12 +1,12 @@
 //! The handlers of the Bare Metal API. Each one reads the request, calls one service and renders the response.
 
-mod call;
 mod drivers;
 mod history;
 mod maintenance;
 mod node_list;
 mod nodes;
 mod root;
+mod routed_request;
 
 use std::sync::Arc;
 
@@ -17,14 +17,14 @@ use http::StatusCode;
 
 pub(crate) use maintenance::entry_to_response;
 
-use crate::app::{App, Context};
+use crate::app::{App, RequestContext};
 use crate::endpoints::{self, ApiOperation};
 use crate::error::ApiError;
 use crate::request::AuthenticatedRequest;
 use crate::response::Success;
 use crate::route::{self, NoRoute, Route};
 use crate::{authorise, microversion};
-use call::Call;
+use routed_request::RoutedRequest;
 
 /// The path template of the matched route. It is stored in the response's `http::Extensions`.
 #[derive(Debug, Clone, Copy)]
@@ -33,33 +33,45 @@ pub(crate) struct RouteTemplate(pub(crate) &'static str);
 /// The fallback handler. It routes a request by Ironic's rules for paths, methods and versions.
 pub(crate) async fn dispatch(
     State(app): State<Arc<App>>,
-    Extension(sent): Extension<Arc<AuthenticatedRequest>>,
+    Extension(authenticated): Extension<Arc<AuthenticatedRequest>>,
 ) -> Response {
-    let strip_json = microversion::strips_json_suffix(&sent.request.headers);
-    let route = match route::parse(sent.request.uri.path(), strip_json) {
+    let strip_json = microversion::strips_json_suffix(&authenticated.request.headers);
+    let route = match route::parse(authenticated.request.uri.path(), strip_json) {
         Ok(route) => route,
-        Err(NoRoute::Unknown) => return ApiError::no_route().into_response(),
-        Err(NoRoute::NoResource) => return ApiError::no_resource().into_response(),
+        Err(NoRoute::Unknown) => return ApiError::route_not_found().into_response(),
+        Err(NoRoute::NoResource) => return ApiError::resource_not_found().into_response(),
         Err(NoRoute::BadIdent(ident)) => {
             let description = format!("Expected UUID or name for node: {ident}");
             return ApiError::router(StatusCode::BAD_REQUEST, description).into_response();
         }
     };
-    let outcome = answer(&app, &sent, &route).await;
+    let outcome = run_handler(&app, &authenticated, &route).await;
     (Extension(RouteTemplate(endpoints::template(&route))), outcome).into_response()
 }
 
-async fn answer(app: &App, sent: &AuthenticatedRequest, route: &Route) -> Result<Success, ApiError> {
-    let version = sent.versions.version_for(route, &sent.request.headers, sent.version)?;
-    let endpoint = endpoints::find(route, &sent.request.method, version)?;
-    if !matches!(route, Route::Root) && !sent.accept.json() {
+async fn run_handler(
+    app: &App,
+    authenticated: &AuthenticatedRequest,
+    route: &Route,
+) -> Result<Success, ApiError> {
+    let version =
+        authenticated.versions.version_for(route, &authenticated.request.headers, authenticated.version)?;
+    let endpoint = endpoints::find(route, &authenticated.request.method, version)?;
+    if !matches!(route, Route::Root) && !authenticated.accept.allows_json() {
         return Err(ApiError::NotAcceptable);
     }
     // Even a route that is always refused requires permission to see the node.
     let rule = endpoint.and_then(|endpoint| endpoint.rule).unwrap_or(authorise::NODE_GET);
-    let cx = Context { caller: &sent.caller, rule, version };
-    let call = &Call { app, cx, request: &sent.request, route, base: &sent.base, max: sent.versions.max };
-    let Some(endpoint) = endpoint else { return nodes::refuse(call).await };
+    let cx = RequestContext { caller: &authenticated.caller, rule, version };
+    let call = &RoutedRequest {
+        app,
+        cx,
+        request: &authenticated.request,
+        route,
+        base: &authenticated.base,
+        max: authenticated.versions.max,
+    };
+    let Some(endpoint) = endpoint else { return nodes::refuse_unsupported(call).await };
     match endpoint.operation {
         ApiOperation::ShowRoot => root::root(call),
         ApiOperation::ShowVersion => root::version(call),
@@ -78,7 +90,7 @@ async fn answer(app: &App, sent: &AuthenticatedRequest, route: &Route) -> Result
         ApiOperation::ListHistory => history::list(call).await,
         ApiOperation::ShowHistoryRecord => history::show(call).await,
         ApiOperation::ShowStates => nodes::states(call).await,
-        ApiOperation::ChangeState => nodes::refuse_state(call).await,
+        ApiOperation::ChangeState => nodes::refuse_state_change(call).await,
         ApiOperation::ListDrivers => drivers::list(call),
         ApiOperation::ShowDriver => drivers::show(call),
     }

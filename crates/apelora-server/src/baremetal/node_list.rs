@@ -3,13 +3,13 @@
 use apelora_store::{Cell, Direction, NodeColumn, NodeFilter, NodeQuery};
 use http::StatusCode;
 
-use super::call::Call;
+use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::args::{Args, PAGE_MAX};
 use crate::error::ApiError;
 use crate::node::fields::{self, Field};
 use crate::node::render::{self, Selection};
-use crate::node::rules;
+use crate::node::state_rules;
 use crate::python_format;
 use crate::response::Success;
 
@@ -73,46 +73,46 @@ const ARGUMENTS: [&str; 26] = [
 ];
 
 /// Handles `GET /v1/nodes`.
-pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
-    args.only(&ARGUMENTS)?;
-    let arguments = ListArguments::read(&args)?;
+    args.deny_unknown(&ARGUMENTS)?;
+    let arguments = ListArguments::parse(&args)?;
     let detail = args.bool("detail")?;
     let names = args.names("fields")?;
     let version = call.cx.version;
-    let asked = names.as_deref().map(|names| selected(names, version)).transpose()?;
+    let requested = names.as_deref().map(|names| select_fields(names, version)).transpose()?;
     let query = arguments.query(call, &args)?;
     if detail.is_some() && version < DETAIL_SINCE {
         return Err(ApiError::bad_request("Invalid query parameter ?detail=True received."));
     }
     let detail = detail.unwrap_or(false);
-    if detail && asked.is_some() {
+    if detail && requested.is_some() {
         return Err(ApiError::bad_request("Can not specify ?detail=True and fields in the same request."));
     }
-    let selection = match &asked {
+    let selection = match &requested {
         _ if detail => Selection::all(version),
-        Some(asked) => Selection::of(asked, version),
-        None => Selection::listed(version),
+        Some(requested) => Selection::from_fields(requested, version),
+        None => Selection::list_default(version),
     };
     // Versions without the argument `fields` cannot have it in the link.
-    let fields_of_next = match &asked {
+    let next_fields = match &requested {
         _ if detail || version < FIELDS_SINCE => None,
-        Some(asked) => Some(asked.iter().map(|f| f.name).collect::<Vec<_>>().join(",")),
-        None => Some(fields::LISTED.join(",")),
+        Some(requested) => Some(requested.iter().map(|f| f.name).collect::<Vec<_>>().join(",")),
+        None => Some(fields::LIST_DEFAULT.join(",")),
     };
-    let next = NextLink { path: "nodes", detail, fields: fields_of_next };
-    page(call, &arguments, query, &selection, &next, args.text("project")?).await
+    let next = NextLink { path: "nodes", detail, fields: next_fields };
+    render_page(call, &arguments, query, &selection, &next, args.text("project")?).await
 }
 
 /// Handles `GET /v1/nodes/detail`.
-pub(super) async fn list_in_detail(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) async fn list_in_detail(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
-    let known: Vec<_> = ARGUMENTS.into_iter().filter(|a| !matches!(*a, "detail" | "fields")).collect();
-    args.only(&known)?;
-    let arguments = ListArguments::read(&args)?;
+    let allowed: Vec<_> = ARGUMENTS.into_iter().filter(|a| !matches!(*a, "detail" | "fields")).collect();
+    args.deny_unknown(&allowed)?;
+    let arguments = ListArguments::parse(&args)?;
     let query = arguments.query(call, &args)?;
     let next = NextLink { path: "nodes/detail", detail: false, fields: None };
-    page(call, &arguments, query, &Selection::all(call.cx.version), &next, args.text("project")?).await
+    render_page(call, &arguments, query, &Selection::all(call.cx.version), &next, args.text("project")?).await
 }
 
 /// Looks up the node fields requested with `fields=`.
@@ -120,13 +120,16 @@ pub(super) async fn list_in_detail(call: &Call<'_>) -> Result<Success, ApiError>
 /// # Errors
 /// Returns 406 if the API version is too old for `fields=` or for a requested field. Returns 400 for an
 /// unknown field.
-pub(super) fn selected(names: &[String], version: Microversion) -> Result<Vec<&'static Field>, ApiError> {
+pub(super) fn select_fields(
+    names: &[String],
+    version: Microversion,
+) -> Result<Vec<&'static Field>, ApiError> {
     if version < FIELDS_SINCE {
         return Err(ApiError::version_too_low());
     }
     let mut selected = Vec::with_capacity(names.len());
     for name in names {
-        match fields::find(name).filter(|f| f.selectable()) {
+        match fields::find(name).filter(|f| f.is_selectable()) {
             Some(field) => selected.push(field),
             None => return Err(ApiError::bad_request(format!("Field {name} is not a valid field."))),
         }
@@ -153,7 +156,7 @@ struct ListArguments {
 }
 
 impl ListArguments {
-    fn read(args: &Args) -> Result<Self, ApiError> {
+    fn parse(args: &Args) -> Result<Self, ApiError> {
         Ok(Self {
             chassis: args.uuid("chassis_uuid")?,
             instance: args.uuid("instance_uuid")?,
@@ -170,9 +173,9 @@ impl ListArguments {
     }
 
     /// Builds the database query, without the columns to read.
-    fn query(&self, call: &Call<'_>, args: &Args) -> Result<NodeQuery, ApiError> {
+    fn query(&self, call: &RoutedRequest<'_>, args: &Args) -> Result<NodeQuery, ApiError> {
         let version = call.cx.version;
-        let since = |minimum: Microversion| {
+        let require_version = |minimum: Microversion| {
             if version < minimum { Err(ApiError::needs_version(minimum)) } else { Ok(()) }
         };
         let sort = sort_column(&self.sort_key, version)?;
@@ -181,14 +184,14 @@ impl ListArguments {
             if version < PROVISION_STATE_SINCE {
                 return Err(ApiError::version_too_low());
             }
-            if !rules::PROVISION_STATES.contains(&state) {
+            if !state_rules::PROVISION_STATES.contains(&state) {
                 return Err(ApiError::bad_request(format!("Provision state \"{state}\" is not valid")));
             }
             filters.push(NodeFilter::Equals(NodeColumn::ProvisionState, state.into()));
         }
         for TextFilter { name, column, since: minor } in TEXT_FILTERS {
             if let Some(value) = args.text(name)? {
-                since(Microversion::new(*minor))?;
+                require_version(Microversion::new(*minor))?;
                 if *column == NodeColumn::Fault {
                     check_fault(value)?;
                 }
@@ -201,21 +204,21 @@ impl ListArguments {
             }
         }
         if let Some(conductor) = args.text("conductor")? {
-            since(CONDUCTOR_SINCE)?;
+            require_version(CONDUCTOR_SINCE)?;
             filters.extend(call.app.conductor_filter(conductor));
         }
         if let Some(shards) = args.text("shard")? {
-            since(SHARD_SINCE)?;
+            require_version(SHARD_SINCE)?;
             let shards = shards.split(',').map(|s| Cell::from(s.trim())).collect();
             filters.push(NodeFilter::OneOf(NodeColumn::Shard, shards));
         }
         if let Some(sharded) = self.sharded {
-            since(SHARD_SINCE)?;
-            filters.push(is_set(NodeColumn::Shard, sharded));
+            require_version(SHARD_SINCE)?;
+            filters.push(presence_filter(NodeColumn::Shard, sharded));
         }
         let parent = args.text("parent_node")?;
         if parent.is_some() || self.include_children.is_some() {
-            since(PARENT_SINCE)?;
+            require_version(PARENT_SINCE)?;
         }
         match (parent, self.include_children) {
             (Some(parent), _) => filters.push(NodeFilter::Equals(NodeColumn::ParentNode, parent.into())),
@@ -247,7 +250,7 @@ impl ListArguments {
         if let Some(instance) = &self.instance {
             filters.push(NodeFilter::Equals(NodeColumn::InstanceUuid, instance.as_str().into()));
         }
-        filters.extend(self.associated.map(|set| is_set(NodeColumn::InstanceUuid, set)));
+        filters.extend(self.associated.map(|set| presence_filter(NodeColumn::InstanceUuid, set)));
         filters.extend(self.maintenance.map(|flag| NodeFilter::Flag(NodeColumn::Maintenance, flag)));
         filters.extend(self.retired.map(|flag| NodeFilter::Flag(NodeColumn::Retired, flag)));
         let (marker, limit) = (self.marker.clone(), self.limit);
@@ -255,17 +258,17 @@ impl ListArguments {
     }
 }
 
-fn is_set(column: NodeColumn, set: bool) -> NodeFilter {
+fn presence_filter(column: NodeColumn, set: bool) -> NodeFilter {
     if set { NodeFilter::IsNotNull(column) } else { NodeFilter::IsNull(column) }
 }
 
 fn check_fault(fault: &str) -> Result<(), ApiError> {
-    if rules::FAULTS.contains(&fault) {
+    if state_rules::FAULTS.contains(&fault) {
         return Ok(());
     }
     Err(ApiError::bad_request(format!(
         "Unrecognized fault \"{fault}\" is specified, allowed faults are {}",
-        python_format::repr_tuple(&rules::FAULTS)
+        python_format::repr_tuple(&state_rules::FAULTS)
     )))
 }
 
@@ -273,15 +276,15 @@ fn sort_column(key: &str, version: Microversion) -> Result<NodeColumn, ApiError>
     if key == "id" {
         return Ok(NodeColumn::Id);
     }
-    let invalid = |shown: String| {
-        ApiError::bad_request(format!("The sort_key value {shown} is an invalid field for sorting"))
+    let invalid = |display_key: String| {
+        ApiError::bad_request(format!("The sort_key value {display_key} is an invalid field for sorting"))
     };
     let Some(field) = fields::find(key) else { return Err(invalid(format!("\"{key}\""))) };
     if field.since > version {
         return Err(ApiError::version_too_low());
     }
     match field.column() {
-        Some(column) if field.sortable() => Ok(column),
+        Some(column) if field.is_sortable() => Ok(column),
         _ if field.is_object() || key == "traits" => Err(invalid(key.to_owned())),
         _ => Err(invalid(format!("\"{key}\""))),
     }
@@ -294,8 +297,8 @@ struct NextLink {
     fields: Option<String>,
 }
 
-async fn page(
-    call: &Call<'_>,
+async fn render_page(
+    call: &RoutedRequest<'_>,
     arguments: &ListArguments,
     query: NodeQuery,
     selection: &Selection,

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::call::Call;
+use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::error::ApiError;
 use crate::response::{Success, json_text};
@@ -24,7 +24,7 @@ const LATER_RESOURCES: [(&str, u16); 12] = [
 ];
 
 /// Returns the root document at `/`.
-pub(super) fn root(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) fn root(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     let version = version_entry(call);
     let document = json!({
         "name": "OpenStack Ironic API",
@@ -37,8 +37,8 @@ pub(super) fn root(call: &Call<'_>) -> Result<Success, ApiError> {
 }
 
 /// Returns the version document at `/v1`.
-pub(super) fn version(call: &Call<'_>) -> Result<Success, ApiError> {
-    call.request.query().only(&[]).map_err(|_| ApiError::no_resource())?;
+pub(super) fn version(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
+    call.request.query().deny_unknown(&[]).map_err(|_| ApiError::resource_not_found())?;
     let mut document = json!({
         "id": "v1",
         "links": [
@@ -64,7 +64,7 @@ pub(super) fn version(call: &Call<'_>) -> Result<Success, ApiError> {
     json_text(&document).map(Success::json)
 }
 
-fn version_entry(call: &Call<'_>) -> Value {
+fn version_entry(call: &RoutedRequest<'_>) -> Value {
     json!({
         "id": "v1",
         "links": [{"href": format!("{}/v1/", call.base), "rel": "self"}],

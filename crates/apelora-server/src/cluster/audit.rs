@@ -9,9 +9,9 @@ use serde_json::Value;
 use time::PrimitiveDateTime;
 
 use super::csv;
-use super::extract::{AllowedRequest, Json};
+use super::extractors::{AllowedRequest, Json};
 use crate::accept_header::Accept;
-use crate::args::{Args, PAGE_MAX, expected};
+use crate::args::{Args, PAGE_MAX, type_error};
 use crate::error::ApiError;
 use crate::node_ident;
 use crate::response::{Success, json_text};
@@ -93,7 +93,7 @@ enum AuditFormat {
 impl AuditFormat {
     /// Returns the format named by the query argument `format`. Without that argument, the `Accept` header
     /// decides.
-    fn of(args: &Args, accept: &Accept) -> Result<Self, ApiError> {
+    fn negotiate(args: &Args, accept: &Accept) -> Result<Self, ApiError> {
         if let Some(format) = args.text("format")? {
             return match format {
                 "json" => Ok(Self::Json),
@@ -147,8 +147,8 @@ fn query(args: &Args) -> Result<AuditQuery, ApiError> {
 fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> {
     let Some(text) = args.text(name)? else { return Ok(None) };
     // An unencoded plus sign arrives as a space.
-    let read = json::read_iso(&text.trim().replace(' ', "+"));
-    read.map(Some).ok_or_else(|| expected("an ISO 8601 time", name, &text.into()))
+    let parsed = json::read_iso(&text.trim().replace(' ', "+"));
+    parsed.map(Some).ok_or_else(|| type_error("an ISO 8601 time", name, &text.into()))
 }
 
 /// Reads the audit trail.
@@ -180,15 +180,15 @@ fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> 
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Response, ApiError> {
     let args = call.request.query();
-    args.only(&[
+    args.deny_unknown(&[
         "member", "node", "action", "outcome", "actor", "from", "until", "sort_dir", "marker", "limit",
         "format",
     ])?;
-    let format = AuditFormat::of(&args, &call.accept)?;
+    let format = AuditFormat::negotiate(&args, &call.accept)?;
     let query = query(&args)?;
     let rows = call.app.store().audit(&query).await.map_err(crate::app::store_error)?;
-    let more = rows.len() == query.limit as usize;
-    let next = rows.last().filter(|_| more).map(|last| args.next(&call.base, AUDIT, last.seq));
+    let is_full = rows.len() == query.limit as usize;
+    let next = rows.last().filter(|_| is_full).map(|last| args.next_page_url(&call.base, AUDIT, last.seq));
     let rows = rows.into_iter().map(to_response);
     Ok(match format {
         AuditFormat::Json => Json(AuditTrail { audit: rows.collect(), next }).into_response(),
@@ -199,7 +199,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Response, ApiError> {
                 out.push('\n');
             }
             Success::content(HeaderValue::from_static("application/jsonl"), out)
-                .followed_by(next)
+                .with_next_link(next)
                 .into_response()
         }
         AuditFormat::Csv => {
@@ -207,7 +207,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Response, ApiError> {
             csv::write_row(&mut out, COLUMNS);
             rows.for_each(|row| write_csv(&row, &mut out));
             let csv = HeaderValue::from_static("text/csv; charset=utf-8; header=present");
-            Success::content(csv, out).followed_by(next).into_response()
+            Success::content(csv, out).with_next_link(next).into_response()
         }
     })
 }
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn times_are_read_as_people_write_them() {
-        let read = |text: &str| {
+        let parsed = |text: &str| {
             let query = form_urlencoded::Serializer::new(String::new()).append_pair("from", text).finish();
             time(&Args::parse(&query), "from")
         };
@@ -230,7 +230,7 @@ mod tests {
             ("2026-11-30T09:09:33", datetime!(2026-11-30 09:09:33)),
             ("2026-11-30", datetime!(2026-11-30 00:00)),
         ] {
-            assert_eq!(read(text), Ok(Some(at)), "{text}");
+            assert_eq!(parsed(text), Ok(Some(at)), "{text}");
         }
         assert_eq!(
             time(&Args::parse("from=2026-11-30T09:09:33+00:00"), "from"),
@@ -244,7 +244,7 @@ mod tests {
             "2026-11-30T25:00:00Z",
             "9999-12-31T23:59:59-01:00",
         ] {
-            assert!(read(text).is_err(), "{text}");
+            assert!(parsed(text).is_err(), "{text}");
         }
     }
 
@@ -252,7 +252,7 @@ mod tests {
     fn the_next_page_keeps_the_filters() {
         let args = Args::parse("member=a%26b&marker=3&sort_dir=desc&limit=2");
         assert_eq!(
-            args.next("http://h", AUDIT, 9),
+            args.next_page_url("http://h", AUDIT, 9),
             "http://h/apelora/v1/audit?member=a%26b&sort_dir=desc&limit=2&marker=9"
         );
     }
@@ -264,7 +264,7 @@ mod tests {
             if let Some(accept) = accept {
                 headers.insert(http::header::ACCEPT, HeaderValue::from_str(accept).unwrap());
             }
-            AuditFormat::of(&Args::parse(query), &Accept::of(&headers))
+            AuditFormat::negotiate(&Args::parse(query), &Accept::from_headers(&headers))
         };
         assert_eq!(format("", None), Ok(AuditFormat::Json));
         assert_eq!(format("", Some("*/*")), Ok(AuditFormat::Json));

@@ -9,10 +9,10 @@ use apelora_fencing::time::in_words;
 use super::snapshot::ClusterSnapshot;
 
 /// Returns the member's condition.
-pub(super) fn of(snapshot: &ClusterSnapshot, name: &MemberName) -> Condition {
+pub(super) fn for_member(snapshot: &ClusterSnapshot, name: &MemberName) -> Condition {
     let verdict = snapshot.verdict(name);
     let last = verdict.and_then(|verdict| verdict.condition.as_ref());
-    let proof = snapshot.stored(name).and_then(|stored| stored.row.standing_proof());
+    let proof = snapshot.stored_member(name).and_then(|stored| stored.row.standing_proof());
     if let Some(proof) = proof.filter(|proof| proof.kind == ProofKind::Person)
         && !last.is_some_and(|last| is_off(last.state))
     {
@@ -34,7 +34,7 @@ const fn is_off(state: MemberState) -> bool {
 }
 
 /// Whether a member is proven off, but its instances cannot restart until an operator acts.
-pub(super) fn restarts_wait(condition: &Condition) -> bool {
+pub(super) fn restarts_need_operator(condition: &Condition) -> bool {
     is_off(condition.state) && condition.needs_person
 }
 
@@ -44,8 +44,8 @@ pub(super) fn evidence_of_running(snapshot: &ClusterSnapshot, name: &MemberName)
     if verdict.answers && snapshot.is_current() {
         return Some("it answers at its own address".to_owned());
     }
-    let read = verdict.power.as_ref()?;
-    let power = PowerState::from_redfish(Some(&read.state));
-    let age = snapshot.current_age(read.age_ms)?;
+    let reading = verdict.power.as_ref()?;
+    let power = PowerState::from_redfish(Some(&reading.state));
+    let age = snapshot.current_age(reading.age_ms)?;
     power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), in_words(age)))
 }

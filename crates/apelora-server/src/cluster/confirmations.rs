@@ -14,7 +14,7 @@ use http::StatusCode;
 use serde_json::{Map, Value};
 use tracing::{error, info, warn};
 
-use super::extract::{AllowedRequest, Json, member_name};
+use super::extractors::{AllowedRequest, Json, member_name};
 use super::snapshot::ClusterSnapshot;
 use super::{condition, members};
 use crate::app::RETRY_AFTER;
@@ -43,36 +43,39 @@ pub(super) async fn confirm_off(
     call: AllowedRequest,
     Path(name): Path<String>,
 ) -> Result<Json<ConfirmedOff>, ApiError> {
-    call.request.query().only(&[])?;
-    let named = member_name(&name)?;
-    let body = body(&call, &["member", "incarnation", "reason", "although_it_reads_on"])?;
-    let typed = member_name(text(&body, "member")?)?;
-    if typed != named {
+    call.request.query().deny_unknown(&[])?;
+    let path_member = member_name(&name)?;
+    let body = parse_body(&call, &["member", "incarnation", "reason", "although_it_reads_on"])?;
+    let body_member = member_name(string_field(&body, "member")?)?;
+    if body_member != path_member {
         return Err(ApiError::bad_request(format!(
-            "The body names member {typed} and the address names {named}. Type the name of the member that is off"
+            "The body names member {body_member} and the address names {path_member}. Type the name of the member that is off"
         )));
     }
-    let shown = incarnation(&body)?;
-    let reason = reason(&body)?;
-    let although_it_reads_on = flag(&body, "although_it_reads_on")?;
+    let incarnation = parse_incarnation(&body)?;
+    let reason = parse_reason(&body)?;
+    let although_it_reads_on = bool_field(&body, "although_it_reads_on")?;
     let (snapshot, member) = members::find(&call.app, &name).await?;
-    if !although_it_reads_on && let Some(refusal) = conflict_if_running(&snapshot, &member, shown) {
+    if !although_it_reads_on && let Some(refusal) = conflict_if_running(&snapshot, &member, incarnation) {
         return Err(refusal);
     }
-    let confirmation = OffConfirmation { member, shown, reason, although_it_reads_on, by: authority(&call) };
+    let confirmation =
+        OffConfirmation { member, shown: incarnation, reason, although_it_reads_on, by: authority(&call) };
     let confirmed = match call.app.store().confirm_off(&confirmation, &call.app.stamp()).await {
         Ok(confirmed) => confirmed,
-        Err(ConfirmError::Refused(why)) => return Err(refused(&confirmation.member, shown, why)),
-        Err(other) => return Err(failed(&other, &confirmation.member)),
+        Err(ConfirmError::Refused(code)) => {
+            return Err(conflict_error(&confirmation.member, incarnation, code));
+        }
+        Err(other) => return Err(database_error(&other, &confirmation.member)),
     };
-    info!(member = ?confirmation.member.as_str(), incarnation = shown.0, user = ?confirmation.by.user, "a person confirmed a member off");
+    info!(member = ?confirmation.member.as_str(), incarnation = incarnation.0, user = ?confirmation.by.user, "a person confirmed a member off");
     let warnings: Vec<String> = confirmed.warnings.iter().map(ToString::to_string).collect();
     for warning in &warnings {
         warn!(member = ?confirmation.member.as_str(), ?warning, "confirmed off");
     }
     Ok(Json(ConfirmedOff {
         member: confirmation.member.to_string(),
-        incarnation: shown.0,
+        incarnation: incarnation.0,
         proof: OpenEnum::Known(ProofKind::Person),
         warnings,
     }))
@@ -84,19 +87,19 @@ pub(super) async fn confirm_off(
 fn conflict_if_running(
     snapshot: &ClusterSnapshot,
     member: &MemberName,
-    shown: Incarnation,
+    incarnation: Incarnation,
 ) -> Option<ApiError> {
-    let row = &snapshot.stored(member)?.row;
-    let why = condition::evidence_of_running(snapshot, member)
-        .filter(|_| !row.online && row.incarnation == shown)?;
-    let now = condition::of(snapshot, member);
-    let needless = if now.will_be_switched_off { " No confirmation is needed." } else { "" };
+    let row = &snapshot.stored_member(member)?.row;
+    let evidence = condition::evidence_of_running(snapshot, member)
+        .filter(|_| !row.online && row.incarnation == incarnation)?;
+    let current = condition::for_member(snapshot, member);
+    let hint = if current.will_be_switched_off { " No confirmation is needed." } else { "" };
     Some(ApiError::conflict(format!(
-        "{}: Member {member} is not confirmed off: {why}. {member}: {}.{needless} If it runs, its instances \
+        "{}: Member {member} is not confirmed off: {evidence}. {member}: {}.{hint} If it runs, its instances \
          would run twice and destroy their data. Look at the server. Only if you see that it is off, say so with \
          \"although_it_reads_on\": true, or `apelora member confirm-off {member} --although-it-reads-on`",
         ReasonCode::ReadsOn.as_str(),
-        now.sentence,
+        current.sentence,
     )))
 }
 
@@ -114,13 +117,13 @@ pub(super) async fn end_boot(
     call: AllowedRequest,
     Path(name): Path<String>,
 ) -> Result<Json<BootEnded>, ApiError> {
-    call.request.query().only(&[])?;
-    let reason = reason(&body(&call, &["reason"])?)?;
+    call.request.query().deny_unknown(&[])?;
+    let reason = parse_reason(&parse_body(&call, &["reason"])?)?;
     let (_, member) = members::find(&call.app, &name).await?;
-    let by = authority(&call);
-    let ended = call.app.store().end_boot(&member, &by, &reason, &call.app.stamp()).await;
-    let was_booting = ended.map_err(|why| failed(&why, &member))?;
-    info!(member = ?member.as_str(), user = ?by.user, was_booting, "a person says that a member does not boot");
+    let operator = authority(&call);
+    let ended = call.app.store().end_boot(&member, &operator, &reason, &call.app.stamp()).await;
+    let was_booting = ended.map_err(|error| database_error(&error, &member))?;
+    info!(member = ?member.as_str(), user = ?operator.user, was_booting, "a person says that a member does not boot");
     Ok(Json(BootEnded { member: member.to_string(), was_booting }))
 }
 
@@ -136,23 +139,23 @@ pub(super) async fn end_boot(
     )
 )]
 pub(super) async fn trust(call: AllowedRequest, Path(name): Path<String>) -> Result<Json<Trusted>, ApiError> {
-    call.request.query().only(&[])?;
-    let reason = reason(&body(&call, &["reason"])?)?;
+    call.request.query().deny_unknown(&[])?;
+    let reason = parse_reason(&parse_body(&call, &["reason"])?)?;
     let (_, member) = members::find(&call.app, &name).await?;
-    let by = authority(&call);
-    let was_distrusted = match call.app.store().trust(&member, &by, &reason, &call.app.stamp()).await {
-        Ok(was) => was,
-        Err(ConfirmError::Refused(why)) => {
+    let operator = authority(&call);
+    let was_distrusted = match call.app.store().trust(&member, &operator, &reason, &call.app.stamp()).await {
+        Ok(was_distrusted) => was_distrusted,
+        Err(ConfirmError::Refused(code)) => {
             return Err(ApiError::conflict(format!(
                 "{}: Member {member} stays distrusted: its BMC said Off when it was last read, while the cluster saw the \
                  member Online. Correct cables, address or UUID, wait until the worker has read the BMC again (at most 15 \
                  minutes), and repeat this",
-                why.as_str()
+                code.as_str()
             )));
         }
-        Err(other) => return Err(failed(&other, &member)),
+        Err(other) => return Err(database_error(&other, &member)),
     };
-    info!(member = ?member.as_str(), user = ?by.user, was_distrusted, "a person trusts the mapping of a member");
+    info!(member = ?member.as_str(), user = ?operator.user, was_distrusted, "a person trusts the mapping of a member");
     Ok(Json(Trusted { member: member.to_string(), was_distrusted }))
 }
 
@@ -161,19 +164,19 @@ fn authority(call: &AllowedRequest) -> Authority {
     authorise::authority(&call.caller, &NodeFacts::default())
 }
 
-/// Parses the body, which must be a JSON object with only the fields in `known`.
-fn body(call: &AllowedRequest, known: &[&str]) -> Result<Map<String, Value>, ApiError> {
+/// Parses the body, which must be a JSON object with only the fields in `allowed`.
+fn parse_body(call: &AllowedRequest, allowed: &[&str]) -> Result<Map<String, Value>, ApiError> {
     let members = call.request.strict_object()?;
-    match members.keys().find(|name| !known.contains(&name.as_str())) {
+    match members.keys().find(|name| !allowed.contains(&name.as_str())) {
         Some(unknown) => Err(ApiError::bad_request(format!(
             "Unexpected field in the body: {unknown}; it has {}",
-            known.join(", ")
+            allowed.join(", ")
         ))),
         None => Ok(members),
     }
 }
 
-fn text<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, ApiError> {
+fn string_field<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, ApiError> {
     match body.get(name) {
         Some(Value::String(text)) => Ok(text),
         Some(_) => Err(ApiError::bad_request(format!("Expected a string for {name}"))),
@@ -182,22 +185,22 @@ fn text<'a>(body: &'a Map<String, Value>, name: &str) -> Result<&'a str, ApiErro
 }
 
 /// Returns a boolean field. The default is false.
-fn flag(body: &Map<String, Value>, name: &str) -> Result<bool, ApiError> {
+fn bool_field(body: &Map<String, Value>, name: &str) -> Result<bool, ApiError> {
     match body.get(name) {
         None => Ok(false),
-        Some(Value::Bool(flag)) => Ok(*flag),
+        Some(Value::Bool(value)) => Ok(*value),
         Some(_) => Err(ApiError::bad_request(format!("Expected true or false for {name}"))),
     }
 }
 
 /// Parses the body's `incarnation` field: the member's incarnation as it was shown to the operator.
-fn incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError> {
+fn parse_incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError> {
     let value = body
         .get("incarnation")
         .ok_or_else(|| ApiError::bad_request("Missing mandatory parameter: incarnation"))?;
     // Incarnations are stored as `i64`, so a larger number cannot be valid.
-    let shown = value.as_u64().filter(|number| i64::try_from(*number).is_ok());
-    shown.map(Incarnation).ok_or_else(|| {
+    let incarnation = value.as_u64().filter(|number| i64::try_from(*number).is_ok());
+    incarnation.map(Incarnation).ok_or_else(|| {
         ApiError::bad_request(
             "Expected a whole number for incarnation: the one that was shown with the member",
         )
@@ -205,8 +208,8 @@ fn incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError> {
 }
 
 /// Returns the operator's reason.
-fn reason(body: &Map<String, Value>) -> Result<String, ApiError> {
-    let text = text(body, "reason")?.trim();
+fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError> {
+    let text = string_field(body, "reason")?.trim();
     // A reason needs at least one letter or digit.
     if !text.chars().any(char::is_alphanumeric) {
         return Err(ApiError::bad_request(
@@ -216,23 +219,23 @@ fn reason(body: &Map<String, Value>) -> Result<String, ApiError> {
     if text.chars().count() > REASON_MAX {
         return Err(ApiError::bad_request(format!("reason: at most {REASON_MAX} characters are stored")));
     }
-    args::storable("reason", text).map(str::to_owned)
+    args::reject_nul("reason", text).map(str::to_owned)
 }
 
 /// Creates the 409 for a confirmation that the store refused. The message starts with the reason code, so
 /// that programs can parse it.
-fn refused(member: &MemberName, shown: Incarnation, why: ReasonCode) -> ApiError {
-    let sentence = match why {
+fn conflict_error(member: &MemberName, incarnation: Incarnation, code: ReasonCode) -> ApiError {
+    let sentence = match code {
         ReasonCode::BackOnline => format!(
             "Member {member} was seen Online again since incarnation {} was shown to you. Look at it again",
-            shown.0
+            incarnation.0
         ),
         other => format!("Member {member} is not confirmed off: {} {}", other.sentence(), other.remedy()),
     };
-    ApiError::conflict(format!("{}: {sentence}", why.as_str()))
+    ApiError::conflict(format!("{}: {sentence}", code.as_str()))
 }
 
-fn failed(failure: &ConfirmError, member: &MemberName) -> ApiError {
+fn database_error(failure: &ConfirmError, member: &MemberName) -> ApiError {
     match failure {
         ConfirmError::Unavailable(cause) => {
             error!(?cause, "the database is not available");

@@ -3,7 +3,7 @@
 /// Characters that can make a spreadsheet read a cell as a formula.
 ///
 /// Their full-width forms are included. Some spreadsheets skip a tab or a line break before such a character.
-const FORMULA: [char; 11] =
+const FORMULA_PREFIXES: [char; 11] =
     ['=', '+', '-', '@', '\t', '\r', '\n', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
 
 /// Appends a row.
@@ -19,13 +19,13 @@ pub(super) fn write_row<'a>(out: &mut String, cells: impl IntoIterator<Item = &'
 
 /// Appends a cell. If a spreadsheet could read `text` as a formula, an apostrophe is put in front.
 fn write_cell(out: &mut String, text: &str) {
-    let guard = text.starts_with(FORMULA);
-    if !guard && !text.contains(['"', ',', '\r', '\n']) {
+    let is_formula = text.starts_with(FORMULA_PREFIXES);
+    if !is_formula && !text.contains(['"', ',', '\r', '\n']) {
         out.push_str(text);
         return;
     }
     out.push('"');
-    if guard {
+    if is_formula {
         out.push('\'');
     }
     out.push_str(&text.replace('"', "\"\""));
@@ -66,8 +66,8 @@ mod tests {
             "\u{ff1d}1",
             "=HYPERLINK(\"http://x\",\"y\")",
         ] {
-            let shown = cell(text);
-            assert!(shown.starts_with("\"'") && shown.ends_with('"'), "{shown}");
+            let output = cell(text);
+            assert!(output.starts_with("\"'") && output.ends_with('"'), "{output}");
         }
         assert_eq!(cell("=\"x\""), "\"'=\"\"x\"\"\"");
         assert_eq!(cell("a=b"), "a=b");

@@ -7,7 +7,7 @@ use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
 use axum::extract::Path;
 use uuid::Uuid;
 
-use super::extract::{AllowedRequest, Json, member_name};
+use super::extractors::{AllowedRequest, Json, member_name};
 use super::snapshot::secs;
 use crate::app::store_error;
 use crate::args::PAGE_MAX;
@@ -78,7 +78,7 @@ fn evidence_to_response(row: EvidenceRow) -> Evidence {
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<FenceRecords>, ApiError> {
     let args = call.request.query();
-    args.only(&["member", "open", "marker", "limit"])?;
+    args.deny_unknown(&["member", "open", "marker", "limit"])?;
     let member = args.text("member")?.map(member_name).transpose()?;
     let query = RecordQuery {
         member,
@@ -87,8 +87,8 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<FenceRecords>, Api
         limit: args.limit(PAGE_MAX)?,
     };
     let rows = call.app.store().fence_records(&query).await.map_err(store_error)?;
-    let more = rows.len() == query.limit as usize;
-    let next = rows.last().filter(|_| more).map(|last| args.next(&call.base, RECORDS, last.seq));
+    let is_full = rows.len() == query.limit as usize;
+    let next = rows.last().filter(|_| is_full).map(|last| args.next_page_url(&call.base, RECORDS, last.seq));
     Ok(Json(FenceRecords { records: rows.into_iter().map(|row| to_response(row, None)).collect(), next }))
 }
 
@@ -103,10 +103,10 @@ pub(super) async fn show(
     call: AllowedRequest,
     Path(id): Path<String>,
 ) -> Result<Json<FenceRecord>, ApiError> {
-    call.request.query().only(&[])?;
-    let missing = || ApiError::not_found(format!("Fence record {id} could not be found."));
-    let known = Uuid::parse_str(&id).map_err(|_| missing())?;
-    let found = call.app.store().fence_record(RecordId(known)).await.map_err(store_error)?;
-    let (row, evidence) = found.ok_or_else(missing)?;
+    call.request.query().deny_unknown(&[])?;
+    let not_found = || ApiError::not_found(format!("Fence record {id} could not be found."));
+    let uuid = Uuid::parse_str(&id).map_err(|_| not_found())?;
+    let found = call.app.store().fence_record(RecordId(uuid)).await.map_err(store_error)?;
+    let (row, evidence) = found.ok_or_else(not_found)?;
     Ok(Json(to_response(row, Some(evidence))))
 }

@@ -5,9 +5,9 @@ use apelora_store::EntryNode;
 use axum::extract::Path;
 use http::StatusCode;
 
-use super::extract::{AllowedRequest, Json};
+use super::extractors::{AllowedRequest, Json};
 use crate::Microversion;
-use crate::app::{Context, EntryWithNode};
+use crate::app::{EntryWithNode, RequestContext};
 use crate::args::PAGE_MAX;
 use crate::authorise;
 use crate::baremetal::entry_to_response;
@@ -31,13 +31,13 @@ const ENTRIES: &str = "/apelora/v1/maintenance";
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<PlacedMaintenanceEntries>, ApiError> {
     let args = call.request.query();
-    args.only(&["limit", "marker", "stale"])?;
+    args.deny_unknown(&["limit", "marker", "stale"])?;
     let stale = args.bool("stale")?.unwrap_or(false);
     let marker = args.uuid("marker")?;
     let limit = args.limit(PAGE_MAX)?;
     let page =
         call.app.entries_of_all_nodes(&call.caller, call.visible_nodes.clone(), stale, marker, limit).await?;
-    let next = page.entries.last().filter(|_| page.more).map(|last| {
+    let next = page.entries.last().filter(|_| page.has_more).map(|last| {
         let stale = if stale { "stale=true&" } else { "" };
         format!("{}{ENTRIES}?{stale}limit={limit}&marker={}", call.base, last.redacted.entry.uuid)
     });
@@ -58,9 +58,9 @@ pub(super) async fn check_release(
     Path(node): Path<String>,
     call: AllowedRequest,
 ) -> Result<Success, ApiError> {
-    call.request.query().only(&[])?;
+    call.request.query().deny_unknown(&[])?;
     // Use a microversion in which nodes can be addressed by name.
-    let cx = Context { caller: &call.caller, rule: authorise::ENTRY_GET, version: Microversion::MAX };
+    let cx = RequestContext { caller: &call.caller, rule: authorise::ENTRY_GET, version: Microversion::MAX };
     call.app.check_release(cx, &Ident { text: node, json_suffix: false }).await?;
     Ok(Success::empty(StatusCode::NO_CONTENT))
 }

@@ -17,14 +17,14 @@ use apelora_store::{
 use axum::extract::Path;
 use serde_json::Value;
 
-use super::extract::{AllowedRequest, Json, member_name};
+use super::extractors::{AllowedRequest, Json, member_name};
 use super::snapshot::{ClusterSnapshot, secs};
 use super::{condition, fence_records};
 use crate::app::{App, store_error};
 use crate::error::ApiError;
 
 /// Number of fence records and proofs shown with a member. The complete list of records has its own endpoint.
-const LATEST: u32 = 5;
+const RECENT_LIMIT: u32 = 5;
 
 /// Lists the cluster's members and the condition of each.
 #[utoipa::path(
@@ -34,12 +34,12 @@ const LATEST: u32 = 5;
     responses((status = 200, description = "The members", body = Members))
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError> {
-    call.request.query().only(&[])?;
+    call.request.query().deny_unknown(&[])?;
     let snapshot = call.app.snapshot().await?;
     Ok(Json(Members {
         leader: snapshot.leader(),
         map: snapshot.report().map(|report| BmcMap::from(&report.map)),
-        members: snapshot.names().iter().map(|name| member(&snapshot, name)).collect(),
+        members: snapshot.member_names().iter().map(|name| member(&snapshot, name)).collect(),
     }))
 }
 
@@ -51,9 +51,9 @@ impl App {
     pub(crate) async fn members_fingerprint(&self) -> Result<u64, ApiError> {
         let snapshot = self.snapshot().await?;
         let mut hasher = DefaultHasher::new();
-        (snapshot.leads(), snapshot.is_current()).hash(&mut hasher);
-        for name in snapshot.names() {
-            let condition = condition::of(&snapshot, &name);
+        (snapshot.has_leader(), snapshot.is_current()).hash(&mut hasher);
+        for name in snapshot.member_names() {
+            let condition = condition::for_member(&snapshot, &name);
             (condition.state.as_str(), condition.sentence, snapshot.cluster_status(&name)).hash(&mut hasher);
             for instance in snapshot.verdict(&name).iter().flat_map(|verdict| &verdict.instances) {
                 (&instance.name, &instance.sentence).hash(&mut hasher);
@@ -75,7 +75,7 @@ pub(super) async fn show(
     call: AllowedRequest,
     Path(name): Path<String>,
 ) -> Result<Json<MemberDetail>, ApiError> {
-    call.request.query().only(&[])?;
+    call.request.query().deny_unknown(&[])?;
     let (snapshot, name) = find(&call.app, &name).await?;
     member_detail(&call.app, &snapshot, &name).await.map(Json)
 }
@@ -91,12 +91,12 @@ pub(super) async fn explain(
     call: AllowedRequest,
     Path(name): Path<String>,
 ) -> Result<Json<Explanation>, ApiError> {
-    call.request.query().only(&[])?;
+    call.request.query().deny_unknown(&[])?;
     let (snapshot, name) = find(&call.app, &name).await?;
     Ok(Json(Explanation {
         leader: snapshot.leader(),
         member: name.to_string(),
-        condition: condition::of(&snapshot, &name).into(),
+        condition: condition::for_member(&snapshot, &name).into(),
         judged: last_verdict(&snapshot, &name),
         guards: guards(&snapshot, &name),
         world: snapshot.world().cloned(),
@@ -107,18 +107,18 @@ pub(super) async fn explain(
 pub(super) async fn find(app: &App, name: &str) -> Result<(ClusterSnapshot, MemberName), ApiError> {
     let name = member_name(name)?;
     let snapshot = app.snapshot().await?;
-    if snapshot.names().contains(&name) {
+    if snapshot.member_names().contains(&name) {
         return Ok((snapshot, name));
     }
     Err(ApiError::not_found(format!("Member {name} could not be found.")))
 }
 
 fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
-    let (stored, verdict) = (snapshot.stored(name), snapshot.verdict(name));
+    let (stored, verdict) = (snapshot.stored_member(name), snapshot.verdict(name));
     let row = stored.map(|stored| stored.row.clone()).unwrap_or_default();
     Member {
         name: name.to_string(),
-        condition: condition::of(snapshot, name).into(),
+        condition: condition::for_member(snapshot, name).into(),
         status: snapshot.cluster_status(name).filter(|_| snapshot.is_current()).map(str::to_owned),
         action: verdict.filter(|_| snapshot.is_current()).map(|verdict| verdict.action.as_str().into()),
         last_judged: last_verdict(snapshot, name),
@@ -134,9 +134,9 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
             recovery_started: proof.recovery_started,
         }),
         in_progress: snapshot
-            .open(name)
+            .open_record(name)
             .map(|open| OpenFenceRecord { id: open.id.0.to_string(), status: OpenEnum::Known(open.status) }),
-        provider: snapshot.mapped(name).map(|entry| entry.provider.clone()),
+        provider: snapshot.map_entry(name).map(|entry| entry.provider.clone()),
         check: check(snapshot, verdict),
         power: power(snapshot, verdict),
         distrusted: row.distrusted,
@@ -176,8 +176,11 @@ fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<C
 }
 
 fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<Power> {
-    let read = verdict?.power.as_ref()?;
-    Some(Power { age_secs: secs(snapshot.current_age(read.age_ms)?), state: read.state.as_str().into() })
+    let reading = verdict?.power.as_ref()?;
+    Some(Power {
+        age_secs: secs(snapshot.current_age(reading.age_ms)?),
+        state: reading.state.as_str().into(),
+    })
 }
 
 fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
@@ -219,9 +222,9 @@ async fn member_detail(
     name: &MemberName,
 ) -> Result<MemberDetail, ApiError> {
     let store = app.store();
-    let query = ProofQuery { member: Some(name.clone()), limit: LATEST, ..ProofQuery::default() };
+    let query = ProofQuery { member: Some(name.clone()), limit: RECENT_LIMIT, ..ProofQuery::default() };
     let proofs = store.proofs(&query).await.map_err(store_error)?;
-    let query = RecordQuery { member: Some(name.clone()), limit: LATEST, ..RecordQuery::default() };
+    let query = RecordQuery { member: Some(name.clone()), limit: RECENT_LIMIT, ..RecordQuery::default() };
     let mut records = Vec::new();
     for row in store.fence_records(&query).await.map_err(store_error)? {
         // Read the record again with its evidence. Records are never deleted.
@@ -237,7 +240,7 @@ async fn member_detail(
         node_uuid: node_uuid(snapshot, name),
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),
         named_node_uuid: snapshot.node(name).and_then(|node| node.named_uuid.clone()),
-        mapped: snapshot.mapped(name).map(MapEntry::from),
+        mapped: snapshot.map_entry(name).map(MapEntry::from),
         guards: guards(snapshot, name),
         proofs: proofs.iter().map(proof).collect(),
         records,
@@ -255,8 +258,8 @@ fn proof(row: &ProofDetails) -> StoredProof {
         record: row.record.map(|record| record.0.to_string()),
         evidence: serde_json::from_str::<Value>(&row.evidence).ok(),
         recovery_started: row.recovery_started,
-        voided: row.voided.map(|why| {
-            OpenEnum::Known(match why {
+        voided: row.voided.map(|reason| {
+            OpenEnum::Known(match reason {
                 StoredVoidReason::Withdrawn => VoidReason::Withdrawn,
                 StoredVoidReason::Replaced => VoidReason::Replaced,
             })
@@ -275,14 +278,14 @@ fn instances(
     inventory: &[StoredInstance],
 ) -> Vec<Instance> {
     let planned = snapshot.verdict(name).map(|verdict| verdict.instances.as_slice()).unwrap_or_default();
-    let mut shown: Vec<Instance> = planned
+    let mut merged: Vec<Instance> = planned
         .iter()
-        .map(|known| Instance {
-            project: known.project.clone(),
-            name: known.name.clone(),
-            plan: Some(known.plan.clone()),
-            target: known.target.as_ref().map(ToString::to_string),
-            sentence: known.sentence.clone(),
+        .map(|item| Instance {
+            project: item.project.clone(),
+            name: item.name.clone(),
+            plan: Some(item.plan.clone()),
+            target: item.target.as_ref().map(ToString::to_string),
+            sentence: item.sentence.clone(),
             recovery: None,
         })
         .collect();
@@ -296,9 +299,9 @@ fn instances(
             target: row.target.as_ref().map(ToString::to_string),
             detail: row.detail.clone(),
         };
-        match shown.iter_mut().find(|known| known.project == row.project && known.name == row.instance) {
-            Some(known) => known.recovery = Some(recovery),
-            None => shown.push(Instance {
+        match merged.iter_mut().find(|item| item.project == row.project && item.name == row.instance) {
+            Some(item) => item.recovery = Some(recovery),
+            None => merged.push(Instance {
                 project: row.project.clone(),
                 name: row.instance.clone(),
                 plan: None,
@@ -310,8 +313,8 @@ fn instances(
     }
     for stored in inventory.iter().filter(|stored| stored.instance.member == *name) {
         let instance = &stored.instance;
-        if !shown.iter().any(|known| known.project == instance.project && known.name == instance.name) {
-            shown.push(Instance {
+        if !merged.iter().any(|item| item.project == instance.project && item.name == instance.name) {
+            merged.push(Instance {
                 project: instance.project.clone(),
                 name: instance.name.clone(),
                 plan: None,
@@ -322,5 +325,5 @@ fn instances(
             });
         }
     }
-    shown
+    merged
 }

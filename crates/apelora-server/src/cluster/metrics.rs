@@ -40,7 +40,7 @@ const MEMBER_GAUGES: [MemberGauge; 7] = [
     MemberGauge {
         name: "cluster_members_distrusted",
         help: "Members whose entry of the BMC map is distrusted until a person clears it",
-        matches: |snapshot, name| snapshot.stored(name).is_some_and(|stored| stored.row.distrusted),
+        matches: |snapshot, name| snapshot.stored_member(name).is_some_and(|stored| stored.row.distrusted),
     },
     MemberGauge {
         name: "cluster_members_other_hardware",
@@ -51,13 +51,13 @@ const MEMBER_GAUGES: [MemberGauge; 7] = [
         name: "cluster_members_restarts_wait",
         help: "Members that are proven off and whose instances do not restart until a person does something",
         matches: |snapshot, name| {
-            snapshot.is_current() && condition::restarts_wait(&condition::of(snapshot, name))
+            snapshot.is_current() && condition::restarts_need_operator(&condition::for_member(snapshot, name))
         },
     },
 ];
 
 fn is_fenced(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
-    snapshot.stored(name).is_some_and(|stored| stored.row.is_fenced())
+    snapshot.stored_member(name).is_some_and(|stored| stored.row.is_fenced())
 }
 
 /// Whether the member is Offline but not proven off.
@@ -79,7 +79,7 @@ struct NoLabels {}
 /// The Prometheus gauges for the cluster metrics.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterGauges {
-    leads: Gauge,
+    has_leader: Gauge,
     /// The age of the leader's report. Absent before the first report.
     status_age: Family<NoLabels, Gauge<f64, AtomicU64>>,
     /// One gauge for each row of [`MEMBER_GAUGES`].
@@ -91,7 +91,7 @@ impl ClusterGauges {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let gauges = Self::default();
         let help = "1 while some worker holds the leader lease by the database's clock, else 0";
-        registry.register("cluster_leader", help, gauges.leads.clone());
+        registry.register("cluster_leader", help, gauges.has_leader.clone());
         let help = "Time since a leader published its status; missing before the first one";
         registry.register_with_unit("cluster_status_age", help, Unit::Seconds, gauges.status_age.clone());
         for (definition, gauge) in MEMBER_GAUGES.iter().zip(&gauges.members) {
@@ -102,12 +102,12 @@ impl ClusterGauges {
 
     /// Updates all gauges from a snapshot.
     pub(crate) fn set(&self, snapshot: &ClusterSnapshot) {
-        self.leads.set(snapshot.leads().into());
+        self.has_leader.set(snapshot.has_leader().into());
         self.status_age.clear();
         if let Some(age) = snapshot.report_age() {
             self.status_age.get_or_create(&NoLabels {}).set(age.as_secs_f64());
         }
-        let names = snapshot.names();
+        let names = snapshot.member_names();
         for (MemberGauge { matches, .. }, gauge) in MEMBER_GAUGES.iter().zip(&self.members) {
             let count = names.iter().filter(|name| matches(snapshot, name)).count();
             gauge.set(i64::try_from(count).unwrap_or(i64::MAX));

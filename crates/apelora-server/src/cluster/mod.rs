@@ -7,7 +7,7 @@ mod audit;
 mod condition;
 mod confirmations;
 mod csv;
-mod extract;
+mod extractors;
 mod fence_records;
 mod maintenance;
 mod members;

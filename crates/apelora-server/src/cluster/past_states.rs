@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_api::{PastState, PastStates};
 
-use super::extract::{AllowedRequest, Json, member_name};
+use super::extractors::{AllowedRequest, Json, member_name};
 use crate::app::store_error;
 use crate::error::ApiError;
 
@@ -20,7 +20,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<PastStates>, ApiError> {
     let args = call.request.query();
-    args.only(&["member"])?;
+    args.deny_unknown(&["member"])?;
     let member = args.text("member")?.map(member_name).transpose()?;
     let states = call.app.store().member_states(member.as_ref(), DAY).await.map_err(store_error)?;
     let to_response = |past: apelora_store::PastState| PastState {

@@ -38,7 +38,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
             RouteRules::Nodes { all: authorise::ENTRIES_LIST_ALL, own: authorise::ENTRIES_LIST },
             routes!(maintenance::list),
         )
-        .add(RouteRules::OneNode(authorise::ENTRY_GET), routes!(maintenance::check_release))
+        .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(maintenance::check_release))
         .0
 }
 
@@ -46,9 +46,9 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
 #[derive(Debug, Clone, Copy)]
 enum RouteRules {
     /// The caller needs the given rule.
-    One(RuleName),
+    Single(RuleName),
     /// The handler checks the given rule for the node in the path.
-    OneNode(RuleName),
+    CheckedByHandler(RuleName),
     /// A caller who passes the rule `all` sees every node. One who passes only `own` sees their project's
     /// nodes.
     Nodes { all: RuleName, own: RuleName },
@@ -56,7 +56,7 @@ enum RouteRules {
 
 impl From<RuleName> for RouteRules {
     fn from(rule: RuleName) -> Self {
-        Self::One(rule)
+        Self::Single(rule)
     }
 }
 
@@ -64,16 +64,16 @@ impl RouteRules {
     /// Checks the rules, and decides which nodes the response may contain.
     fn authorise(self, caller: &Caller) -> Result<VisibleNodes, ApiError> {
         match self {
-            Self::One(rule) => authorise(caller, rule, None).map(|()| VisibleNodes::All),
-            Self::OneNode(_) => Ok(VisibleNodes::All),
+            Self::Single(rule) => authorise(caller, rule, None).map(|()| VisibleNodes::All),
+            Self::CheckedByHandler(_) => Ok(VisibleNodes::All),
             Self::Nodes { all, own } => authorise::visible_nodes(caller, all, own, None),
         }
     }
 
     /// The rule that the OpenAPI document names.
-    const fn documented(self) -> RuleName {
+    const fn documented_rule(self) -> RuleName {
         match self {
-            Self::One(rule) | Self::OneNode(rule) | Self::Nodes { all: rule, .. } => rule,
+            Self::Single(rule) | Self::CheckedByHandler(rule) | Self::Nodes { all: rule, .. } => rule,
         }
     }
 }
@@ -93,7 +93,7 @@ impl Routes {
         let mut router = self.0;
         for (path, item) in &mut paths.paths {
             let Some((method, operation)) = operation(item) else { continue };
-            openapi::complete(operation, path, rules.documented());
+            openapi::add_common_parts(operation, path, rules.documented_rule());
             // The audit trail also has other formats and checks `Accept` itself.
             let json_only = path != audit::AUDIT;
             let check = move |mut request: Request, next: Next| async move {
@@ -102,17 +102,17 @@ impl Routes {
                         request.extensions_mut().insert(visible_nodes);
                         next.run(request).await
                     }
-                    Err(refusal) => refusal.into_response(),
+                    Err(error) => error.into_response(),
                 }
             };
             let handler = handler.clone().layer(from_fn(check));
             // One trailing slash is ignored.
             router = router.route(&format!("{path}/"), handler.clone()).route(path, handler);
         }
-        let described = OpenApiBuilder::new()
+        let document = OpenApiBuilder::new()
             .paths(paths)
             .components(Some(ComponentsBuilder::new().schemas_from_iter(schemas).build()));
-        router.get_openapi_mut().merge(described.build());
+        router.get_openapi_mut().merge(document.build());
         Self(router)
     }
 }
@@ -134,14 +134,15 @@ fn check(
 ) -> Result<VisibleNodes, ApiError> {
     // The router accepts an empty name before a slash.
     if request.uri().path().contains("//") {
-        return Err(ApiError::no_route());
+        return Err(ApiError::route_not_found());
     }
     if request.method() != method {
         return Err(ApiError::method_not_allowed(method));
     }
-    let sent = request.extensions().get::<Arc<AuthenticatedRequest>>().ok_or_else(ApiError::internal)?;
-    if json_only && !sent.accept.json() {
+    let authenticated =
+        request.extensions().get::<Arc<AuthenticatedRequest>>().ok_or_else(ApiError::internal)?;
+    if json_only && !authenticated.accept.allows_json() {
         return Err(ApiError::NotAcceptable);
     }
-    rules.authorise(&sent.caller)
+    rules.authorise(&authenticated.caller)
 }

@@ -2,7 +2,7 @@
 
 use apelora_api::{BmcMap, MapEntry, Setting, Settings};
 
-use super::extract::{AllowedRequest, Json};
+use super::extractors::{AllowedRequest, Json};
 use crate::error::ApiError;
 
 /// Shows the effective settings and the BMC map.
@@ -13,7 +13,7 @@ use crate::error::ApiError;
     responses((status = 200, description = "The settings", body = Settings))
 )]
 pub(super) async fn show(call: AllowedRequest) -> Result<Json<Settings>, ApiError> {
-    call.request.query().only(&[])?;
+    call.request.query().deny_unknown(&[])?;
     let snapshot = call.app.snapshot().await?;
     let report = snapshot.report();
     Ok(Json(Settings {

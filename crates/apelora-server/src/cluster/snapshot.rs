@@ -23,7 +23,7 @@ use crate::error::ApiError;
 /// Maximum age of the leader's latest pass for its report to count as current.
 ///
 /// The value equals the lifetime of the leader lease, after which another worker can take over.
-const CURRENT: Duration = Duration::from_secs(30);
+const PASS_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The leader's report. The input of its decisions (the world) is kept as untyped JSON.
 type Report = StatusDocument<Value>;
@@ -40,7 +40,7 @@ pub(crate) struct ClusterSnapshot {
     row: Option<StatusRow>,
     report: Option<Report>,
     /// Why the report cannot be parsed.
-    problem: Option<String>,
+    parse_error: Option<String>,
     /// Whether the database has quorum. If not, the snapshot contains the last known state.
     has_majority: bool,
 }
@@ -74,11 +74,11 @@ impl ClusterSnapshot {
         lease: LeaseState,
         row: Option<StatusRow>,
     ) -> Self {
-        let stored = stored.into_iter().map(|known| (known.member.clone(), known)).collect();
-        let (report, problem) = match row.as_ref().map(|row| serde_json::from_str::<Report>(&row.text)) {
+        let stored = stored.into_iter().map(|item| (item.member.clone(), item)).collect();
+        let (report, parse_error) = match row.as_ref().map(|row| serde_json::from_str::<Report>(&row.text)) {
             None => (None, None),
             Some(Ok(report)) => (Some(report), None),
-            Some(Err(why)) => (None, Some(why.to_string())),
+            Some(Err(error)) => (None, Some(error.to_string())),
         };
         Self {
             now: None,
@@ -88,7 +88,7 @@ impl ClusterSnapshot {
             lease,
             row,
             report,
-            problem,
+            parse_error,
             has_majority: true,
         }
     }
@@ -118,7 +118,7 @@ impl ClusterSnapshot {
 
     /// Whether the latest pass is recent enough to describe the present.
     pub(super) fn is_current(&self) -> bool {
-        self.has_majority && self.pass_age().is_some_and(|age| age <= CURRENT)
+        self.has_majority && self.pass_age().is_some_and(|age| age <= PASS_AGE_MAX)
     }
 
     /// Returns the input of the leader's latest decision, as JSON.
@@ -129,19 +129,19 @@ impl ClusterSnapshot {
     /// Returns the member's status in the cluster, as of the latest pass.
     pub(super) fn cluster_status(&self, member: &MemberName) -> Option<&str> {
         let members = self.world()?["members"].as_array()?;
-        members.iter().find(|known| known["name"] == member.as_str())?["status"].as_str()
+        members.iter().find(|item| item["name"] == member.as_str())?["status"].as_str()
     }
 
     /// Returns the leader's verdict on the member.
     pub(super) fn verdict(&self, member: &MemberName) -> Option<&MemberStatus> {
-        self.report.as_ref()?.members.iter().find(|known| known.member == *member)
+        self.report.as_ref()?.members.iter().find(|item| item.member == *member)
     }
 
-    pub(super) fn mapped(&self, member: &MemberName) -> Option<&MappedStatus> {
-        self.report.as_ref()?.map.members.iter().find(|known| known.member == *member)
+    pub(super) fn map_entry(&self, member: &MemberName) -> Option<&MappedStatus> {
+        self.report.as_ref()?.map.members.iter().find(|item| item.member == *member)
     }
 
-    pub(super) fn stored(&self, member: &MemberName) -> Option<&MemberDetails> {
+    pub(super) fn stored_member(&self, member: &MemberName) -> Option<&MemberDetails> {
         self.stored.get(member)
     }
 
@@ -161,27 +161,27 @@ impl ClusterSnapshot {
     }
 
     /// Returns the member's power-off in progress.
-    pub(super) fn open(&self, member: &MemberName) -> Option<&FenceRecord> {
+    pub(super) fn open_record(&self, member: &MemberName) -> Option<&FenceRecord> {
         self.open.as_ref().filter(|open| open.member == *member)
     }
 
     /// Returns all members that appear in the database, the leader's verdicts or the BMC map.
-    pub(super) fn names(&self) -> BTreeSet<MemberName> {
+    pub(super) fn member_names(&self) -> BTreeSet<MemberName> {
         let report = self.report.iter();
-        let judged = report.clone().flat_map(|report| report.members.iter().map(|known| &known.member));
-        let mapped = report.flat_map(|report| report.map.members.iter().map(|known| &known.member));
-        self.stored.keys().chain(judged).chain(mapped).cloned().collect()
+        let with_verdict = report.clone().flat_map(|report| report.members.iter().map(|item| &item.member));
+        let mapped = report.flat_map(|report| report.map.members.iter().map(|item| &item.member));
+        self.stored.keys().chain(with_verdict).chain(mapped).cloned().collect()
     }
 
     /// Whether a worker holds the leader lease.
-    pub(super) const fn leads(&self) -> bool {
+    pub(super) const fn has_leader(&self) -> bool {
         self.has_majority && self.lease.expires_in.is_some()
     }
 
     /// Describes the leader and the age of its report.
     pub(super) fn leader(&self) -> Leader {
-        let leads = self.leads();
-        let state = if leads {
+        let has_leader = self.has_leader();
+        let state = if has_leader {
             LeaderState::Leading
         } else if self.has_majority {
             LeaderState::None
@@ -190,8 +190,8 @@ impl ClusterSnapshot {
         };
         Leader {
             state: OpenEnum::Known(state),
-            holder: self.lease.holder.filter(|_| leads).map(|holder| holder.0.to_string()),
-            epoch: leads.then_some(self.lease.epoch.0),
+            holder: self.lease.holder.filter(|_| has_leader).map(|holder| holder.0.to_string()),
+            epoch: has_leader.then_some(self.lease.epoch.0),
             lease_expires_in_secs: self.lease.expires_in.map(secs),
             worker: self.report.as_ref().map(|report| report.worker.clone()),
             dry_run: self.report.as_ref().map(|report| report.dry_run),
@@ -202,11 +202,11 @@ impl ClusterSnapshot {
             responder: self.pass().and_then(|pass| pass.responder.clone()).map(|member| member.to_string()),
             second: self.pass().and_then(|pass| pass.second.clone()).map(|member| member.to_string()),
             problem: self.pass().and_then(|pass| pass.problem.clone()),
-            sentence: self.sentence(leads),
+            sentence: self.sentence(has_leader),
         }
     }
 
-    fn sentence(&self, leads: bool) -> String {
+    fn sentence(&self, has_leader: bool) -> String {
         if !self.has_majority {
             let age = self.pass_age().map_or_else(String::new, |age| format!(" is from {} and", ago(age)));
             return format!(
@@ -216,16 +216,16 @@ impl ClusterSnapshot {
         }
         let epoch = self.lease.epoch.0;
         let Some(row) = &self.row else {
-            return if leads {
+            return if has_leader {
                 format!("A worker has taken the lead (epoch {epoch}) and has not reported yet.")
             } else {
                 "No worker has ever led: nothing is watched. Start `apelora worker`.".to_owned()
             };
         };
         let Some(report) = &self.report else {
-            let why = self.problem.as_deref().unwrap_or("no reason given");
+            let error = self.parse_error.as_deref().unwrap_or("no reason given");
             return format!(
-                "The report of the worker that leads cannot be read ({why}): run the same version of server and worker."
+                "The report of the worker that leads cannot be read ({error}): run the same version of server and worker."
             );
         };
         let worker = &report.worker;
@@ -233,7 +233,7 @@ impl ClusterSnapshot {
             return format!("Worker {worker} has taken the lead and has not judged the cluster yet.");
         };
         let age = ago(pass);
-        let mut sentence = match (leads, self.is_current()) {
+        let mut sentence = match (has_leader, self.is_current()) {
             (true, true) if row.epoch == self.lease.epoch => {
                 format!("Worker {worker} leads (epoch {epoch}); its last pass was {age}.")
             }
@@ -261,8 +261,8 @@ impl ClusterSnapshot {
 }
 
 /// Converts a duration to seconds, rounded to tenths.
-pub(super) fn secs(of: Duration) -> f64 {
-    (of.as_secs_f64() * 10.0).round() / 10.0
+pub(super) fn secs(duration: Duration) -> f64 {
+    (duration.as_secs_f64() * 10.0).round() / 10.0
 }
 
 /// Formats an age.
@@ -283,7 +283,7 @@ mod tests {
     /// Creates a test snapshot with a report that is `age` old.
     ///
     /// `pass` is how old the leader's latest pass already was when the report was written.
-    fn snapshot(age: Duration, pass: Option<u64>, leads: bool, report_epoch: u64) -> ClusterSnapshot {
+    fn snapshot(age: Duration, pass: Option<u64>, has_leader: bool, report_epoch: u64) -> ClusterSnapshot {
         let world = json!({"members": [{"name": "s1", "status": "Online"}]});
         let pass = pass.map(|age_ms| {
             json!({"age_ms": age_ms, "responder": null, "second": null, "problem": null, "world": world})
@@ -296,7 +296,7 @@ mod tests {
             holder: Some(HOLDER),
             host: "w1".to_owned(),
             epoch: Epoch(3),
-            expires_in: leads.then_some(Duration::from_secs(20)),
+            expires_in: has_leader.then_some(Duration::from_secs(20)),
         };
         let row = StatusRow { age, holder: HOLDER, epoch: Epoch(report_epoch), text: text.to_string() };
         ClusterSnapshot::new(Vec::new(), None, lease, Some(row))
@@ -314,8 +314,8 @@ mod tests {
             (Duration::MAX, Some(u64::MAX), false),
             (secs(0), None, false),
         ] {
-            for leads in [true, false] {
-                let snapshot = snapshot(age, pass, leads, 3);
+            for has_leader in [true, false] {
+                let snapshot = snapshot(age, pass, has_leader, 3);
                 assert_eq!(snapshot.is_current(), current, "{age:?} {pass:?}");
                 assert_eq!(snapshot.leader().current, current, "{age:?} {pass:?}");
             }
@@ -324,14 +324,14 @@ mod tests {
 
     #[test]
     fn the_sentence_says_who_leads_and_how_old_it_is() {
-        let sentence = |age, pass, leads, epoch| {
-            snapshot(Duration::from_secs(age), pass, leads, epoch).leader().sentence
+        let sentence = |age, pass, has_leader, epoch| {
+            snapshot(Duration::from_secs(age), pass, has_leader, epoch).leader().sentence
         };
         assert_eq!(
             sentence(3, Some(1_000), true, 3),
             "Worker w1 leads (epoch 3); its last pass was 4 s ago."
         );
-        for (said, text) in [
+        for (actual, text) in [
             (sentence(3, Some(0), true, 2), "has taken the lead (epoch 3) and has not reported yet"),
             (sentence(3, None, true, 3), "has not judged the cluster yet"),
             (sentence(31, Some(0), true, 3), "look at its log. What is shown is old"),
@@ -343,7 +343,7 @@ mod tests {
             (sentence(10_000, Some(0), false, 3), "the last pass was 2 h ago"),
             (sentence(1_000_000, Some(0), false, 3), "the last pass was 11 days ago"),
         ] {
-            assert!(said.contains(text), "{said}");
+            assert!(actual.contains(text), "{actual}");
         }
     }
 
@@ -352,7 +352,7 @@ mod tests {
         let mut snapshot = snapshot(Duration::from_secs(3), Some(0), true, 3);
         snapshot.has_majority = false;
         let leader = snapshot.leader();
-        assert!(!leader.current && !snapshot.leads());
+        assert!(!leader.current && !snapshot.has_leader());
         assert_eq!(leader.state.known(), Some(LeaderState::Unknown));
         assert!(leader.sentence.contains("no majority"), "{}", leader.sentence);
         assert!(leader.sentence.contains("is from 3 s ago"), "{}", leader.sentence);

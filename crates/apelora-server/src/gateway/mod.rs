@@ -4,7 +4,7 @@
 //! flag, Apelora decides whether the caller may release the node's entries. Both services authenticate the
 //! caller themselves.
 
-mod flag;
+mod node_changes;
 mod routing;
 mod upstream;
 
@@ -28,21 +28,22 @@ use tracing::{error, info, warn};
 use crate::config::{ServerLimits, StartError, TlsFiles};
 use crate::listener::Listener;
 use crate::metrics::{self, GatewayMetrics};
-use crate::{app, request, response};
+use crate::request::BufferedRequest;
+use crate::{app, response};
 use routing::Destination;
 use upstream::{Upstream, remove_identity_headers};
 
 /// Timeout for Ironic's response. It is long because Ironic itself may wait a minute for a conductor, and
 /// large bodies take time to transfer.
-const IRONIC_WAIT: Duration = Duration::from_secs(600);
+const IRONIC_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for Apelora's response. Apelora may have to wait for a reserved node or a slow Keystone.
-const APELORA_WAIT: Duration = Duration::from_secs(20);
+const APELORA_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for connecting to a service.
-const CONNECT_WAIT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle connection is kept for reuse. It must be shorter than Ironic's idle timeout of 10 s.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 /// How long `/readyz` waits for Ironic.
-const READY_WAIT: Duration = Duration::from_secs(2);
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The `Via` value that the gateway adds to forwarded requests, to detect loops.
@@ -93,8 +94,8 @@ impl Gateway {
     pub async fn bind(config: GatewayConfig) -> Result<Self, StartError> {
         let GatewayConfig { listen, tls, ironic, apelora, trust, limits } = config;
         let listener = Listener::bind(listen, tls.as_ref()).await?;
-        let upstream = |service: ServiceAddress, wait| {
-            let limits = ConnectionLimits { connect: CONNECT_WAIT, head: 0, body: 0 };
+        let upstream = |service: ServiceAddress, response_timeout| {
+            let limits = ConnectionLimits { connect: CONNECT_TIMEOUT, head: 0, body: 0 };
             let peer = Peer {
                 dial: Arc::new(Network),
                 endpoint: service.endpoint,
@@ -102,11 +103,15 @@ impl Gateway {
                 identity: None,
                 limits,
             };
-            Upstream { forwarder: Forwarder::new(peer, MAX_IDLE_TIME), prefix: service.prefix, wait }
+            Upstream {
+                forwarder: Forwarder::new(peer, MAX_IDLE_TIME),
+                prefix: service.prefix,
+                response_timeout,
+            }
         };
         let services = Arc::new(Services {
-            ironic: upstream(ironic, IRONIC_WAIT),
-            apelora: upstream(apelora, APELORA_WAIT),
+            ironic: upstream(ironic, IRONIC_TIMEOUT),
+            apelora: upstream(apelora, APELORA_TIMEOUT),
             metrics: GatewayMetrics::new(),
             scheme: HeaderValue::from_static(listener.scheme()),
             body_timeout: limits.body_timeout,
@@ -128,7 +133,7 @@ impl Gateway {
             .route("/healthz", get(|| async { (StatusCode::OK, "ok\n") }))
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics_page))
-            .fallback(pass)
+            .fallback(forward)
             .with_state(services);
         listener.serve(router, &limits, shutdown).await;
         info!(%address, "stopped");
@@ -147,20 +152,20 @@ struct Services {
 }
 
 /// An error response, which ends the handling of a request.
-type Refused = Box<Response<Body>>;
+type ErrorResponse = Box<Response<Body>>;
 
 /// The response of a service, or an error response. The client gets either one.
-type GatewayResult = Result<Response<Body>, Refused>;
+type GatewayResult = Result<Response<Body>, ErrorResponse>;
 
 /// Forwards a request, then logs and counts it.
-async fn pass(State(services): State<Arc<Services>>, mut request: Request<Body>) -> Response<Body> {
-    let began = Instant::now();
+async fn forward(State(services): State<Arc<Services>>, mut request: Request<Body>) -> Response<Body> {
+    let started_at = Instant::now();
     let method = request.method().clone();
-    let has_passed = |via: &HeaderValue| via.to_str().is_ok_and(|via| via.contains(VIA_VALUE));
-    if request.headers().get_all(VIA).iter().any(has_passed) {
+    let is_own_via = |via: &HeaderValue| via.to_str().is_ok_and(|via| via.contains(VIA_VALUE));
+    if request.headers().get_all(VIA).iter().any(is_own_via) {
         error!("gateway_ironic_url leads back to this gateway; give the address of Ironic itself");
         let text = "The gateway's address of Ironic leads back to the gateway.";
-        return *failure(StatusCode::LOOP_DETECTED, text);
+        return *error_response(StatusCode::LOOP_DETECTED, text);
     }
     request.headers_mut().append(VIA, HeaderValue::from_static(VIA_VALUE));
     remove_identity_headers(request.headers_mut());
@@ -170,28 +175,28 @@ async fn pass(State(services): State<Arc<Services>>, mut request: Request<Body>)
         Destination::Ironic => "ironic",
         Destination::Apelora(_) => "apelora",
         Destination::Node => "node",
-        Destination::Nowhere => "none",
+        Destination::Reject => "none",
     };
     let in_flight = services.metrics.http.track_request();
-    let answer = match destination {
-        Destination::Ironic => services.ask_ironic(request).await,
-        Destination::Nowhere => Err(failure(
+    let response = match destination {
+        Destination::Ironic => services.send_to_ironic(request).await,
+        Destination::Reject => Err(error_response(
             StatusCode::NOT_FOUND,
             "This path is not part of the API. Maintenance is at /v1/nodes/{node}/maintenance.",
         )),
-        Destination::Apelora(path) => Arc::clone(&services).with_body(request, Some(path)).await,
-        Destination::Node => Arc::clone(&services).with_body(request, None).await,
+        Destination::Apelora(path) => Arc::clone(&services).handle_buffered(request, Some(path)).await,
+        Destination::Node => Arc::clone(&services).handle_buffered(request, None).await,
     };
     drop(in_flight);
-    let response = answer.unwrap_or_else(|refused| *refused);
-    let (status, took) = (response.status(), began.elapsed());
-    services.metrics.http.answered(Cow::Borrowed(route), &method, status, took);
+    let response = response.unwrap_or_else(|refusal| *refusal);
+    let (status, elapsed) = (response.status(), started_at.elapsed());
+    services.metrics.http.record_response(Cow::Borrowed(route), &method, status, elapsed);
     info!(
         id = response.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default(),
         %method,
         route,
         status = status.as_u16(),
-        ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+        ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
         "answered"
     );
     response
@@ -200,32 +205,35 @@ async fn pass(State(services): State<Arc<Services>>, mut request: Request<Body>)
 impl Services {
     /// Reads the body, then handles a request that involves Apelora. `path` is the path to request from
     /// Apelora, or `None` for a DELETE or PATCH of a node.
-    async fn with_body(self: Arc<Self>, request: Request<Body>, path: Option<String>) -> GatewayResult {
+    async fn handle_buffered(self: Arc<Self>, request: Request<Body>, path: Option<String>) -> GatewayResult {
         let (parts, body) = request.into_parts();
-        let by = Instant::now() + self.body_timeout;
-        let request = request::Request::read(parts, body, by)
+        let deadline = Instant::now() + self.body_timeout;
+        let request = BufferedRequest::read(parts, body, deadline)
             .await
-            .map_err(|error| failure(error.status(), error.text().unwrap_or_default()))?;
+            .map_err(|error| error_response(error.status(), error.text().unwrap_or_default()))?;
         // A separate task completes even if the client disconnects. Otherwise the change might be made in
         // only one of the two services.
         let task = tokio::spawn(async move {
             match path {
                 Some(path) => self.maintenance(&request, &path).await,
                 None if request.method == Method::DELETE => self.delete_node(&request).await,
-                None => self.change_node(&request).await,
+                None => self.patch_node(&request).await,
             }
         });
         task.await.unwrap_or_else(|failed| {
             error!(%failed, "the gateway failed to answer a request");
-            Err(failure(StatusCode::INTERNAL_SERVER_ERROR, "The gateway failed to answer this request."))
+            Err(error_response(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "The gateway failed to answer this request.",
+            ))
         })
     }
 
     /// Forwards a maintenance request to Apelora. If Apelora is unavailable, a PUT falls back to Ironic.
-    async fn maintenance(&self, request: &request::Request, path: &str) -> GatewayResult {
+    async fn maintenance(&self, request: &BufferedRequest, path: &str) -> GatewayResult {
         let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        match self.ask_apelora(with_path(request, &format!("{path}{query}"))?).await {
-            Err(_) if request.method == Method::PUT => self.set_by_ironic(request).await,
+        match self.send_to_apelora(with_path(request, &format!("{path}{query}"))?).await {
+            Err(_) if request.method == Method::PUT => self.set_flag_in_ironic(request).await,
             result => result,
         }
     }
@@ -233,22 +241,22 @@ impl Services {
     /// Fallback for when Apelora does not respond: asks Ironic to set the maintenance flag.
     ///
     /// This is safe, because setting the flag can only take the node out of service.
-    async fn set_by_ironic(&self, request: &request::Request) -> GatewayResult {
+    async fn set_flag_in_ironic(&self, request: &BufferedRequest) -> GatewayResult {
         warn!(path = request.uri.path(), "Ironic sets maintenance itself, because Apelora does not answer");
-        self.ask_ironic(with_path(request, &request.uri.to_string())?).await
+        self.send_to_ironic(with_path(request, &request.uri.to_string())?).await
     }
 
     /// Sends a request to Ironic.
-    async fn ask_ironic(&self, request: Request<Body>) -> GatewayResult {
-        self.ironic.send(request).await.map_err(|why| {
+    async fn send_to_ironic(&self, request: Request<Body>) -> GatewayResult {
+        self.ironic.send(request).await.map_err(|error| {
             self.metrics.unanswered.inc("ironic");
-            warn!(%why, "Ironic does not answer");
-            match why {
-                HttpError::Deadline { sent: true, .. } => failure(
+            warn!(why = %error, "Ironic does not answer");
+            match error {
+                HttpError::Deadline { sent: true, .. } => error_response(
                     StatusCode::GATEWAY_TIMEOUT,
                     "Ironic did not answer in time. It may still carry out the request.",
                 ),
-                why if why.may_have_been_sent() => failure(
+                error if error.may_have_been_sent() => error_response(
                     StatusCode::BAD_GATEWAY,
                     "The connection to Ironic broke. It may have carried out the request.",
                 ),
@@ -261,31 +269,32 @@ impl Services {
     ///
     /// # Errors
     /// Fails only if Apelora is unavailable: there is no response, or its status is 5xx.
-    async fn ask_apelora(&self, request: Request<Body>) -> GatewayResult {
-        let changes = !request.method().is_safe();
-        let (why, refused) = match self.apelora.send(request).await {
+    async fn send_to_apelora(&self, request: Request<Body>) -> GatewayResult {
+        let is_write = !request.method().is_safe();
+        let (reason, refusal) = match self.apelora.send(request).await {
             // These answers come from a proxy between gateway and Apelora.
-            Ok(answer)
-                if [StatusCode::BAD_GATEWAY, StatusCode::GATEWAY_TIMEOUT].contains(&answer.status()) =>
+            Ok(response)
+                if [StatusCode::BAD_GATEWAY, StatusCode::GATEWAY_TIMEOUT].contains(&response.status()) =>
             {
-                (format!("a proxy answered {}", answer.status()), apelora_unavailable(changes))
+                (format!("a proxy answered {}", response.status()), apelora_unavailable(is_write))
             }
             // Keep Apelora's own error message, which says whether anything was changed.
-            Ok(answer) if answer.status().is_server_error() => {
-                (format!("it answered {}", answer.status()), Box::new(answer))
+            Ok(response) if response.status().is_server_error() => {
+                (format!("it answered {}", response.status()), Box::new(response))
             }
-            Ok(answer) => return Ok(answer),
-            Err(why) => (why.to_string(), apelora_unavailable(changes && why.may_have_been_sent())),
+            Ok(response) => return Ok(response),
+            Err(error) => (error.to_string(), apelora_unavailable(is_write && error.may_have_been_sent())),
         };
         self.metrics.unanswered.inc("apelora");
-        warn!(why, "Apelora does not answer");
-        Err(refused)
+        warn!(why = reason, "Apelora does not answer");
+        Err(refusal)
     }
 }
 
 /// Returns the client's request with another path, or a 400 if the path is invalid.
-fn with_path(client: &request::Request, path: &str) -> Result<Request<Body>, Refused> {
-    let uri = Uri::try_from(path).map_err(|_| failure(StatusCode::BAD_REQUEST, "The path is not valid."))?;
+fn with_path(client: &BufferedRequest, path: &str) -> Result<Request<Body>, ErrorResponse> {
+    let uri =
+        Uri::try_from(path).map_err(|_| error_response(StatusCode::BAD_REQUEST, "The path is not valid."))?;
     let mut request = Request::new(Body::from(client.body().clone()));
     *request.method_mut() = client.method.clone();
     *request.uri_mut() = uri;
@@ -298,11 +307,11 @@ fn with_path(client: &request::Request, path: &str) -> Result<Request<Body>, Ref
 /// The client's content type is replaced, because its charset could make a service decode the body
 /// differently from the gateway.
 fn with_json(
-    client: &request::Request,
+    client: &BufferedRequest,
     method: Method,
     path: &str,
     body: impl Into<Bytes>,
-) -> Result<Request<Body>, Refused> {
+) -> Result<Request<Body>, ErrorResponse> {
     let body = body.into();
     let mut request = with_path(client, path)?;
     *request.method_mut() = method;
@@ -318,7 +327,7 @@ fn with_json(
 }
 
 /// Creates an error in Ironic's format.
-fn failure(status: StatusCode, text: &str) -> Refused {
+fn error_response(status: StatusCode, text: &str) -> ErrorResponse {
     let mut response = Response::new(Body::from(response::resource_body(status, text)));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, JSON);
@@ -326,18 +335,18 @@ fn failure(status: StatusCode, text: &str) -> Refused {
 }
 
 /// 503: nothing was changed, and a retry is safe.
-fn unavailable(text: &str) -> Refused {
-    let mut response = failure(StatusCode::SERVICE_UNAVAILABLE, text);
+fn unavailable(text: &str) -> ErrorResponse {
+    let mut response = error_response(StatusCode::SERVICE_UNAVAILABLE, text);
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(app::RETRY_AFTER));
     response
 }
 
 /// Creates the 503 returned when Apelora is unavailable.
 ///
-/// `may_be_done` is true if Apelora may have received and executed the request.
-fn apelora_unavailable(may_be_done: bool) -> Refused {
-    if may_be_done {
-        return failure(
+/// `may_have_been_applied` is true if Apelora may have received and executed the request.
+fn apelora_unavailable(may_have_been_applied: bool) -> ErrorResponse {
+    if may_have_been_applied {
+        return error_response(
             StatusCode::SERVICE_UNAVAILABLE,
             "Apelora, which manages node maintenance, did not answer. The change may have been made: read the node \
              before you try again.",
@@ -350,9 +359,9 @@ fn apelora_unavailable(may_be_done: bool) -> Refused {
 
 /// Handles `/readyz`. The gateway is ready if Ironic responds.
 async fn ready(State(services): State<Arc<Services>>) -> Response<Body> {
-    let asked = services.ironic.send(Request::new(Body::empty()));
-    match tokio::time::timeout(READY_WAIT, asked).await {
-        Ok(Ok(answer)) if !answer.status().is_server_error() => (StatusCode::OK, "ok\n").into_response(),
+    let probe = services.ironic.send(Request::new(Body::empty()));
+    match tokio::time::timeout(READY_TIMEOUT, probe).await {
+        Ok(Ok(response)) if !response.status().is_server_error() => (StatusCode::OK, "ok\n").into_response(),
         _ => (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "2")], "Ironic does not answer\n")
             .into_response(),
     }

@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::args::parse_bool;
-use crate::route::decoded;
+use crate::route::decode_path;
 
 /// The path segment of the maintenance resource, without and with the `.json` suffix that old clients append.
 const MAINTENANCE: [&str; 2] = ["maintenance", "maintenance.json"];
@@ -26,23 +26,23 @@ pub(super) enum Destination {
     Node,
     /// Reject the request. The path is one that no real client sends, and Ironic might interpret it as a node
     /// or as a node's maintenance resource.
-    Nowhere,
+    Reject,
 }
 
 /// Finds the destination of a request. `path` is as the client wrote it.
 pub(super) fn route(method: &Method, path: &str) -> Destination {
     // Ironic might accept a method name that contains lower-case letters.
     if method.as_str().bytes().any(|letter| letter.is_ascii_lowercase()) {
-        return Destination::Nowhere;
+        return Destination::Reject;
     }
-    let decoded = decoded(path);
+    let decoded = decode_path(path);
     let mut parts: Vec<&str> = decoded.split('/').skip(1).collect();
     if parts.len() > 1 && parts.last() == Some(&"") {
         parts.pop();
     }
     // These segments change the path: some web servers resolve `.` and `..`, and Ironic strips `.json`.
     if parts.iter().any(|part| [".", "..", ".json"].contains(part)) {
-        return Destination::Nowhere;
+        return Destination::Reject;
     }
     // Of the cluster API, only the discovery document and the list of entries are for Ironic's clients.
     if let ["apelora", "v1"] | ["apelora", "v1", "maintenance"] = parts[..] {
@@ -51,29 +51,29 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
     if parts.first() == Some(&"v1") {
         parts.remove(0);
     }
-    let is_complete = parts.iter().all(|part| !part.is_empty());
+    let has_no_empty_part = parts.iter().all(|part| !part.is_empty());
     if let ["nodes", node, resource, ..] = parts[..]
         && MAINTENANCE.contains(&resource)
         && !MAINTENANCE.contains(&node)
-        && is_complete
+        && has_no_empty_part
     {
         let encoded = parts.iter().map(|part| format!("/{}", utf8_percent_encode(part, SEGMENT)));
         return Destination::Apelora(format!("/v1{}", encoded.collect::<String>()));
     }
     // Ironic often ignores empty path segments.
-    let mut named: Vec<&str> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
-    if named.first() == Some(&"v1") {
-        named.remove(0);
+    let mut non_empty: Vec<&str> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
+    if non_empty.first() == Some(&"v1") {
+        non_empty.remove(0);
     }
-    if matches!(named.first(), Some(&("nodes" | "chassis")))
-        && let Some(nodes) = named.iter().position(|part| *part == "nodes")
-        && named.iter().skip(nodes + 1).take(2).any(|part| MAINTENANCE.contains(part))
+    if matches!(non_empty.first(), Some(&("nodes" | "chassis")))
+        && let Some(nodes) = non_empty.iter().position(|part| *part == "nodes")
+        && non_empty.iter().skip(nodes + 1).take(2).any(|part| MAINTENANCE.contains(part))
     {
-        return Destination::Nowhere;
+        return Destination::Reject;
     }
     let may_end_maintenance = [Method::DELETE, Method::PATCH].contains(method);
-    if may_end_maintenance && matches!(named[..], ["nodes" | "nodes.json"] | ["nodes", _]) {
-        return if parts.len() == 2 && is_complete { Destination::Node } else { Destination::Nowhere };
+    if may_end_maintenance && matches!(non_empty[..], ["nodes" | "nodes.json"] | ["nodes", _]) {
+        return if parts.len() == 2 && has_no_empty_part { Destination::Node } else { Destination::Reject };
     }
     Destination::Ironic
 }
@@ -93,8 +93,8 @@ pub(super) struct SplitPatch {
 /// Fails if `body` is invalid, and returns the message for the 400 response. The gateway is stricter than
 /// Ironic, so that the two cannot interpret the same body differently.
 pub(super) fn split(body: &[u8]) -> Result<SplitPatch, String> {
-    let body =
-        serde_json::from_slice(body).map_err(|why| format!("The request body is not valid JSON: {why}"))?;
+    let body = serde_json::from_slice(body)
+        .map_err(|error| format!("The request body is not valid JSON: {error}"))?;
     let mut patch = SplitPatch { flag: None, others: Vec::new() };
     // Ironic itself rejects a body that is not an array.
     let Value::Array(operations) = body else { return Ok(patch) };
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn what_web_servers_resolve_is_refused() {
         for path in ["/v1/x/../nodes/n1", "/v1/nodes/./n1/maintenance", "/%2e%2E/v1/nodes", "/v1/ports/.."] {
-            assert_eq!(route(&Method::GET, path), Destination::Nowhere, "{path}");
+            assert_eq!(route(&Method::GET, path), Destination::Reject, "{path}");
         }
         assert_eq!(route(&Method::GET, "/v1/nodes/a..b"), Destination::Ironic);
     }

@@ -16,7 +16,7 @@ use hyper::body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Maximum time between two chunks of a response body.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A service behind the gateway.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(super) struct Upstream {
     /// The path prefix of the service, without a trailing slash.
     pub(super) prefix: String,
     /// How long the service may take to answer.
-    pub(super) wait: Duration,
+    pub(super) response_timeout: Duration,
 }
 
 impl Upstream {
@@ -40,19 +40,19 @@ impl Upstream {
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
         // A path can be too long together with the prefix.
         *request.uri_mut() = Uri::try_from(format!("{}{path}", self.prefix))
-            .map_err(|why| HttpError::NotSent(Cause::Request(why.to_string())))?;
+            .map_err(|error| HttpError::NotSent(Cause::Request(error.to_string())))?;
         *request.version_mut() = Version::HTTP_11;
-        let mut answer = self.forwarder.send(request, Instant::now() + self.wait).await?;
-        remove_connection_headers(answer.headers_mut());
-        Ok(answer.map(|body| Body::new(TimeoutBody { body, pause: None })))
+        let mut response = self.forwarder.send(request, Instant::now() + self.response_timeout).await?;
+        remove_connection_headers(response.headers_mut());
+        Ok(response.map(|body| Body::new(TimeoutBody { body, stall_timer: None })))
     }
 }
 
-/// A body that fails after [`PAUSE_MAX`] without data. The timeout is needed because a peer that loses power
+/// A body that fails after [`STALL_TIMEOUT`] without data. The timeout is needed because a peer that loses power
 /// never closes its connections.
 struct TimeoutBody<B> {
     body: B,
-    pause: Option<Pin<Box<Sleep>>>,
+    stall_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<B> hyper::body::Body for TimeoutBody<B>
@@ -68,10 +68,10 @@ where
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
-            self.pause = None;
+            self.stall_timer = None;
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
-        ready!(self.pause.get_or_insert_with(|| Box::pin(sleep(PAUSE_MAX))).as_mut().poll(cx));
+        ready!(self.stall_timer.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT))).as_mut().poll(cx));
         Poll::Ready(Some(Err(io::Error::from(io::ErrorKind::TimedOut).into())))
     }
 
@@ -99,14 +99,14 @@ static HOP_BY_HOP: [HeaderName; 9] = [
 ];
 
 fn remove_connection_headers(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = headers
+    let listed: Vec<HeaderName> = headers
         .get_all(CONNECTION)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .filter_map(|name| name.trim().parse().ok())
         .collect();
-    for name in named.iter().chain(&HOP_BY_HOP) {
+    for name in listed.iter().chain(&HOP_BY_HOP) {
         headers.remove(name);
     }
 }
@@ -127,11 +127,11 @@ fn is_identity(name: &str) -> bool {
     let name = name.replace('_', "-");
     let Some(name) = name.strip_prefix("x-") else { return name == "openstack-system-scope" };
     let name = name.strip_prefix("service-").unwrap_or(name);
-    let of_somebody = ["user", "project", "domain", "tenant"].iter().any(|who| {
-        name.strip_prefix(who)
+    let is_subject = ["user", "project", "domain", "tenant"].iter().any(|subject| {
+        name.strip_prefix(subject)
             .is_some_and(|rest| ["", "-id", "-name", "-domain", "-domain-id", "-domain-name"].contains(&rest))
     });
-    of_somebody || ["role", "roles", "identity-status", "is-admin-project", "catalog"].contains(&name)
+    is_subject || ["role", "roles", "identity-status", "is-admin-project", "catalog"].contains(&name)
 }
 
 #[cfg(test)]
@@ -143,13 +143,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_body_that_never_ends_fails() {
         let body = Full::new(Bytes::from_static(b"[")).with_trailers(std::future::pending());
-        let mut watched = TimeoutBody { body, pause: None };
+        let mut watched = TimeoutBody { body, stall_timer: None };
         assert!(watched.frame().await.unwrap().is_ok());
         // Time spent waiting for a slow client does not count towards the timeout.
-        sleep(PAUSE_MAX * 2).await;
-        let began = Instant::now();
+        sleep(STALL_TIMEOUT * 2).await;
+        let started_at = Instant::now();
         assert!(watched.frame().await.unwrap().is_err());
-        assert!(began.elapsed() >= PAUSE_MAX);
+        assert!(started_at.elapsed() >= STALL_TIMEOUT);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use apelora_store::{Cell, NodeColumn, NodePatch};
 use serde_json::Value;
 
 use super::fields::{self, FIELDS};
-use super::{field_values, jsonpatch, rules};
+use super::{field_values, jsonpatch, state_rules};
 use crate::Microversion;
 use crate::error::ApiError;
 
@@ -17,7 +17,7 @@ const ENROLL_SINCE: Microversion = Microversion::new(11);
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct NewNode {
     /// The columns that the client set.
-    given: NodePatch,
+    provided: NodePatch,
     version: Microversion,
     /// The requested owner.
     pub(crate) owner: Option<String>,
@@ -33,25 +33,25 @@ pub(crate) struct NewNode {
 /// Returns 400 for an invalid body, and 406 if the body needs a higher microversion. The checks run in
 /// Ironic's order: schema, version, values, name.
 pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiError> {
-    let schema = |text: String| ApiError::bad_request(format!("Schema error for node: {text}"));
+    let schema_error = |text: String| ApiError::bad_request(format!("Schema error for node: {text}"));
     let Value::Object(members) = body else {
         if body.is_null() {
             return Err(ApiError::bad_request("The request body must be an object that describes the node"));
         }
-        return Err(schema(jsonpatch::wrong_type(body, &["object"])));
+        return Err(schema_error(jsonpatch::wrong_type(body, &["object"])));
     };
     if !members.contains_key("driver") {
-        return Err(schema(jsonpatch::missing("driver")));
+        return Err(schema_error(jsonpatch::missing_property("driver")));
     }
-    let creatable = |name: &str| fields::find(name).filter(|f| f.creatable());
+    let is_creatable = |name: &str| fields::find(name).filter(|f| f.is_creatable());
     let unknown: Vec<_> =
-        members.keys().map(String::as_str).filter(|name| creatable(name).is_none()).collect();
+        members.keys().map(String::as_str).filter(|name| is_creatable(name).is_none()).collect();
     if !unknown.is_empty() {
-        return Err(schema(jsonpatch::unexpected(&unknown)));
+        return Err(schema_error(jsonpatch::unexpected_properties(&unknown)));
     }
-    let given = || FIELDS.iter().filter_map(|field| members.get(field.name).map(|value| (field, value)));
-    for (field, value) in given() {
-        field_values::check(field, value).map_err(schema)?;
+    let provided = || FIELDS.iter().filter_map(|field| members.get(field.name).map(|value| (field, value)));
+    for (field, value) in provided() {
+        field_values::check(field, value).map_err(schema_error)?;
     }
     if members.get("properties").is_some_and(Value::is_null) {
         return Err(ApiError::bad_request(
@@ -60,7 +60,7 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
     }
     let mut patch = NodePatch::new();
     let mut maintenance = false;
-    for (field, value) in given() {
+    for (field, value) in provided() {
         let cell = field_values::cell(field, value)?;
         match (field.name, field.column(), cell) {
             ("maintenance", _, cell) => maintenance = cell == Cell::Bool(true),
@@ -74,7 +74,7 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
             _ => {}
         }
     }
-    if given().any(|(field, value)| field.since > version && is_given(field.name, value)) {
+    if provided().any(|(field, value)| field.since > version && is_set(field.name, value)) {
         return Err(ApiError::version_too_low());
     }
     let text = |name: &str| members.get(name).and_then(Value::as_str);
@@ -82,7 +82,7 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
         field_values::check_name(name, version, "Cannot create node with")?;
     }
     Ok(NewNode {
-        given: patch,
+        provided: patch,
         version,
         owner: text("owner").filter(|o| !o.is_empty()).map(str::to_owned),
         maintenance,
@@ -91,7 +91,7 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
 }
 
 /// Whether a field counts as set for the microversion check. Null and an empty `conductor_group` do not.
-fn is_given(name: &str, value: &Value) -> bool {
+fn is_set(name: &str, value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::String(text) => name != "conductor_group" || !text.is_empty(),
@@ -102,21 +102,21 @@ fn is_given(name: &str, value: &Value) -> bool {
 impl NewNode {
     /// Returns the uuid, if the client chose one.
     pub(crate) fn uuid(&self) -> Option<&str> {
-        rules::text_of(self.given.get(NodeColumn::Uuid))
+        state_rules::cell_text(self.provided.get(NodeColumn::Uuid))
     }
 
     /// Returns all columns of the new node: the client's values, and defaults for the rest.
     ///
     /// # Errors
     /// Returns 400 for an unknown hardware type or interface.
-    pub(crate) fn complete(
+    pub(crate) fn with_defaults(
         &self,
         uuid: &str,
         owner: Option<String>,
         parent: Option<String>,
     ) -> Result<NodePatch, ApiError> {
-        let text = |column| rules::text_of(self.given.get(column)).unwrap_or_default();
-        let driver = rules::known_driver(text(NodeColumn::Driver), text(NodeColumn::ConductorGroup))?;
+        let text = |column| state_rules::cell_text(self.provided.get(column)).unwrap_or_default();
+        let driver = state_rules::find_driver(text(NodeColumn::Driver), text(NodeColumn::ConductorGroup))?;
         let mut node = NodePatch::new();
         for field in FIELDS {
             let Some(column) = field.column() else { continue };
@@ -130,12 +130,17 @@ impl NewNode {
         node.set(NodeColumn::ProvisionState, state);
         node.set(NodeColumn::ConductorGroup, "");
         for interface in driver.interfaces {
-            match self.given.get(interface.column) {
-                Some(Cell::Text(value)) => rules::check_interface(interface, value)?,
-                _ => node.set(interface.column, interface.valid.first().copied().unwrap_or_default()),
+            match self.provided.get(interface.column) {
+                Some(Cell::Text(value)) => state_rules::check_interface(interface, value)?,
+                _ => {
+                    node.set(
+                        interface.column,
+                        interface.implementations.first().copied().unwrap_or_default(),
+                    );
+                }
             }
         }
-        for (column, cell) in self.given.cells() {
+        for (column, cell) in self.provided.cells() {
             node.set(*column, cell.clone());
         }
         node.set(NodeColumn::Uuid, uuid);
@@ -207,13 +212,13 @@ mod tests {
     fn defaults() {
         let new = parsed(json!({"name": "n", "extra": {"a": 1}, "maintenance": "yes"}), 115).unwrap();
         assert!(new.maintenance);
-        let node = new.complete("u", None, None).unwrap();
+        let node = new.with_defaults("u", None, None).unwrap();
         assert_eq!(node.get(NodeColumn::ProvisionState), Some(&Cell::from("enroll")));
         assert_eq!(node.get(NodeColumn::NetworkInterface), Some(&Cell::from("noop")));
         assert_eq!(node.get(NodeColumn::Extra), Some(&Cell::Json(r#"{"a": 1}"#.into())));
         assert_eq!(node.get(NodeColumn::DriverInfo), Some(&Cell::Json("{}".into())));
         assert_eq!(node.check(), Ok(()));
-        let old = parsed(json!({}), 10).unwrap().complete("u", None, None).unwrap();
+        let old = parsed(json!({}), 10).unwrap().with_defaults("u", None, None).unwrap();
         assert_eq!(old.get(NodeColumn::ProvisionState), Some(&Cell::from("available")));
     }
 
@@ -221,9 +226,9 @@ mod tests {
     fn every_known_hardware_type_has_defaults() {
         for driver in super::super::drivers::DRIVERS {
             let node =
-                parsed(json!({"driver": driver.name}), 115).unwrap().complete("u", None, None).unwrap();
+                parsed(json!({"driver": driver.name}), 115).unwrap().with_defaults("u", None, None).unwrap();
             for interface in driver.interfaces {
-                assert_eq!(node.get(interface.column), Some(&Cell::from(interface.valid[0])));
+                assert_eq!(node.get(interface.column), Some(&Cell::from(interface.implementations[0])));
             }
         }
     }

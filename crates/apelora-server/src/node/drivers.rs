@@ -21,11 +21,15 @@ pub(crate) struct Interface {
     pub(crate) kind: &'static str,
     pub(crate) column: NodeColumn,
     /// The names of the supported implementations. The first is the default.
-    pub(crate) valid: &'static [&'static str],
+    pub(crate) implementations: &'static [&'static str],
 }
 
-const fn interface(kind: &'static str, column: NodeColumn, valid: &'static [&'static str]) -> Interface {
-    Interface { kind, column, valid }
+const fn interface(
+    kind: &'static str,
+    column: NodeColumn,
+    implementations: &'static [&'static str],
+) -> Interface {
+    Interface { kind, column, implementations }
 }
 
 use NodeColumn as C;
@@ -110,7 +114,7 @@ mod tests {
             for (interface, fake) in driver.interfaces.iter().zip(FAKE) {
                 assert_eq!(interface.column, fake.column, "{}", driver.name);
                 assert_eq!(interface.column.name(), format!("{}_interface", interface.kind));
-                assert!(!interface.valid.is_empty());
+                assert!(!interface.implementations.is_empty());
             }
         }
     }

@@ -16,13 +16,13 @@ use crate::{Microversion, args, node_ident, python_format};
 /// # Errors
 /// Fails if the type or the length is wrong. The message matches that of Ironic's schema validation.
 pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
-    let types: &[&str] = match (field.format, field.limit) {
+    let types: &[&str] = match (field.format, field.constraint) {
         (FieldFormat::Text | FieldFormat::Computed, StringConstraint::Required(_)) => &["string"],
         (FieldFormat::Bool | FieldFormat::OptionalBool, _) => &["string", "boolean", "null"],
         _ if field.is_object() => &["object", "null"],
         _ => &["string", "null"],
     };
-    let of = match value {
+    let actual = match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
         Value::Number(_) => "number",
@@ -30,15 +30,15 @@ pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
         Value::Array(_) => "array",
         Value::Object(_) => "object",
     };
-    if !types.contains(&of) {
+    if !types.contains(&actual) {
         return Err(jsonpatch::wrong_type(value, types));
     }
     let Value::String(text) = value else { return Ok(()) };
-    if matches!(field.limit, StringConstraint::NonEmpty(_)) && text.is_empty() {
+    if matches!(field.constraint, StringConstraint::NonEmpty(_)) && text.is_empty() {
         return Err(format!("{} should be non-empty", python_format::repr(value)));
     }
     let (StringConstraint::MaxChars(max) | StringConstraint::NonEmpty(max) | StringConstraint::Required(max)) =
-        field.limit
+        field.constraint
     else {
         return Ok(());
     };
@@ -72,11 +72,11 @@ pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
         (_, Value::Null) if field.name == "conductor_group" => Cell::from(""),
         (_, Value::Null) => Cell::Null,
         (_, Value::String(text)) if field.name == "conductor_group" => Cell::from(text.to_lowercase()),
-        (_, Value::String(_)) if field.limit == StringConstraint::Uuid => {
+        (_, Value::String(_)) if field.constraint == StringConstraint::Uuid => {
             Cell::from(args::uuid(field.name, value)?)
         }
         (_, Value::String(text)) => Cell::from(text.as_str()),
-        (_, other) => return Err(args::expected("string", field.name, other)),
+        (_, other) => return Err(args::type_error("string", field.name, other)),
     })
 }
 
@@ -88,9 +88,9 @@ pub(crate) fn empty_object() -> Cell {
 /// Checks the name of a node.
 ///
 /// # Errors
-/// Returns 400 for an invalid or reserved name. The message starts with the text in `invalid`, or lists the
+/// Returns 400 for an invalid or reserved name. The message starts with the text in `message_prefix`, or lists the
 /// reserved names.
-pub(crate) fn check_name(name: &str, version: Microversion, invalid: &str) -> Result<(), ApiError> {
+pub(crate) fn check_name(name: &str, version: Microversion, message_prefix: &str) -> Result<(), ApiError> {
     if node_ident::RESERVED.contains(&name) {
         return Err(ApiError::bad_request(format!(
             "The word \"{name}\" is reserved and can not be used as a node name. Reserved words are: {}.",
@@ -98,7 +98,7 @@ pub(crate) fn check_name(name: &str, version: Microversion, invalid: &str) -> Re
         )));
     }
     if !node_ident::is_valid_name(name, version) {
-        return Err(ApiError::bad_request(format!("{invalid} invalid name '{name}'")));
+        return Err(ApiError::bad_request(format!("{message_prefix} invalid name '{name}'")));
     }
     Ok(())
 }

@@ -16,11 +16,11 @@ pub(crate) enum FieldSource {
     /// Links to the node itself.
     Links,
     /// Links to the named sub-resource of the node, such as `ports`.
-    PartLinks(&'static str),
+    SubresourceLinks(&'static str),
     /// The name of the service that manages the node.
     Conductor,
     /// A fixed JSON value, used for fields that Apelora's nodes never have a value for.
-    Absent(&'static str),
+    Constant(&'static str),
 }
 
 /// The JSON format of a value.
@@ -83,12 +83,12 @@ pub(crate) struct Field {
     pub(crate) since: Microversion,
     pub(crate) source: FieldSource,
     pub(crate) format: FieldFormat,
-    pub(crate) write: Writability,
-    pub(crate) limit: StringConstraint,
+    pub(crate) writability: Writability,
+    pub(crate) constraint: StringConstraint,
 }
 
 use FieldFormat::{Bool, InstanceInfo, Object, OptionalBool, ProvisionState, SecretObject, Text, Time};
-use FieldSource::{Absent, PartLinks};
+use FieldSource::{Constant, SubresourceLinks};
 use NodeColumn as C;
 use StringConstraint::{MaxChars, NonEmpty, Required, Unlimited};
 use Writability::{Both, Create, Never, Patch};
@@ -104,18 +104,18 @@ impl Field {
 
     /// Whether the field comes after `links` in the JSON of a node.
     pub(crate) fn after_links(&self) -> bool {
-        matches!(self.source, FieldSource::Conductor | PartLinks(_))
+        matches!(self.source, FieldSource::Conductor | SubresourceLinks(_))
             || matches!(self.name, "allocation_uuid" | "chassis_uuid")
     }
 
     /// Whether `fields=` accepts the field. Timestamps and the node's own links cannot be selected.
-    pub(crate) fn selectable(&self) -> bool {
+    pub(crate) fn is_selectable(&self) -> bool {
         !matches!(self.name, "created_at" | "updated_at")
-            && !matches!(self.source, FieldSource::Links | PartLinks(_))
+            && !matches!(self.source, FieldSource::Links | SubresourceLinks(_))
     }
 
     /// Whether `sort_key=` accepts the field.
-    pub(crate) fn sortable(&self) -> bool {
+    pub(crate) fn is_sortable(&self) -> bool {
         self.column().is_some() && !self.is_object()
     }
 
@@ -125,16 +125,16 @@ impl Field {
     }
 
     /// Returns the placeholder for readers who may not see the field.
-    pub(crate) fn redacted(&self) -> Option<&'static Redacted> {
-        REDACTED.iter().find(|redacted| redacted.field == self.name)
+    pub(crate) fn redaction(&self) -> Option<&'static Redaction> {
+        REDACTIONS.iter().find(|redaction| redaction.field == self.name)
     }
 
-    pub(crate) fn creatable(&self) -> bool {
-        matches!(self.write, Create | Both)
+    pub(crate) fn is_creatable(&self) -> bool {
+        matches!(self.writability, Create | Both)
     }
 
-    pub(crate) fn patchable(&self) -> bool {
-        matches!(self.write, Patch | Both)
+    pub(crate) fn is_patchable(&self) -> bool {
+        matches!(self.writability, Patch | Both)
     }
 }
 
@@ -143,10 +143,17 @@ const fn column(
     since: u16,
     column: NodeColumn,
     format: FieldFormat,
-    write: Writability,
-    limit: StringConstraint,
+    writability: Writability,
+    constraint: StringConstraint,
 ) -> Field {
-    Field { name, since: Microversion::new(since), source: FieldSource::Column(column), format, write, limit }
+    Field {
+        name,
+        since: Microversion::new(since),
+        source: FieldSource::Column(column),
+        format,
+        writability,
+        constraint,
+    }
 }
 
 const fn computed(name: &'static str, since: u16, source: FieldSource) -> Field {
@@ -155,14 +162,14 @@ const fn computed(name: &'static str, since: u16, source: FieldSource) -> Field 
         since: Microversion::new(since),
         source,
         format: FieldFormat::Computed,
-        write: Never,
-        limit: Unlimited,
+        writability: Never,
+        constraint: Unlimited,
     }
 }
 
 /// Defines a hardware interface field, such as `power_interface`.
-const fn interface(name: &'static str, since: u16, of: NodeColumn) -> Field {
-    column(name, since, of, Text, Both, MaxChars(255))
+const fn interface(name: &'static str, since: u16, node_column: NodeColumn) -> Field {
+    column(name, since, node_column, Text, Both, MaxChars(255))
 }
 
 /// Maximum length of `description` in characters.
@@ -229,21 +236,25 @@ pub(crate) static FIELDS: &[Field] = &[
     column("target_power_state", 1, C::TargetPowerState, Text, Never, Unlimited),
     column("target_provision_state", 1, C::TargetProvisionState, Text, Never, Unlimited),
     column("target_raid_config", 12, C::TargetRaidConfig, Object, Never, Unlimited),
-    computed("traits", 37, Absent("[]")),
+    computed("traits", 37, Constant("[]")),
     interface("vendor_interface", 31, C::VendorInterface),
     computed("links", 1, FieldSource::Links),
     computed("conductor", 49, FieldSource::Conductor),
-    computed("allocation_uuid", 52, Absent("null")),
-    Field { write: Both, limit: StringConstraint::Uuid, ..computed("chassis_uuid", 1, Absent("null")) },
-    computed("ports", 1, PartLinks("ports")),
-    computed("states", 14, PartLinks("states")),
-    computed("portgroups", 24, PartLinks("portgroups")),
-    computed("volume", 32, PartLinks("volume")),
+    computed("allocation_uuid", 52, Constant("null")),
+    Field {
+        writability: Both,
+        constraint: StringConstraint::Uuid,
+        ..computed("chassis_uuid", 1, Constant("null"))
+    },
+    computed("ports", 1, SubresourceLinks("ports")),
+    computed("states", 14, SubresourceLinks("states")),
+    computed("portgroups", 24, SubresourceLinks("portgroups")),
+    computed("volume", 32, SubresourceLinks("volume")),
 ];
 
 /// The placeholder for a field that a policy rule hides from some readers.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Redacted {
+pub(crate) struct Redaction {
     field: &'static str,
     /// The rule that allows seeing the field.
     pub(crate) rule: &'static str,
@@ -253,23 +264,23 @@ pub(crate) struct Redacted {
 
 /// The fields that policy can hide, with Ironic's placeholders. Source: tests/data/policy/README.md section
 /// 2.3.
-static REDACTED: &[Redacted] = &[
-    Redacted {
+static REDACTIONS: &[Redaction] = &[
+    Redaction {
         field: "last_error",
         rule: "baremetal:node:get:last_error",
         json: r#""** Value Redacted - Requires baremetal:node:get:last_error permission. **""#,
     },
-    Redacted {
+    Redaction {
         field: "reservation",
         rule: "baremetal:node:get:reservation",
         json: r#""** Redacted - requires baremetal:node:get:reservation permission. **""#,
     },
-    Redacted {
+    Redaction {
         field: "driver_internal_info",
         rule: "baremetal:node:get:driver_internal_info",
         json: r#"{"content": "** Redacted - Requires baremetal:node:get:driver_internal_info permission. **"}"#,
     },
-    Redacted {
+    Redaction {
         field: "driver_info",
         rule: "baremetal:node:get:driver_info",
         json: r#"{"content": "** Redacted - requires baremetal:node:get:driver_info permission. **"}"#,
@@ -297,20 +308,20 @@ pub(crate) const STATES: [&str; 11] = [
 ];
 
 /// The fields that a node list shows by default, in the order in which the `next` link names them.
-pub(crate) const LISTED: [&str; 6] =
+pub(crate) const LIST_DEFAULT: [&str; 6] =
     ["instance_uuid", "maintenance", "power_state", "provision_state", "uuid", "name"];
 
 /// Returns the field names that PATCH accepts, in the order in which the error message lists them.
 ///
 /// The order is alphabetical, except that two newer fields come last.
 pub(crate) fn patchable_names() -> Vec<&'static str> {
-    let late = |name: &str| match name {
+    let rank = |name: &str| match name {
         "parent_node" => 1,
         "firmware_interface" => 2,
         _ => 0,
     };
-    let mut names: Vec<_> = FIELDS.iter().filter(|f| f.patchable()).map(|f| f.name).collect();
-    names.sort_by_key(|name| (late(name), *name));
+    let mut names: Vec<_> = FIELDS.iter().filter(|f| f.is_patchable()).map(|f| f.name).collect();
+    names.sort_by_key(|name| (rank(name), *name));
     names
 }
 
@@ -323,7 +334,7 @@ mod tests {
         for (i, field) in FIELDS.iter().enumerate() {
             assert!(FIELDS[..i].iter().all(|f| f.name != field.name), "{}", field.name);
         }
-        for name in STATES.iter().chain(&LISTED) {
+        for name in STATES.iter().chain(&LIST_DEFAULT) {
             assert!(find(name).is_some(), "{name}");
         }
     }

@@ -34,18 +34,18 @@ impl PatchOperation {
     }
 
     /// Whether the operation targets `field` itself rather than a value nested inside it.
-    pub(crate) fn is_whole(&self, field: &str) -> bool {
+    pub(crate) fn targets(&self, field: &str) -> bool {
         self.path.strip_prefix('/') == Some(field)
     }
 
     /// Whether the operation adds or replaces `field` as a whole.
     pub(crate) fn sets(&self, field: &str) -> bool {
-        self.action != PatchAction::Remove && self.is_whole(field)
+        self.action != PatchAction::Remove && self.targets(field)
     }
 
     /// Whether the operation removes `field` as a whole.
     pub(crate) fn removes(&self, field: &str) -> bool {
-        self.action == PatchAction::Remove && self.is_whole(field)
+        self.action == PatchAction::Remove && self.targets(field)
     }
 }
 
@@ -77,11 +77,11 @@ fn operation_members(item: &Value) -> Result<&Map<String, Value>, String> {
     let members = item.as_object().ok_or_else(|| wrong_type(item, &["object"]))?;
     let unknown: Vec<_> = members.keys().map(String::as_str).filter(|k| !MEMBERS.contains(k)).collect();
     if !unknown.is_empty() {
-        return Err(unexpected(&unknown));
+        return Err(unexpected_properties(&unknown));
     }
     for required in ["op", "path"] {
         if !members.contains_key(required) {
-            return Err(missing(required));
+            return Err(missing_property(required));
         }
     }
     Ok(members)
@@ -122,13 +122,13 @@ pub(crate) fn wrong_type(value: &Value, expected: &[&str]) -> String {
 }
 
 /// Ironic's schema error for unknown fields.
-pub(crate) fn unexpected(names: &[&str]) -> String {
+pub(crate) fn unexpected_properties(names: &[&str]) -> String {
     let verb = if names.len() == 1 { "was" } else { "were" };
     format!("Additional properties are not allowed ({} {verb} unexpected)", repr_joined(names))
 }
 
 /// Ironic's schema error for a missing field.
-pub(crate) fn missing(name: &str) -> String {
+pub(crate) fn missing_property(name: &str) -> String {
     format!("{} is a required property", repr_text(name))
 }
 
@@ -142,7 +142,7 @@ const DEPTH_MAX: usize = 100;
 pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperation]) -> Result<(), String> {
     let mut root = Value::Object(std::mem::take(document));
     for operation in operations {
-        apply_one(&mut root, operation).map_err(|reason| {
+        apply_operation(&mut root, operation).map_err(|reason| {
             format!("Couldn't apply patch '{}'. Reason: {reason}", repr(&operation.source))
         })?;
     }
@@ -152,7 +152,7 @@ pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperat
     Ok(())
 }
 
-fn apply_one(root: &mut Value, operation: &PatchOperation) -> Result<(), String> {
+fn apply_operation(root: &mut Value, operation: &PatchOperation) -> Result<(), String> {
     let value = match (&operation.action, &operation.value) {
         (PatchAction::Remove, _) => None,
         (_, None) => return Err("The operation does not contain a 'value' member".to_owned()),
@@ -165,7 +165,7 @@ fn apply_one(root: &mut Value, operation: &PatchOperation) -> Result<(), String>
     }
     let mut target = root;
     for part in parents {
-        target = step(target, part)?;
+        target = descend(target, part)?;
     }
     match (target, value) {
         (Value::Object(members), None) => match members.shift_remove(*last) {
@@ -180,7 +180,7 @@ fn apply_one(root: &mut Value, operation: &PatchOperation) -> Result<(), String>
             Ok(())
         }
         (Value::Array(items), value) => change_item(items, last, &operation.action, value),
-        (other, _) => Err(no_container(other)),
+        (other, _) => Err(not_indexable(other)),
     }
 }
 
@@ -194,60 +194,60 @@ fn change_item(
         items.extend(value);
         return Ok(());
     }
-    let at = index(part)?;
+    let index = parse_index(part)?;
     match (action, value) {
-        (PatchAction::Add, Some(value)) if at <= items.len() => items.insert(at, value),
+        (PatchAction::Add, Some(value)) if index <= items.len() => items.insert(index, value),
         (PatchAction::Add, _) => return Err("can't insert outside of list".to_owned()),
         (PatchAction::Replace, Some(value)) => {
-            *items.get_mut(at).ok_or("can't replace outside of list")? = value;
+            *items.get_mut(index).ok_or("can't replace outside of list")? = value;
         }
-        _ if at < items.len() => drop(items.remove(at)),
+        _ if index < items.len() => drop(items.remove(index)),
         _ => return Err(format!("can't remove a non-existent object '{part}'")),
     }
     Ok(())
 }
 
 /// Follows one element of the path.
-fn step<'a>(value: &'a mut Value, part: &str) -> Result<&'a mut Value, String> {
+fn descend<'a>(value: &'a mut Value, part: &str) -> Result<&'a mut Value, String> {
     match value {
         Value::Object(members) => {
             // A single lookup is not possible, because the error message needs the object.
             if !members.contains_key(part) {
                 return Err(format!(
                     "member '{part}' not found in {}",
-                    shown(&Value::Object(members.clone()))
+                    truncated_repr(&Value::Object(members.clone()))
                 ));
             }
             Ok(members.entry(part).or_insert(Value::Null))
         }
         Value::Array(items) => {
-            let at = index(part)?;
-            items.get_mut(at).ok_or_else(|| format!("index '{part}' is out of bounds"))
+            let index = parse_index(part)?;
+            items.get_mut(index).ok_or_else(|| format!("index '{part}' is out of bounds"))
         }
-        other => Err(no_container(other)),
+        other => Err(not_indexable(other)),
     }
 }
 
-fn index(part: &str) -> Result<usize, String> {
+fn parse_index(part: &str) -> Result<usize, String> {
     let canonical = part == "0" || (!part.starts_with('0') && part.bytes().all(|b| b.is_ascii_digit()));
-    let at = if canonical { part.parse().ok() } else { None };
-    at.ok_or_else(|| format!("'{part}' is not a valid sequence index"))
+    let index = if canonical { part.parse().ok() } else { None };
+    index.ok_or_else(|| format!("'{part}' is not a valid sequence index"))
 }
 
-fn no_container(value: &Value) -> String {
+fn not_indexable(value: &Value) -> String {
     format!(
         "Document '{}' does not support indexing, must be a mapping/sequence or support __getitem__",
-        shown(value)
+        truncated_repr(value)
     )
 }
 
 /// Maximum length of a document in error messages, in bytes.
-const SHOWN_MAX: usize = 4_096;
+const REPR_MAX: usize = 4_096;
 
-fn shown(value: &Value) -> String {
+fn truncated_repr(value: &Value) -> String {
     let mut text = repr(value);
-    if text.len() > SHOWN_MAX {
-        text.truncate(text.floor_char_boundary(SHOWN_MAX));
+    if text.len() > REPR_MAX {
+        text.truncate(text.floor_char_boundary(REPR_MAX));
         text.push_str("...");
     }
     text
@@ -255,14 +255,14 @@ fn shown(value: &Value) -> String {
 
 /// Whether a value is nested too deeply to be stored.
 pub(crate) fn is_too_deep(value: &Value) -> bool {
-    fn deeper(value: &Value, left: usize) -> bool {
+    fn exceeds(value: &Value, remaining: usize) -> bool {
         match value {
-            Value::Array(items) => left == 0 || items.iter().any(|v| deeper(v, left - 1)),
-            Value::Object(members) => left == 0 || members.values().any(|v| deeper(v, left - 1)),
+            Value::Array(items) => remaining == 0 || items.iter().any(|v| exceeds(v, remaining - 1)),
+            Value::Object(members) => remaining == 0 || members.values().any(|v| exceeds(v, remaining - 1)),
             _ => false,
         }
     }
-    deeper(value, DEPTH_MAX)
+    exceeds(value, DEPTH_MAX)
 }
 
 #[cfg(test)]

@@ -7,5 +7,5 @@ pub(crate) mod fields;
 pub(crate) mod jsonpatch;
 pub(crate) mod patch;
 pub(crate) mod render;
-pub(crate) mod rules;
 pub(crate) mod secret_mask;
+pub(crate) mod state_rules;

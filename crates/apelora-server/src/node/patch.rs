@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::fields::{self, FIELDS, Field};
 use super::jsonpatch::{self, PatchOperation};
-use super::{field_values, rules};
+use super::{field_values, state_rules};
 use crate::Microversion;
 use crate::authorise::RuleName;
 use crate::error::ApiError;
@@ -47,12 +47,12 @@ pub(crate) fn parse(
     if body.is_null() {
         return Err(ApiError::bad_request("The request body must be a list of operations"));
     }
-    let operations = jsonpatch::parse(body).map_err(schema)?;
+    let operations = jsonpatch::parse(body).map_err(schema_error)?;
     if reset_interfaces.is_some() && version < RESET_INTERFACES_SINCE {
         return Err(ApiError::version_too_low());
     }
     for operation in &operations {
-        if fields::find(operation.field()).is_none_or(|f| !f.patchable()) {
+        if fields::find(operation.field()).is_none_or(|f| !f.is_patchable()) {
             return Err(ApiError::bad_request(format!(
                 "Cannot patch {}. Only the following can be updated: {}",
                 operation.path,
@@ -74,7 +74,7 @@ pub(crate) fn parse(
         ));
     }
     let description =
-        operations.iter().filter(|o| o.is_whole("description")).find_map(|o| o.value.as_ref()?.as_str());
+        operations.iter().filter(|o| o.targets("description")).find_map(|o| o.value.as_ref()?.as_str());
     if description.is_some_and(|d| d.chars().count() > fields::DESCRIPTION_MAX) {
         return Err(ApiError::bad_request(format!(
             "Cannot update node with description exceeding {} characters",
@@ -92,7 +92,7 @@ impl Patch {
     pub(crate) fn rules(&self, rule: RuleName) -> Vec<RuleName> {
         let mut rules = Vec::new();
         for operation in &self.operations {
-            let rule = own_rule(operation).unwrap_or(rule);
+            let rule = field_rule(operation).unwrap_or(rule);
             if !rules.contains(&rule) {
                 rules.push(rule);
             }
@@ -108,7 +108,7 @@ impl Patch {
     /// # Errors
     /// Returns 400 or 409 if the patch cannot be applied to the node.
     pub(crate) fn apply(&self, row: &NodeRow, ident: &str) -> Result<PatchChanges, ApiError> {
-        rules::check_updatable(row, ident, self.only_frees_instance(), self.version)?;
+        state_rules::check_updatable(row, ident, self.only_frees_instance(), self.version)?;
         for name in self.operations.iter().filter(|o| o.sets("name")) {
             if let Some(Value::String(name)) = &name.value {
                 field_values::check_name(
@@ -123,26 +123,27 @@ impl Patch {
         let mut document = document(row, &touched);
         jsonpatch::apply(&mut document, &self.operations).map_err(ApiError::bad_request)?;
         if touched.iter().any(|f| f.name == "driver") && !document.contains_key("driver") {
-            return Err(schema(jsonpatch::missing("driver")));
+            return Err(schema_error(jsonpatch::missing_property("driver")));
         }
         for field in &touched {
-            field_values::check(field, document.get(field.name).unwrap_or(&Value::Null)).map_err(schema)?;
+            field_values::check(field, document.get(field.name).unwrap_or(&Value::Null))
+                .map_err(schema_error)?;
         }
-        let mut effect = PatchChanges { fields: NodePatch::new(), maintenance: None };
+        let mut changes = PatchChanges { fields: NodePatch::new(), maintenance: None };
         for field in touched {
             let value = document.get(field.name).unwrap_or(&Value::Null);
             let cell = field_values::cell(field, value)?;
             match (field.column(), cell) {
-                (Some(NodeColumn::Maintenance), cell) => effect.maintenance = Some(cell == Cell::Bool(true)),
-                (Some(column), cell) if is_change(row, column, &cell) => effect.fields.set(column, cell),
+                (Some(NodeColumn::Maintenance), cell) => changes.maintenance = Some(cell == Cell::Bool(true)),
+                (Some(column), cell) if is_change(row, column, &cell) => changes.fields.set(column, cell),
                 (None, Cell::Text(uuid)) => {
                     return Err(ApiError::bad_request(format!("Chassis {uuid} could not be found.")));
                 }
                 _ => {}
             }
         }
-        rules::complete_update(row, &mut effect.fields, self.reset_interfaces)?;
-        Ok(effect)
+        state_rules::complete_update(row, &mut changes.fields, self.reset_interfaces)?;
+        Ok(changes)
     }
 
     /// Returns the requested parent node, as the client wrote it.
@@ -156,7 +157,7 @@ impl Patch {
 }
 
 /// Returns the dedicated policy rule for the field that `operation` changes, if that field has one.
-fn own_rule(operation: &PatchOperation) -> Option<RuleName> {
+fn field_rule(operation: &PatchOperation) -> Option<RuleName> {
     Some(match operation.field() {
         "chassis_uuid" => "baremetal:node:update:chassis_uuid",
         "conductor_group" => "baremetal:node:update:conductor_group",
@@ -186,7 +187,7 @@ fn is_false(value: &Value) -> bool {
     matches!(crate::args::boolean("automated_clean", value), Ok(false))
 }
 
-fn schema(text: impl std::fmt::Display) -> ApiError {
+fn schema_error(text: impl std::fmt::Display) -> ApiError {
     ApiError::bad_request(format!("Schema error for patch: {text}"))
 }
 
@@ -231,8 +232,8 @@ mod tests {
         NodeRow::from_cells(base.into_iter().chain(cells.iter().cloned()))
     }
 
-    fn effect_at(minor: u16, on: &NodeRow, body: &Value) -> Result<PatchChanges, (u16, String)> {
-        parse(body, None, Microversion::new(minor)).and_then(|patch| patch.apply(on, "n1")).map_err(|e| {
+    fn apply_at(minor: u16, node: &NodeRow, body: &Value) -> Result<PatchChanges, (u16, String)> {
+        parse(body, None, Microversion::new(minor)).and_then(|patch| patch.apply(node, "n1")).map_err(|e| {
             match e {
                 ApiError::Resource(refusal) => (refusal.status.as_u16(), refusal.text),
                 other => panic!("{other:?}"),
@@ -247,10 +248,10 @@ mod tests {
 
     #[test]
     fn changes() {
-        let on = row(&[]);
-        let effect = effect_at(
+        let node = row(&[]);
+        let changes = apply_at(
             115,
-            &on,
+            &node,
             &json!([
                 {"op": "add", "path": "/extra/b", "value": 2.50},
                 {"op": "replace", "path": "/owner", "value": "p"},
@@ -260,23 +261,23 @@ mod tests {
             ]),
         )
         .unwrap();
-        assert_eq!(effect.maintenance, Some(true));
+        assert_eq!(changes.maintenance, Some(true));
         assert_eq!(
-            effect.fields.cells(),
+            changes.fields.cells(),
             [
                 (NodeColumn::Extra, Cell::Json(r#"{"a": 1, "b": 2.5}"#.into())),
                 (NodeColumn::Owner, Cell::from("p"))
             ]
         );
         assert_eq!(
-            effect_at(115, &on, &json!([])).unwrap(),
+            apply_at(115, &node, &json!([])).unwrap(),
             PatchChanges { fields: NodePatch::new(), maintenance: None }
         );
     }
 
     #[test]
     fn recorded_refusals() {
-        let on = row(&[]);
+        let node = row(&[]);
         for (body, status, text) in [
             (
                 replace("/name", json!("bad name")),
@@ -318,14 +319,14 @@ mod tests {
             ),
             (replace("/instance_uuid", json!("nope")), 400, "Expected UUID for instance_uuid: nope"),
         ] {
-            assert_eq!(effect_at(115, &on, &body), Err((status, text.to_owned())));
+            assert_eq!(apply_at(115, &node, &body), Err((status, text.to_owned())));
         }
         assert_eq!(
-            effect_at(49, &on, &replace("/owner", json!("x"))),
+            apply_at(49, &node, &replace("/owner", json!("x"))),
             Err((406, "Request not acceptable.".to_owned()))
         );
-        assert!(effect_at(49, &on, &json!([{"op": "remove", "path": "/owner"}])).is_ok());
-        let refused = effect_at(115, &on, &replace("/fault", json!("x"))).unwrap_err();
+        assert!(apply_at(49, &node, &json!([{"op": "remove", "path": "/owner"}])).is_ok());
+        let refused = apply_at(115, &node, &replace("/fault", json!("x"))).unwrap_err();
         assert!(
             refused
                 .1
@@ -344,26 +345,23 @@ mod tests {
         };
         for state in ["available", "active", "deploying", "wait call-back", "cleaning", "rescue", "deleting"]
         {
-            let refused = effect_at(115, &moving(state), &replace("/maintenance", json!(false)));
+            let refused = apply_at(115, &moving(state), &replace("/maintenance", json!(false)));
             assert_eq!(refused.unwrap_err().0, 409, "{state}");
-            let freed = effect_at(115, &moving(state), &json!([{"op": "remove", "path": "/instance_uuid"}]));
+            let freed = apply_at(115, &moving(state), &json!([{"op": "remove", "path": "/instance_uuid"}]));
             assert!(freed.is_ok(), "{state}");
         }
         for state in ["deploy failed", "clean failed", "inspect wait", "error", "verifying"] {
-            assert!(
-                effect_at(115, &moving(state), &replace("/maintenance", json!(false))).is_ok(),
-                "{state}"
-            );
+            assert!(apply_at(115, &moving(state), &replace("/maintenance", json!(false))).is_ok(), "{state}");
         }
-        assert!(effect_at(38, &moving("inspecting"), &json!([])).is_ok());
-        assert!(effect_at(39, &moving("inspecting"), &json!([])).is_err());
+        assert!(apply_at(38, &moving("inspecting"), &json!([])).is_ok());
+        assert!(apply_at(39, &moving("inspecting"), &json!([])).is_err());
     }
 
     #[test]
     fn a_node_of_an_unknown_hardware_type_can_be_changed_otherwise() {
-        let on =
+        let node =
             row(&[(NodeColumn::Driver, Cell::from("ilo5")), (NodeColumn::PowerInterface, Cell::from("ilo"))]);
-        assert!(effect_at(115, &on, &replace("/owner", json!("p"))).is_ok());
-        assert!(effect_at(115, &on, &replace("/maintenance", json!(true))).is_ok());
+        assert!(apply_at(115, &node, &replace("/owner", json!("p"))).is_ok());
+        assert!(apply_at(115, &node, &replace("/maintenance", json!(true))).is_ok());
     }
 }

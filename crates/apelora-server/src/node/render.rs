@@ -38,23 +38,23 @@ impl Selection {
         Self(FIELDS.iter().filter(|f| f.since <= version).collect())
     }
 
-    /// Selects the fields in `asked`, plus `links`.
+    /// Selects the fields in `requested`, plus `links`.
     ///
     /// `uuid` comes first and most fields keep the requested order. `links` is next, followed by any fields
     /// for which `Field::after_links` is true.
-    pub(crate) fn of(asked: &[&'static Field], version: Microversion) -> Self {
-        let asked = || asked.iter().copied().filter(|f| f.since <= version);
-        let mut fields: Vec<&'static Field> = asked().filter(|f| f.name == "uuid").collect();
-        fields.extend(asked().filter(|f| f.name != "uuid" && !f.after_links()));
+    pub(crate) fn from_fields(requested: &[&'static Field], version: Microversion) -> Self {
+        let requested = || requested.iter().copied().filter(|f| f.since <= version);
+        let mut fields: Vec<&'static Field> = requested().filter(|f| f.name == "uuid").collect();
+        fields.extend(requested().filter(|f| f.name != "uuid" && !f.after_links()));
         fields.extend(fields::find("links"));
-        fields.extend(FIELDS.iter().filter(|f| f.after_links() && asked().any(|a| a.name == f.name)));
+        fields.extend(FIELDS.iter().filter(|f| f.after_links() && requested().any(|a| a.name == f.name)));
         Self(fields)
     }
 
     /// Selects the default fields of a list.
-    pub(crate) fn listed(version: Microversion) -> Self {
-        let asked: Vec<_> = fields::LISTED.iter().filter_map(|name| fields::find(name)).collect();
-        Self::of(&asked, version)
+    pub(crate) fn list_default(version: Microversion) -> Self {
+        let requested: Vec<_> = fields::LIST_DEFAULT.iter().filter_map(|name| fields::find(name)).collect();
+        Self::from_fields(&requested, version)
     }
 
     /// Selects the fields of `…/states`.
@@ -80,7 +80,7 @@ pub(crate) fn write_node(
 ) {
     let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
     // Most lists contain no guarded fields and need no policy check.
-    let visibility = selection.0.iter().any(|field| is_guarded(field)).then(|| {
+    let visibility = selection.0.iter().any(|field| depends_on_policy(field)).then(|| {
         FieldVisibility::new(render_context.caller, row.text(NodeColumn::Owner), row.text(NodeColumn::Lessee))
     });
     out.push(b'{');
@@ -91,10 +91,10 @@ pub(crate) fn write_node(
         out.push(b'"');
         out.extend_from_slice(field.name.as_bytes());
         out.extend_from_slice(b"\": ");
-        if let (Some(redacted), Some(visibility)) = (field.redacted(), &visibility)
-            && !visibility.shows(redacted.rule)
+        if let (Some(redaction), Some(visibility)) = (field.redaction(), &visibility)
+            && !visibility.may_see(redaction.rule)
         {
-            out.extend_from_slice(redacted.json.as_bytes());
+            out.extend_from_slice(redaction.json.as_bytes());
             continue;
         }
         match field.source {
@@ -105,9 +105,11 @@ pub(crate) fn write_node(
                 write_cell(out, row.get(column), field.format, render_context.version, visibility.as_ref());
             }
             FieldSource::Links => write_links(out, render_context.base, &["nodes", uuid]),
-            FieldSource::PartLinks(part) => write_links(out, render_context.base, &["nodes", uuid, part]),
+            FieldSource::SubresourceLinks(part) => {
+                write_links(out, render_context.base, &["nodes", uuid, part]);
+            }
             FieldSource::Conductor => write_text(out, render_context.host),
-            FieldSource::Absent(value) => out.extend_from_slice(value.as_bytes()),
+            FieldSource::Constant(value) => out.extend_from_slice(value.as_bytes()),
         }
     }
     out.push(b'}');
@@ -121,8 +123,8 @@ pub(crate) fn node(row: &NodeRow, selection: &Selection, render_context: &Render
 }
 
 /// Whether policy rules affect how the field is shown.
-fn is_guarded(field: &Field) -> bool {
-    field.redacted().is_some()
+fn depends_on_policy(field: &Field) -> bool {
+    field.redaction().is_some()
         || matches!(field.format, FieldFormat::SecretObject | FieldFormat::InstanceInfo)
 }
 
@@ -133,16 +135,16 @@ fn write_cell(
     version: Microversion,
     visibility: Option<&FieldVisibility<'_>>,
 ) {
-    let reveals = |rule| visibility.is_some_and(|visibility| visibility.reveals(rule));
+    let may_see_secrets = |rule| visibility.is_some_and(|visibility| visibility.may_see_secrets(rule));
     match (format, cell) {
         (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, Cell::Json(text))
             if is_object(text) =>
         {
             let text = match format {
-                FieldFormat::SecretObject if !reveals(authorise::SHOW_PASSWORD) => {
+                FieldFormat::SecretObject if !may_see_secrets(authorise::SHOW_PASSWORD) => {
                     &secret_mask::secrets(text)
                 }
-                FieldFormat::InstanceInfo if !reveals(authorise::SHOW_INSTANCE_SECRETS) => {
+                FieldFormat::InstanceInfo if !may_see_secrets(authorise::SHOW_INSTANCE_SECRETS) => {
                     &secret_mask::instance_info(text)
                 }
                 _ => text,
@@ -230,8 +232,8 @@ mod tests {
     }
 
     fn show(row: &NodeRow, names: &[&str], version: u16) -> String {
-        let asked: Vec<_> = names.iter().map(|n| fields::find(n).unwrap()).collect();
-        let selection = Selection::of(&asked, Microversion::new(version));
+        let requested: Vec<_> = names.iter().map(|n| fields::find(n).unwrap()).collect();
+        let selection = Selection::from_fields(&requested, Microversion::new(version));
         String::from_utf8(node(row, &selection, &render_context(&Caller::operator(), version))).unwrap()
     }
 
@@ -256,20 +258,20 @@ mod tests {
                 .unwrap();
         let value: serde_json::Value = serde_json::from_str(&text).unwrap();
         for field in FIELDS.iter().filter(|f| f.column().is_some()) {
-            let shown = &value[field.name];
+            let rendered = &value[field.name];
             match field.format {
-                FieldFormat::Bool => assert_eq!(shown, false, "{}", field.name),
+                FieldFormat::Bool => assert_eq!(rendered, false, "{}", field.name),
                 FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo => {
-                    assert_eq!(shown, &serde_json::json!({}), "{}", field.name);
+                    assert_eq!(rendered, &serde_json::json!({}), "{}", field.name);
                 }
-                _ => assert!(shown.is_null(), "{}", field.name),
+                _ => assert!(rendered.is_null(), "{}", field.name),
             }
         }
     }
 
     #[test]
     fn objects_that_another_service_broke() {
-        for (stored, shown) in [
+        for (stored, rendered) in [
             (r#"{"a": 1.50, "b": 12345678901234567890123}"#, r#"{"a": 1.50, "b": 12345678901234567890123}"#),
             ("{\"\u{e9}\": 1}", r#"{"\u00e9": 1}"#),
             ("[1]", "{}"),
@@ -277,7 +279,7 @@ mod tests {
             ("", "{}"),
         ] {
             let row = NodeRow::from_cells([(NodeColumn::Extra, Cell::Json(stored.into()))]);
-            assert!(show(&row, &["extra"], 1).starts_with(&format!("{{\"extra\": {shown}, ")), "{stored}");
+            assert!(show(&row, &["extra"], 1).starts_with(&format!("{{\"extra\": {rendered}, ")), "{stored}");
         }
     }
 

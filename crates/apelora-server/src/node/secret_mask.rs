@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 const MASK: &str = "******";
 
 /// A field whose name contains one of these words is a secret. Case is ignored.
-const SECRET_WORDS: [&str; 17] = [
+const SECRET_KEYWORDS: [&str; 17] = [
     "adminpass",
     "admin_pass",
     "auth_token",
@@ -36,12 +36,12 @@ const INSTANCE_SECRETS: [&str; 2] = ["configdrive", "image_url"];
 
 /// Masks the password-like fields of a JSON object.
 pub(crate) fn secrets(text: &str) -> String {
-    masked(text, &SECRET_WORDS, mask_object)
+    apply_mask(text, &SECRET_KEYWORDS, mask_object)
 }
 
 /// Masks the secret fields of an `instance_info`.
 pub(crate) fn instance_info(text: &str) -> String {
-    masked(text, &INSTANCE_SECRETS, |object| {
+    apply_mask(text, &INSTANCE_SECRETS, |object| {
         for name in INSTANCE_SECRETS {
             if let Some(value) = object.get_mut(name) {
                 *value = Value::from(MASK);
@@ -52,11 +52,11 @@ pub(crate) fn instance_info(text: &str) -> String {
 
 /// Parses `text` as a JSON object and applies `mask` to it.
 ///
-/// As a fast path, text that contains none of `words` and no escape sequence is returned unchanged.
-fn masked(text: &str, words: &[&str], mask: impl FnOnce(&mut Map<String, Value>)) -> String {
+/// As a fast path, text that contains none of `keywords` and no escape sequence is returned unchanged.
+fn apply_mask(text: &str, keywords: &[&str], mask: impl FnOnce(&mut Map<String, Value>)) -> String {
     let lower = text.to_ascii_lowercase();
     // JSON escape sequences could hide a keyword, so a text with a backslash is always parsed.
-    if !lower.contains('\\') && !words.iter().any(|word| lower.contains(word)) {
+    if !lower.contains('\\') && !keywords.iter().any(|keyword| lower.contains(keyword)) {
         return text.to_owned();
     }
     let Ok(mut object) = serde_json::from_str(text) else { return "{}".to_owned() };
@@ -67,18 +67,18 @@ fn masked(text: &str, words: &[&str], mask: impl FnOnce(&mut Map<String, Value>)
 fn mask_object(object: &mut Map<String, Value>) {
     for (name, value) in object.iter_mut() {
         let name = name.to_lowercase();
-        if SECRET_WORDS.iter().any(|word| name.contains(word)) {
+        if SECRET_KEYWORDS.iter().any(|keyword| name.contains(keyword)) {
             *value = Value::from(MASK);
         } else {
-            mask_inside(value);
+            mask_nested(value);
         }
     }
 }
 
-fn mask_inside(value: &mut Value) {
+fn mask_nested(value: &mut Value) {
     match value {
         Value::Object(object) => mask_object(object),
-        Value::Array(items) => items.iter_mut().for_each(mask_inside),
+        Value::Array(items) => items.iter_mut().for_each(mask_nested),
         _ => {}
     }
 }

@@ -37,7 +37,7 @@ fn build() -> OpenApi {
         let item = paths.entry(endpoint.template).or_default();
         item.merge_operations(PathItem::new(method(endpoint), operation(endpoint)));
     }
-    for (path, summary, responses) in OWN_PAGES {
+    for (path, summary, responses) in OPERATIONAL_ENDPOINTS {
         let operation =
             responses.iter().fold(OperationBuilder::new().summary(Some(*summary)), |operation, response| {
                 operation.response(response.status, response.build())
@@ -55,7 +55,10 @@ fn build() -> OpenApi {
         .schema_from::<Service>()
         .schema_from::<MaintenanceApi>()
         .responses_from_iter(
-            COMMON_ERRORS.iter().chain(&BODY_ERRORS).map(|error| (common_name(error.status), error.build())),
+            COMMON_ERRORS
+                .iter()
+                .chain(&BODY_ERRORS)
+                .map(|error| (common_error_name(error.status), error.build())),
         )
         .security_scheme(
             "basic",
@@ -84,7 +87,7 @@ fn build() -> OpenApi {
 }
 
 /// The service's operational endpoints, such as `/healthz`. They need no authentication.
-const OWN_PAGES: &[(&str, &str, &[ResponseSpec])] = &[
+const OPERATIONAL_ENDPOINTS: &[(&str, &str, &[ResponseSpec])] = &[
     ("/healthz", "Whether the process is alive", &[without_body("200", "Done")]),
     (
         "/readyz",
@@ -117,9 +120,9 @@ fn operation(endpoint: &ApiEndpoint) -> Operation {
         .description(Some(description(endpoint.since, endpoint.rule)))
         .parameters(Some(common_parameters(endpoint.template)));
     if endpoint.operation == ApiOperation::ReleaseEntry {
-        let meaning = "Why the release is safe; needed for a power lock that somebody else asserted. At most 4,096 bytes";
+        let description = "Why the release is safe; needed for a power lock that somebody else asserted. At most 4,096 bytes";
         operation =
-            operation.parameter(string_parameter("note", ParameterIn::Query).description(Some(meaning)));
+            operation.parameter(string_parameter("note", ParameterIn::Query).description(Some(description)));
     }
     let (body, responses) = body_and_responses(endpoint);
     if let Some(body) = body {
@@ -138,16 +141,16 @@ fn operation(endpoint: &ApiEndpoint) -> Operation {
 
 /// Adds references to the common error responses, except for statuses that the operation describes itself.
 fn add_common_errors(operation: &mut Operation) {
-    let of_body = operation.request_body.is_some().then_some(&BODY_ERRORS).into_iter().flatten();
-    for error in COMMON_ERRORS.iter().chain(of_body) {
-        let reference = Ref::from_response_name(common_name(error.status));
+    let body_errors = operation.request_body.is_some().then_some(&BODY_ERRORS).into_iter().flatten();
+    for error in COMMON_ERRORS.iter().chain(body_errors) {
+        let reference = Ref::from_response_name(common_error_name(error.status));
         let responses = &mut operation.responses.responses;
         responses.entry(error.status.to_owned()).or_insert_with(|| RefOr::Ref(reference));
     }
 }
 
 /// The name of a common error among the document's reusable responses.
-fn common_name(status: &str) -> String {
+fn common_error_name(status: &str) -> String {
     format!("Error{status}")
 }
 
@@ -176,11 +179,11 @@ fn string_parameter(name: &str, location: ParameterIn) -> ParameterBuilder {
 }
 
 /// Completes the description of a cluster API operation with the parts that all operations share.
-pub(crate) fn complete(operation: &mut Operation, path: &str, rule: RuleName) {
+pub(crate) fn add_common_parts(operation: &mut Operation, path: &str, rule: RuleName) {
     operation.description = Some(description(Microversion::MIN, Some(rule)));
-    let own = operation.parameters.take().unwrap_or_default();
-    operation.parameters = Some(common_parameters(path).into_iter().map(RefOr::T).chain(own).collect());
-    let mut errors = vec![BAD, FORBIDDEN];
+    let specific = operation.parameters.take().unwrap_or_default();
+    operation.parameters = Some(common_parameters(path).into_iter().map(RefOr::T).chain(specific).collect());
+    let mut errors = vec![BAD_REQUEST, FORBIDDEN];
     errors.extend(path.contains('{').then_some(with_body("404", "Not found", "Error")));
     let responses = &mut operation.responses.responses;
     for error in errors {
@@ -200,13 +203,13 @@ pub(crate) fn complete(operation: &mut Operation, path: &str, rule: RuleName) {
 /// A possible response of an endpoint.
 struct ResponseSpec {
     status: &'static str,
-    meaning: &'static str,
+    description: &'static str,
     schema: Option<&'static str>,
 }
 
 impl ResponseSpec {
     fn build(&self) -> Response {
-        let response = ResponseBuilder::new().description(self.meaning);
+        let response = ResponseBuilder::new().description(self.description);
         match self.schema {
             Some(schema) => response.content("application/json", json_content(schema)).build(),
             None => response.build(),
@@ -214,12 +217,12 @@ impl ResponseSpec {
     }
 }
 
-const fn without_body(status: &'static str, meaning: &'static str) -> ResponseSpec {
-    ResponseSpec { status, meaning, schema: None }
+const fn without_body(status: &'static str, description: &'static str) -> ResponseSpec {
+    ResponseSpec { status, description, schema: None }
 }
 
-const fn with_body(status: &'static str, meaning: &'static str, schema: &'static str) -> ResponseSpec {
-    ResponseSpec { status, meaning, schema: Some(schema) }
+const fn with_body(status: &'static str, description: &'static str, schema: &'static str) -> ResponseSpec {
+    ResponseSpec { status, description, schema: Some(schema) }
 }
 
 /// Errors that any request can return. The document describes them once.
@@ -246,10 +249,10 @@ const BODY_ERRORS: [ResponseSpec; 3] = [
     with_body("415", "The body is not sent as `application/json`", "Error"),
 ];
 
-const BAD: ResponseSpec = with_body("400", "A field is invalid; the text names it", "Error");
+const BAD_REQUEST: ResponseSpec = with_body("400", "A field is invalid; the text names it", "Error");
 const FORBIDDEN: ResponseSpec =
     with_body("403", "Policy, or entries that the caller may not release; the text names every one", "Error");
-const NO_NODE: ResponseSpec = with_body("404", "No such node or entry, or an older version", "Error");
+const NOT_FOUND: ResponseSpec = with_body("404", "No such node or entry, or an older version", "Error");
 const DUPLICATE: ResponseSpec =
     with_body("409", "The same type at the same scope from the same project is active already", "Error");
 const LOCKED: ResponseSpec = with_body("409", "Another service holds the node's reservation", "Error");
@@ -265,10 +268,13 @@ fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, Vec<Resp
                 "The caller's own power lock was updated; omitted fields are unchanged",
                 ENTRY,
             );
-            (Some("NewMaintenanceEntry"), vec![updated, with_body("201", "The entry", ENTRY), BAD, DUPLICATE])
+            (
+                Some("NewMaintenanceEntry"),
+                vec![updated, with_body("201", "The entry", ENTRY), BAD_REQUEST, DUPLICATE],
+            )
         }
         ApiOperation::SetMaintenance => {
-            (Some("MaintenanceReason"), vec![without_body("202", "Done"), BAD, LOCKED])
+            (Some("MaintenanceReason"), vec![without_body("202", "Done"), BAD_REQUEST, LOCKED])
         }
         ApiOperation::ClearMaintenance => (
             None,
@@ -282,7 +288,7 @@ fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, Vec<Resp
         ApiOperation::ReleaseEntry => (None, vec![without_body("204", "Done"), LOCKED]),
         _ => return (None, vec![without_body("default", "As the Bare Metal API documents it")]),
     };
-    responses.extend([FORBIDDEN, NO_NODE]);
+    responses.extend([FORBIDDEN, NOT_FOUND]);
     (body, responses)
 }
 

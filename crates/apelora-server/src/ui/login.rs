@@ -18,14 +18,14 @@ use http::header::{COOKIE, LOCATION, RETRY_AFTER, SET_COOKIE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::time::timeout;
 
-use super::pages::START;
-use crate::api::Api;
+use super::pages::START_PAGE;
 use crate::auth::{TOKEN, TokenAuth};
+use crate::request_pipeline::Api;
 
 /// The name of the cookie.
-const SESSION: &str = "apelora_session";
+const SESSION_COOKIE: &str = "apelora_session";
 /// The cookie's attributes. Its path makes browsers send it only to the web UI, not to the API.
-const ATTRIBUTES: &str = "Path=/ui/; HttpOnly; SameSite=Strict";
+const COOKIE_ATTRIBUTES: &str = "Path=/ui/; HttpOnly; SameSite=Strict";
 /// Maximum size of a cookie in bytes. Browsers drop larger ones.
 const COOKIE_MAX: usize = 4_000;
 /// Maximum size of the login form in bytes.
@@ -33,7 +33,7 @@ const FORM_MAX: usize = 16 << 10;
 
 /// Returns the routes for logging in and out.
 pub(super) fn routes(api: &Arc<Api>) -> Router {
-    let to_start = async || see_other(START);
+    let to_start = async || see_other(START_PAGE);
     Router::new()
         .route("/ui/login", post(log_in).get(to_start))
         .route("/ui/logout", post(log_out).get(to_start))
@@ -43,34 +43,34 @@ pub(super) fn routes(api: &Arc<Api>) -> Router {
 /// Copies the token from the session cookie into `X-Auth-Token`, unless that header is already present.
 pub(super) fn add_token(headers: &mut HeaderMap) {
     if !headers.contains_key(TOKEN)
-        && let Some(token) = session(headers)
+        && let Some(token) = session_token(headers)
     {
         headers.insert(TOKEN, token.header());
     }
 }
 
-fn session(headers: &HeaderMap) -> Option<Token> {
+fn session_token(headers: &HeaderMap) -> Option<Token> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| cookie.split_once('='));
-    let (_, token) = pairs.find(|(name, _)| name.trim() == SESSION)?;
+    let (_, token) = pairs.find(|(name, _)| name.trim() == SESSION_COOKIE)?;
     Token::read(token.as_bytes()).ok()
 }
 
 /// Renders the login page. `next` is the URL to open after a successful login.
 pub(super) fn page(api: &Api, status: StatusCode, problem: &str, next: &str, typed: &Form) -> Response {
-    let reader = Viewer::new("", Vec::new(), api.app.now());
-    let page = apelora_pages::login(&reader, &LoginForm { problem, next, typed });
+    let viewer = Viewer::new("", Vec::new(), api.app.now());
+    let page = apelora_pages::login(&viewer, &LoginForm { problem, next, typed });
     (status, Html(page)).into_response()
 }
 
 async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
-    let Some(tokens) = api.authenticator.tokens() else { return see_other(START) };
+    let Some(tokens) = api.authenticator.keystone() else { return see_other(START_PAGE) };
     let (parts, body) = request.into_parts();
     let body = timeout(api.body_timeout, to_bytes(body, FORM_MAX)).await;
     let Ok(Ok(body)) = body else { return StatusCode::BAD_REQUEST.into_response() };
     let form = Form::parse(&body);
-    let next = Some(form.get("next")).filter(|next| next.starts_with(START)).unwrap_or(START);
+    let next = Some(form.get("next")).filter(|next| next.starts_with(START_PAGE)).unwrap_or(START_PAGE);
     let refuse = |status, problem: &str| page(&api, status, problem, next, &form);
 
     let domain = Some(form.get("domain")).filter(|domain| !domain.is_empty()).unwrap_or("Default");
@@ -81,7 +81,7 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
         project_name: form.get("project").to_owned(),
         project_domain_name: domain.to_owned(),
     };
-    let client = api.login_limit.client(&parts);
+    let client = api.login_limit.client_address(&parts);
     if let Err(wait) = api.login_limit.check(client, &account.username) {
         let problem = format!("Too many wrong passwords. Try again in {} s.", whole_secs(wait));
         let mut response = refuse(StatusCode::TOO_MANY_REQUESTS, &problem);
@@ -97,12 +97,12 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
             end_session(tokens, &parts.headers).await;
             let is_encrypted = api.address.base(&parts.uri, &parts.headers).starts_with("https:");
             let secure = if is_encrypted { "; Secure" } else { "" };
-            let cookie = [format!("{SESSION}=").as_bytes(), token.header().as_bytes()].concat();
-            let cookie = [&cookie, format!("; {ATTRIBUTES}{secure}").as_bytes()].concat();
+            let cookie = [format!("{SESSION_COOKIE}=").as_bytes(), token.header().as_bytes()].concat();
+            let cookie = [&cookie, format!("; {COOKIE_ATTRIBUTES}{secure}").as_bytes()].concat();
             with_cookie(see_other(next), &cookie)
         }
         Ok(None) => {
-            api.login_limit.count(client, &account.username);
+            api.login_limit.record_failure(client, &account.username);
             let problem = if account.project_name.is_empty() {
                 "Keystone refused it. Check user name and password. If you have no role on the whole system, name your \
                  project."
@@ -117,20 +117,23 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
 
 /// Logs out and revokes the token, so that a copy of the cookie cannot be used.
 async fn log_out(State(api): State<Arc<Api>>, request: Request) -> Response {
-    if let Some(tokens) = api.authenticator.tokens() {
+    if let Some(tokens) = api.authenticator.keystone() {
         end_session(tokens, request.headers()).await;
     }
-    with_cookie(see_other(START), format!("{SESSION}=; Max-Age=0; {ATTRIBUTES}").as_bytes())
+    with_cookie(
+        see_other(START_PAGE),
+        format!("{SESSION_COOKIE}=; Max-Age=0; {COOKIE_ATTRIBUTES}").as_bytes(),
+    )
 }
 
 async fn end_session(tokens: &TokenAuth, headers: &HeaderMap) {
-    if let Some(token) = session(headers) {
+    if let Some(token) = session_token(headers) {
         tokens.revoke(&token).await;
     }
 }
 
 fn see_other(address: &str) -> Response {
-    let address = HeaderValue::from_str(address).unwrap_or(HeaderValue::from_static(START));
+    let address = HeaderValue::from_str(address).unwrap_or(HeaderValue::from_static(START_PAGE));
     (StatusCode::SEE_OTHER, [(LOCATION, address)]).into_response()
 }
 

@@ -3,12 +3,12 @@
 //! A page calls the API as the requesting user and renders the responses. It therefore shows exactly what the
 //! API would show that user. Forms call the API too.
 
-mod changes;
-mod documents;
-mod live;
+mod change_events;
+mod forms;
 mod login;
 mod pages;
 mod protection;
+mod static_files;
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 
-use crate::api::{self, Api};
-pub(crate) use live::OpenPages;
+use crate::request_pipeline::{self, Api};
+pub(crate) use change_events::OpenPages;
 pub(crate) use protection::redirect_browsers;
 
 /// Returns the routes of the web UI.
@@ -25,11 +25,12 @@ pub(crate) use protection::redirect_browsers;
 /// The pages fetch their data from `apis`, which is the API router without its authentication layer.
 /// `document` is the OpenAPI document.
 pub(crate) fn routes(api: &Arc<Api>, open_pages: Arc<OpenPages>, apis: Router, document: &[u8]) -> Router {
-    let pages = pages::routes(api, apis, document).layer(from_fn_with_state(Arc::clone(api), api::serve));
+    let pages = pages::routes(api, apis, document)
+        .layer(from_fn_with_state(Arc::clone(api), request_pipeline::serve));
     Router::new()
-        .route("/ui/changes", get(live::events).with_state((Arc::clone(api), open_pages)))
+        .route("/ui/changes", get(change_events::events).with_state((Arc::clone(api), open_pages)))
         .merge(login::routes(api))
-        .merge(documents::routes())
+        .merge(static_files::routes())
         .merge(pages)
         .layer(from_fn_with_state(Arc::clone(api), protection::protect))
 }

@@ -11,7 +11,7 @@ use apelora_pages::{
     Section, ServerChanges, Viewer,
 };
 use axum::Router;
-use axum::extract::{FromRequestParts, Request as AxumRequest};
+use axum::extract::{FromRequestParts, Request};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -25,33 +25,33 @@ use serde_json::Value;
 use time::PrimitiveDateTime;
 use tracing::error;
 
-use super::changes;
-use crate::api::{self, Api};
+use super::forms;
 use crate::app::{App, PermittedChanges};
 use crate::auth::CallerKind;
 use crate::authorise::{self, authorise};
 use crate::error::ApiError;
 use crate::request::AuthenticatedRequest;
+use crate::request_pipeline::{self, Api};
 use crate::response::Success;
 use crate::simulation::Simulation;
 
 /// The path of the start page.
-pub(super) const START: &str = "/ui/";
+pub(super) const START_PAGE: &str = "/ui/";
 
 /// The API URL for the latest audit rows, some of which the Servers page shows.
-const LATEST: &str = "/apelora/v1/audit?sort_dir=desc&limit=50";
+const LATEST_AUDIT_URL: &str = "/apelora/v1/audit?sort_dir=desc&limit=50";
 
 /// The API URL for the servers' state history of the last 24 hours.
-const STATES: &str = "/apelora/v1/member-states";
+const STATES_URL: &str = "/apelora/v1/member-states";
 /// The API URL that lists the holds of all nodes, oldest first.
-const HOLDS: &str = "/apelora/v1/maintenance";
+const HOLDS_URL: &str = "/apelora/v1/maintenance";
 /// Maximum number of API requests for the Holds page. Each returns up to 1,000 holds.
-const HOLD_REQUESTS: usize = 5;
+const HOLD_REQUESTS_MAX: usize = 5;
 
 /// Maximum number of API requests for a search in the nodes. Each returns up to 1,000 nodes.
-const NODE_REQUESTS: usize = 20;
+const NODE_REQUESTS_MAX: usize = 20;
 /// Maximum number of nodes to which one form submission can add a hold.
-const CHOSEN_NODES: usize = 100;
+const SELECTED_NODES_MAX: usize = 100;
 
 /// The state shared by all page handlers.
 #[derive(Clone)]
@@ -73,17 +73,17 @@ pub(super) fn routes(api: &Api, apis: Router, document: &[u8]) -> Router {
         apis: TowerToHyperService::new(apis),
     };
     Router::new()
-        .route("/ui/", get(servers).post(changes::servers))
-        .route("/ui/servers/{server}", get(server).post(changes::server))
+        .route("/ui/", get(servers).post(forms::servers))
+        .route("/ui/servers/{server}", get(server).post(forms::server))
         .route("/ui/holds", get(holds))
-        .route("/ui/holds/release", get(release).post(changes::release))
-        .route("/ui/holds/add", get(add_holds).post(changes::add_holds))
+        .route("/ui/holds/release", get(release).post(forms::release))
+        .route("/ui/holds/add", get(add_holds).post(forms::add_holds))
         .route("/ui/nodes", get(nodes))
-        .route("/ui/nodes/{node}", get(node).post(changes::node))
+        .route("/ui/nodes/{node}", get(node).post(forms::node))
         .route("/ui/audit", get(audit))
         .route("/ui/settings", get(settings))
         .route("/ui/api", get(api_reference))
-        .route("/ui", get(async || Success::see_other(START)))
+        .route("/ui", get(async || Success::see_other(START_PAGE)))
         .route("/ui/{*path}", get(async || ApiError::not_found("This page does not exist.")))
         .layer(from_fn_with_state(pages.clone(), show_errors))
         .with_state(pages)
@@ -114,7 +114,7 @@ impl FromRequestParts<Pages> for PageRequest {
 impl PageRequest {
     /// Fetches JSON from the API on behalf of the page's user.
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        self.read(self.call(Method::GET, path, None).await?)
+        self.parse_response(self.call(Method::GET, path, None).await?)
     }
 
     /// Calls the API on behalf of the page's user.
@@ -124,25 +124,25 @@ impl PageRequest {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Success, ApiError> {
-        let request = Arc::new(self.request.derive(method, path, body)?);
+        let request = Arc::new(self.request.internal_request(method, path, body)?);
         let Ok(response) = self.pages.apis.call(request.into_http(Extensions::new())).await;
-        api::outcome(response)
+        request_pipeline::take_outcome(response)
     }
 
     /// Parses a response of the API.
-    pub(super) fn read<T: DeserializeOwned>(&self, response: Success) -> Result<T, ApiError> {
-        serde_json::from_slice(&response.into_body()).map_err(|why| {
-            error!(page = self.path(), %why, "a page cannot read a response of the API");
+    pub(super) fn parse_response<T: DeserializeOwned>(&self, response: Success) -> Result<T, ApiError> {
+        serde_json::from_slice(&response.into_body()).map_err(|error| {
+            error!(page = self.path(), why = %error, "a page cannot read a response of the API");
             ApiError::internal()
         })
     }
 
     /// Returns the holds that the reader may see, oldest first. The list may be truncated.
     pub(super) async fn holds(&self) -> Result<PlacedMaintenanceEntries, ApiError> {
-        let mut entries: PlacedMaintenanceEntries = self.get(HOLDS).await?;
-        for _ in 1..HOLD_REQUESTS {
+        let mut entries: PlacedMaintenanceEntries = self.get(HOLDS_URL).await?;
+        for _ in 1..HOLD_REQUESTS_MAX {
             let Some(last) = entries.maintenance.last().filter(|_| entries.next.is_some()) else { break };
-            let newer = self.get(&format!("{HOLDS}?marker={}", last.entry.uuid)).await;
+            let newer = self.get(&format!("{HOLDS_URL}?marker={}", last.entry.uuid)).await;
             let newer: PlacedMaintenanceEntries = match newer {
                 Ok(newer) => newer,
                 // The hold that serves as the marker has been released in the meantime.
@@ -163,10 +163,10 @@ impl PageRequest {
     }
 
     /// Returns the nodes listed in the page's URL, percent-encoded for use in a path.
-    pub(super) fn chosen_nodes(&self) -> Vec<String> {
+    pub(super) fn selected_nodes(&self) -> Vec<String> {
         let query = Form::parse(self.query().as_bytes());
         let encoded = |node| utf8_percent_encode(node, NON_ALPHANUMERIC).to_string();
-        query.all("node").take(CHOSEN_NODES).map(encoded).collect()
+        query.all("node").take(SELECTED_NODES_MAX).map(encoded).collect()
     }
 
     pub(super) fn now(&self) -> PrimitiveDateTime {
@@ -182,11 +182,11 @@ impl PageRequest {
     }
 
     /// The last segment of the path, still encoded.
-    pub(super) fn name(&self) -> &str {
+    pub(super) fn last_segment(&self) -> &str {
         self.path().rsplit('/').next().unwrap_or_default()
     }
 
-    fn reader(&self) -> Viewer {
+    fn viewer(&self) -> Viewer {
         let caller = &self.request.caller;
         let may_see = |section: &Section| match section {
             Section::Servers => authorise(caller, authorise::MEMBER_GET, None).is_ok(),
@@ -212,8 +212,8 @@ impl PageRequest {
 
 /// Shows the Servers page at `/ui/`. Users without access are redirected to the first page they may see.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
-    let reader = page.reader();
-    if let Some(first) = reader.sections.first().filter(|first| **first != Section::Servers) {
+    let viewer = page.viewer();
+    if let Some(first) = viewer.sections.first().filter(|first| **first != Section::Servers) {
         return Ok(Success::see_other(first.address()));
     }
     let members: Members = page.get("/apelora/v1/members").await?;
@@ -227,48 +227,48 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
             Err(error) => return Err(error),
         }
     }
-    let past: PastStates = page.get(STATES).await?;
+    let past: PastStates = page.get(STATES_URL).await?;
     let simulated = page.pages.simulation.as_ref().map(|cluster| cluster.servers()).unwrap_or_default();
-    let latest = if reader.sections.contains(&Section::Audit) {
-        page.get::<AuditTrail>(LATEST).await?.audit
+    let latest = if viewer.sections.contains(&Section::Audit) {
+        page.get::<AuditTrail>(LATEST_AUDIT_URL).await?.audit
     } else {
         Vec::new()
     };
-    Ok(Success::html(apelora_pages::servers(&reader, &members, &failures, &past.states, &latest, &simulated)))
+    Ok(Success::html(apelora_pages::servers(&viewer, &members, &failures, &past.states, &latest, &simulated)))
 }
 
 pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
-    let detail: MemberDetail = page.get(&format!("/apelora/v1/members/{}", page.name())).await?;
+    let detail: MemberDetail = page.get(&format!("/apelora/v1/members/{}", page.last_segment())).await?;
     let name = utf8_percent_encode(&detail.member.name, NON_ALPHANUMERIC);
-    let past: PastStates = page.get(&format!("{STATES}?member={name}")).await?;
-    let may = |rule| authorise(&page.request.caller, rule, None).is_ok();
+    let past: PastStates = page.get(&format!("{STATES_URL}?member={name}")).await?;
+    let is_allowed = |rule| authorise(&page.request.caller, rule, None).is_ok();
     let changes = ServerChanges {
-        confirm_off: may(authorise::MEMBER_CONFIRM_OFF),
-        trust: may(authorise::MEMBER_TRUST),
-        end_boot: may(authorise::MEMBER_END_BOOT),
+        confirm_off: is_allowed(authorise::MEMBER_CONFIRM_OFF),
+        trust: is_allowed(authorise::MEMBER_TRUST),
+        end_boot: is_allowed(authorise::MEMBER_END_BOOT),
         holds: match &detail.member.node_uuid {
             Some(node) => page.hold_changes(node).await?,
             None => HoldChanges::default(),
         },
     };
-    Ok(Success::html(apelora_pages::server(&page.reader(), &detail, &past.states, &changes)))
+    Ok(Success::html(apelora_pages::server(&page.viewer(), &detail, &past.states, &changes)))
 }
 
 async fn holds(page: PageRequest) -> Result<Success, ApiError> {
     let filter = HoldFilter::parse(page.query());
     let entries = page.holds().await?;
-    Ok(Success::html(apelora_pages::holds(&page.reader(), &entries, &filter)))
+    Ok(Success::html(apelora_pages::holds(&page.viewer(), &entries, &filter)))
 }
 
 pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
     let entries = page.holds().await?;
-    Ok(Success::html(apelora_pages::release(&page.reader(), &entries, page.query())))
+    Ok(Success::html(apelora_pages::release(&page.viewer(), &entries, page.query())))
 }
 
 async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
     let filter = NodeFilter::parse(page.query());
     let (mut found, mut marker) = (Vec::new(), filter.marker.clone());
-    for _ in 0..NODE_REQUESTS {
+    for _ in 0..NODE_REQUESTS_MAX {
         let part: NodeList = page.get(&filter.source(&marker)).await?;
         marker = part.nodes.last().map(|node| node.uuid.clone()).unwrap_or_default();
         found.extend(part.nodes.into_iter().filter(|node| filter.admits(node)));
@@ -283,26 +283,26 @@ async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
         authorise::authority(caller, &facts).scope.is_some()
             && authorise(caller, authorise::ENTRY_ADD, Some(&facts)).is_ok()
     };
-    Ok(Success::html(apelora_pages::nodes(&page.reader(), &found, &filter, may_add)))
+    Ok(Success::html(apelora_pages::nodes(&page.viewer(), &found, &filter, may_add)))
 }
 
 /// Shows the form for adding a hold to the nodes listed in the URL.
 pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     let mut nodes: Vec<Node> = Vec::new();
-    for uuid in page.chosen_nodes() {
+    for uuid in page.selected_nodes() {
         nodes.push(page.get(&format!("/v1/nodes/{uuid}?fields=uuid,name")).await?);
     }
     let is_operator =
         authorise::authority(&page.request.caller, &NodeFacts::default()).scope == Some(Scope::System);
     let types: Vec<_> = registry::assertable()
-        .filter(|known| is_operator || !known.locks_power)
-        .map(|known| known.name)
+        .filter(|entry_type| is_operator || !entry_type.locks_power)
+        .map(|entry_type| entry_type.name)
         .collect();
-    Ok(Success::html(apelora_pages::add_holds(&page.reader(), &nodes, &types)))
+    Ok(Success::html(apelora_pages::add_holds(&page.viewer(), &nodes, &types)))
 }
 
 pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
-    let address = format!("/v1/nodes/{}", page.name());
+    let address = format!("/v1/nodes/{}", page.last_segment());
     let node: Node = page.get(&address).await?;
     let changes = page.hold_changes(&node.uuid).await?;
     let entries: MaintenanceEntries = page.get(&format!("{address}/maintenance")).await?;
@@ -311,33 +311,33 @@ pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
         Err(error) if error.status() == StatusCode::FORBIDDEN => None,
         Err(error) => return Err(error),
     };
-    Ok(Success::html(apelora_pages::node(&page.reader(), &node, &entries, &changes, history.as_ref())))
+    Ok(Success::html(apelora_pages::node(&page.viewer(), &node, &entries, &changes, history.as_ref())))
 }
 
 async fn audit(page: PageRequest) -> Result<Success, ApiError> {
     let filter = AuditFilter::parse(page.query());
     let trail = page.get(&filter.source()).await?;
-    Ok(Success::html(apelora_pages::audit(&page.reader(), &trail, &filter)))
+    Ok(Success::html(apelora_pages::audit(&page.viewer(), &trail, &filter)))
 }
 
 async fn settings(page: PageRequest) -> Result<Success, ApiError> {
-    let shown = page.get("/apelora/v1/settings").await?;
-    Ok(Success::html(apelora_pages::settings(&page.reader(), &shown)))
+    let settings = page.get("/apelora/v1/settings").await?;
+    Ok(Success::html(apelora_pages::settings(&page.viewer(), &settings)))
 }
 
 async fn api_reference(page: PageRequest) -> Success {
-    Success::html(apelora_pages::api_reference(&page.reader(), &page.pages.document))
+    Success::html(apelora_pages::api_reference(&page.viewer(), &page.pages.document))
 }
 
 /// Middleware that renders an error as an HTML page and keeps its HTTP status.
-async fn show_errors(page: PageRequest, request: AxumRequest, next: Next) -> Response {
-    let error = match api::outcome(next.run(request).await) {
+async fn show_errors(page: PageRequest, request: Request, next: Next) -> Response {
+    let error = match request_pipeline::take_outcome(next.run(request).await) {
         Ok(success) => return success.into_response(),
         Err(error) => error,
     };
     let status = error.status();
-    let text = error.text().unwrap_or(advice(status));
-    Success::html(apelora_pages::message(&page.reader(), title(status), text))
+    let text = error.text().unwrap_or(error_advice(status));
+    Success::html(apelora_pages::message(&page.viewer(), title(status), text))
         .with_status(status)
         .into_response()
 }
@@ -356,7 +356,7 @@ pub(super) const fn title(status: StatusCode) -> &'static str {
 }
 
 /// Returns generic advice for an error that has no message.
-pub(super) const fn advice(status: StatusCode) -> &'static str {
+pub(super) const fn error_advice(status: StatusCode) -> &'static str {
     match status {
         StatusCode::UNAUTHORIZED => "Reload the page and enter your user name and password.",
         StatusCode::FORBIDDEN => {

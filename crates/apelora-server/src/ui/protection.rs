@@ -14,10 +14,10 @@ use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, StatusCode};
 
 use super::login;
-use super::pages::{START, advice, title};
+use super::pages::{START_PAGE, error_advice, title};
 use crate::accept_header::Accept;
-use crate::api::Api;
 use crate::auth::has_own_origin;
+use crate::request_pipeline::Api;
 
 /// Headers of every response below `/ui/`.
 const HEADERS: [(HeaderName, HeaderValue); 3] = [
@@ -34,8 +34,8 @@ const HEADERS: [(HeaderName, HeaderValue); 3] = [
 
 /// Middleware around all pages: adds the security headers, and shows errors as pages.
 pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
-    let wanted = RequestedPage::of(&request);
-    if api.authenticator.tokens().is_some() {
+    let requested = RequestedPage::from_request(&request);
+    if api.authenticator.keystone().is_some() {
         login::add_token(request.headers_mut());
     }
     let mut response = if comes_from_own_page(&request) {
@@ -45,7 +45,7 @@ pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, n
         message(&api, StatusCode::FORBIDDEN, "Nothing was changed.", text)
     };
     if is_error_without_page(&response) {
-        response = replace_error(&api, response, &wanted);
+        response = replace_error(&api, response, &requested);
     }
     if response.status() == StatusCode::METHOD_NOT_ALLOWED {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -80,16 +80,16 @@ struct RequestedPage {
     address: String,
     is_form: bool,
     /// Whether the user followed a link on another site. Browsers then omit the session cookie.
-    is_from_elsewhere: bool,
+    is_cross_origin: bool,
 }
 
 impl RequestedPage {
-    fn of(request: &Request) -> Self {
+    fn from_request(request: &Request) -> Self {
         let site = request.headers().get("sec-fetch-site");
         Self {
-            address: request.uri().path_and_query().map_or(START, PathAndQuery::as_str).to_owned(),
+            address: request.uri().path_and_query().map_or(START_PAGE, PathAndQuery::as_str).to_owned(),
             is_form: !request.method().is_safe(),
-            is_from_elsewhere: site.is_some_and(|site| site == "cross-site" || site == "same-site"),
+            is_cross_origin: site.is_some_and(|site| site == "cross-site" || site == "same-site"),
         }
     }
 }
@@ -97,17 +97,18 @@ impl RequestedPage {
 /// Replaces the body of an error response with an HTML page.
 ///
 /// The headers are kept, so that `WWW-Authenticate` still triggers the browser's password prompt.
-fn replace_error(api: &Api, response: Response, wanted: &RequestedPage) -> Response {
+fn replace_error(api: &Api, response: Response, requested: &RequestedPage) -> Response {
     let (mut parts, _) = response.into_parts();
-    let page = if parts.status == StatusCode::UNAUTHORIZED && api.authenticator.tokens().is_some() {
-        if wanted.is_from_elsewhere {
+    let page = if parts.status == StatusCode::UNAUTHORIZED && api.authenticator.keystone().is_some() {
+        if requested.is_cross_origin {
             // Reload at once. The reload is same-site, so the browser sends the session cookie if it has one.
             parts.headers.insert(REFRESH, HeaderValue::from_static("0"));
         }
-        let problem = if wanted.is_form { "You are no longer logged in. Nothing was changed." } else { "" };
-        login::page(api, parts.status, problem, &wanted.address, &Form::default())
+        let problem =
+            if requested.is_form { "You are no longer logged in. Nothing was changed." } else { "" };
+        login::page(api, parts.status, problem, &requested.address, &Form::default())
     } else {
-        message(api, parts.status, title(parts.status), advice(parts.status))
+        message(api, parts.status, title(parts.status), error_advice(parts.status))
     };
     parts.headers.remove(CONTENT_LENGTH);
     parts.headers.extend(page.headers().clone());
@@ -115,17 +116,17 @@ fn replace_error(api: &Api, response: Response, wanted: &RequestedPage) -> Respo
 }
 
 fn message(api: &Api, status: StatusCode, title: &str, text: &str) -> Response {
-    let reader = Viewer::new("", Vec::new(), api.app.now());
-    let page = apelora_pages::message(&reader, title, text);
+    let viewer = Viewer::new("", Vec::new(), api.app.now());
+    let page = apelora_pages::message(&viewer, title, text);
     (status, Html(page)).into_response()
 }
 
 /// Middleware that redirects browsers from `/` to the web UI. API clients still get the JSON root document.
 pub(crate) async fn redirect_browsers(request: Request, next: Next) -> Response {
-    let accept = Accept::of(request.headers());
+    let accept = Accept::from_headers(request.headers());
     let wants_html = accept.weight("text", "html") > accept.weight("application", "json");
     if request.uri().path() == "/" && request.method() == Method::GET && wants_html {
-        return ([(VARY, "accept")], Redirect::to(START)).into_response();
+        return ([(VARY, "accept")], Redirect::to(START_PAGE)).into_response();
     }
     next.run(request).await
 }

@@ -7,17 +7,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::goldens::user_line;
 use crate::lab::{self, Lab};
 
-struct Basic {
+struct BasicAuthLab {
     lab: Lab,
     file: std::path::PathBuf,
     _folder: tempfile::TempDir,
 }
 
-impl Basic {
+impl BasicAuthLab {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("users");
@@ -32,19 +32,19 @@ impl Basic {
 
     async fn call(
         &self,
-        who: &str,
+        login: &str,
         method: &str,
         path: &str,
         body: Option<Value>,
-        more: &[(&str, &str)],
-    ) -> Answer {
-        let credentials = format!("Basic {}", STANDARD.encode(who));
+        extra_headers: &[(&str, &str)],
+    ) -> HttpResponse {
+        let credentials = format!("Basic {}", STANDARD.encode(login));
         let mut headers = vec![
             ("Authorization", credentials.as_str()),
             ("X-OpenStack-Ironic-API-Version", "1.116"),
             ("Content-Type", "application/json"),
         ];
-        headers.extend_from_slice(more);
+        headers.extend_from_slice(extra_headers);
         let body = body.map(|b| b.to_string());
         client::send(self.lab.address, method, path, &headers, body.as_deref().map(str::as_bytes)).await
     }
@@ -52,7 +52,7 @@ impl Basic {
 
 #[tokio::test]
 async fn the_user_stands_in_entries_and_history_whatever_headers_say() {
-    let basic = Basic::start().await;
+    let basic = BasicAuthLab::start().await;
     let alice = "alice:wonder:land";
     let node = json!({"driver": "fake-hardware", "name": "n1"});
     basic.call(alice, "POST", "/v1/nodes", Some(node), &[]).await.expect(201);
@@ -81,9 +81,9 @@ async fn the_user_stands_in_entries_and_history_whatever_headers_say() {
 
 #[tokio::test]
 async fn passwords() {
-    let basic = Basic::start().await;
+    let basic = BasicAuthLab::start().await;
     let long = "x".repeat(73);
-    for (who, status) in [
+    for (login, status) in [
         ("alice:wonder:land", 200),
         ("alice:wonder:land", 200),
         ("alice:wonder:lan", 401),
@@ -94,20 +94,20 @@ async fn passwords() {
         ("bob:b\u{0}", 401),
         ("bob:b", 200),
     ] {
-        let answer = basic.call(who, "GET", "/v1/nodes", None, &[]).await.expect(status);
+        let answer = basic.call(login, "GET", "/v1/nodes", None, &[]).await.expect(status);
         let challenge = (status == 401).then_some("Basic realm=\"Baremetal API\"");
-        assert_eq!(answer.header("www-authenticate"), challenge, "{who}");
+        assert_eq!(answer.header("www-authenticate"), challenge, "{login}");
     }
     for path in ["/", "/v1", "/healthz", "/readyz", "/openapi.json", "/metrics", "/apelora/v1"] {
         client::send(basic.lab.address, "GET", path, &[], None).await.expect(200);
     }
-    let figures = client::send(basic.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
-    assert!(figures.contains("apelora_auth_failures_total{why=\"unauthorized\"} 6"), "{figures}");
+    let metrics = client::send(basic.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+    assert!(metrics.contains("apelora_auth_failures_total{why=\"unauthorized\"} 6"), "{metrics}");
 }
 
 #[tokio::test]
 async fn a_changed_file_of_users_counts_without_a_restart_and_a_broken_one_does_not() {
-    let basic = Basic::start().await;
+    let basic = BasicAuthLab::start().await;
     basic.call("bob:b", "GET", "/v1/nodes", None, &[]).await.expect(200);
     // Changing the user file also invalidates cached passwords.
     std::fs::write(&basic.file, user_line("bob", "changed-it")).unwrap();
@@ -125,7 +125,7 @@ async fn what_does_not_start() {
     let start = async |change: &dyn Fn(&mut ServerConfig)| {
         let mut config = ServerConfig::new("127.0.0.1:0".parse().unwrap(), "me");
         change(&mut config);
-        Server::bind(config, store.clone(), lab::sources())
+        Server::bind(config, store.clone(), lab::clock_and_ids())
             .await
             .map(|s| s.address())
             .map_err(|e| e.to_string())
@@ -155,16 +155,15 @@ async fn what_does_not_start() {
 }
 
 /// Loads the recorded requests of an auth strategy from `tests/data/policy`, or from `APELORA_TEST_DATA`.
-fn measured(file: &str) -> Vec<Value> {
-    let data =
-        lab::variable_of("APELORA_TEST_DATA").map_or_else(|| lab::root().join("tests/data"), Into::into);
+fn recorded_requests(file: &str) -> Vec<Value> {
+    let data = lab::env_var("APELORA_TEST_DATA").map_or_else(|| lab::root().join("tests/data"), Into::into);
     let text = std::fs::read_to_string(data.join("policy").join(file)).unwrap();
     let document: Value = serde_json::from_str(&text).unwrap();
     document["rows"].as_array().unwrap().clone()
 }
 
 /// Replays a recorded request, and compares the response with the parts that were recorded.
-async fn judge(lab: &Lab, row: &Value, deviation: Option<u16>) {
+async fn replay(lab: &Lab, row: &Value, deviation: Option<u16>) {
     let case = row["case"].as_str().unwrap();
     let text = |key: &str| row[key].as_str().unwrap();
     let headers: Vec<(&str, &str)> = row["request_headers"]
@@ -230,12 +229,12 @@ async fn contract_http_basic() {
     let body = json!({"driver": "fake-hardware", "name": "owned"}).to_string();
     client::send(lab.address, "POST", "/v1/nodes", &headers, Some(body.as_bytes())).await.expect(201);
     lab.sql("UPDATE nodes SET uuid='00000001-0000-4000-8000-000000000001'").await;
-    let rows = measured("http-basic.json");
+    let rows = recorded_requests("http-basic.json");
     for row in &rows {
         let mut row = row.clone();
         // The recordings have no version header, but node names need at least 1.5.
         row["request_headers"]["X-OpenStack-Ironic-API-Version"] = json!("1.115");
-        judge(&lab, &row, deviation(&row)).await;
+        replay(&lab, &row, deviation(&row)).await;
     }
     println!("{} cases", rows.len());
     assert!(!rows.is_empty());
@@ -247,7 +246,7 @@ async fn contract_noauth() {
     for name in ["owned", "unowned", "third"] {
         lab.node(name).await;
     }
-    let rows = measured("noauth.json");
+    let rows = recorded_requests("noauth.json");
     for row in &rows {
         let mut row = row.clone();
         row["request_headers"]["X-OpenStack-Ironic-API-Version"] = json!("1.115");
@@ -266,7 +265,7 @@ async fn contract_noauth() {
             // The new node has no owner, regardless of any project in the headers.
             assert!(made.json()["owner"].is_null());
         } else {
-            judge(&lab, &row, deviation(&row)).await;
+            replay(&lab, &row, deviation(&row)).await;
         }
     }
     println!("{} cases", rows.len());

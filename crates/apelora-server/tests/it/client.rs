@@ -12,16 +12,16 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An HTTP response.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) reason: String,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: String,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Parses a response. Returns `None` if there is none, for example because the connection was closed.
-    pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let at = bytes.windows(4).position(|w| w == b"\r\n\r\n")?;
         let head = String::from_utf8_lossy(&bytes[..at]).into_owned();
         let mut lines = head.split("\r\n");
@@ -59,40 +59,41 @@ impl Answer {
 }
 
 /// Sends `bytes` on a new connection and reads until the server closes it.
-pub(crate) async fn raw(to: SocketAddr, bytes: &[u8]) -> Option<Answer> {
+pub(crate) async fn raw(address: SocketAddr, bytes: &[u8]) -> Option<HttpResponse> {
     let exchange = async {
-        let mut stream = TcpStream::connect(to).await.unwrap();
+        let mut stream = TcpStream::connect(address).await.unwrap();
         // The server may answer and close before it has read everything.
         let _ = stream.write_all(bytes).await;
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer).await;
-        Answer::read(&answer)
+        HttpResponse::parse(&answer)
     };
     tokio::time::timeout(TIMEOUT, exchange).await.expect("the server does not answer")
 }
 
 /// Like [`raw`], but closes the sending side afterwards, so that the server does not wait for more.
-pub(crate) async fn raw_then_close(to: SocketAddr, bytes: &[u8]) -> Option<Answer> {
+pub(crate) async fn raw_then_close(address: SocketAddr, bytes: &[u8]) -> Option<HttpResponse> {
     let exchange = async {
-        let mut stream = TcpStream::connect(to).await.unwrap();
+        let mut stream = TcpStream::connect(address).await.unwrap();
         let _ = stream.write_all(bytes).await;
         let _ = stream.shutdown().await;
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer).await;
-        Answer::read(&answer)
+        HttpResponse::parse(&answer)
     };
     tokio::time::timeout(TIMEOUT, exchange).await.expect("the server does not let go")
 }
 
 /// Sends one request; `Host`, `Content-Length` and `Connection: close` are added.
 pub(crate) async fn send(
-    to: SocketAddr,
+    address: SocketAddr,
     method: &str,
     path: &str,
     headers: &[(&str, &str)],
     body: Option<&[u8]>,
-) -> Answer {
-    let mut bytes = format!("{method} {path} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\n").into_bytes();
+) -> HttpResponse {
+    let mut bytes =
+        format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n").into_bytes();
     for (name, value) in headers {
         bytes.extend_from_slice(format!("{name}: {value}\r\n").as_bytes());
     }
@@ -101,11 +102,15 @@ pub(crate) async fn send(
     }
     bytes.extend_from_slice(b"\r\n");
     bytes.extend_from_slice(body.unwrap_or_default());
-    raw(to, &bytes).await.unwrap_or_else(|| panic!("no answer to {method} {path}"))
+    raw(address, &bytes).await.unwrap_or_else(|| panic!("no answer to {method} {path}"))
 }
 
 /// Like [`send`], but at the latest microversion and without a body. The future is `'static`, so it can be
 /// spawned.
-pub(crate) async fn send_owned(to: SocketAddr, method: &'static str, path: &'static str) -> Answer {
-    send(to, method, path, &[("X-OpenStack-Ironic-API-Version", "latest")], None).await
+pub(crate) async fn send_owned(
+    address: SocketAddr,
+    method: &'static str,
+    path: &'static str,
+) -> HttpResponse {
+    send(address, method, path, &[("X-OpenStack-Ironic-API-Version", "latest")], None).await
 }

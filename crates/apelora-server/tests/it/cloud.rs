@@ -13,7 +13,7 @@ use apelora_lab::redfish::{
 use apelora_server::{AuthStrategy, KeystoneAuth, ServerConfig};
 use serde_json::{Value, json};
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::lab::{self, Lab};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -31,7 +31,7 @@ pub(crate) struct Cloud {
 /// Loads a file of the recorded policy data.
 pub(crate) fn data(name: &str) -> Value {
     let folder =
-        lab::variable_of("APELORA_TEST_DATA").map_or_else(|| lab::root().join("tests/data"), PathBuf::from);
+        lab::env_var("APELORA_TEST_DATA").map_or_else(|| lab::root().join("tests/data"), PathBuf::from);
     let path = folder.join("policy").join(name);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     serde_json::from_str(&text).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
@@ -53,7 +53,12 @@ pub(crate) fn user(persona: &str) -> String {
 }
 
 /// Returns a persona's recorded Keystone response, with user, project and roles replaced.
-pub(crate) fn varied(persona: &str, user: &str, project: Option<(&str, &str)>, roles: &[&str]) -> Value {
+pub(crate) fn custom_token_body(
+    persona: &str,
+    user: &str,
+    project: Option<(&str, &str)>,
+    roles: &[&str],
+) -> Value {
     let mut body = recorded(persona);
     let token = &mut body["token"];
     token["user"]["id"] = user.into();
@@ -114,7 +119,7 @@ impl Cloud {
     }
 
     /// Creates and returns a token. The simulated Keystone responds with `body` when asked to validate it.
-    pub(crate) fn know(&self, body: Value) -> String {
+    pub(crate) fn issue_token(&self, body: Value) -> String {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let token = format!("token-{}", NEXT.fetch_add(1, Ordering::Relaxed));
         self.keystone.service().know(&token, body);
@@ -123,7 +128,7 @@ impl Cloud {
 
     /// Returns a valid token for a recorded persona.
     pub(crate) fn persona(&self, name: &str) -> String {
-        self.know(recorded(name))
+        self.issue_token(recorded(name))
     }
 
     /// Sends a request at microversion 1.116 with the given `headers`.
@@ -133,18 +138,18 @@ impl Cloud {
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Answer {
-        self.at("1.116", headers, method, path, body).await
+    ) -> HttpResponse {
+        self.call_at("1.116", headers, method, path, body).await
     }
 
-    pub(crate) async fn at(
+    pub(crate) async fn call_at(
         &self,
         version: &str,
         headers: &[(&str, &str)],
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Answer {
+    ) -> HttpResponse {
         let mut all = vec![("X-OpenStack-Ironic-API-Version", version), ("Content-Type", "application/json")];
         all.extend_from_slice(headers);
         let body = body.map(Value::to_string);
@@ -152,7 +157,13 @@ impl Cloud {
     }
 
     /// Sends a request at microversion 1.116 that is authenticated with `token`.
-    pub(crate) async fn call(&self, token: &str, method: &str, path: &str, body: Option<Value>) -> Answer {
+    pub(crate) async fn call(
+        &self,
+        token: &str,
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+    ) -> HttpResponse {
         self.send(&[("X-Auth-Token", token)], method, path, body.as_ref()).await
     }
 

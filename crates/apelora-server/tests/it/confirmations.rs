@@ -10,9 +10,9 @@ use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write}
 use serde_json::{Value, json};
 
 use crate::client;
+use crate::fake_worker::{FakeWorker, report};
 use crate::lab::{Lab, engines};
-use crate::members::{MEMBERS, ONE_OF_THREE, named, night};
-use crate::night::{FakeWorker, report};
+use crate::members::{MEMBERS, ONE_OFFLINE, find_member, seed_cluster};
 
 fn confirm(incarnation: u64) -> Value {
     json!({"member": "s2", "incarnation": incarnation, "reason": "both power cables pulled"})
@@ -21,7 +21,7 @@ fn confirm(incarnation: u64) -> Value {
 #[tokio::test]
 async fn a_persons_word_is_taken_once_it_is_whole() {
     for (engine, lab) in engines().await {
-        let night = night(&lab).await;
+        let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s2/confirm-off");
         for (body, words) in [
             (json!(null), "must be a JSON object"),
@@ -84,18 +84,18 @@ async fn a_persons_word_is_taken_once_it_is_whole() {
         let row = &rows["audit"][0];
         assert_eq!((&row["user"], &row["scope"]), (&json!("noauth"), &json!("system")), "{engine} {row}");
         assert!(row.to_string().contains("both power cables pulled"), "{engine} {row}");
-        let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+        let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
         for line in [
             "apelora_cluster_members_fenced 1",
             "apelora_cluster_members_unproven 0",
             "apelora_cluster_leader 1",
         ] {
-            assert!(figures.contains(&format!("{line}\n")), "{engine} {line} in {figures}");
+            assert!(metrics.contains(&format!("{line}\n")), "{engine} {line} in {metrics}");
         }
         // The member comes back. This ends the proof, and confirmations for the old incarnation are refused.
-        night.see(&["s2"], &ObservedMember::Online(OnlineDetails::default())).await;
-        night.see(&["s2"], &ObservedMember::Away(None)).await;
-        assert_eq!(named(&lab.get(MEMBERS).await, "s2")["fenced"], false, "{engine}");
+        worker.observe(&["s2"], &ObservedMember::Online(OnlineDetails::default())).await;
+        worker.observe(&["s2"], &ObservedMember::Away(None)).await;
+        assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["fenced"], false, "{engine}");
         let fault = lab.call("POST", &path, Some(confirm(1))).await.expect(409).fault();
         assert!(fault.starts_with("back_online: "), "{engine} {fault}");
         lab.call("POST", &path, Some(confirm(2))).await.expect(200);
@@ -105,14 +105,14 @@ async fn a_persons_word_is_taken_once_it_is_whole() {
 #[tokio::test]
 async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
     for (engine, lab) in engines().await {
-        let night = night(&lab).await;
+        let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s2/confirm-off");
-        let mut told = report(&ONE_OF_THREE);
+        let mut told = report(&ONE_OFFLINE);
         for member in &mut told.members {
             member.power = Some(PowerStatus { age_ms: 4_000, state: "On".to_owned() });
         }
-        night.publish(&told).await;
-        assert_eq!(named(&lab.get(MEMBERS).await, "s2")["power"]["state"], "On", "{engine}");
+        worker.publish(&told).await;
+        assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["power"]["state"], "On", "{engine}");
         let fault = lab.call("POST", &path, Some(confirm(1))).await.expect(409).fault();
         for part in [
             "reads_on: ",
@@ -137,7 +137,7 @@ async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
             assert_eq!(answer.status, status, "{engine} {word} {}", answer.body);
         }
         // The condition changes before a worker has read the confirmation.
-        let condition = named(&lab.get(MEMBERS).await, "s2")["condition"].clone();
+        let condition = find_member(&lab.get(MEMBERS).await, "s2")["condition"].clone();
         assert_eq!((&condition["state"], &condition["needs_person"]), (&json!("proven_off"), &json!(false)));
         let sentence = condition["sentence"].as_str().unwrap();
         assert!(sentence.starts_with("confirmed off by a person "), "{engine} {sentence}");
@@ -148,10 +148,10 @@ async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
 async fn a_bmc_that_reads_off_or_cannot_be_read_contradicts_nobody() {
     for power in [None, Some("Off"), Some("Unknown")] {
         let lab = Lab::sqlite().await;
-        let night = night(&lab).await;
-        let mut told = report(&ONE_OF_THREE);
+        let worker = seed_cluster(&lab).await;
+        let mut told = report(&ONE_OFFLINE);
         told.members[1].power = power.map(|state| PowerStatus { age_ms: 0, state: state.to_owned() });
-        night.publish(&told).await;
+        worker.publish(&told).await;
         lab.call("POST", &format!("{MEMBERS}/s2/confirm-off"), Some(confirm(1))).await.expect(200);
     }
 }
@@ -159,12 +159,12 @@ async fn a_bmc_that_reads_off_or_cannot_be_read_contradicts_nobody() {
 #[tokio::test]
 async fn a_person_ends_a_boot() {
     for (engine, lab) in engines().await {
-        let night = night(&lab).await;
+        let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s2/end-boot");
         let body = || Some(json!({"reason": "it hangs in its firmware"}));
         let done = lab.call("POST", &path, body()).await.expect(200).json();
         assert_eq!(done, json!({"member": "s2", "was_booting": false}), "{engine}");
-        night.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
+        worker.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
         let fault = lab.call("POST", &path, Some(json!({"reason": " "}))).await.expect(400).fault();
         assert!(fault.contains("say how you know"), "{engine} {fault}");
         lab.call("POST", &format!("{MEMBERS}/s9/end-boot"), body()).await.expect(404);
@@ -181,9 +181,9 @@ async fn a_word_comes_from_a_program_and_means_one_thing() {
     const JSON: (&str, &str) = ("Content-Type", "application/json");
     let lab = Lab::sqlite().await;
     let lab_address = lab.address;
-    let night = night(&lab).await;
-    night.checked("s1", CheckFinding::Contradiction).await;
-    night.checked("s1", CheckFinding::Good).await;
+    let worker = seed_cluster(&lab).await;
+    worker.record_check("s1", CheckFinding::Contradiction).await;
+    worker.record_check("s1", CheckFinding::Good).await;
     for (path, word) in [
         (format!("{MEMBERS}/s2/confirm-off"), confirm(1).to_string()),
         (format!("{MEMBERS}/s1/trust"), json!({"reason": "r"}).to_string()),
@@ -212,7 +212,7 @@ async fn a_word_comes_from_a_program_and_means_one_thing() {
         assert!(fault.contains("reason is given twice"), "{fault}");
     }
     assert_eq!(lab.get("/apelora/v1/audit?action=cluster.member.confirmed_off").await["audit"], json!([]));
-    assert_eq!(named(&lab.get(MEMBERS).await, "s1")["distrusted"], true);
+    assert_eq!(find_member(&lab.get(MEMBERS).await, "s1")["distrusted"], true);
     let path = format!("{MEMBERS}/s2/confirm-off");
     let kind = [("Content-Type", "Application/JSON; charset=utf-8")];
     client::send(lab.address, "POST", &path, &kind, Some(confirm(1).to_string().as_bytes()))
@@ -223,18 +223,18 @@ async fn a_word_comes_from_a_program_and_means_one_thing() {
 #[tokio::test]
 async fn a_word_counts_while_no_worker_leads() {
     let lab = Lab::sqlite().await;
-    let first = night(&lab).await;
+    let first = seed_cluster(&lab).await;
     first.resign().await;
     lab.store.shift_clock(Duration::from_secs(3_600));
     lab.call("POST", &format!("{MEMBERS}/s2/confirm-off"), Some(confirm(1))).await.expect(200);
-    let _next = FakeWorker::begin(&lab.store).await;
-    assert_eq!(named(&lab.get(MEMBERS).await, "s2")["fenced"], true);
+    let _next = FakeWorker::start(&lab.store).await;
+    assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["fenced"], true);
 }
 
 #[tokio::test]
 async fn a_distrusted_bmc_is_trusted_again_by_a_person_when_it_stopped_contradicting() {
     for (engine, lab) in engines().await {
-        let night = night(&lab).await;
+        let worker = seed_cluster(&lab).await;
         let path = format!("{MEMBERS}/s1/trust");
         for (body, words) in [
             (json!({}), "Missing mandatory parameter: reason"),
@@ -246,17 +246,17 @@ async fn a_distrusted_bmc_is_trusted_again_by_a_person_when_it_stopped_contradic
         }
         let body = || Some(json!({"reason": "cables were swapped"}));
         lab.call("POST", &format!("{MEMBERS}/s9/trust"), body()).await.expect(404);
-        night.checked("s1", CheckFinding::Contradiction).await;
-        assert_eq!(named(&lab.get(MEMBERS).await, "s1")["distrusted"], true, "{engine}");
-        let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
-        assert!(figures.contains("apelora_cluster_members_distrusted 1\n"), "{engine}");
+        worker.record_check("s1", CheckFinding::Contradiction).await;
+        assert_eq!(find_member(&lab.get(MEMBERS).await, "s1")["distrusted"], true, "{engine}");
+        let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+        assert!(metrics.contains("apelora_cluster_members_distrusted 1\n"), "{engine}");
         let fault = lab.call("POST", &path, body()).await.expect(409).fault();
         assert!(fault.contains("stays distrusted"), "{engine} {fault}");
-        assert_eq!(named(&lab.get(MEMBERS).await, "s1")["distrusted"], true, "{engine}");
-        night.checked("s1", CheckFinding::Good).await;
+        assert_eq!(find_member(&lab.get(MEMBERS).await, "s1")["distrusted"], true, "{engine}");
+        worker.record_check("s1", CheckFinding::Good).await;
         let done = lab.call("POST", &path, body()).await.expect(200).json();
         assert_eq!(done, json!({"member": "s1", "was_distrusted": true}), "{engine}");
-        assert_eq!(named(&lab.get(MEMBERS).await, "s1")["distrusted"], false, "{engine}");
+        assert_eq!(find_member(&lab.get(MEMBERS).await, "s1")["distrusted"], false, "{engine}");
         let rows = lab.get("/apelora/v1/audit?action=cluster.bmc.trusted").await;
         assert_eq!(rows["audit"][0]["user"], "noauth", "{engine} {rows}");
         assert!(rows["audit"][0].to_string().contains("cables were swapped"), "{engine} {rows}");

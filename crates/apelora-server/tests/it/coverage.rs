@@ -11,14 +11,14 @@ use apelora_store::AuditQuery;
 use serde_json::{Value, json};
 
 use crate::client;
-use crate::cloud::{Cloud, varied};
-use crate::night::FakeWorker;
-use crate::policies::{SWAPPED, until, with_file};
+use crate::cloud::{Cloud, custom_token_body};
+use crate::fake_worker::FakeWorker;
+use crate::policies::{SWAPPED, start_with_policy_file, wait_for_metric};
 
 /// The public endpoints: discovery documents that clients read before they have a token.
-const OPEN: [(&str, &str); 2] = [("GET", "/"), ("GET", "/v1")];
+const PUBLIC: [(&str, &str); 2] = [("GET", "/"), ("GET", "/v1")];
 /// The service's operational endpoints, which reveal nothing about nodes or callers.
-const PAGES: [&str; 5] = ["/healthz", "/readyz", "/metrics", "/openapi.json", "/apelora/v1"];
+const OPERATIONAL: [&str; 5] = ["/healthz", "/readyz", "/metrics", "/openapi.json", "/apelora/v1"];
 
 /// The request body for testing an endpoint, and the expected audit actions.
 struct TestCall {
@@ -72,7 +72,7 @@ async fn endpoints(cloud: &Cloud) -> Vec<Endpoint> {
     }
     let mut endpoints = Vec::new();
     for (template, item) in document["paths"].as_object().unwrap() {
-        if PAGES.contains(&template.as_str()) {
+        if OPERATIONAL.contains(&template.as_str()) {
             continue;
         }
         for (method, operation) in item.as_object().unwrap() {
@@ -89,7 +89,7 @@ async fn endpoints(cloud: &Cloud) -> Vec<Endpoint> {
 }
 
 /// Creates a node with an entry and a history record. Returns the path template, filled in for that node.
-async fn place(cloud: &Cloud, operator: &str, template: &str, fenced: &str) -> String {
+async fn fill_template(cloud: &Cloud, operator: &str, template: &str, fence_record: &str) -> String {
     let name = format!("n{}", crate::lab::new_id());
     let node = cloud.node(operator, &name, None, None).await;
     let new = Some(json!({"type": "operator_hold"}));
@@ -105,23 +105,23 @@ async fn place(cloud: &Cloud, operator: &str, template: &str, fenced: &str) -> S
         .replace("{state}", "power")
         .replace("{driver_name}", "fake-hardware")
         .replace("{member}", "s2")
-        .replace("{record}", fenced)
+        .replace("{record}", fence_record)
 }
 
-async fn audited(cloud: &Cloud) -> Vec<String> {
+async fn audit_actions(cloud: &Cloud) -> Vec<String> {
     let rows = cloud.lab.store.audit(&AuditQuery { limit: 10_000, ..AuditQuery::default() }).await.unwrap();
     rows.into_iter().map(|row| row.action).collect()
 }
 
 /// Stores a failed member with a fence record. Returns the record's id.
-async fn scene(cloud: &Cloud) -> String {
-    let night = FakeWorker::begin(&cloud.lab.store).await;
-    night.lose(&["s2"]).await;
-    let fenced = night.refuse("s2", ReasonCode::BmcUnreachable).await;
-    night.checked("s2", CheckFinding::Contradiction).await;
-    night.checked("s2", CheckFinding::Good).await;
-    night.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
-    fenced
+async fn seed_failed_member(cloud: &Cloud) -> String {
+    let worker = FakeWorker::start(&cloud.lab.store).await;
+    worker.fail_members(&["s2"]).await;
+    let fence_record = worker.record_refusal("s2", ReasonCode::BmcUnreachable).await;
+    worker.record_check("s2", CheckFinding::Contradiction).await;
+    worker.record_check("s2", CheckFinding::Good).await;
+    worker.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
+    fence_record
 }
 
 #[tokio::test]
@@ -129,19 +129,19 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
     let cloud = Cloud::start().await;
     let operator = cloud.persona("system-admin");
     // A user with a valid token but no permissions.
-    let nobody = cloud.know(varied("outsider-member", "nobody", None, &[]));
-    let fenced = scene(&cloud).await;
+    let nobody = cloud.issue_token(custom_token_body("outsider-member", "nobody", None, &[]));
+    let fence_record = seed_failed_member(&cloud).await;
     let endpoints = endpoints(&cloud).await;
     assert!(endpoints.len() >= 30, "only {} endpoints", endpoints.len());
     for Endpoint { method, template, operation, description } in &endpoints {
         let at = format!("{method} {template}");
         let TestCall { body, actions } = test_call(method, operation);
         let body = Some(&body).filter(|body| !body.is_null());
-        let path = place(&cloud, &operator, template, &fenced).await;
-        let before = audited(&cloud).await;
+        let path = fill_template(&cloud, &operator, template, &fence_record).await;
+        let before = audit_actions(&cloud).await;
 
         // Each endpoint must either have a registered policy rule or be listed as public.
-        let open = OPEN.contains(&(method.as_str(), template.as_str()));
+        let open = PUBLIC.contains(&(method.as_str(), template.as_str()));
         let rule = description.split('`').nth(1);
         assert_eq!(rule.is_none(), open, "{at}: {description}");
         if let Some(rule) = rule {
@@ -161,13 +161,13 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
         let answer = cloud.send(&[("X-Auth-Token", &nobody)], method, &path, body).await;
         let refused = [403, 404].contains(&answer.status);
         assert_eq!(refused, !open, "{at}: {} {}", answer.status, answer.body);
-        assert_eq!(audited(&cloud).await, before, "{at}: a refused call left a trace");
+        assert_eq!(audit_actions(&cloud).await, before, "{at}: a refused call left a trace");
 
         // An operator may make the call, and any change is audited.
         let answer = cloud.send(&[("X-Auth-Token", &operator)], method, &path, body).await;
         let fits = if operation == "ChangeState" { answer.status == 400 } else { answer.status < 300 };
         assert!(fits, "{at}: {} {}", answer.status, answer.body);
-        let after = audited(&cloud).await;
+        let after = audit_actions(&cloud).await;
         let new: Vec<_> = after[before.len()..].iter().map(String::as_str).collect();
         assert_eq!(new, actions, "{at}");
         assert!(
@@ -175,7 +175,7 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
             "{at} changes nothing?"
         );
     }
-    for page in PAGES {
+    for page in OPERATIONAL {
         let answer = client::send(cloud.lab.address, "GET", page, &[], None).await.expect(200);
         assert!(!answer.body.contains("operator_hold\", \"reason"), "{page}");
         client::send(cloud.lab.address, "POST", page, &[("Content-Length", "0")], None).await.expect(405);
@@ -189,9 +189,9 @@ async fn no_endpoint_runs_without_its_rule() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("policy.yaml");
     std::fs::write(&file, "{}\n").unwrap();
-    let cloud = with_file(&file).await;
+    let cloud = start_with_policy_file(&file).await;
     let operator = cloud.persona("system-admin");
-    let fenced = scene(&cloud).await;
+    let fence_record = seed_failed_member(&cloud).await;
     let mut reloads = 0;
     for Endpoint { method, template, operation, description } in &endpoints(&cloud).await {
         let Some(rule) = description.split('`').nth(1) else { continue };
@@ -200,13 +200,13 @@ async fn no_endpoint_runs_without_its_rule() {
         let rules = defaults::all().map(|known| known.name).filter(|name| [rule, &own].contains(name));
         let denying: String = rules.map(|name| format!("\"{name}\": \"!\"\n")).collect();
         let body = test_call(method, operation).body;
-        let path = place(&cloud, &operator, template, &fenced).await;
+        let path = fill_template(&cloud, &operator, template, &fence_record).await;
         for denied in [true, false] {
             let new = folder.path().join("new");
             std::fs::write(&new, if denied { &denying } else { "{}\n" }).unwrap();
             std::fs::rename(&new, &file).unwrap();
             reloads += 1;
-            until(&cloud, SWAPPED, &reloads.to_string()).await;
+            wait_for_metric(&cloud, SWAPPED, &reloads.to_string()).await;
             if denied {
                 let body = Some(&body).filter(|body| !body.is_null());
                 let answer = cloud.send(&[("X-Auth-Token", &operator)], method, &path, body).await;

@@ -43,7 +43,7 @@ async fn every_field_at_every_version() {
         let expected: Vec<_> =
             keys().into_iter().filter(|(_, since)| *since <= minor).map(|(name, _)| name).collect();
         for path in [format!("/v1/nodes/{node}"), "/v1/nodes/detail".to_owned()] {
-            let mut shown = lab.at(&version, "GET", &path, None).await.expect(200).json();
+            let mut shown = lab.call_at(&version, "GET", &path, None).await.expect(200).json();
             if let Some(first) = shown.get("nodes") {
                 shown = first[0].clone();
             }
@@ -52,7 +52,7 @@ async fn every_field_at_every_version() {
         }
         // Check each field on its own.
         for (name, since) in keys() {
-            let answer = lab.at(&version, "GET", &format!("/v1/nodes/{node}?fields={name}"), None).await;
+            let answer = lab.call_at(&version, "GET", &format!("/v1/nodes/{node}?fields={name}"), None).await;
             let whole = ["created_at", "updated_at", "links", "ports", "states", "portgroups", "volume"];
             let status = match name {
                 _ if minor < 8 => 406,
@@ -77,7 +77,7 @@ async fn every_field_at_every_version() {
                 (name, _) if is_object(name) => 400,
                 _ => 200,
             };
-            let sorted = lab.at(&version, "GET", &format!("/v1/nodes?sort_key={name}"), None).await;
+            let sorted = lab.call_at(&version, "GET", &format!("/v1/nodes?sort_key={name}"), None).await;
             assert_eq!(sorted.status, status, "{version} sort_key={name} {}", sorted.body);
         }
     }
@@ -132,7 +132,7 @@ async fn every_path_of_patch_with_every_operation() {
             if let Some(value) = value {
                 operation["value"] = value;
             }
-            let answer = lab.at(&format!("1.{minor}"), "PATCH", &path, Some(json!([operation]))).await;
+            let answer = lab.call_at(&format!("1.{minor}"), "PATCH", &path, Some(json!([operation]))).await;
             (answer.status, answer.body)
         };
         let whole = format!("/{name}");
@@ -191,7 +191,7 @@ async fn every_field_at_creation() {
     for (name, since) in keys() {
         let mut body = json!({"driver": "fake-hardware"});
         body[name] = if name == "uuid" { json!("0000007d-0000-4000-8000-00000000007d") } else { value(name) };
-        let answer = lab.at("1.116", "POST", "/v1/nodes", Some(body.clone())).await;
+        let answer = lab.call_at("1.116", "POST", "/v1/nodes", Some(body.clone())).await;
         let settable = name == "uuid" || (patchable.contains(&name) && !not_settable.contains(&name));
         let status = match name {
             // A caller without a project cannot set the owner of a new node.
@@ -203,7 +203,7 @@ async fn every_field_at_creation() {
         if !settable {
             assert!(answer.fault().contains(&format!("('{name}' was unexpected)")), "{name} {}", answer.body);
         } else if since > 1 && !body[name].is_null() && body[name] != "" {
-            let older = lab.at(&format!("1.{}", since - 1), "POST", "/v1/nodes", Some(body)).await;
+            let older = lab.call_at(&format!("1.{}", since - 1), "POST", "/v1/nodes", Some(body)).await;
             assert_eq!(older.status, 406, "{name} 1.{} {}", since - 1, older.body);
         }
         if let Some(uuid) = (status == 201).then(|| answer.json()["uuid"].as_str().unwrap().to_owned()) {

@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, oneshot};
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::lab::{Lab, root};
 
 const UUID: &str = "1be26c0b-03f2-4d2e-ae87-c02d7f33c781";
@@ -35,7 +35,7 @@ fn service(address: SocketAddr, prefix: &str) -> ServiceAddress {
     }
 }
 
-async fn door(ironic: ServiceAddress, apelora: ServiceAddress) -> TestGateway {
+async fn start_gateway(ironic: ServiceAddress, apelora: ServiceAddress) -> TestGateway {
     let config = GatewayConfig {
         listen: "127.0.0.1:0".parse().unwrap(),
         tls: None,
@@ -70,20 +70,20 @@ where
 }
 
 /// Returns an address on which nothing listens.
-async fn nobody() -> SocketAddr {
+async fn unused_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }
 
 /// The requests that the two services received, in order.
 type RequestLog = Arc<Mutex<Vec<Value>>>;
 
-async fn note(asked: &RequestLog, service: &str, request: Request) {
+async fn log_request(requests: &RequestLog, service: &str, request: Request) {
     let (head, body) = request.into_parts();
     let path = head.uri.to_string().replace(UUID, "{uuid}");
     let mut entry = vec![json!(service), json!(head.method.as_str()), json!(path)];
     let body = body.collect().await.unwrap().to_bytes();
     entry.extend((!body.is_empty()).then(|| serde_json::from_slice(&body).unwrap()));
-    asked.lock().unwrap().push(Value::Array(entry));
+    requests.lock().unwrap().push(Value::Array(entry));
 }
 
 fn fault(status: StatusCode, text: &str) -> Response {
@@ -97,13 +97,13 @@ async fn requests_go_where_the_shared_cases_say() {
     let cases: Vec<Value> = serde_json::from_str(&cases).unwrap();
     assert!(cases.len() > 50);
     let case = Arc::new(Mutex::new(Value::Null));
-    let asked = RequestLog::default();
+    let requests = RequestLog::default();
     let ironic = {
-        let (case, asked) = (Arc::clone(&case), Arc::clone(&asked));
+        let (case, requests) = (Arc::clone(&case), Arc::clone(&requests));
         serve(move |request| {
-            let (case, asked) = (case.lock().unwrap().clone(), Arc::clone(&asked));
+            let (case, requests) = (case.lock().unwrap().clone(), Arc::clone(&requests));
             async move {
-                note(&asked, "ironic", request).await;
+                log_request(&requests, "ironic", request).await;
                 if case["ironic"] == "unknown" {
                     return fault(StatusCode::NOT_FOUND, "Node n1 could not be found.");
                 }
@@ -113,11 +113,11 @@ async fn requests_go_where_the_shared_cases_say() {
         .await
     };
     let apelora = {
-        let (case, asked) = (Arc::clone(&case), Arc::clone(&asked));
+        let (case, requests) = (Arc::clone(&case), Arc::clone(&requests));
         serve(move |request| {
-            let (case, asked) = (case.lock().unwrap().clone(), Arc::clone(&asked));
+            let (case, requests) = (case.lock().unwrap().clone(), Arc::clone(&requests));
             async move {
-                note(&asked, "apelora", request).await;
+                log_request(&requests, "apelora", request).await;
                 match case["apelora"].as_str() {
                     Some("refuses") => fault(StatusCode::FORBIDDEN, "Held."),
                     Some("fails") => fault(StatusCode::INTERNAL_SERVER_ERROR, "A table is gone."),
@@ -128,15 +128,15 @@ async fn requests_go_where_the_shared_cases_say() {
         })
         .await
     };
-    let door = door(service(ironic, ""), service(apelora, "")).await;
+    let start_gateway = start_gateway(service(ironic, ""), service(apelora, "")).await;
     for this in &cases {
         *case.lock().unwrap() = this.clone();
-        asked.lock().unwrap().clear();
+        requests.lock().unwrap().clear();
         let text = |name: &str| this[name].as_str().unwrap();
         let body = this.get("body").map(Value::to_string);
         let headers = [("Content-Type", "application/json")];
         let answer = client::send(
-            door.address,
+            start_gateway.address,
             text("method"),
             text("path"),
             &headers,
@@ -144,7 +144,7 @@ async fn requests_go_where_the_shared_cases_say() {
         )
         .await;
         let title = text("title");
-        assert_eq!(Value::Array(asked.lock().unwrap().clone()), this["asked"], "{title}");
+        assert_eq!(Value::Array(requests.lock().unwrap().clone()), this["asked"], "{title}");
         match this["status"].as_u64() {
             Some(status) => assert_eq!(u64::from(answer.status), status, "{title}"),
             None => assert!(answer.status < 300, "{title}: {}", answer.status),
@@ -163,7 +163,7 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
         headers.collect::<String>().into_response()
     })
     .await;
-    let door = door(service(echo, ""), service(echo, "")).await;
+    let start_gateway = start_gateway(service(echo, ""), service(echo, "")).await;
     let headers = [
         ("X-User-Id", "admin"),
         ("X_Roles", "admin"),
@@ -174,9 +174,10 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
         ("X-OpenStack-Ironic-API-Version", "1.120"),
     ];
     for path in ["/v1/nodes", "/v1/nodes/n1/maintenance"] {
-        let seen = client::send(door.address, "GET", path, &headers, None).await.expect(200).body;
+        let received =
+            client::send(start_gateway.address, "GET", path, &headers, None).await.expect(200).body;
         for name in ["user", "role", "project", "connection"] {
-            assert!(!seen.contains(name), "{path} {name}: {seen}");
+            assert!(!received.contains(name), "{path} {name}: {received}");
         }
         for kept in [
             "x-auth-token: t\n",
@@ -184,9 +185,9 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
             "openstack-api-version: baremetal 1.120\n",
             "x-openstack-ironic-api-version: 1.120\n",
             "x-forwarded-proto: http\n",
-            &format!("host: {}\n", door.address),
+            &format!("host: {}\n", start_gateway.address),
         ] {
-            assert!(seen.contains(kept), "{path} {kept}: {seen}");
+            assert!(received.contains(kept), "{path} {kept}: {received}");
         }
     }
 }
@@ -197,8 +198,8 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
 async fn raw(answers: Vec<&'static [u8]>) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let seen = Arc::new(Mutex::new(Vec::new()));
-    let all = Arc::clone(&seen);
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let all = Arc::clone(&received);
     tokio::spawn(async move {
         for answer in answers {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -210,7 +211,7 @@ async fn raw(answers: Vec<&'static [u8]>) -> (SocketAddr, Arc<Mutex<Vec<String>>
             stream.write_all(answer).await.unwrap();
         }
     });
-    (address, seen)
+    (address, received)
 }
 
 #[tokio::test]
@@ -218,9 +219,10 @@ async fn answers_arrive_as_ironic_wrote_them() {
     const ANSWER: &[u8] =
         b"HTTP/1.1 202 Odd words\r\nX-OpenStack-Ironic-API-Version: 1.115\r\nServer: ironic_api\r\n\
         Date: Tue, 22 Dec 2026 05:40:07 GMT\r\nContent-Length: 3\r\n\r\n\x00\xffx";
-    let (ironic, seen) = raw(vec![ANSWER]).await;
-    let door = door(service(ironic, "/baremetal"), service(nobody().await, "")).await;
-    let mut stream = TcpStream::connect(door.address).await.unwrap();
+    let (ironic, received) = raw(vec![ANSWER]).await;
+    let start_gateway =
+        start_gateway(service(ironic, "/baremetal"), service(unused_address().await, "")).await;
+    let mut stream = TcpStream::connect(start_gateway.address).await.unwrap();
     let request = b"GET /v1/%6Eodes/?a=%2f&b=+ HTTP/1.1\r\nHost: cloud\r\nConnection: close\r\n\r\n";
     stream.write_all(request).await.unwrap();
     let mut answer = Vec::new();
@@ -231,30 +233,30 @@ async fn answers_arrive_as_ironic_wrote_them() {
         lines
     };
     assert_eq!(lines(&answer), lines(ANSWER), "{}", String::from_utf8_lossy(&answer));
-    let seen = seen.lock().unwrap();
-    assert!(seen[0].starts_with("GET /baremetal/v1/%6Eodes/?a=%2f&b=+ HTTP/1.1\r\n"), "{seen:?}");
+    let received = received.lock().unwrap();
+    assert!(received[0].starts_with("GET /baremetal/v1/%6Eodes/?a=%2f&b=+ HTTP/1.1\r\n"), "{received:?}");
 }
 
 #[tokio::test]
 async fn bodies_are_streamed_and_may_be_large() {
     let first = Arc::new(Notify::new());
-    let seen = Arc::clone(&first);
+    let received = Arc::clone(&first);
     let ironic = serve(move |request: Request| {
-        let seen = Arc::clone(&seen);
+        let received = Arc::clone(&received);
         async move {
             let mut body = request.into_body();
             let mut length = 0;
             while let Some(frame) = body.frame().await {
                 length += frame.unwrap().into_data().unwrap().len();
-                seen.notify_one();
+                received.notify_one();
             }
             Body::from(vec![b'x'; length]).into_response()
         }
     })
     .await;
-    let door = door(service(ironic, ""), service(nobody().await, "")).await;
+    let start_gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
     let half = vec![b' '; 16 << 20];
-    let mut stream = TcpStream::connect(door.address).await.unwrap();
+    let mut stream = TcpStream::connect(start_gateway.address).await.unwrap();
     let head = format!(
         "PUT /v1/nodes/n1/states/provision HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         2 * half.len()
@@ -266,7 +268,7 @@ async fn bodies_are_streamed_and_may_be_large() {
     stream.write_all(&half).await.unwrap();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await.unwrap();
-    let answer = Answer::read(&answer).unwrap().expect(200);
+    let answer = HttpResponse::parse(&answer).unwrap().expect(200);
     assert_eq!(answer.body.len(), 2 * half.len());
 }
 
@@ -276,9 +278,9 @@ async fn a_length_that_contradicts_the_chunks_is_not_passed_on() {
         request.into_body().collect().await.unwrap().to_bytes().into_response()
     })
     .await;
-    let door = door(service(echo, ""), service(echo, "")).await;
+    let start_gateway = start_gateway(service(echo, ""), service(echo, "")).await;
     for path in ["/v1/nodes/n1/states/provision", "/v1/nodes/n1/maintenance"] {
-        let mut stream = TcpStream::connect(door.address).await.unwrap();
+        let mut stream = TcpStream::connect(start_gateway.address).await.unwrap();
         let request = format!(
             "PUT {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n\
              5\r\nwhole\r\n0\r\n\r\n"
@@ -286,30 +288,31 @@ async fn a_length_that_contradicts_the_chunks_is_not_passed_on() {
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await.unwrap();
-        assert_eq!(Answer::read(&answer).unwrap().expect(200).body, "whole", "{path}");
+        assert_eq!(HttpResponse::parse(&answer).unwrap().expect(200).body, "whole", "{path}");
     }
 }
 
 #[tokio::test]
 async fn a_long_path_does_not_leave_the_prefix() {
-    let (ironic, seen) = raw(vec![b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"]).await;
-    let door = door(service(ironic, "/baremetal"), service(nobody().await, "")).await;
+    let (ironic, received) = raw(vec![b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"]).await;
+    let start_gateway =
+        start_gateway(service(ironic, "/baremetal"), service(unused_address().await, "")).await;
     let path = format!("/{}", "x".repeat(65_530));
-    client::send(door.address, "GET", &path, &[], None).await.expect(503);
-    assert_eq!(seen.lock().unwrap().len(), 0);
+    client::send(start_gateway.address, "GET", &path, &[], None).await.expect(503);
+    assert_eq!(received.lock().unwrap().len(), 0);
 }
 
 #[tokio::test]
 async fn what_ironic_has_read_is_not_sent_again() {
     const OK: &[u8] = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-    let (ironic, seen) = raw(vec![OK, b"", OK]).await;
-    let door = door(service(ironic, ""), service(nobody().await, "")).await;
-    let ask = async || client::send(door.address, "GET", "/v1/ports", &[], None).await;
+    let (ironic, received) = raw(vec![OK, b"", OK]).await;
+    let start_gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
+    let ask = async || client::send(start_gateway.address, "GET", "/v1/ports", &[], None).await;
     ask().await.expect(200);
     let lost = ask().await.expect(502);
     assert!(lost.fault().contains("may have carried out the request"), "{}", lost.body);
     ask().await.expect(200);
-    assert_eq!(seen.lock().unwrap().len(), 3);
+    assert_eq!(received.lock().unwrap().len(), 3);
 }
 
 /// Simulates a load balancer that routes the gateway's requests back to the gateway.
@@ -320,8 +323,8 @@ async fn a_request_that_comes_back_is_refused() {
         via.collect::<Vec<_>>().join(", ").into_response()
     })
     .await;
-    let door = door(service(echo, ""), service(nobody().await, "")).await;
-    let ask = async |via: &str| client::send(door.address, "GET", "/", &[("Via", via)], None).await;
+    let start_gateway = start_gateway(service(echo, ""), service(unused_address().await, "")).await;
+    let ask = async |via: &str| client::send(start_gateway.address, "GET", "/", &[("Via", via)], None).await;
     let via = ask("1.1 other").await.expect(200).body;
     assert!(via.starts_with("1.1 other, "), "{via}");
     ask(&via).await.expect(508);
@@ -346,19 +349,19 @@ async fn a_connection_is_not_used_again_after_an_error() {
             });
         }
     });
-    let door = door(service(ironic, ""), service(nobody().await, "")).await;
+    let start_gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
     for _ in 0..3 {
-        client::send(door.address, "POST", "/v1/ports", &[], None).await.expect(500);
+        client::send(start_gateway.address, "POST", "/v1/ports", &[], None).await.expect(500);
     }
 }
 
 #[tokio::test]
 async fn a_service_that_is_gone_is_named() {
     let ironic = serve(|request| async move { request.method().to_string().into_response() }).await;
-    let without_apelora = door(service(ironic, ""), service(nobody().await, "")).await;
+    let without_apelora = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
     let path = "/v1/nodes/n1/maintenance";
-    let ask = async |door: &TestGateway, method: &str, path: &str| {
-        client::send(door.address, method, path, &[], None).await
+    let ask = async |start_gateway: &TestGateway, method: &str, path: &str| {
+        client::send(start_gateway.address, method, path, &[], None).await
     };
     let refused = ask(&without_apelora, "DELETE", path).await.expect(503);
     assert!(refused.fault().starts_with("Apelora, which manages node maintenance, does not answer"));
@@ -372,7 +375,7 @@ async fn a_service_that_is_gone_is_named() {
         metrics.contains("apelora_http_requests_total{route=\"ironic\",method=\"GET\",status=\"2xx\"} 1")
     );
 
-    let without_ironic = door(service(nobody().await, ""), service(ironic, "")).await;
+    let without_ironic = start_gateway(service(unused_address().await, ""), service(ironic, "")).await;
     let refused = ask(&without_ironic, "GET", "/v1/nodes").await.expect(503);
     assert!(refused.fault().starts_with("Ironic does not answer. Nothing was changed."));
     ask(&without_ironic, "GET", "/readyz").await.expect(503);
@@ -381,15 +384,15 @@ async fn a_service_that_is_gone_is_named() {
 #[tokio::test]
 async fn a_release_that_apelora_may_have_received_is_not_called_undone() {
     let ironic = serve(|_| async { StatusCode::OK.into_response() }).await;
-    let (apelora, seen) = raw(vec![b"", b""]).await;
-    let door = door(service(ironic, ""), service(apelora, "")).await;
+    let (apelora, received) = raw(vec![b"", b""]).await;
+    let start_gateway = start_gateway(service(ironic, ""), service(apelora, "")).await;
     let path = "/v1/nodes/n1/maintenance";
-    let released = client::send(door.address, "DELETE", path, &[], None).await.expect(503);
+    let released = client::send(start_gateway.address, "DELETE", path, &[], None).await.expect(503);
     assert!(released.fault().contains("The change may have been made"), "{}", released.body);
     assert_eq!(released.header("retry-after"), None);
-    let read = client::send(door.address, "GET", path, &[], None).await.expect(503);
+    let read = client::send(start_gateway.address, "GET", path, &[], None).await.expect(503);
     assert!(read.fault().contains("Maintenance was not changed"), "{}", read.body);
-    assert_eq!(seen.lock().unwrap().len(), 2);
+    assert_eq!(received.lock().unwrap().len(), 2);
 }
 
 /// A client that knows only the flag cannot release another user's power lock. Uses a real Apelora server.
@@ -407,9 +410,9 @@ async fn a_hold_survives_the_deletion_of_its_node() {
         }
     })
     .await;
-    let door = door(service(ironic, ""), service(lab.address, "")).await;
+    let start_gateway = start_gateway(service(ironic, ""), service(lab.address, "")).await;
     let version = [("X-OpenStack-Ironic-API-Version", "1.130")];
-    let delete = async || client::send(door.address, "DELETE", "/v1/nodes/n1", &version, None).await;
+    let delete = async || client::send(start_gateway.address, "DELETE", "/v1/nodes/n1", &version, None).await;
     let lock = lab.entry("n1", "power_lock", "RAM").await;
     assert!(delete().await.expect(403).fault().contains(&lock));
     assert_eq!(*deleted.lock().unwrap(), 0);

@@ -19,7 +19,7 @@ pub(crate) fn user_line(user: &str, password: &str) -> String {
 }
 
 fn data() -> PathBuf {
-    lab::variable_of("APELORA_TEST_DATA")
+    lab::env_var("APELORA_TEST_DATA")
         .map_or_else(|| lab::root().join("tests/data"), PathBuf::from)
         .join("ironic/golden")
 }
@@ -70,20 +70,20 @@ async fn contract_ironic_goldens() {
          s.sendall(os.environ['GOLDEN_AUTH'].encode()); s.shutdown(1); assert s.recv(9) == b'ready'\"",
         control.local_addr().unwrap().port()
     );
-    let mut judge = Command::new("python3");
-    judge
+    let mut replay = Command::new("python3");
+    replay
         .arg(lab::root().join("tests/contract/golden-replay.py"))
         .args(["--max-minor", "116", "--url", &format!("http://{address}"), "--reset", &reset])
         .arg("--sqlite")
         .arg(fresh.database());
-    for only in lab::variable_of("APELORA_TEST_GOLDENS").unwrap_or_default().split_whitespace() {
-        judge.args(["--only", only]);
+    for only in lab::env_var("APELORA_TEST_GOLDENS").unwrap_or_default().split_whitespace() {
+        replay.args(["--only", only]);
     }
-    if let Some(report) = lab::variable_of("APELORA_TEST_GOLDEN_REPORT") {
-        judge.args(["--report", &report]);
+    if let Some(report) = lab::env_var("APELORA_TEST_GOLDEN_REPORT") {
+        replay.args(["--report", &report]);
     }
-    let judge = judge.arg(data()).stdout(Stdio::piped()).spawn().expect("python3 runs the judge");
-    let output = judge.wait_with_output();
+    let replay = replay.arg(data()).stdout(Stdio::piped()).spawn().expect("python3 runs the judge");
+    let output = replay.wait_with_output();
     tokio::pin!(output);
     let output = loop {
         tokio::select! {

@@ -5,20 +5,20 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::json;
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::lab::{Lab, engines};
 
 /// Asserts that a response is not an internal error and leaks no internals.
 #[track_caller]
-fn harmless(answer: Option<&Answer>, to: &str) {
+fn assert_harmless(answer: Option<&HttpResponse>, input: &str) {
     // The server may close the connection without a response if the input was not valid HTTP.
     let Some(answer) = answer else { return };
-    assert!(answer.status < 500, "{to}: {} {}", answer.status, answer.body);
+    assert!(answer.status < 500, "{input}: {} {}", answer.status, answer.body);
     let text = answer.body.to_lowercase();
     for leak in
         ["select ", "insert into", "sqlite", "sqlx", "sea_query", "panicked", "/crates/", "syntax error"]
     {
-        assert!(!text.contains(leak) || to.to_lowercase().contains(leak), "{to}: {text}");
+        assert!(!text.contains(leak) || input.to_lowercase().contains(leak), "{input}: {text}");
     }
 }
 
@@ -81,7 +81,7 @@ async fn paths() {
                 );
                 let answer = client::raw(lab.address, bytes.as_bytes()).await;
                 let what = format!("{engine} {method} {path} {version}");
-                harmless(answer.as_ref(), &what);
+                assert_harmless(answer.as_ref(), &what);
                 if answer.is_none() {
                     silent.push(what);
                 }
@@ -118,14 +118,14 @@ async fn heads() {
         request.extend(value.iter().filter(|b| **b != b'\n' && **b != b'\r'));
         request.extend_from_slice(b"\r\n\r\n");
         let answer = client::raw_then_close(lab.address, &request).await;
-        harmless(answer.as_ref(), &format!("{name}: {}", String::from_utf8_lossy(&value)));
+        assert_harmless(answer.as_ref(), &format!("{name}: {}", String::from_utf8_lossy(&value)));
     }
     // Send random bytes instead of a request.
     for bytes in cases(&prop::collection::vec(any::<u8>(), 0..200), 300) {
-        harmless(client::raw_then_close(lab.address, &bytes).await.as_ref(), "noise");
+        assert_harmless(client::raw_then_close(lab.address, &bytes).await.as_ref(), "noise");
     }
     let huge = format!("GET /v1/nodes HTTP/1.1\r\nHost: localhost\r\nX: {}\r\n\r\n", "x".repeat(300_000));
-    harmless(client::raw_then_close(lab.address, huge.as_bytes()).await.as_ref(), "a huge head");
+    assert_harmless(client::raw_then_close(lab.address, huge.as_bytes()).await.as_ref(), "a huge head");
     lab.call("GET", "/v1/nodes", None).await.expect(200);
 }
 
@@ -210,7 +210,7 @@ async fn bodies() {
                 ("DELETE", "/v1/nodes/n1/maintenance", &any),
             ] {
                 let answer = lab.call(method, path, Some(body.clone())).await;
-                harmless(Some(&answer), &format!("{engine} {method} {path} {body}"));
+                assert_harmless(Some(&answer), &format!("{engine} {method} {path} {body}"));
             }
             let shown = lab.call("GET", "/v1/nodes/n1", None).await;
             // The request may have renamed the node. If so, it cannot be read back.
@@ -243,7 +243,10 @@ async fn bodies() {
                     let headers =
                         [("Content-Type", content_type), ("X-OpenStack-Ironic-API-Version", "latest")];
                     let answer = client::send(lab.address, method, path, &headers, Some(bytes)).await;
-                    harmless(Some(&answer), &format!("{engine} {method} {path} {content_type} {bytes:?}"));
+                    assert_harmless(
+                        Some(&answer),
+                        &format!("{engine} {method} {path} {content_type} {bytes:?}"),
+                    );
                 }
             }
         }

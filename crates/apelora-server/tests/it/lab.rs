@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 
 /// The host name of every test server. It matches the name in the Ironic recordings.
 pub(crate) const HOST: &str = "lab-conductor";
@@ -33,32 +33,32 @@ pub(crate) struct Lab {
 pub(crate) async fn engines() -> Vec<(&'static str, Lab)> {
     let mut labs = Vec::new();
     for name in ["SQLite", "PostgreSQL", "MariaDB"] {
-        labs.extend(on(name).await.map(|lab| (name, lab)));
+        labs.extend(start_on_engine(name).await.map(|lab| (name, lab)));
     }
     labs
 }
 
 /// Starts a server on the named database engine, if that engine is configured.
-pub(crate) async fn on(engine: &str) -> Option<Lab> {
+pub(crate) async fn start_on_engine(engine: &str) -> Option<Lab> {
     let variable = match engine {
         "PostgreSQL" => "APELORA_TEST_POSTGRES_URL",
         "MariaDB" => "APELORA_TEST_MARIADB_URL",
         _ => return Some(Lab::sqlite().await),
     };
-    match variable_of(variable) {
+    match env_var(variable) {
         Some(url) => Some(Lab::on_server(&url).await),
         None => None,
     }
 }
 
 /// Reads an environment variable. Tests read the environment nowhere else.
-pub(crate) fn variable_of(name: &str) -> Option<String> {
+pub(crate) fn env_var(name: &str) -> Option<String> {
     #[expect(clippy::disallowed_methods, reason = "the one place where these tests read the environment")]
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns a clock that advances by one second on every read, and a generator of unique ids.
-pub(crate) fn sources() -> ClockAndIds {
+pub(crate) fn clock_and_ids() -> ClockAndIds {
     let ticks = AtomicU64::new(0);
     let now = move || -> PrimitiveDateTime {
         let ticks = i64::try_from(ticks.fetch_add(1, Ordering::Relaxed)).unwrap();
@@ -120,18 +120,18 @@ impl Lab {
         store: Store,
         change: impl FnOnce(&mut ServerConfig),
     ) -> Self {
-        Self::start_with(listen, store, sources(), change).await
+        Self::start_with(listen, store, clock_and_ids(), change).await
     }
 
     pub(crate) async fn start_with(
         listen: SocketAddr,
         store: Store,
-        sources: ClockAndIds,
+        clock_and_ids: ClockAndIds,
         change: impl FnOnce(&mut ServerConfig),
     ) -> Self {
         let mut config = ServerConfig::new(listen, HOST);
         change(&mut config);
-        let server = Server::bind(config, store.clone(), sources).await.unwrap();
+        let server = Server::bind(config, store.clone(), clock_and_ids).await.unwrap();
         let address = server.address();
         let (stop, stopped) = oneshot::channel();
         let serving = tokio::spawn(server.serve(async {
@@ -147,7 +147,13 @@ impl Lab {
     }
 
     /// Sends a request at the microversion `version`, with an optional JSON body.
-    pub(crate) async fn at(&self, version: &str, method: &str, path: &str, body: Option<Value>) -> Answer {
+    pub(crate) async fn call_at(
+        &self,
+        version: &str,
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+    ) -> HttpResponse {
         let body = body.map(|b| b.to_string());
         let mut headers = vec![("X-OpenStack-Ironic-API-Version", version), ("Accept", "application/json")];
         if body.is_some() {
@@ -157,8 +163,8 @@ impl Lab {
     }
 
     /// Sends a request at the highest microversion.
-    pub(crate) async fn call(&self, method: &str, path: &str, body: Option<Value>) -> Answer {
-        self.at("latest", method, path, body).await
+    pub(crate) async fn call(&self, method: &str, path: &str, body: Option<Value>) -> HttpResponse {
+        self.call_at("latest", method, path, body).await
     }
 
     pub(crate) async fn get(&self, path: &str) -> Value {
@@ -189,23 +195,23 @@ impl Lab {
 /// Runs a statement directly on the database at `url`, bypassing the server and its store.
 pub(crate) async fn execute(url: &str, statement: &str) {
     let sql = sqlx::raw_sql(sqlx::AssertSqlSafe(statement.to_owned()));
-    let done = if url.starts_with("sqlite") {
+    let result = if url.starts_with("sqlite") {
         let mut conn = SqliteConnection::connect(url).await.unwrap();
-        let done = sql.execute(&mut conn).await.map(drop);
+        let result = sql.execute(&mut conn).await.map(drop);
         conn.close().await.unwrap();
-        done
+        result
     } else if url.starts_with("postgres") {
         let mut conn = PgConnection::connect(url).await.unwrap();
-        let done = sql.execute(&mut conn).await.map(drop);
+        let result = sql.execute(&mut conn).await.map(drop);
         conn.close().await.unwrap();
-        done
+        result
     } else {
         let mut conn = MySqlConnection::connect(&url.replacen("mariadb:", "mysql:", 1)).await.unwrap();
-        let done = sql.execute(&mut conn).await.map(drop);
+        let result = sql.execute(&mut conn).await.map(drop);
         conn.close().await.unwrap();
-        done
+        result
     };
-    done.unwrap_or_else(|e| panic!("{statement}: {e}"));
+    result.unwrap_or_else(|e| panic!("{statement}: {e}"));
 }
 
 /// The root of the repository.

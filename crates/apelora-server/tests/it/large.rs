@@ -10,9 +10,9 @@ use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use tokio::time::sleep;
 
 use crate::client;
-use crate::lab::{Lab, on};
-use crate::night::{FakeWorker, report};
-use crate::ui_live::Listener;
+use crate::fake_worker::{FakeWorker, report};
+use crate::lab::{Lab, start_on_engine};
+use crate::ui_live::EventStream;
 
 const NODES: usize = 100_000;
 
@@ -61,14 +61,14 @@ async fn seed(engine: &str, lab: &Lab) {
 }
 
 /// Lists all nodes in pages of 1,000. Returns the node count and the durations of the first and last pages.
-async fn walk(lab: &Lab, order: &str) -> (usize, Duration, Duration) {
+async fn list_all_pages(lab: &Lab, order: &str) -> (usize, Duration, Duration) {
     let mut path = format!("/v1/nodes?fields=uuid,name,extra&limit=1000{order}");
     let mut seen = std::collections::HashSet::new();
-    let mut took = Vec::new();
+    let mut durations = Vec::new();
     loop {
         let began = Instant::now();
         let page = lab.get(&path).await;
-        took.push(began.elapsed());
+        durations.push(began.elapsed());
         for node in page["nodes"].as_array().unwrap() {
             assert!(seen.insert(node["uuid"].as_str().unwrap().to_owned()), "{order}: twice");
         }
@@ -76,16 +76,17 @@ async fn walk(lab: &Lab, order: &str) -> (usize, Duration, Duration) {
         path = next.strip_prefix(&format!("http://{}", lab.address)).unwrap().to_owned();
     }
     // The last page is empty: the one before it was full.
-    let pages = took.len() - 1;
-    let mean = |of: &[Duration]| of.iter().sum::<Duration>() / u32::try_from(of.len()).unwrap();
-    (seen.len(), mean(&took[..10]), mean(&took[pages - 10..pages]))
+    let pages = durations.len() - 1;
+    let mean =
+        |samples: &[Duration]| samples.iter().sum::<Duration>() / u32::try_from(samples.len()).unwrap();
+    (seen.len(), mean(&durations[..10]), mean(&durations[pages - 10..pages]))
 }
 
-async fn hundred_thousand(engine: &str) {
-    let lab = on(engine).await.expect("the server of this engine is given");
+async fn check_large_list(engine: &str) {
+    let lab = start_on_engine(engine).await.expect("the server of this engine is given");
     seed(engine, &lab).await;
     for order in ["", "&sort_key=name", "&sort_key=owner&sort_dir=desc"] {
-        let (nodes, first, last) = walk(&lab, order).await;
+        let (nodes, first, last) = list_all_pages(&lab, order).await;
         assert_eq!(nodes, NODES, "{engine} {order}");
         println!("{engine} {order:32} first pages {first:>9.1?}, last pages {last:>9.1?}");
     }
@@ -100,19 +101,19 @@ async fn hundred_thousand(engine: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a hundred thousand nodes: scripts/suites/large"]
 async fn a_hundred_thousand_nodes_on_sqlite() {
-    hundred_thousand("SQLite").await;
+    check_large_list("SQLite").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a hundred thousand nodes: scripts/suites/large"]
 async fn a_hundred_thousand_nodes_on_postgresql() {
-    hundred_thousand("PostgreSQL").await;
+    check_large_list("PostgreSQL").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a hundred thousand nodes: scripts/suites/large"]
 async fn a_hundred_thousand_nodes_on_mariadb() {
-    hundred_thousand("MariaDB").await;
+    check_large_list("MariaDB").await;
 }
 
 /// Creates 5,000 nodes, every tenth with a hold, and 200 cluster members with ten instances each.
@@ -130,9 +131,9 @@ async fn fleet() -> (Lab, FakeWorker) {
     .await;
     let names: Vec<String> = (1..=200).map(|i| format!("server-{i}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    let night = FakeWorker::begin(&lab.store).await;
-    night.see(&names, &ObservedMember::Online(OnlineDetails::default())).await;
-    night.see(&names[..2], &ObservedMember::Away(None)).await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.observe(&names, &ObservedMember::Online(OnlineDetails::default())).await;
+    worker.observe(&names[..2], &ObservedMember::Away(None)).await;
     let status = |i| if i < 2 { "Offline" } else { "Online" };
     let members: Vec<_> = names.iter().enumerate().map(|(i, name)| (*name, status(i))).collect();
     let mut report = report(&members);
@@ -146,8 +147,8 @@ async fn fleet() -> (Lab, FakeWorker) {
             })
             .collect();
     }
-    night.publish(&report).await;
-    (lab, night)
+    worker.publish(&report).await;
+    (lab, worker)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,22 +168,27 @@ async fn pages_of_a_large_fleet() {
         "/ui/settings",
         "/ui/api",
     ] {
-        let mut took = Vec::new();
+        let mut durations = Vec::new();
         let mut size = 0;
         for _ in 0..11 {
             let began = Instant::now();
             let page = client::send(lab.address, "GET", path, &[], None).await.expect(200);
-            took.push(began.elapsed());
+            durations.push(began.elapsed());
             size = page.body.len();
         }
-        took.sort();
-        println!("{path:24} {:>7.1?} (slowest {:>7.1?}), {:>4} kB", took[5], took[10], size / 1_000);
+        durations.sort();
+        println!(
+            "{path:24} {:>7.1?} (slowest {:>7.1?}), {:>4} kB",
+            durations[5],
+            durations[10],
+            size / 1_000
+        );
         assert!(size < 150_000, "{path} has {size} bytes");
     }
 }
 
 /// The processor time of this process so far, and its memory in kB.
-fn usage() -> (Duration, u64) {
+fn resource_usage() -> (Duration, u64) {
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
     // User and system time in hundredths of a second, fields 14 and 15 of proc(5).
@@ -193,10 +199,10 @@ fn usage() -> (Duration, u64) {
 }
 
 /// Waits, and returns the processor time that this process used, in percent of one core.
-async fn load(during: Duration) -> f64 {
-    let before = usage().0;
-    sleep(during).await;
-    (usage().0 - before).as_secs_f64() / during.as_secs_f64() * 100.0
+async fn cpu_load(period: Duration) -> f64 {
+    let before = resource_usage().0;
+    sleep(period).await;
+    (resource_usage().0 - before).as_secs_f64() / period.as_secs_f64() * 100.0
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,14 +211,14 @@ async fn large_number_of_open_pages() {
     const PERIOD: Duration = Duration::from_secs(20);
     let (lab, _night) = fleet().await;
     client::send(lab.address, "GET", "/ui/", &[], None).await.expect(200);
-    let (alone, memory) = (load(PERIOD).await, usage().1);
+    let (alone, memory) = (cpu_load(PERIOD).await, resource_usage().1);
     let updates = Arc::new(AtomicUsize::new(0));
     let mut pages = tokio::task::JoinSet::new();
     for _ in 0..200 {
-        let mut listener = Listener::open(&lab).await;
+        let mut listener = EventStream::open(&lab).await;
         let (address, updates) = (lab.address, Arc::clone(&updates));
         pages.spawn(async move {
-            while listener.hear("data: changed").await {
+            while listener.wait_for("data: changed").await {
                 client::send(address, "GET", "/ui/", &[], None).await.expect(200);
                 updates.fetch_add(1, Relaxed);
             }
@@ -224,7 +230,7 @@ async fn large_number_of_open_pages() {
         before = updates.load(Relaxed);
         sleep(Duration::from_secs(3)).await;
     }
-    let (open, more) = (load(PERIOD).await, usage().1.saturating_sub(memory));
+    let (open, more) = (cpu_load(PERIOD).await, resource_usage().1.saturating_sub(memory));
     println!("no open page: {alone:.1} % of one core; 200 open pages: {open:.1} %, {more} kB more memory");
     let changes = async {
         for i in 0.. {
@@ -234,7 +240,7 @@ async fn large_number_of_open_pages() {
     };
     let busy = tokio::select! {
         () = changes => unreachable!("it has no end"),
-        busy = load(PERIOD) => busy,
+        busy = cpu_load(PERIOD) => busy,
     };
     pages.shutdown().await;
     let updates = updates.load(Relaxed) - before;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use apelora_server::ClockAndIds;
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::lab::{self, Lab};
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn slow_clients_are_cut_off() {
         stream.write_all(bytes).await.unwrap();
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await.unwrap();
-        Answer::read(&answer)
+        HttpResponse::parse(&answer)
     };
     // Incomplete headers or silence close the connection. An incomplete body gets a response first.
     assert!(begin(b"GET /v1/nodes HTTP/1.1\r\nHost: localhost\r\n").await.is_none_or(|a| a.status == 408));
@@ -76,8 +76,8 @@ async fn when_there_is_too_much_to_do_the_rest_is_told_to_come_again() {
     };
     let folder = tempfile::tempdir().unwrap();
     let store = lab::sqlite_store(&folder.path().join("a.db")).await;
-    let sources = ClockAndIds::new(clock, lab::new_id);
-    let lab = Lab::start_with("127.0.0.1:0".parse().unwrap(), store, sources, |config| {
+    let clock_and_ids = ClockAndIds::new(clock, lab::new_id);
+    let lab = Lab::start_with("127.0.0.1:0".parse().unwrap(), store, clock_and_ids, |config| {
         config.limits.in_flight = 1;
         config.limits.queued = 0;
     })
@@ -87,9 +87,9 @@ async fn when_there_is_too_much_to_do_the_rest_is_told_to_come_again() {
         arrived.notified().await;
         let refused = lab.call("GET", "/v1/nodes", None).await;
         // Operational endpoints such as `/metrics` still respond.
-        let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
-        assert!(figures.contains("apelora_http_requests_in_flight 1\n"), "{figures}");
-        assert!(figures.contains("apelora_http_turned_away_total{why=\"queue_full\"} 1\n"), "{figures}");
+        let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+        assert!(metrics.contains("apelora_http_requests_in_flight 1\n"), "{metrics}");
+        assert!(metrics.contains("apelora_http_turned_away_total{why=\"queue_full\"} 1\n"), "{metrics}");
         *gate.0.lock().unwrap() = false;
         gate.1.notify_all();
         refused
@@ -207,7 +207,7 @@ async fn a_fault_of_the_service_ends_its_own_request_alone() {
     );
     assert!(failed.header("x-openstack-request-id").is_some());
     lab.call("GET", "/v1/nodes", None).await.expect(200);
-    let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
-    assert!(figures.contains("apelora_http_panics_total 1\n"), "{figures}");
-    assert!(figures.contains("apelora_http_requests_in_flight 0\n"), "{figures}");
+    let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+    assert!(metrics.contains("apelora_http_panics_total 1\n"), "{metrics}");
+    assert!(metrics.contains("apelora_http_requests_in_flight 0\n"), "{metrics}");
 }

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::client;
-use crate::cloud::{Cloud, project, user, varied};
+use crate::cloud::{Cloud, custom_token_body, project, user};
+use crate::fake_worker::{FakeWorker, report};
 use crate::lab::Lab;
-use crate::night::{FakeWorker, report};
 
 const MEMBERS: &str = "/apelora/v1/members";
 
@@ -17,7 +17,8 @@ fn lock(until: &str) -> Value {
 async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
     let cloud = Cloud::start().await;
     let anna = cloud.persona("system-admin");
-    let ben = cloud.know(varied("system-admin", "ben", None, &["admin", "member", "reader"]));
+    let ben =
+        cloud.issue_token(custom_token_body("system-admin", "ben", None, &["admin", "member", "reader"]));
     let owner = project("owner-a-member");
     let node = cloud.node(&anna, "n1", Some(&owner), None).await;
     let path = format!("/v1/nodes/{node}/maintenance");
@@ -67,12 +68,12 @@ async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
 async fn a_locked_member_says_for_whom_and_until_when() {
     let lab = Lab::sqlite().await;
     let node = lab.node("n1").await;
-    let night = FakeWorker::begin(&lab.store).await;
-    night.lose(&["s2"]).await;
-    let figures = async || client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
-    let has = |figures: &str, name: &str, count: u32| {
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.fail_members(&["s2"]).await;
+    let metrics = async || client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+    let has = |metrics: &str, name: &str, count: u32| {
         let line = format!("apelora_cluster_members_{name} {count}\n");
-        assert!(figures.contains(&line), "{line} in {figures}");
+        assert!(metrics.contains(&line), "{line} in {metrics}");
     };
     let path = format!("/v1/nodes/{node}/maintenance");
     lab.call("POST", &path, Some(lock("2026-07-01"))).await.expect(201);
@@ -82,7 +83,7 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     assert_eq!((&s2["node_uuid"], &s2["member"]["node_uuid"]), (&Value::Null, &Value::Null));
 
     lab.bind("s2", &node).await;
-    night.publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")])).await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")])).await;
     let s2 =
         lab.get(MEMBERS).await["members"].as_array().unwrap().iter().find(|m| m["name"] == "s2").cloned();
     let s2 = s2.unwrap();
@@ -90,13 +91,13 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     let told = &s2["power_locks"][0];
     assert_eq!((&told["reason"], &told["asserted_by"]), (&json!("new disk"), &json!("noauth")));
     assert_eq!((&told["until"], &told["overdue"]), (&json!("2026-07-01T00:00:00+00:00"), &json!(true)));
-    let at_work = figures().await;
+    let at_work = metrics().await;
     has(&at_work, "locked_offline", 0);
     has(&at_work, "work_overdue", 1);
 
     lab.call("POST", &path, Some(lock("2026-07-02"))).await.expect(200);
-    night.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
-    let silent = figures().await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
+    let silent = metrics().await;
     has(&silent, "locked_offline", 1);
     has(&silent, "work_overdue", 0);
 }
@@ -108,8 +109,8 @@ async fn tenants_see_nothing_of_the_fencing_of_their_server() {
     let operator = cloud.persona("system-admin");
     let (owner, lessee) = (project("owner-a-member"), project("lessee-a-admin"));
     let node = cloud.node(&operator, "n1", Some(&owner), Some(&lessee)).await;
-    let night = FakeWorker::begin(&cloud.lab.store).await;
-    night.lose(&["rack7-big3"]).await;
+    let worker = FakeWorker::start(&cloud.lab.store).await;
+    worker.fail_members(&["rack7-big3"]).await;
     cloud.lab.bind("rack7-big3", &node).await;
     let word = json!({"member": "rack7-big3", "incarnation": 1, "reason": "seen dark"});
     let path = format!("{MEMBERS}/rack7-big3/confirm-off");

@@ -9,30 +9,30 @@ use apelora_fencing::{Limits, ReasonCode, World, decide};
 use serde_json::{Value, json};
 
 use crate::client;
+use crate::fake_worker::{FakeWorker, WORKER, report};
 use crate::lab::{Lab, engines};
-use crate::night::{FakeWorker, WORKER, report};
 
 pub const MEMBERS: &str = "/apelora/v1/members";
 
 /// Three members, of which s2 is Offline.
-pub const ONE_OF_THREE: [(&str, &str); 3] = [("s1", "Online"), ("s2", "Offline"), ("s3", "Online")];
+pub const ONE_OFFLINE: [(&str, &str); 3] = [("s1", "Online"), ("s2", "Offline"), ("s3", "Online")];
 
-pub async fn night(lab: &Lab) -> FakeWorker {
-    let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
-    night.see(&["s2"], &ObservedMember::Away(None)).await;
-    night.publish(&report(&ONE_OF_THREE)).await;
-    night
+pub async fn seed_cluster(lab: &Lab) -> FakeWorker {
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    worker.observe(&["s2"], &ObservedMember::Away(None)).await;
+    worker.publish(&report(&ONE_OFFLINE)).await;
+    worker
 }
 
-pub fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+pub fn find_member<'a>(list: &'a Value, name: &str) -> &'a Value {
     list["members"].as_array().unwrap().iter().find(|member| member["name"] == name).unwrap()
 }
 
 #[tokio::test]
 async fn a_list_says_what_is_known_of_each_member() {
     for (engine, lab) in engines().await {
-        let _night = night(&lab).await;
+        let _night = seed_cluster(&lab).await;
         let list = lab.get(MEMBERS).await;
         let leader = &list["leader"];
         assert_eq!(
@@ -44,7 +44,7 @@ async fn a_list_says_what_is_known_of_each_member() {
         assert!(leader["sentence"].as_str().unwrap().starts_with("Worker w1 leads (epoch 1)"), "{leader}");
         assert_eq!(list["map"]["condition"], "valid");
         assert_eq!(list["members"].as_array().unwrap().len(), 3);
-        let s2 = named(&list, "s2");
+        let s2 = find_member(&list, "s2");
         assert_eq!((&s2["status"], &s2["action"]), (&json!("Offline"), &json!("intent")), "{s2}");
         assert_eq!((&s2["incarnation"], &s2["online"]), (&json!(1), &json!(false)), "{s2}");
         assert_eq!((&s2["fenced"], &s2["proof"]), (&json!(false), &Value::Null), "{s2}");
@@ -56,7 +56,7 @@ async fn a_list_says_what_is_known_of_each_member() {
         assert_eq!(condition["sentence"], "silent for 65 s; it is being switched off now");
         assert_eq!(lab.get(&format!("{MEMBERS}/s2")).await["member"]["condition"], *condition, "{engine}");
         assert_eq!(lab.get(&format!("{MEMBERS}/s2/explain")).await["condition"], *condition, "{engine}");
-        let s1 = named(&list, "s1");
+        let s1 = find_member(&list, "s1");
         let healthy = json!({
             "state": "healthy", "needs_person": false, "will_be_switched_off": false, "reason": null, "sentence": "healthy",
         });
@@ -73,17 +73,17 @@ async fn what_is_old_is_never_shown_as_current() {
         assert_eq!((&list["leader"]["state"], &list["members"]), (&json!("none"), &json!([])), "{engine}");
         assert!(list["leader"]["sentence"].as_str().unwrap().contains("No worker has ever led"), "{list}");
 
-        let night = FakeWorker::begin(&lab.store).await;
+        let worker = FakeWorker::start(&lab.store).await;
         let sentence = lab.get(MEMBERS).await["leader"]["sentence"].clone();
         assert!(sentence.as_str().unwrap().contains("has not reported yet"), "{sentence}");
 
-        night.lose(&["s2"]).await;
-        night.publish(&report(&ONE_OF_THREE)).await;
+        worker.fail_members(&["s2"]).await;
+        worker.publish(&report(&ONE_OFFLINE)).await;
         for (shift, current) in [(10, true), (20, false)] {
             lab.store.shift_clock(Duration::from_secs(shift));
             let list = lab.get(MEMBERS).await;
             assert_eq!(list["leader"]["current"], current, "{engine} {shift} {list}");
-            let s2 = named(&list, "s2");
+            let s2 = find_member(&list, "s2");
             let word = if current { json!("Offline") } else { Value::Null };
             assert_eq!(s2["status"], word, "{engine} {s2}");
             assert_eq!(s2["action"].is_null(), !current, "{engine} {s2}");
@@ -110,9 +110,9 @@ async fn what_is_old_is_never_shown_as_current() {
             (&leader["sentence"], &Value::Null),
             "{engine}"
         );
-        let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+        let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
         for line in ["apelora_cluster_leader 0", "apelora_cluster_members_unproven 0"] {
-            assert!(figures.contains(&format!("{line}\n")), "{line} in {figures}");
+            assert!(metrics.contains(&format!("{line}\n")), "{line} in {metrics}");
         }
     }
 }
@@ -120,16 +120,16 @@ async fn what_is_old_is_never_shown_as_current() {
 #[tokio::test]
 async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
     let lab = Lab::sqlite().await;
-    let night = night(&lab).await;
-    night.resign().await;
+    let worker = seed_cluster(&lab).await;
+    worker.resign().await;
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!((&leader["state"], &leader["current"]), (&json!("none"), &json!(true)), "{leader}");
     assert!(leader["sentence"].as_str().unwrap().starts_with("No worker leads at the moment"), "{leader}");
-    let next = FakeWorker::begin(&lab.store).await;
+    let next = FakeWorker::start(&lab.store).await;
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!((&leader["epoch"], &leader["status_epoch"]), (&json!(2), &json!(1)), "{leader}");
     assert!(leader["sentence"].as_str().unwrap().contains("has not reported yet"), "{leader}");
-    next.publish(&StatusDocument { dry_run: true, ..report(&ONE_OF_THREE) }).await;
+    next.publish(&StatusDocument { dry_run: true, ..report(&ONE_OFFLINE) }).await;
     let leader = lab.get(MEMBERS).await["leader"].clone();
     assert_eq!(leader["dry_run"], true);
     assert!(leader["sentence"].as_str().unwrap().contains("--dry-run"), "{leader}");
@@ -139,12 +139,12 @@ async fn a_leader_that_gives_up_is_told_apart_from_one_that_is_gone() {
 async fn a_member_is_shown_whole() {
     for (engine, lab) in engines().await {
         let uuid = lab.node("s2").await;
-        let night = night(&lab).await;
+        let worker = seed_cluster(&lab).await;
         lab.bind("s2", &uuid).await;
-        let record = night.refuse("s2", ReasonCode::BmcUnreachable).await;
+        let record = worker.record_refusal("s2", ReasonCode::BmcUnreachable).await;
         let detail = lab.get(&format!("{MEMBERS}/s2")).await;
         // The details match the member's item in the list, except for the ages.
-        let listed = named(&lab.get(MEMBERS).await, "s2").clone();
+        let listed = find_member(&lab.get(MEMBERS).await, "s2").clone();
         let fields = |member: &Value| member.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
         assert_eq!(fields(&detail["member"]), fields(&listed), "{engine}");
         for field in ["name", "status", "action", "incarnation", "fenced", "provider", "instances"] {
@@ -176,7 +176,7 @@ async fn a_member_is_shown_whole() {
         );
         assert_eq!(lab.get("/apelora/v1/fence/records?member=s1").await["records"], json!([]));
         // Add a record of a power-off that is still in progress.
-        let open = night.intend("s2").await.0.to_string();
+        let open = worker.open_record("s2").await.0.to_string();
         let s2 = lab.get(&format!("{MEMBERS}/s2")).await["member"].clone();
         assert_eq!(s2["in_progress"], json!({"id": open, "status": "intent"}), "{engine}");
         let listed = lab.get("/apelora/v1/fence/records?open=true").await;
@@ -196,7 +196,7 @@ async fn a_member_is_shown_whole() {
 #[tokio::test]
 async fn what_was_judged_can_be_judged_again() {
     let lab = Lab::sqlite().await;
-    let _night = night(&lab).await;
+    let _night = seed_cluster(&lab).await;
     let explained = lab.get(&format!("{MEMBERS}/s2/explain")).await;
     let world: World = serde_json::from_value(explained["world"].clone()).unwrap();
     let verdict = decide(&world, &Limits::PRODUCTION);
@@ -215,7 +215,7 @@ async fn what_was_judged_can_be_judged_again() {
 #[tokio::test]
 async fn every_reason_has_its_sentence_and_its_remedy() {
     let lab = Lab::sqlite().await;
-    let night = FakeWorker::begin(&lab.store).await;
+    let worker = FakeWorker::start(&lab.store).await;
     let names: Vec<String> = ReasonCode::ALL.iter().map(|reason| format!("m-{}", reason.as_str())).collect();
     let members: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "Offline")).collect();
     let mut told = report(&members);
@@ -230,7 +230,7 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
     }
     // A newer worker may report a reason code that this server does not know.
     told.members[0].check.as_mut().unwrap().reason = Some("of_tomorrow".to_owned());
-    night.publish(&told).await;
+    worker.publish(&told).await;
     for (reason, name) in ReasonCode::ALL.iter().zip(&names) {
         let explained = lab.get(&format!("{MEMBERS}/{name}/explain")).await;
         let guard = &explained["guards"][0];
@@ -256,17 +256,17 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
 #[tokio::test]
 async fn a_report_of_another_version_is_read_as_far_as_it_goes() {
     let lab = Lab::sqlite().await;
-    let night = FakeWorker::begin(&lab.store).await;
-    let mut text = serde_json::to_value(report(&ONE_OF_THREE)).unwrap();
+    let worker = FakeWorker::start(&lab.store).await;
+    let mut text = serde_json::to_value(report(&ONE_OFFLINE)).unwrap();
     text["of_tomorrow"] = json!({"a": 1});
     text["pass"]["world"]["of_tomorrow"] = json!(true);
-    night.publish_text(&text.to_string()).await;
+    worker.publish_text(&text.to_string()).await;
     let list = lab.get(MEMBERS).await;
-    assert_eq!(named(&list, "s2")["status"], "Offline", "{list}");
+    assert_eq!(find_member(&list, "s2")["status"], "Offline", "{list}");
     assert_eq!(lab.get(&format!("{MEMBERS}/s2/explain")).await["world"]["of_tomorrow"], true);
     // An unparsable report is shown as a problem, and no values are guessed.
     for broken in ["{}", "not JSON", "[]"] {
-        night.publish_text(broken).await;
+        worker.publish_text(broken).await;
         let list = lab.get(MEMBERS).await;
         assert_eq!((&list["leader"]["current"], &list["map"]), (&json!(false), &Value::Null), "{list}");
         assert!(list["leader"]["sentence"].as_str().unwrap().contains("cannot be read"), "{list}");
@@ -278,17 +278,17 @@ async fn a_report_of_another_version_is_read_as_far_as_it_goes() {
 #[tokio::test]
 async fn what_waits_for_a_person_is_counted() {
     let lab = Lab::sqlite().await;
-    let night = night(&lab).await;
-    let mut told = report(&ONE_OF_THREE);
+    let worker = seed_cluster(&lab).await;
+    let mut told = report(&ONE_OFFLINE);
     let waits = told.members[1].condition.as_mut().unwrap();
     (waits.state, waits.needs_person) = (MemberState::RestartingElsewhere, true);
     told.members[0].guards[0].reason = Some("hardware_mismatch".to_owned());
-    for (told, count) in [(report(&ONE_OF_THREE), 0), (told, 1)] {
-        night.publish(&told).await;
-        let figures = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+    for (told, count) in [(report(&ONE_OFFLINE), 0), (told, 1)] {
+        worker.publish(&told).await;
+        let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
         for name in ["other_hardware", "restarts_wait"] {
             let line = format!("apelora_cluster_members_{name} {count}\n");
-            assert!(figures.contains(&line), "{line} in {figures}");
+            assert!(metrics.contains(&line), "{line} in {metrics}");
         }
     }
 }
@@ -296,10 +296,10 @@ async fn what_waits_for_a_person_is_counted() {
 #[tokio::test]
 async fn names_of_every_kind_reach_their_member_or_none() {
     let lab = Lab::sqlite().await;
-    let night = FakeWorker::begin(&lab.store).await;
+    let worker = FakeWorker::start(&lab.store).await;
     let long = "n".repeat(255);
     let odd = ["a/b", "..", "s 1", "s%1", "é", "s1.json", "\u{202e}x", "explain", "a\"b", long.as_str()];
-    night.lose(&odd).await;
+    worker.fail_members(&odd).await;
     for name in odd {
         let encoded: String = name.bytes().map(|byte| format!("%{byte:02X}")).collect();
         let detail = lab.get(&format!("{MEMBERS}/{encoded}")).await;
@@ -355,7 +355,7 @@ async fn settings_are_shown_with_their_source_and_without_secrets() {
     let lab = Lab::configured(&mut set).await;
     let shown = lab.get("/apelora/v1/settings").await;
     assert_eq!((&shown["worker"], &shown["map"]), (&json!([]), &Value::Null), "{shown}");
-    let night = night(&lab).await;
+    let worker = seed_cluster(&lab).await;
     let shown = lab.get("/apelora/v1/settings").await;
     assert_eq!(
         shown["server"],
@@ -363,11 +363,11 @@ async fn settings_are_shown_with_their_source_and_without_secrets() {
     );
     assert_eq!(shown["worker"][0]["name"], "APELORA_BMC_FENCE_AFTER_SECS");
     assert_eq!(shown["map_entries"][1]["secrets"], json!(["APELORA_BMC_SECRET_X"]));
-    let mut told = report(&ONE_OF_THREE);
+    let mut told = report(&ONE_OFFLINE);
     told.map.condition = MapCondition::Invalid;
     told.map.problem = Some("s2: address: is also that of s1".to_owned());
     told.map.members.clear();
-    night.publish(&told).await;
+    worker.publish(&told).await;
     let shown = lab.get("/apelora/v1/settings").await;
     assert_eq!(shown["map"]["condition"], "invalid");
     assert_eq!(

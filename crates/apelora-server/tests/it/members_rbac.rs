@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::cloud::{Cloud, project};
+use crate::fake_worker::{FakeWorker, report};
 use crate::lab;
-use crate::night::{FakeWorker, report};
 
 /// The access level expected for a persona (a recorded test user).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Access {
     Nothing,
     Read,
-    Speak,
+    Confirm,
 }
 
 /// Every persona (recorded test user) with its expected access level.
 const PERSONAS: [(&str, Access); 24] = [
-    ("system-admin", Access::Speak),
+    ("system-admin", Access::Confirm),
     ("system-manager", Access::Read),
     ("system-member", Access::Read),
     ("system-reader", Access::Read),
@@ -61,34 +61,34 @@ fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Acces
             "/apelora/v1/members/s2/confirm-off".to_owned(),
             json!({"member": "s2", "incarnation": 1, "reason": "r"}),
             "apelora:member:confirm_off",
-            Access::Speak,
+            Access::Confirm,
         ),
         (
             "POST",
             "/apelora/v1/members/s2/trust".to_owned(),
             json!({"reason": "r"}),
             "apelora:member:trust",
-            Access::Speak,
+            Access::Confirm,
         ),
         (
             "POST",
             "/apelora/v1/members/s2/end-boot".to_owned(),
             json!({"reason": "r"}),
             "apelora:member:end_boot",
-            Access::Speak,
+            Access::Confirm,
         ),
     ]
 }
 
-async fn scene(cloud: &Cloud) -> String {
+async fn seed_failed_member(cloud: &Cloud) -> String {
     // The lessee of the server itself sees nothing of its fencing either.
     let operator = cloud.persona("system-admin");
     let (owner, lessee) = (project("owner-a-member"), project("lessee-a-admin"));
     cloud.node(&operator, "s2", Some(&owner), Some(&lessee)).await;
-    let night = FakeWorker::begin(&cloud.lab.store).await;
-    night.lose(&["s2"]).await;
-    let record = night.refuse("s2", apelora_fencing::ReasonCode::BmcUnreachable).await;
-    night.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
+    let worker = FakeWorker::start(&cloud.lab.store).await;
+    worker.fail_members(&["s2"]).await;
+    let record = worker.record_refusal("s2", apelora_fencing::ReasonCode::BmcUnreachable).await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
     record
 }
 
@@ -109,10 +109,10 @@ async fn every_route_for_every_persona() {
     );
 
     let cloud = Cloud::start().await;
-    let record = scene(&cloud).await;
+    let record = seed_failed_member(&cloud).await;
     let before = audit_rows(&cloud).await;
     let mut cases = 0;
-    for (persona, may) in PERSONAS.iter().filter(|(_, may)| *may != Access::Speak) {
+    for (persona, may) in PERSONAS.iter().filter(|(_, may)| *may != Access::Confirm) {
         let token = cloud.persona(persona);
         for (method, path, body, rule, takes) in routes(&record) {
             let answer = cloud.call(&token, method, &path, Some(body).filter(|body| !body.is_null())).await;
@@ -168,7 +168,7 @@ async fn in_an_older_deployment_project_admins_are_operators_here_too() {
         },
     )
     .await;
-    let record = scene(&cloud).await;
+    let record = seed_failed_member(&cloud).await;
     for (persona, may) in [("owner-a-admin", true), ("owner-a-member", false), ("lessee-a-reader", false)] {
         let token = cloud.persona(persona);
         for (method, path, body, _, _) in routes(&record) {

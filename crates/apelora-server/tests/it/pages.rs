@@ -100,7 +100,7 @@ async fn clients_find_typed_maintenance_and_request_it_by_its_own_version() {
     let service = client::send(pinned.address, "GET", "/apelora/v1", &[], None).await.expect(200).json();
     assert_eq!(service["maintenance"], json!(null));
     let body = json!({"driver": "fake-hardware"});
-    let node = pinned.at("1.115", "POST", "/v1/nodes", Some(body)).await.expect(201).json();
+    let node = pinned.call_at("1.115", "POST", "/v1/nodes", Some(body)).await.expect(201).json();
     let path = format!("/v1/nodes/{}/maintenance", node["uuid"].as_str().unwrap());
     client::send(pinned.address, "GET", &path, &own, None).await.expect(404);
 }

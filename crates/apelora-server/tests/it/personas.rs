@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::cloud::{Cloud, data, varied};
+use crate::cloud::{Cloud, custom_token_body, data};
 use crate::lab::new_id;
 
 /// A policy that allows everything, so that only the built-in minimum authority restricts releases.
-const OPEN: &str = r#"
+const ALLOW_ALL: &str = r#"
 "baremetal:node:get": "@"
 "baremetal:node:clear_maintenance": "@"
 "baremetal:node:maintenance:get": "@"
@@ -31,23 +31,23 @@ fn body(case: &Value) -> Value {
         creds["roles"].as_array().unwrap().iter().map(|role| role.as_str().unwrap()).collect();
     let user = case["persona"].as_str().unwrap();
     if creds["system_scope"] == "all" {
-        return varied("system-admin", user, None, &roles);
+        return custom_token_body("system-admin", user, None, &roles);
     }
     if is_domain(case) {
-        return varied("domain-admin", user, None, &roles);
+        return custom_token_body("domain-admin", user, None, &roles);
     }
     match creds["project_id"].as_str() {
         Some(id) => {
             let name = creds["project_name"].as_str().unwrap_or("some project");
-            varied("owner-a-member", user, Some((id, name)), &roles)
+            custom_token_body("owner-a-member", user, Some((id, name)), &roles)
         }
-        None => varied("unscoped", user, None, &roles),
+        None => custom_token_body("unscoped", user, None, &roles),
     }
 }
 
-async fn open_cloud(folder: &tempfile::TempDir, legacy: bool, elevated: bool) -> Cloud {
+async fn start_permissive_cloud(folder: &tempfile::TempDir, legacy: bool, elevated: bool) -> Cloud {
     let file = folder.path().join("policy.yaml");
-    std::fs::write(&file, OPEN).unwrap();
+    std::fs::write(&file, ALLOW_ALL).unwrap();
     Cloud::configured(
         |_| {},
         |server| {
@@ -73,7 +73,7 @@ async fn contract_authority_cases() {
     }
     let mut ran = 0;
     for ((legacy, elevated), cases) in by_settings {
-        let cloud = open_cloud(&folder, legacy, elevated).await;
+        let cloud = start_permissive_cloud(&folder, legacy, elevated).await;
         let operator = cloud.persona("system-admin");
         let mut nodes: BTreeMap<String, String> = BTreeMap::new();
         let mut tokens: BTreeMap<String, String> = BTreeMap::new();
@@ -89,7 +89,7 @@ async fn contract_authority_cases() {
                 nodes.insert(name.clone(), uuid);
             }
             let persona = case["persona"].as_str().unwrap().to_owned();
-            let token = tokens.entry(persona).or_insert_with(|| cloud.know(body(case))).clone();
+            let token = tokens.entry(persona).or_insert_with(|| cloud.issue_token(body(case))).clone();
             let path = format!("/v1/nodes/{}/maintenance", nodes[&name]);
             let new = json!({"type": "operator_hold", "reason": "r"});
             let answer = cloud.call(&token, "POST", &path, Some(new)).await;
@@ -121,7 +121,7 @@ async fn contract_authority_cases() {
 async fn contract_release_cases() {
     let data = data("authority-cases.json");
     let folder = tempfile::tempdir().unwrap();
-    let cloud = open_cloud(&folder, false, false).await;
+    let cloud = start_permissive_cloud(&folder, false, false).await;
     let operator = cloud.persona("system-admin");
     let ranked = data["authority"].as_array().unwrap();
     let cases = data["release"].as_array().unwrap();
@@ -133,7 +133,7 @@ async fn contract_release_cases() {
         assert_eq!(case["node"], "leased");
         let persona = case["persona"].as_str().unwrap();
         let row = ranked.iter().find(|row| row["persona"] == persona && row["node"] == "leased").unwrap();
-        let token = tokens.entry(persona.to_owned()).or_insert_with(|| cloud.know(body(row))).clone();
+        let token = tokens.entry(persona.to_owned()).or_insert_with(|| cloud.issue_token(body(row))).clone();
         let uuid = new_id().to_string();
         let text = |name: &str| case["entry"][name].as_str().unwrap();
         let (kind, scope, project) = (text("type"), text("scope"), text("asserted_by_project"));

@@ -7,12 +7,12 @@ use apelora_server::{Server, ServerConfig, StartError};
 use serde_json::json;
 
 use crate::client;
-use crate::cloud::{Cloud, project, user, varied};
+use crate::cloud::{Cloud, custom_token_body, project, user};
 use crate::lab;
 
 /// Starts a server that uses Keystone authentication and checks `file` for policy changes at a short
 /// interval.
-pub(crate) async fn with_file(file: &Path) -> Cloud {
+pub(crate) async fn start_with_policy_file(file: &Path) -> Cloud {
     Cloud::configured(
         |_| {},
         |server| {
@@ -25,13 +25,13 @@ pub(crate) async fn with_file(file: &Path) -> Cloud {
 
 /// Returns the value of one of the server's metrics.
 async fn metric(cloud: &Cloud, name: &str) -> String {
-    let figures = client::send(cloud.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
-    let line = figures.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.unwrap_or_else(|| panic!("no figure {name} in {figures}")).to_owned()
+    let metrics = client::send(cloud.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+    let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    line.unwrap_or_else(|| panic!("no figure {name} in {metrics}")).to_owned()
 }
 
 /// Waits until the metric `name` equals `value`. The timeout only keeps the test from hanging.
-pub(crate) async fn until(cloud: &Cloud, name: &str, value: &str) {
+pub(crate) async fn wait_for_metric(cloud: &Cloud, name: &str, value: &str) {
     for _ in 0..12_000 {
         if metric(cloud, name).await == value {
             return;
@@ -56,19 +56,19 @@ async fn a_changed_file_takes_effect_and_a_broken_one_does_not() {
         std::fs::rename(&new, &file).unwrap();
     };
     write("\"baremetal:node:list_all\": \"!\"\n");
-    let cloud = with_file(&file).await;
+    let cloud = start_with_policy_file(&file).await;
     let operator = cloud.persona("system-admin");
     let list = || cloud.call(&operator, "GET", "/v1/nodes", None);
     list().await.expect(403);
     assert_eq!((metric(&cloud, SWAPPED).await, metric(&cloud, IN_FORCE).await), ("0".into(), "1".into()));
 
     write("\"baremetal:node:list_all\": \"role:admin and system_scope:all\"\n");
-    until(&cloud, SWAPPED, "1").await;
+    wait_for_metric(&cloud, SWAPPED, "1").await;
     list().await.expect(200);
 
     // In oslo.policy, a null rule would allow everybody.
     write("\"baremetal:node:list_all\":\n");
-    until(&cloud, REFUSED, "1").await;
+    wait_for_metric(&cloud, REFUSED, "1").await;
     list().await.expect(200);
     let reader = cloud.persona("system-reader");
     cloud.call(&reader, "GET", "/v1/nodes", None).await.expect(403);
@@ -76,11 +76,11 @@ async fn a_changed_file_takes_effect_and_a_broken_one_does_not() {
 
     // Deleting the file does not reset the policy: the previous rules stay in force.
     std::fs::remove_file(&file).unwrap();
-    until(&cloud, REFUSED, "2").await;
+    wait_for_metric(&cloud, REFUSED, "2").await;
     cloud.call(&reader, "GET", "/v1/nodes", None).await.expect(403);
 
     write("{}\n");
-    until(&cloud, SWAPPED, "2").await;
+    wait_for_metric(&cloud, SWAPPED, "2").await;
     assert_eq!(metric(&cloud, IN_FORCE).await, "1");
     cloud.call(&reader, "GET", "/v1/nodes", None).await.expect(200);
     // The file is polled repeatedly, but each change is counted only once.
@@ -90,7 +90,7 @@ async fn a_changed_file_takes_effect_and_a_broken_one_does_not() {
     std::fs::create_dir(folder.path().join("policy.d")).unwrap();
     std::fs::write(folder.path().join("policy.d/10-lists.yaml"), "\"baremetal:node:list_all\": \"!\"\n")
         .unwrap();
-    until(&cloud, SWAPPED, "3").await;
+    wait_for_metric(&cloud, SWAPPED, "3").await;
     list().await.expect(403);
 }
 
@@ -102,7 +102,7 @@ async fn a_broken_file_stops_the_start() {
     let start = async || {
         let mut config = ServerConfig::new("127.0.0.1:0".parse().unwrap(), "me");
         config.policy.file = Some(file.clone());
-        Server::bind(config, store.clone(), lab::sources()).await.map(drop)
+        Server::bind(config, store.clone(), lab::clock_and_ids()).await.map(drop)
     };
     for (text, words) in [
         (None, "cannot read"),
@@ -128,7 +128,7 @@ async fn release_can_be_left_to_the_person_who_asserted() {
         "\"baremetal:node:maintenance:remove\": \"role:member and user_id:%(maintenance.asserted_by)s\"\n",
     )
     .unwrap();
-    let cloud = with_file(&file).await;
+    let cloud = start_with_policy_file(&file).await;
     let operator = cloud.persona("system-admin");
     let owner = project("owner-a-member");
     cloud.node(&operator, "n1", Some(&owner), None).await;
@@ -182,7 +182,7 @@ async fn policy_cannot_lift_the_floor_and_can_give_a_right_without_standing() {
     .map(|rule| format!("\"baremetal:node:{rule}\": \"@\"\n"))
     .concat();
     std::fs::write(&file, open).unwrap();
-    let cloud = with_file(&file).await;
+    let cloud = start_with_policy_file(&file).await;
     let operator = cloud.persona("system-admin");
     cloud.node(&operator, "n1", Some(&project("owner-a-member")), None).await;
     let outsider = cloud.persona("outsider-member");
@@ -214,10 +214,10 @@ async fn secrets_of_nodes_are_shown_by_policy_alone() {
     let file = folder.path().join("policy.yaml");
     std::fs::write(&file, "show_password: \"user_id:trusted\"\nshow_instance_secrets: \"user_id:trusted\"\n")
         .unwrap();
-    let cloud = with_file(&file).await;
+    let cloud = start_with_policy_file(&file).await;
     let roles = ["admin", "manager", "member", "reader"];
-    let trusted = cloud.know(varied("system-admin", "trusted", None, &roles));
-    let other = cloud.know(varied("system-admin", "other", None, &roles));
+    let trusted = cloud.issue_token(custom_token_body("system-admin", "trusted", None, &roles));
+    let other = cloud.issue_token(custom_token_body("system-admin", "other", None, &roles));
     let body = json!({"driver": "fake-hardware", "name": "n1", "driver_info": {"redfish_password": "pw"},
                       "instance_info": {"configdrive": "cd"}});
     cloud.call(&other, "POST", "/v1/nodes", Some(body)).await.expect(201);

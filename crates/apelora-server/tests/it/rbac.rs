@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Value, json};
 
-use crate::cloud::{Cloud, data, recorded, varied};
+use crate::cloud::{Cloud, custom_token_body, data, recorded};
 
 const OWNER: &str = "70e5e25a-2ca2-4cb1-8ae8-7d8739cee205";
 const LESSEE: &str = "f11853c7-fa9c-4db3-a477-c9d8e0dbbf13";
@@ -37,10 +37,10 @@ fn body(row: &Value) -> Value {
     let roles: Vec<_> = row["roles"].as_array().unwrap().iter().map(|role| role.as_str().unwrap()).collect();
     let user = row["persona"].as_str().unwrap();
     if row["system_scope"] == "all" {
-        return varied("system-admin", user, None, &roles);
+        return custom_token_body("system-admin", user, None, &roles);
     }
     if row["domain"].is_string() {
-        return varied("domain-admin", user, None, &roles);
+        return custom_token_body("domain-admin", user, None, &roles);
     }
     let Some(project) = row["project"].as_str() else { return recorded("unscoped") };
     let project = match project {
@@ -48,7 +48,12 @@ fn body(row: &Value) -> Value {
         "LESSEE" => LESSEE,
         _ => OTHER,
     };
-    varied("owner-a-member", user, Some((project, row["project_name"].as_str().unwrap_or("none"))), &roles)
+    custom_token_body(
+        "owner-a-member",
+        user,
+        Some((project, row["project_name"].as_str().unwrap_or("none"))),
+        &roles,
+    )
 }
 
 /// The nodes that the recorded requests use, each with a history record.
@@ -63,12 +68,12 @@ impl<'a> Fleet<'a> {
         let operator = cloud.persona("system-admin");
         let mut fleet = Self { cloud, operator, nodes: HashMap::new() };
         for name in NODES {
-            fleet.make(name).await;
+            fleet.create_node(name).await;
         }
         fleet
     }
 
-    async fn make(&mut self, name: &'static str) {
+    async fn create_node(&mut self, name: &'static str) {
         let (owner, lessee) = match name {
             "owned" => (Some(OWNER), None),
             "leased" => (Some(OWNER), Some(LESSEE)),
@@ -88,11 +93,11 @@ impl<'a> Fleet<'a> {
     }
 
     /// Restores a node after a request has changed it.
-    async fn again(&mut self, name: &'static str) {
+    async fn restore_node(&mut self, name: &'static str) {
         let path = format!("/v1/nodes/{}", self.nodes[name].0);
         let gone = self.cloud.call(&self.operator, "DELETE", &path, None).await;
         assert!([204, 404].contains(&gone.status), "{}", gone.body);
-        self.make(name).await;
+        self.create_node(name).await;
     }
 }
 
@@ -110,7 +115,7 @@ fn texts(value: &Value) -> Vec<String> {
 }
 
 /// Replays a recorded request. Returns the status and any differences from the recorded response.
-async fn judge(cloud: &Cloud, fleet: &Fleet<'_>, token: &str, row: &Value) -> (u16, Vec<String>) {
+async fn replay(cloud: &Cloud, fleet: &Fleet<'_>, token: &str, row: &Value) -> (u16, Vec<String>) {
     let name = row["node"].as_str().unwrap_or("none");
     let (node, record) = match fleet.nodes.get(name) {
         Some((node, record)) => (node.as_str(), record.as_str()),
@@ -121,19 +126,19 @@ async fn judge(cloud: &Cloud, fleet: &Fleet<'_>, token: &str, row: &Value) -> (u
     let power = json!({"target": "power on"});
     let body = if path.ends_with("/states/power") { Some(&power) } else { body };
     let method = row["method"].as_str().unwrap();
-    let answer = cloud.at("1.115", &[("X-Auth-Token", token)], method, &path, body).await;
-    let mut wrong = Vec::new();
+    let answer = cloud.call_at("1.115", &[("X-Auth-Token", token)], method, &path, body).await;
+    let mut differences = Vec::new();
     let recorded = u16::try_from(row["expected_status"].as_u64().unwrap()).unwrap();
     let deviation = deviation(row);
-    let wanted = deviation.map_or(recorded, |(status, _)| status);
-    if answer.status != wanted {
-        wrong.push(format!("{} instead of {wanted}: {}", answer.status, answer.body));
+    let expected = deviation.map_or(recorded, |(status, _)| status);
+    if answer.status != expected {
+        differences.push(format!("{} instead of {expected}: {}", answer.status, answer.body));
     } else if let (None, Some(text), 400..) = (deviation, row["faultstring"].as_str(), answer.status) {
-        let wanted = text.replace(&format!("{{{name}}}"), node);
+        let expected = text.replace(&format!("{{{name}}}"), node);
         // Long texts were cut when they were recorded.
-        let said = answer.fault();
-        if wanted.strip_suffix('…').map_or(said != wanted, |begin| !said.starts_with(begin)) {
-            wrong.push(format!("{:?} instead of {wanted:?}", answer.fault()));
+        let actual = answer.fault();
+        if expected.strip_suffix('…').map_or(actual != expected, |begin| !actual.starts_with(begin)) {
+            differences.push(format!("{:?} instead of {expected:?}", answer.fault()));
         }
     }
     if answer.status == 200 && row["visible"].is_array() {
@@ -145,25 +150,30 @@ async fn judge(cloud: &Cloud, fleet: &Fleet<'_>, token: &str, row: &Value) -> (u
             .collect();
         names.sort();
         if names != texts(&row["visible"]) {
-            wrong.push(format!("sees {names:?} instead of {}", row["visible"]));
+            differences.push(format!("sees {names:?} instead of {}", row["visible"]));
         }
     }
     match &row["redacted"] {
         Value::Array(_) if redacted(&answer.json()) != texts(&row["redacted"]) => {
-            wrong.push(format!("{:?} are redacted instead of {}", redacted(&answer.json()), row["redacted"]));
+            differences.push(format!(
+                "{:?} are redacted instead of {}",
+                redacted(&answer.json()),
+                row["redacted"]
+            ));
         }
         Value::Object(nodes) => {
             for node in answer.json()["nodes"].as_array().unwrap() {
                 let name = node["name"].as_str().unwrap();
-                let Some(wanted) = nodes.get(name) else { continue };
-                if redacted(node) != texts(wanted) {
-                    wrong.push(format!("{:?} of {name} are redacted instead of {wanted}", redacted(node)));
+                let Some(expected) = nodes.get(name) else { continue };
+                if redacted(node) != texts(expected) {
+                    differences
+                        .push(format!("{:?} of {name} are redacted instead of {expected}", redacted(node)));
                 }
             }
         }
         _ => {}
     }
-    (answer.status, wrong)
+    (answer.status, differences)
 }
 
 /// Replays the requests that were recorded with one configuration.
@@ -173,12 +183,12 @@ async fn run(cloud: &Cloud, rows: &[&Value]) -> (usize, Vec<String>) {
     let mut failed = Vec::new();
     for row in rows {
         let persona = row["persona"].as_str().unwrap();
-        let token = tokens.entry(persona.to_owned()).or_insert_with(|| cloud.know(body(row))).clone();
-        let (status, wrong) = judge(cloud, &fleet, &token, row).await;
-        failed.extend(wrong.iter().map(|wrong| format!("{wrong}: {row}")));
+        let token = tokens.entry(persona.to_owned()).or_insert_with(|| cloud.issue_token(body(row))).clone();
+        let (status, differences) = replay(cloud, &fleet, &token, row).await;
+        failed.extend(differences.iter().map(|difference| format!("{difference}: {row}")));
         let changed = row["method"] != "GET" && (200..300).contains(&status);
         if let Some(name) = NODES.iter().find(|name| changed && row["node"] == **name) {
-            fleet.again(name).await;
+            fleet.restore_node(name).await;
         }
     }
     (rows.len(), failed)
@@ -204,10 +214,10 @@ async fn contract_rbac_matrix() {
             },
         )
         .await;
-        let (rows, wrong) = run(&cloud, rows).await;
-        println!("{rows} rows with {config}, {} differ", wrong.len());
+        let (rows, differences) = run(&cloud, rows).await;
+        println!("{rows} rows with {config}, {} differ", differences.len());
         cloud.lab.stop().await;
-        (rows, wrong)
+        (rows, differences)
     });
     let (ran, failed): (Vec<_>, Vec<_>) = futures_util::future::join_all(runs).await.into_iter().unzip();
     let (ran, failed) = (ran.into_iter().sum::<usize>(), failed.concat());

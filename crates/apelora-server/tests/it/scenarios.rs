@@ -50,7 +50,7 @@ async fn scenario_1_a_typed_hold() {
         assert!(entry["asserted_at"].as_str().unwrap().ends_with("+00:00"));
         assert_eq!(lab.get(&format!("/v1/nodes/myNode/maintenance/{uuid}")).await, entry, "{engine}");
         // A client of an older version sees the flag and a reason made from the entry.
-        let old = lab.at("1.1", "GET", &format!("/v1/nodes/{node}"), None).await.expect(200).json();
+        let old = lab.call_at("1.1", "GET", &format!("/v1/nodes/{node}"), None).await.expect(200).json();
         assert_eq!(old["maintenance"], true, "{engine}");
         assert_eq!(old["maintenance_reason"], format!("hardware_failure: {REASON}"), "{engine}");
     }
@@ -130,15 +130,19 @@ async fn scenario_7_legacy_automation_at_every_version() {
         let node = lab.node("myNode").await;
         for version in ["1.1", "1.31", "1.78", "1.115"] {
             let path = format!("/v1/nodes/{node}/maintenance");
-            let put =
-                lab.at(version, "PUT", &path, Some(json!({"reason": "rebalancing rack"}))).await.expect(202);
+            let put = lab
+                .call_at(version, "PUT", &path, Some(json!({"reason": "rebalancing rack"})))
+                .await
+                .expect(202);
             assert_eq!(put.body, "");
-            let read = lab.at(version, "GET", &format!("/v1/nodes/{node}"), None).await.expect(200).json();
+            let read =
+                lab.call_at(version, "GET", &format!("/v1/nodes/{node}"), None).await.expect(200).json();
             assert_eq!(read["maintenance"], true, "{engine}");
             assert_eq!(read["maintenance_reason"], "rebalancing rack", "{engine}");
-            let delete = lab.at(version, "DELETE", &path, None).await.expect(202);
+            let delete = lab.call_at(version, "DELETE", &path, None).await.expect(202);
             assert_eq!(delete.body, "");
-            let read = lab.at(version, "GET", &format!("/v1/nodes/{node}"), None).await.expect(200).json();
+            let read =
+                lab.call_at(version, "GET", &format!("/v1/nodes/{node}"), None).await.expect(200).json();
             assert_eq!(read["maintenance"], false, "{engine}");
             assert!(read["maintenance_reason"].is_null(), "{engine}");
         }

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::client::{self, Answer};
-use crate::cloud::{Cloud, project, user, varied};
+use crate::client::{self, HttpResponse};
+use crate::cloud::{Cloud, custom_token_body, project, user};
 
 const PATH: &str = "/v1/nodes/myNode/maintenance";
 
@@ -27,11 +27,16 @@ impl People {
         let roles = ["admin", "manager", "member", "reader"];
         let people = Self {
             operator: cloud.persona("system-admin"),
-            operator2: cloud.know(varied("system-admin", "operator2", None, &roles)),
+            operator2: cloud.issue_token(custom_token_body("system-admin", "operator2", None, &roles)),
             owner: cloud.persona("owner-a-member"),
             owner2: cloud.persona("owner-a-member2"),
             lessee_a: cloud.persona("lessee-a-admin"),
-            lessee_b: cloud.know(varied("lessee-a-admin", "lessee-b", Some((LESSEE_B, "lessee-b")), &roles)),
+            lessee_b: cloud.issue_token(custom_token_body(
+                "lessee-a-admin",
+                "lessee-b",
+                Some((LESSEE_B, "lessee-b")),
+                &roles,
+            )),
             outsider: cloud.persona("outsider-member"),
             cloud,
         };
@@ -40,17 +45,17 @@ impl People {
         people
     }
 
-    async fn add(&self, who: &str, kind: &str) -> Answer {
-        self.cloud.call(who, "POST", PATH, Some(json!({"type": kind, "reason": "r"}))).await
+    async fn add(&self, token: &str, kind: &str) -> HttpResponse {
+        self.cloud.call(token, "POST", PATH, Some(json!({"type": kind, "reason": "r"}))).await
     }
 
-    async fn release(&self, who: &str, entry: &Value) -> Answer {
+    async fn release(&self, token: &str, entry: &Value) -> HttpResponse {
         let path = format!("{PATH}/{}", entry["uuid"].as_str().unwrap());
-        self.cloud.call(who, "DELETE", &path, None).await
+        self.cloud.call(token, "DELETE", &path, None).await
     }
 
-    async fn entries(&self, who: &str) -> Vec<Value> {
-        let listed = self.cloud.call(who, "GET", PATH, None).await.expect(200).json();
+    async fn entries(&self, token: &str) -> Vec<Value> {
+        let listed = self.cloud.call(token, "GET", PATH, None).await.expect(200).json();
         listed["maintenance"].as_array().unwrap().clone()
     }
 
@@ -69,15 +74,15 @@ async fn a_release_check_answers_as_the_release_would_and_changes_nothing() {
     let people = People::new().await;
     let check = "/apelora/v1/nodes/myNode/release-check";
     // This endpoint accepts node names even without a version header.
-    let ask = async |who: &str| {
-        client::send(people.cloud.lab.address, "GET", check, &[("X-Auth-Token", who)], None).await
+    let ask = async |token: &str| {
+        client::send(people.cloud.lab.address, "GET", check, &[("X-Auth-Token", token)], None).await
     };
     ask(&people.lessee_a).await.expect(204);
     people.add(&people.lessee_a, "operator_hold").await.expect(201);
     ask(&people.lessee_a).await.expect(204);
     people.add(&people.operator, "hardware_failure").await.expect(201);
-    for who in [&people.lessee_a, &people.owner, &people.outsider] {
-        let (asked, released) = (ask(who).await, people.cloud.call(who, "DELETE", PATH, None).await);
+    for token in [&people.lessee_a, &people.owner, &people.outsider] {
+        let (asked, released) = (ask(token).await, people.cloud.call(token, "DELETE", PATH, None).await);
         assert_eq!((asked.status, asked.body), (released.status, released.body));
     }
     ask(&people.operator).await.expect(204);
@@ -101,7 +106,7 @@ async fn scenario_5_scoped_holds_and_denials() {
     // Nothing was released. A client with an older microversion is refused with the same message.
     let old = people
         .cloud
-        .at("1.115", &[("X-Auth-Token", &people.lessee_a)], "DELETE", PATH, None)
+        .call_at("1.115", &[("X-Auth-Token", &people.lessee_a)], "DELETE", PATH, None)
         .await
         .expect(403);
     assert_eq!(old.fault(), refused);
@@ -141,7 +146,7 @@ async fn scenario_6_holds_across_a_lease_change() {
     // A reader with the same scope sees which project created the entry.
     assert_eq!(people.entries(&people.lessee_b).await[0]["asserted_by_project"], lessee_a.as_str());
     // The list of all entries shows the stale hold to the operator, the owner and the new lessee.
-    for (who, sees) in [
+    for (token, sees) in [
         (&people.operator, true),
         (&people.owner, true),
         (&people.lessee_b, true),
@@ -149,7 +154,7 @@ async fn scenario_6_holds_across_a_lease_change() {
         (&people.outsider, false),
     ] {
         let path = "/apelora/v1/maintenance?stale=true";
-        let listed = people.cloud.call(who, "GET", path, None).await.expect(200).json();
+        let listed = people.cloud.call(token, "GET", path, None).await.expect(200).json();
         let found = listed["maintenance"].as_array().unwrap();
         assert_eq!(found.len(), usize::from(sees));
         assert!(found.iter().all(|placed| placed["entry"]["uuid"] == id(&hold) && placed["stale"] == true));
@@ -252,7 +257,7 @@ async fn history_never_shows_an_operator_to_those_below() {
     let (owner, lessee) = (cloud.persona("owner-a-member"), cloud.persona("lessee-a-admin"));
     cloud.node(&operator, "myNode", Some(&project("owner-a-member")), Some(&project("lessee-a-admin"))).await;
     let people = [("system", &operator), ("owner", &owner), ("lessee", &lessee)];
-    let rank = |who: usize| 2 - who;
+    let rank = |person: usize| 2 - person;
     // Test every pair of users in which the second may release the first one's hold.
     let mut expected = Vec::new();
     for (asserter, (_, token)) in people.iter().enumerate() {
@@ -349,7 +354,7 @@ async fn unknown_entries_and_those_of_other_nodes() {
     cloud.node(&people.operator, "other", Some(&project("owner-a-member")), None).await;
     let hold = people.add(&people.owner, "operator_hold").await.expect(201).json();
     let nothing = "00000000-0000-4000-8000-000000000001";
-    for (who, path, status) in [
+    for (token, path, status) in [
         (&people.owner, format!("/v1/nodes/other/maintenance/{}", id(&hold)), 404),
         (&people.owner, format!("{PATH}/{nothing}"), 404),
         (&people.owner, format!("{PATH}/nonsense"), 404),
@@ -358,9 +363,9 @@ async fn unknown_entries_and_those_of_other_nodes() {
         (&people.outsider, format!("{PATH}/{nothing}"), 404),
     ] {
         for method in ["GET", "DELETE"] {
-            let answer = cloud.call(who, method, &path, None).await.expect(status);
+            let answer = cloud.call(token, method, &path, None).await.expect(status);
             let hidden = answer.fault() == "Node myNode could not be found.";
-            assert_eq!(hidden, who == &people.outsider, "{}", answer.body);
+            assert_eq!(hidden, token == &people.outsider, "{}", answer.body);
         }
     }
 }

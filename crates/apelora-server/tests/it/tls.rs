@@ -12,19 +12,19 @@ use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::client::Answer;
+use crate::client::HttpResponse;
 use crate::lab::{self, Lab};
 
 /// Writes a certificate for `localhost` and its key. Returns the certificate.
-fn certificate(files: &TlsFiles) -> CertificateDer<'static> {
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    std::fs::write(&files.key, made.signing_key.serialize_pem()).unwrap();
-    std::fs::write(&files.cert, made.cert.pem()).unwrap();
-    made.cert.der().clone()
+fn write_certificate(files: &TlsFiles) -> CertificateDer<'static> {
+    let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    std::fs::write(&files.key, generated.signing_key.serialize_pem()).unwrap();
+    std::fs::write(&files.cert, generated.cert.pem()).unwrap();
+    generated.cert.der().clone()
 }
 
 /// Requests the root document, trusting only the certificate `trusted`.
-async fn ask(lab: &Lab, trusted: &CertificateDer<'static>) -> Option<Answer> {
+async fn get_root(lab: &Lab, trusted: &CertificateDer<'static>) -> Option<HttpResponse> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
@@ -39,7 +39,7 @@ async fn ask(lab: &Lab, trusted: &CertificateDer<'static>) -> Option<Answer> {
     let mut bytes = Vec::new();
     // The connection may end without a TLS close message.
     let _ = stream.read_to_end(&mut bytes).await;
-    Answer::read(&bytes)
+    HttpResponse::parse(&bytes)
 }
 
 fn files(folder: &Path) -> TlsFiles {
@@ -50,26 +50,26 @@ fn files(folder: &Path) -> TlsFiles {
 async fn https_with_a_certificate_that_is_replaced_while_it_runs() {
     let folder = tempfile::tempdir().unwrap();
     let files = files(folder.path());
-    let first = certificate(&files);
+    let first = write_certificate(&files);
     let lab = Lab::configured(|config| {
         config.tls = Some(files.clone());
         config.limits.reload_interval = Duration::from_millis(5);
     })
     .await;
-    let answer = ask(&lab, &first).await.unwrap().expect(200);
+    let answer = get_root(&lab, &first).await.unwrap().expect(200);
     assert_eq!(answer.json()["versions"][0]["links"][0]["href"], "https://localhost:1/v1/");
     // Plain HTTP gets no answer.
     assert!(crate::client::raw_then_close(lab.address, b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").await.is_none());
-    let second = certificate(&files);
-    while ask(&lab, &second).await.is_none() {
+    let second = write_certificate(&files);
+    while get_root(&lab, &second).await.is_none() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(ask(&lab, &first).await.is_none());
+    assert!(get_root(&lab, &first).await.is_none());
     // If the new certificate is invalid, the previous one stays in use.
     std::fs::write(&files.cert, "no certificate").unwrap();
     for _ in 0..10 {
         tokio::time::sleep(Duration::from_millis(5)).await;
-        ask(&lab, &second).await.unwrap().expect(200);
+        get_root(&lab, &second).await.unwrap().expect(200);
     }
 }
 
@@ -81,14 +81,14 @@ async fn what_cannot_be_used_stops_the_start_and_is_named() {
     let start = async || {
         let mut config = ServerConfig::new("127.0.0.1:0".parse().unwrap(), "me");
         config.tls = Some(files.clone());
-        Server::bind(config, store.clone(), lab::sources()).await.map(|_| ()).map_err(|e| e.to_string())
+        Server::bind(config, store.clone(), lab::clock_and_ids()).await.map(|_| ()).map_err(|e| e.to_string())
     };
     assert!(start().await.unwrap_err().starts_with("tls_cert: cannot use "));
-    certificate(&files);
+    write_certificate(&files);
     std::fs::write(&files.key, "").unwrap();
     assert!(start().await.unwrap_err().starts_with("tls_key: cannot use "));
     std::fs::write(&files.cert, "").unwrap();
     assert!(start().await.unwrap_err().contains("it holds no certificate"));
-    certificate(&files);
+    write_certificate(&files);
     start().await.unwrap();
 }

@@ -6,8 +6,8 @@ use apelora_lab::keystone::KeystoneCall;
 use apelora_lab::redfish::{FullResponse, HttpReply};
 use serde_json::{Value, json};
 
-use crate::client::{self, Answer};
-use crate::cloud::{Cloud, project, recorded, user, varied};
+use crate::client::{self, HttpResponse};
+use crate::cloud::{Cloud, custom_token_body, project, recorded, user};
 
 /// Headers with which a client might try to impersonate another user.
 const FORGED: [(&str, &str); 9] = [
@@ -22,13 +22,13 @@ const FORGED: [(&str, &str); 9] = [
     ("X-Identity-Status", "Confirmed"),
 ];
 
-fn names(answer: &Answer) -> Vec<String> {
+fn names(answer: &HttpResponse) -> Vec<String> {
     let nodes = answer.json()["nodes"].as_array().unwrap().clone();
     nodes.iter().map(|node| node["name"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
 #[track_caller]
-fn is_challenge(answer: &Answer, url: &str) {
+fn assert_challenge(answer: &HttpResponse, url: &str) {
     assert_eq!(answer.status, 401, "{}", answer.body);
     assert_eq!(answer.header("www-authenticate"), Some(format!("Keystone uri=\"{url}\"").as_str()));
     assert_eq!(
@@ -62,12 +62,12 @@ async fn without_a_token_that_counts_there_is_a_challenge() {
         FORGED.to_vec(),
     ] {
         let answer = cloud.send(&headers, "GET", "/v1/nodes", None).await;
-        is_challenge(&answer, &cloud.url);
+        assert_challenge(&answer, &cloud.url);
         assert!(!answer.body.contains("garbage"));
     }
     // Authentication fails before the route or the body is checked.
     for (method, path) in [("GET", "/nope"), ("POST", "/v1/nodes"), ("GET", "/apelora/v1/maintenance")] {
-        is_challenge(&cloud.send(&[], method, path, None).await, &cloud.url);
+        assert_challenge(&cloud.send(&[], method, path, None).await, &cloud.url);
     }
     for headers in [
         vec![("X-Auth-Token", good.as_str())],
@@ -96,7 +96,7 @@ async fn the_documents_are_open_to_all_and_nothing_else_is() {
     for path in
         ["/v1/nodes", "/nodes", "/v1/heartbeat/ABC", "/v1%2F", "/v1/nodes/..%2f..%2fv1", "/v1/drivers"]
     {
-        is_challenge(&cloud.send(&[], "GET", path, None).await, &cloud.url);
+        assert_challenge(&cloud.send(&[], "GET", path, None).await, &cloud.url);
     }
     // Ironic's agent endpoints need no token. Apelora does not implement them.
     for path in ["/v1/lookup", "/v1/heartbeat/abc"] {
@@ -136,7 +136,7 @@ async fn a_service_token_gives_the_user_neither_scope_nor_role() {
     let outsider = cloud.persona("outsider-member");
     let services = [
         cloud.persona("system-service"),
-        cloud.know(varied("system-admin", "s", None, &["admin", "service"])),
+        cloud.issue_token(custom_token_body("system-admin", "s", None, &["admin", "service"])),
     ];
     for service in &services {
         let headers = [("X-Auth-Token", outsider.as_str()), ("X-Service-Token", service.as_str())];
@@ -154,7 +154,7 @@ async fn a_service_token_gives_the_user_neither_scope_nor_role() {
     // A service token is rejected if it does not belong to a service account.
     let reader = cloud.persona("system-reader");
     let headers = [("X-Auth-Token", member.as_str()), ("X-Service-Token", reader.as_str())];
-    is_challenge(&cloud.send(&headers, "GET", "/v1/nodes", None).await, &cloud.url);
+    assert_challenge(&cloud.send(&headers, "GET", "/v1/nodes", None).await, &cloud.url);
 }
 
 #[tokio::test]
@@ -164,13 +164,24 @@ async fn roles_are_compared_without_regard_to_case_and_projects_with_it() {
     cloud.node(&operator, "n1", Some("ProjectA"), None).await;
     cloud.node(&operator, "unowned", None, None).await;
     cloud.node(&operator, "none", Some("None"), None).await;
-    let shouting = cloud.know(varied("owner-a-member", "u", Some(("ProjectA", "a")), &["MEMBER", "Reader"]));
+    let shouting = cloud.issue_token(custom_token_body(
+        "owner-a-member",
+        "u",
+        Some(("ProjectA", "a")),
+        &["MEMBER", "Reader"],
+    ));
     let new = || Some(json!({"type": "operator_hold"}));
     cloud.call(&shouting, "POST", "/v1/nodes/n1/maintenance", new()).await.expect(201);
-    let other = cloud.know(varied("owner-a-member", "u", Some(("projecta", "a")), &["member", "reader"]));
+    let other = cloud.issue_token(custom_token_body(
+        "owner-a-member",
+        "u",
+        Some(("projecta", "a")),
+        &["member", "reader"],
+    ));
     cloud.call(&other, "GET", "/v1/nodes/n1", None).await.expect(404);
     // A caller without a project never counts as the owner, not even of unowned nodes, whatever the roles.
-    let unscoped = cloud.know(varied("unscoped", "u", None, &["admin", "member", "reader"]));
+    let unscoped =
+        cloud.issue_token(custom_token_body("unscoped", "u", None, &["admin", "member", "reader"]));
     for node in ["unowned", "none", "n1"] {
         let path = format!("/v1/nodes/{node}/maintenance");
         for (method, body) in [("POST", new()), ("PUT", None), ("DELETE", None)] {
@@ -178,7 +189,12 @@ async fn roles_are_compared_without_regard_to_case_and_projects_with_it() {
         }
     }
     // Policy rules render null as `None`. A project with that id must not gain authority from this.
-    let none = cloud.know(varied("owner-a-member", "u", Some(("None", "a")), &["member", "reader"]));
+    let none = cloud.issue_token(custom_token_body(
+        "owner-a-member",
+        "u",
+        Some(("None", "a")),
+        &["member", "reader"],
+    ));
     let refused = cloud.call(&none, "POST", "/v1/nodes/unowned/maintenance", new()).await.expect(403);
     assert!(refused.fault().starts_with("Cannot add a maintenance entry"), "{}", refused.body);
     let entry = cloud.call(&none, "POST", "/v1/nodes/none/maintenance", new()).await.expect(201).json();
@@ -190,8 +206,12 @@ async fn names_of_the_service_itself_let_nobody_in() {
     let cloud = Cloud::start().await;
     let long = "u".repeat(256);
     for id in ["conductor", "migration", "noauth", long.as_str()] {
-        let token = cloud.know(varied("system-admin", id, None, &["admin", "member", "reader"]));
-        is_challenge(&cloud.send(&[("X-Auth-Token", &token)], "GET", "/v1/nodes", None).await, &cloud.url);
+        let token =
+            cloud.issue_token(custom_token_body("system-admin", id, None, &["admin", "member", "reader"]));
+        assert_challenge(
+            &cloud.send(&[("X-Auth-Token", &token)], "GET", "/v1/nodes", None).await,
+            &cloud.url,
+        );
     }
 }
 
@@ -230,11 +250,11 @@ async fn without_a_decision_the_answer_is_503_and_the_next_one_a_decision() {
         keystone.set_instead(KeystoneCall::Validate, None);
         cloud.call(&token, "GET", "/v1/nodes", None).await.expect(200);
     }
-    let figures = client::send(cloud.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
-    let line = figures
+    let metrics = client::send(cloud.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+    let line = metrics
         .lines()
         .find(|line| line.starts_with("apelora_auth_undecided_total{why=\"keystone_unavailable\"}"));
-    assert!(line.is_some_and(|line| !line.ends_with(" 0")), "{figures}");
+    assert!(line.is_some_and(|line| !line.ends_with(" 0")), "{metrics}");
 }
 
 #[tokio::test]
@@ -247,7 +267,7 @@ async fn access_rules_are_about_the_path_that_is_served() {
     body["token"]["project"]["id"] = Value::from(owner);
     body["token"]["application_credential"]["access_rules"] =
         json!([{"service": "baremetal", "method": "GET", "path": "/v1/nodes/*"}]);
-    let token = cloud.know(body);
+    let token = cloud.issue_token(body);
     let headers = [("X-Auth-Token", token.as_str())];
     for path in ["/v1/nodes/n1", "/v1/nodes/n%31"] {
         cloud.send(&headers, "GET", path, None).await.expect(200);
@@ -260,6 +280,6 @@ async fn access_rules_are_about_the_path_that_is_served() {
         ("GET", "/nodes/n1"),
         ("DELETE", "/v1/nodes/n1"),
     ] {
-        is_challenge(&cloud.send(&headers, method, path, None).await, &cloud.url);
+        assert_challenge(&cloud.send(&headers, method, path, None).await, &cloud.url);
     }
 }

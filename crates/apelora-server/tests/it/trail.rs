@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::lab::{Lab, engines};
 
 const AUDIT: &str = "/apelora/v1/audit";
 
 /// Inserts audit rows of every kind, spread over a year.
-async fn fill(engine: &str, lab: &Lab, rows: u32) {
+async fn seed_audit(engine: &str, lab: &Lab, rows: u32) {
     let user = if engine == "MariaDB" { "`user`" } else { "\"user\"" };
     let rows: Vec<u32> = (0..rows).collect();
     for chunk in rows.chunks(1_000) {
@@ -56,7 +56,7 @@ async fn all(lab: &Lab, query: &str) -> Vec<Value> {
 #[tokio::test]
 async fn ten_thousand_rows_are_read_whole_in_both_orders() {
     for (engine, lab) in engines().await {
-        fill(engine, &lab, 10_001).await;
+        seed_audit(engine, &lab, 10_001).await;
         let oldest = all(&lab, "").await;
         assert_eq!(oldest.len(), 10_001, "{engine}");
         let seqs: Vec<i64> = oldest.iter().map(|row| row["seq"].as_i64().unwrap()).collect();
@@ -114,21 +114,21 @@ async fn rows_are_found_by_the_node_they_are_about() {
     }
 }
 
-async fn asked(lab: &Lab, query: &str, accept: &str) -> Answer {
+async fn get_accepting(lab: &Lab, query: &str, accept: &str) -> HttpResponse {
     client::send(lab.address, "GET", &format!("{AUDIT}{query}"), &[("Accept", accept)], None).await
 }
 
 #[tokio::test]
 async fn a_page_comes_in_the_form_that_is_wanted() {
     let lab = Lab::sqlite().await;
-    fill("SQLite", &lab, 5).await;
+    seed_audit("SQLite", &lab, 5).await;
     let json = lab.get(&format!("{AUDIT}?limit=3")).await;
     for (query, accept) in [
         ("?limit=3&format=jsonl", "*/*"),
         ("?limit=3", "application/jsonl"),
         ("?limit=3", "application/x-ndjson"),
     ] {
-        let lines = asked(&lab, query, accept).await.expect(200);
+        let lines = get_accepting(&lab, query, accept).await.expect(200);
         assert_eq!(lines.header("content-type"), Some("application/jsonl"));
         let read: Vec<Value> = lines.body.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert_eq!(read, *rows(&json), "{query}");
@@ -138,7 +138,7 @@ async fn a_page_comes_in_the_form_that_is_wanted() {
     for (query, accept) in
         [("?limit=3&format=csv", "application/json"), ("?limit=3", "text/csv, application/json;q=0.9")]
     {
-        let csv = asked(&lab, query, accept).await.expect(200);
+        let csv = get_accepting(&lab, query, accept).await.expect(200);
         assert!(csv.header("content-type").unwrap().starts_with("text/csv"), "{query}");
         let lines: Vec<_> = csv.body.split("\r\n").collect();
         assert_eq!(lines.len(), 5, "{}", csv.body);
@@ -151,10 +151,10 @@ async fn a_page_comes_in_the_form_that_is_wanted() {
         assert!(csv.header("link").is_some());
     }
     // The last page has no link to a next page.
-    let last = asked(&lab, "?limit=3&marker=3", "text/csv").await.expect(200);
+    let last = get_accepting(&lab, "?limit=3&marker=3", "text/csv").await.expect(200);
     assert_eq!(last.header("link"), None);
-    asked(&lab, "", "text/html").await.expect(406);
-    asked(&lab, "?format=xml", "*/*").await.expect(400);
+    get_accepting(&lab, "", "text/html").await.expect(406);
+    get_accepting(&lab, "?format=xml", "*/*").await.expect(400);
     // Other endpoints still offer only JSON.
     let other =
         client::send(lab.address, "GET", "/apelora/v1/members", &[("Accept", "text/csv")], None).await;
@@ -174,13 +174,13 @@ async fn no_text_of_others_breaks_out_of_its_cell() {
         ))
         .await;
     }
-    let lines = asked(&lab, "", "application/jsonl").await.expect(200).body;
+    let lines = get_accepting(&lab, "", "application/jsonl").await.expect(200).body;
     assert_eq!(lines.lines().count(), hostile.len());
     assert!(lines.is_ascii() && !lines.contains('\u{1b}'), "escaped in JSON");
     for (line, text) in lines.lines().zip(hostile) {
         assert_eq!(serde_json::from_str::<Value>(line).unwrap()["summary"], text);
     }
-    let csv = asked(&lab, "", "text/csv").await.expect(200).body;
+    let csv = get_accepting(&lab, "", "text/csv").await.expect(200).body;
     // Split the text into cells as a CSV parser would.
     let mut cells = Vec::new();
     let (mut cell, mut quoted) = (String::new(), false);

@@ -148,7 +148,7 @@ async fn below_its_version_the_typed_api_does_not_exist() {
             ("DELETE", format!("{PATH}/{entry}")),
         ] {
             let body = (method == "POST").then(|| json!({"type": "operator_hold"}));
-            let refused = lab.at(version, method, &path, body).await.expect(404);
+            let refused = lab.call_at(version, method, &path, body).await.expect(404);
             assert_eq!(refused.fault(), "Resource could not be found.");
         }
     }
@@ -166,7 +166,7 @@ async fn a_pinned_server_neither_offers_nor_serves_it() {
     let root = lab.call("GET", "/", None).await.expect(200);
     assert_eq!(root.header("x-openstack-ironic-api-maximum-version"), Some("1.115"));
     assert_eq!(root.json()["default_version"]["version"], "1.115");
-    lab.at("1.116", "GET", PATH, None).await.expect(406);
+    lab.call_at("1.116", "GET", PATH, None).await.expect(406);
     lab.call("GET", PATH, None).await.expect(404);
     lab.call("DELETE", PATH, None).await.expect(202);
 }

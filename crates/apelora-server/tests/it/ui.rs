@@ -6,11 +6,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::cloud::{Cloud, project};
+use crate::fake_worker::{FakeWorker, report};
 use crate::goldens::user_line;
 use crate::lab::Lab;
-use crate::night::{FakeWorker, report};
 
 /// The header that Chromium sends when a user navigates to a page.
 const BROWSER: (&str, &str) = (
@@ -21,12 +21,12 @@ const BROWSER: (&str, &str) = (
 /// A member name that pages must escape, both in text and in URLs.
 const HOSTILE: &str = "<b>s9/\"?&";
 
-async fn open(lab: &Lab, path: &str) -> Answer {
+async fn open(lab: &Lab, path: &str) -> HttpResponse {
     client::send(lab.address, "GET", path, &[BROWSER], None).await
 }
 
 #[track_caller]
-fn is_page(answer: &Answer, status: u16, title: &str) {
+fn assert_page(answer: &HttpResponse, status: u16, title: &str) {
     assert_eq!(answer.status, status, "{}", answer.body);
     assert_eq!(answer.header("content-type"), Some("text/html; charset=utf-8"));
     let policy = answer.header("content-security-policy").unwrap();
@@ -37,12 +37,12 @@ fn is_page(answer: &Answer, status: u16, title: &str) {
 }
 
 async fn cluster(store: &apelora_store::Store) -> FakeWorker {
-    let night = FakeWorker::begin(store).await;
-    night.see(&["s1", "s2", "s3", HOSTILE], &ObservedMember::Online(OnlineDetails::default())).await;
-    night.see(&["s2"], &ObservedMember::Away(None)).await;
+    let worker = FakeWorker::start(store).await;
+    worker.observe(&["s1", "s2", "s3", HOSTILE], &ObservedMember::Online(OnlineDetails::default())).await;
+    worker.observe(&["s2"], &ObservedMember::Away(None)).await;
     let members = [("s1", "Online"), ("s2", "Offline"), ("s3", "Online"), (HOSTILE, "Online")];
-    night.publish(&report(&members)).await;
-    night
+    worker.publish(&report(&members)).await;
+    worker
 }
 
 #[tokio::test]
@@ -53,11 +53,11 @@ async fn pages_show_what_the_api_knows() {
     lab.entry("rack1-n1", "hardware_failure", "disk <3>").await;
 
     let page = open(&lab, "/ui/").await;
-    is_page(&page, 200, "s2 failed and is being switched off. Nothing is needed from you.");
+    assert_page(&page, 200, "s2 failed and is being switched off. Nothing is needed from you.");
     let address = "/ui/servers/%3Cb%3Es9%2F%22%3F%26";
     assert!(page.body.contains(address) && !page.body.contains("<b>s9"), "{}", page.body);
-    is_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; runs.");
-    is_page(&open(&lab, "/ui/servers/s2").await, 200, "s2 failed and is being switched off.");
+    assert_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; runs.");
+    assert_page(&open(&lab, "/ui/servers/s2").await, 200, "s2 failed and is being switched off.");
     for (path, title) in [
         ("/ui/holds", "1 node is out of service."),
         ("/ui/holds?text=disk&type=hardware_failure&days=", "1 node is out of service."),
@@ -69,7 +69,7 @@ async fn pages_show_what_the_api_knows() {
         ("/ui/api", "The API, for programs"),
     ] {
         let page = open(&lab, path).await;
-        is_page(&page, 200, title);
+        assert_page(&page, 200, title);
         assert!(page.body.contains("rack1-n1") != matches!(path, "/ui/settings" | "/ui/api"), "{path}");
         assert!(!page.body.contains("disk <3>"), "{path}");
     }
@@ -79,11 +79,11 @@ async fn pages_show_what_the_api_knows() {
         ("/ui/nope/nope", 404, "There is nothing here."),
         ("/ui/audit?from=yesterday", 400, "The address is not valid."),
     ] {
-        is_page(&open(&lab, path).await, status, title);
+        assert_page(&open(&lab, path).await, status, title);
     }
     let own = [BROWSER, ("Sec-Fetch-Site", "same-origin")];
     let posted = client::send(lab.address, "POST", "/ui/", &own, None).await;
-    is_page(&posted, 405, "This page has no form.");
+    assert_page(&posted, 405, "This page has no form.");
     assert_eq!(posted.header("allow"), Some("GET, HEAD"));
     for (path, kind) in
         [("/ui/style.css", "text/css"), ("/ui/live.js", "text/javascript"), ("/ui/icon.svg", "image/svg+xml")]
@@ -98,8 +98,8 @@ async fn pages_show_what_the_api_knows() {
 async fn the_last_day_is_shown_as_lanes() {
     let lab = Lab::sqlite().await;
     assert!(!open(&lab, "/ui/").await.body.contains("Last 24 hours"));
-    let night = cluster(&lab.store).await;
-    night
+    let worker = cluster(&lab.store).await;
+    worker
         .publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online"), (HOSTILE, "Online")]))
         .await;
     let states = async |query: &str| lab.get(&format!("/apelora/v1/member-states{query}")).await;
@@ -110,7 +110,7 @@ async fn the_last_day_is_shown_as_lanes() {
     lab.call("GET", "/apelora/v1/member-states?member=", None).await.expect(400);
     for (path, lanes) in [("/ui/", 4), ("/ui/servers/s2", 1), ("/ui/servers/%3Cb%3Es9%2F%22%3F%26", 1)] {
         let page = open(&lab, path).await;
-        is_page(&page, 200, "");
+        assert_page(&page, 200, "");
         assert_eq!(page.body.matches("<svg ").count(), lanes, "{path}: {}", page.body);
     }
 }
@@ -129,7 +129,7 @@ async fn holds_are_searched_beyond_the_first_page_of_the_api() {
     )
     .await;
     let page = open(&lab, "/ui/holds").await;
-    is_page(&page, 200, "2100 nodes are out of service.");
+    assert_page(&page, 200, "2100 nodes are out of service.");
     assert!(page.body.contains(">node-2100</a>") && !page.body.contains(">node-1</a>"));
     let found = open(&lab, "/ui/holds?text=node-2099").await;
     assert!(found.body.contains(">node-2099</a>") && !found.body.contains(">node-2100</a>"));
@@ -159,7 +159,7 @@ async fn without_authentication_foreign_sites_can_neither_read_nor_change() {
     };
     // Another site's name that resolves to this machine (DNS rebinding).
     let foreign = format!("Host: site.example:{port}\r\n");
-    is_page(&get("/ui/", &foreign).await, 403, "You may not see this.");
+    assert_page(&get("/ui/", &foreign).await, 403, "You may not see this.");
     for path in ["/v1/nodes", "/apelora/v1/members", "/apelora/v1/audit?format=csv", "/v1"] {
         let refused = get(path, &foreign).await.expect(403);
         let cached = refused.header("cache-control");
@@ -170,7 +170,7 @@ async fn without_authentication_foreign_sites_can_neither_read_nor_change() {
             get(path, &host).await.expect(200);
         }
     }
-    is_page(&get("/ui/", "Host: localhost\r\n").await, 200, "No server is known yet.");
+    assert_page(&get("/ui/", "Host: localhost\r\n").await, 200, "No server is known yet.");
 
     lab.node("n1").await;
     let own = format!("http://{}", lab.address);
@@ -199,12 +199,12 @@ async fn browsers_ask_for_the_password() {
     std::fs::write(&user_file, user_line("alice", "wonder")).unwrap();
     let lab = Lab::configured(|config| config.auth = AuthStrategy::HttpBasic { user_file }).await;
     let asked = open(&lab, "/ui/").await;
-    is_page(&asked, 401, "You are not logged in.");
+    assert_page(&asked, 401, "You are not logged in.");
     assert!(asked.header("www-authenticate").unwrap().starts_with("Basic "));
     let credentials = format!("Basic {}", STANDARD.encode("alice:wonder"));
     let known = [BROWSER, ("Authorization", credentials.as_str())];
     let page = client::send(lab.address, "GET", "/ui/", &known, None).await;
-    is_page(&page, 200, "No server is known yet.");
+    assert_page(&page, 200, "No server is known yet.");
     assert!(page.body.contains(">alice<"), "{}", page.body);
     // Browsers attach Basic credentials to cross-site requests too.
     let foreign = [("Authorization", credentials.as_str()), ("Origin", "https://site.example")];
@@ -226,7 +226,7 @@ async fn pages_show_what_policy_lets_the_reader_see() {
         let token = cloud.persona(persona);
         cloud.send(&[BROWSER, ("X-Auth-Token", &token)], "GET", path, None).await
     };
-    is_page(&open("system-reader", "/ui/").await, 200, "s2 failed and is being switched off.");
+    assert_page(&open("system-reader", "/ui/").await, 200, "s2 failed and is being switched off.");
     let all = open("system-reader", "/ui/holds").await;
     assert!(all.body.contains(">own</a>") && all.body.contains(">foreign</a>"), "{}", all.body);
 
@@ -234,19 +234,19 @@ async fn pages_show_what_policy_lets_the_reader_see() {
     let led = open("owner-a-member", "/ui/").await.expect(303);
     assert_eq!(led.header("location"), Some("/ui/holds"));
     let holds = open("owner-a-member", "/ui/holds").await;
-    is_page(&holds, 200, "1 node is out of service.");
+    assert_page(&holds, 200, "1 node is out of service.");
     assert!(holds.body.contains(">own</a>") && !holds.body.contains("foreign"), "{}", holds.body);
     assert!(!holds.body.contains("href=\"/ui/audit\"") && !holds.body.contains("href=\"/ui/settings\""));
-    is_page(
+    assert_page(
         &open("owner-a-member", "/ui/nodes/own").await,
         200,
         "own is out of service. You cannot release it.",
     );
-    is_page(&open("owner-a-member", "/ui/nodes/foreign").await, 404, "There is nothing here.");
+    assert_page(&open("owner-a-member", "/ui/nodes/foreign").await, 404, "There is nothing here.");
     for path in ["/ui/servers/s2", "/ui/audit", "/ui/settings"] {
-        is_page(&open("owner-a-member", path).await, 403, "You may not see this.");
+        assert_page(&open("owner-a-member", path).await, 403, "You may not see this.");
     }
     let unknown = cloud.send(&[BROWSER], "GET", "/ui/", None).await;
-    is_page(&unknown, 401, "Log in");
+    assert_page(&unknown, 401, "Log in");
     assert!(unknown.body.contains("name=\"password\""), "{}", unknown.body);
 }

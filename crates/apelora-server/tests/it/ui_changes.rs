@@ -9,10 +9,10 @@ use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write}
 use apelora_server::{SimulatedServer, Simulation};
 use serde_json::json;
 
-use crate::client::{self, Answer};
-use crate::cloud::{Cloud, project, varied};
+use crate::client::{self, HttpResponse};
+use crate::cloud::{Cloud, custom_token_body, project};
+use crate::fake_worker::{FakeWorker, report};
 use crate::lab::Lab;
-use crate::night::{FakeWorker, report};
 
 const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
 const OWN_PAGE: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
@@ -22,7 +22,7 @@ fn encoded(fields: &[(&str, &str)]) -> String {
 }
 
 /// Sends a form as the browser does.
-async fn send(lab: &Lab, path: &str, fields: &[(&str, &str)]) -> Answer {
+async fn send(lab: &Lab, path: &str, fields: &[(&str, &str)]) -> HttpResponse {
     client::send(lab.address, "POST", path, &[FORM, OWN_PAGE], Some(encoded(fields).as_bytes())).await
 }
 
@@ -32,12 +32,12 @@ async fn open(lab: &Lab, path: &str) -> String {
 
 /// Asserts that a form submission succeeded: the response redirects to `page`.
 #[track_caller]
-fn is_done(answer: &Answer, page: &str) {
+fn assert_redirect(answer: &HttpResponse, page: &str) {
     assert_eq!((answer.status, answer.header("location")), (303, Some(page)), "{}", answer.body);
 }
 
 #[track_caller]
-fn shows(page: &str, texts: &[&str]) {
+fn assert_contains(page: &str, texts: &[&str]) {
     for text in texts {
         assert!(page.contains(text), "{text} in {page}");
     }
@@ -49,16 +49,16 @@ async fn holds_are_added_and_released_on_the_page_of_their_node() {
     lab.node("n1").await;
     let path = "/ui/nodes/n1";
     let add = [("action", "add"), ("type", "hardware_failure"), ("reason", "disk <3>, HW-1")];
-    is_done(&send(&lab, path, &add).await, "/ui/nodes/n1?done=add");
+    assert_redirect(&send(&lab, path, &add).await, "/ui/nodes/n1?done=add");
     let page = open(&lab, "/ui/nodes/n1?done=add").await;
-    shows(
+    assert_contains(
         &page,
         &["The hold was added.", "n1 is out of service. You can release it.", "disk &lt;3&gt;, HW-1"],
     );
 
     // A rejected form keeps the user's input.
     let refused = send(&lab, path, &add).await.expect(409);
-    shows(
+    assert_contains(
         &refused.body,
         &[
             "A maintenance entry of type hardware_failure at system scope already exists",
@@ -70,10 +70,16 @@ async fn holds_are_added_and_released_on_the_page_of_their_node() {
     let entries = lab.get("/v1/nodes/n1/maintenance").await;
     let hold = entries["maintenance"][0]["uuid"].as_str().unwrap();
     let release = [("action", "release"), ("hold", hold)];
-    is_done(&send(&lab, path, &release).await, "/ui/nodes/n1?done=release");
+    assert_redirect(&send(&lab, path, &release).await, "/ui/nodes/n1?done=release");
     assert_eq!(lab.get("/v1/nodes/n1/maintenance").await["maintenance"], json!([]));
-    shows(&send(&lab, path, &release).await.expect(404).body, &["could not be found", "n1 is in service."]);
-    shows(&send(&lab, path, &[("action", "explode")]).await.expect(400).body, &["This page cannot do that."]);
+    assert_contains(
+        &send(&lab, path, &release).await.expect(404).body,
+        &["could not be found", "n1 is in service."],
+    );
+    assert_contains(
+        &send(&lab, path, &[("action", "explode")]).await.expect(400).body,
+        &["This page cannot do that."],
+    );
     send(&lab, "/ui/nodes/n9", &add).await.expect(404);
 }
 
@@ -97,7 +103,7 @@ async fn a_form_of_another_site_changes_nothing() {
         &[("Sec-Fetch-Site", "none")],
     ] {
         let refused = post(foreign).await.expect(403);
-        shows(&refused.body, &["Nothing was changed."]);
+        assert_contains(&refused.body, &["Nothing was changed."]);
         assert!(refused.header("content-security-policy").is_some(), "{foreign:?}");
     }
     assert_eq!(lab.get("/v1/nodes/n1").await["maintenance"], false);
@@ -113,15 +119,15 @@ async fn several_holds_are_released_after_a_look_at_what_stays() {
     let first = lab.entry("n1", "operator_hold", "power work").await;
     let second = lab.entry("n2", "operator_hold", "power work").await;
     lab.entry("n2", "hardware_failure", "fan 2").await;
-    shows(&open(&lab, "/ui/holds").await, &["Release the chosen…", &format!("value=\"{first}\"")]);
+    assert_contains(&open(&lab, "/ui/holds").await, &["Release the chosen…", &format!("value=\"{first}\"")]);
 
     let path = format!("/ui/holds/release?hold={first}&hold={second}&hold=gone");
     let preview = open(&lab, &path).await;
-    shows(
+    assert_contains(
         &preview,
         &["Release 2 holds? 1 node returns to service, 1 stays out.", "stays out of service", "fan 2"],
     );
-    is_done(
+    assert_redirect(
         &send(&lab, &path, &[("action", "release"), ("note", "CHG-1 is over")]).await,
         "/ui/holds?done=release",
     );
@@ -130,7 +136,7 @@ async fn several_holds_are_released_after_a_look_at_what_stays() {
     assert_eq!(left["maintenance"][0]["releasable"], true);
     let history = lab.get("/v1/nodes/n1/history?detail=true").await.to_string();
     assert!(history.contains("CHG-1 is over"), "{history}");
-    shows(&open(&lab, &path).await, &["There is nothing to release."]);
+    assert_contains(&open(&lab, &path).await, &["There is nothing to release."]);
 }
 
 #[tokio::test]
@@ -144,26 +150,29 @@ async fn nodes_are_found_and_get_a_hold_together() {
     )
     .await;
     let first = open(&lab, "/ui/nodes").await;
-    shows(&first, &["The first 100 nodes.", ">n0001</a>", ">n0100</a>"]);
+    assert_contains(&first, &["The first 100 nodes.", ">n0001</a>", ">n0100</a>"]);
     let next = "/ui/nodes?marker=00000064-0000-4000-8000-000000000000";
     assert!(first.contains(next) && !first.contains(">n0101</a>"), "{first}");
-    shows(&open(&lab, next).await, &[">n0101</a>", "First page"]);
+    assert_contains(&open(&lab, next).await, &[">n0101</a>", "First page"]);
     let found = open(&lab, "/ui/nodes?text=N119&maintenance=").await;
-    shows(
+    assert_contains(
         &found,
         &["10 nodes found.", ">n1190</a>", "name=\"node\" value=\"000004a6-0000-4000-8000-000000000000\""],
     );
-    shows(&open(&lab, "/ui/nodes?maintenance=true").await, &["No node matches."]);
+    assert_contains(&open(&lab, "/ui/nodes?maintenance=true").await, &["No node matches."]);
 
     let path = "/ui/holds/add?node=n0001&node=n0002";
-    shows(&open(&lab, path).await, &["Take 2 nodes out of service?", "n0001 and n0002"]);
+    assert_contains(&open(&lab, path).await, &["Take 2 nodes out of service?", "n0001 and n0002"]);
     let add = |entry_type| [("action", "add"), ("type", entry_type), ("reason", "CHG-1 <b>")];
     let refused = send(&lab, path, &add("fault")).await.expect(400);
-    shows(&refused.body, &["0 of 2 nodes have the hold.", "is reserved", "value=\"CHG-1 &lt;b&gt;\""]);
-    is_done(&send(&lab, path, &add("operator_hold")).await, "/ui/holds?done=add");
-    is_done(&send(&lab, path, &add("operator_hold")).await, "/ui/holds?done=add");
-    shows(&open(&lab, "/ui/nodes?maintenance=true").await, &["2 nodes found.", "CHG-1 &lt;b&gt;"]);
-    shows(&open(&lab, "/ui/holds/add").await, &["No node was chosen."]);
+    assert_contains(
+        &refused.body,
+        &["0 of 2 nodes have the hold.", "is reserved", "value=\"CHG-1 &lt;b&gt;\""],
+    );
+    assert_redirect(&send(&lab, path, &add("operator_hold")).await, "/ui/holds?done=add");
+    assert_redirect(&send(&lab, path, &add("operator_hold")).await, "/ui/holds?done=add");
+    assert_contains(&open(&lab, "/ui/nodes?maintenance=true").await, &["2 nodes found.", "CHG-1 &lt;b&gt;"]);
+    assert_contains(&open(&lab, "/ui/holds/add").await, &["No node was chosen."]);
     send(&lab, "/ui/holds/add?node=n9", &add("operator_hold")).await.expect(404);
 }
 
@@ -191,24 +200,30 @@ async fn servers_of_the_demo_are_broken_on_the_page() {
     assert!(!open(&real, "/ui/").await.contains("demo"));
     let toy = Arc::new(StubSimulation::default());
     let lab = Lab::configured(|config| config.simulation = Some(toy.clone())).await;
-    shows(&open(&lab, "/ui/").await, &["Break s1"]);
+    assert_contains(&open(&lab, "/ui/").await, &["Break s1"]);
     let action = ("action", "simulate");
-    is_done(&send(&lab, "/ui/", &[action, ("failure", "hang"), ("break", "s1")]).await, "/ui/?done=simulate");
-    shows(&open(&lab, "/ui/").await, &["Repair s1"]);
-    is_done(
+    assert_redirect(
+        &send(&lab, "/ui/", &[action, ("failure", "hang"), ("break", "s1")]).await,
+        "/ui/?done=simulate",
+    );
+    assert_contains(&open(&lab, "/ui/").await, &["Repair s1"]);
+    assert_redirect(
         &send(&lab, "/ui/", &[action, ("failure", "break"), ("repair", "s1")]).await,
         "/ui/?done=simulate",
     );
     assert_eq!(*toy.0.lock().unwrap(), ["hang", "heal"]);
-    shows(&send(&lab, "/ui/", &[action, ("break", "s9")]).await.expect(409).body, &["there is no s9"]);
+    assert_contains(
+        &send(&lab, "/ui/", &[action, ("break", "s9")]).await.expect(409).body,
+        &["there is no s9"],
+    );
 }
 
 #[tokio::test]
 async fn a_person_confirms_a_server_off() {
     let lab = Lab::sqlite().await;
-    let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
-    night.see(&["s2"], &ObservedMember::Away(None)).await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    worker.observe(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
     let member = &mut told.members[1];
     member.power = Some(PowerStatus { age_ms: 4_000, state: "On".to_owned() });
@@ -216,11 +231,11 @@ async fn a_person_confirms_a_server_off() {
     condition.state = MemberState::NotProvenOff;
     condition.needs_person = true;
     condition.will_be_switched_off = false;
-    night.publish(&told).await;
+    worker.publish(&told).await;
 
     let path = "/ui/servers/s2";
     let page = open(&lab, path).await;
-    shows(
+    assert_contains(
         &page,
         &["popovertarget=\"confirm-dialog\"", "Its controller reads On", "name=\"incarnation\" value=\"1\""],
     );
@@ -235,7 +250,7 @@ async fn a_person_confirms_a_server_off() {
         fields
     };
     let wrong = send(&lab, path, &confirm("s3", true)).await.expect(400);
-    shows(
+    assert_contains(
         &wrong.body,
         &[
             "You typed s3, and this is the page of s2.",
@@ -244,13 +259,13 @@ async fn a_person_confirms_a_server_off() {
         ],
     );
     let contradicted = send(&lab, path, &confirm("s2", false)).await.expect(409);
-    shows(&contradicted.body, &["its BMC read On", "tick the box."]);
+    assert_contains(&contradicted.body, &["its BMC read On", "tick the box."]);
     assert!(!contradicted.body.contains("reads_on: ") && !contradicted.body.contains("--although"));
     assert_eq!(lab.get("/apelora/v1/members/s2").await["member"]["fenced"], false);
 
     // The confirmation succeeds, but the page shows a warning.
     let confirmed = send(&lab, path, &confirm("s2", true)).await.expect(200);
-    shows(&confirmed.body, &["The server counts as off.", "no node is bound to member s2"]);
+    assert_contains(&confirmed.body, &["The server counts as off.", "no node is bound to member s2"]);
     assert_eq!(lab.get("/apelora/v1/members/s2").await["member"]["fenced"], true);
     let rows = lab.get("/apelora/v1/audit?action=cluster.member.confirmed_off").await;
     assert!(rows["audit"][0].to_string().contains("cables pulled"), "{rows}");
@@ -259,28 +274,31 @@ async fn a_person_confirms_a_server_off() {
 #[tokio::test]
 async fn a_person_trusts_a_controller_and_ends_a_boot() {
     let lab = Lab::sqlite().await;
-    let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
-    night.see(&["s2"], &ObservedMember::Away(None)).await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    worker.observe(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
     told.members[1].condition.as_mut().unwrap().state = MemberState::Booting;
-    night.publish(&told).await;
-    night.checked("s1", CheckFinding::Contradiction).await;
+    worker.publish(&told).await;
+    worker.record_check("s1", CheckFinding::Contradiction).await;
     let trust = [("action", "trust"), ("reason", "cables were swapped")];
-    shows(&open(&lab, "/ui/servers/s1").await, &["Trust it again"]);
-    shows(
+    assert_contains(&open(&lab, "/ui/servers/s1").await, &["Trust it again"]);
+    assert_contains(
         &send(&lab, "/ui/servers/s1", &trust).await.expect(409).body,
         &["stays distrusted", "cables were swapped"],
     );
-    night.checked("s1", CheckFinding::Good).await;
-    is_done(&send(&lab, "/ui/servers/s1", &trust).await, "/ui/servers/s1?done=trust");
+    worker.record_check("s1", CheckFinding::Good).await;
+    assert_redirect(&send(&lab, "/ui/servers/s1", &trust).await, "/ui/servers/s1?done=trust");
     assert_eq!(lab.get("/apelora/v1/members/s1").await["member"]["distrusted"], false);
 
-    night.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
-    shows(&open(&lab, "/ui/servers/s2").await, &["It hangs and does not boot"]);
+    worker.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
+    assert_contains(&open(&lab, "/ui/servers/s2").await, &["It hangs and does not boot"]);
     let end = |reason| [("action", "end-boot"), ("reason", reason)];
-    shows(&send(&lab, "/ui/servers/s2", &end(" ")).await.expect(400).body, &["say how you know"]);
-    is_done(&send(&lab, "/ui/servers/s2", &end("firmware error")).await, "/ui/servers/s2?done=end-boot");
+    assert_contains(&send(&lab, "/ui/servers/s2", &end(" ")).await.expect(400).body, &["say how you know"]);
+    assert_redirect(
+        &send(&lab, "/ui/servers/s2", &end("firmware error")).await,
+        "/ui/servers/s2?done=end-boot",
+    );
     let rows = lab.get("/apelora/v1/audit?action=cluster.member.boot_ended").await;
     assert!(rows["audit"][0].to_string().contains("firmware error"), "{rows}");
 }
@@ -288,34 +306,37 @@ async fn a_person_trusts_a_controller_and_ends_a_boot() {
 #[tokio::test]
 async fn planned_work_begins_and_ends_on_the_page_of_the_server() {
     let lab = Lab::sqlite().await;
-    let night = FakeWorker::begin(&lab.store).await;
-    night.see(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
-    night.publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")])).await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")])).await;
     let begin = |reason| [("action", "start-work"), ("reason", reason), ("hours", "2")];
     let path = "/ui/servers/s2";
     assert!(!open(&lab, path).await.contains("Begin work on s2"), "it has no node");
-    shows(&send(&lab, path, &begin("new disk")).await.expect(409).body, &["s2 has no node"]);
+    assert_contains(&send(&lab, path, &begin("new disk")).await.expect(409).body, &["s2 has no node"]);
     let node = lab.node("n2").await;
     lab.bind("s2", &node).await;
 
-    shows(&open(&lab, path).await, &["Begin work on s2"]);
-    shows(&send(&lab, path, &begin("--")).await.expect(400).body, &["Describe the work."]);
-    is_done(&send(&lab, path, &begin("new disk")).await, "/ui/servers/s2?done=start-work");
+    assert_contains(&open(&lab, path).await, &["Begin work on s2"]);
+    assert_contains(&send(&lab, path, &begin("--")).await.expect(400).body, &["Describe the work."]);
+    assert_redirect(&send(&lab, path, &begin("new disk")).await, "/ui/servers/s2?done=start-work");
     let lock = lab.get("/apelora/v1/members/s2").await["member"]["power_locks"][0].clone();
     assert_eq!((&lock["reason"], &lock["overdue"]), (&json!("new disk"), &json!(false)), "{lock}");
     assert!(lock["until"].is_string(), "{lock}");
 
     // While the server is Offline, ending the planned work would get it switched off.
-    night.see(&["s2"], &ObservedMember::Away(None)).await;
-    night.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
+    worker.observe(&["s2"], &ObservedMember::Away(None)).await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")])).await;
     let hold = lock["entry_uuid"].as_str().unwrap();
     let end = [("action", "end-work"), ("hold", hold)];
-    shows(&send(&lab, path, &end).await.expect(409).body, &["switched off at once", "name=\"switch_off\""]);
+    assert_contains(
+        &send(&lab, path, &end).await.expect(409).body,
+        &["switched off at once", "name=\"switch_off\""],
+    );
     assert_eq!(lab.get(&format!("/v1/nodes/{node}")).await["maintenance"], true);
     let end = [end[0], end[1], ("switch_off", "true")];
-    is_done(&send(&lab, path, &end).await, "/ui/servers/s2?done=end-work");
+    assert_redirect(&send(&lab, path, &end).await, "/ui/servers/s2?done=end-work");
     assert_eq!(lab.get(&format!("/v1/nodes/{node}")).await["maintenance"], false);
-    shows(&send(&lab, path, &end).await.expect(404).body, &["This work has ended already."]);
+    assert_contains(&send(&lab, path, &end).await.expect(404).body, &["This work has ended already."]);
 }
 
 #[tokio::test]
@@ -329,7 +350,8 @@ async fn forms_stand_where_policy_lets_the_reader_send_them() {
         let entry = json!({"type": entry_type, "reason": "r"});
         cloud.call(who, "POST", "/v1/nodes/n1/maintenance", Some(entry)).await.expect(201);
     }
-    let ben = cloud.know(varied("system-admin", "ben", None, &["admin", "member", "reader"]));
+    let ben =
+        cloud.issue_token(custom_token_body("system-admin", "ben", None, &["admin", "member", "reader"]));
     for (token, releases, adds, locks) in [
         (&admin, 3, true, true),
         (&ben, 3, true, true),
@@ -354,5 +376,5 @@ async fn forms_stand_where_policy_lets_the_reader_send_them() {
     // Releasing another person's power lock requires a note.
     let headers = [("X-Auth-Token", ben.as_str())];
     let page = cloud.send(&headers, "GET", "/ui/nodes/n1", None).await.expect(200).body;
-    shows(&page, &["may be working there.", "name=\"note\""]);
+    assert_contains(&page, &["may be working there.", "name=\"note\""]);
 }

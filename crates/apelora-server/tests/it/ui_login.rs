@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use crate::client::{self, Answer};
+use crate::client::{self, HttpResponse};
 use crate::cloud::{Cloud, recorded};
 use crate::goldens::user_line;
 use crate::lab::Lab;
@@ -15,33 +15,33 @@ const OWN_PAGE: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 const TOKEN: &str = "gAAAAAB-person_token==";
 
 /// Starts a server whose Keystone has one user, a system-scoped operator.
-async fn with_person() -> Cloud {
+async fn start_with_operator() -> Cloud {
     let cloud = Cloud::start().await;
-    admit(&cloud, " s3cret&+", TOKEN);
+    allow_login(&cloud, " s3cret&+", TOKEN);
     cloud
 }
 
 /// Makes Keystone issue `token` for a login with `password`.
-fn admit(cloud: &Cloud, password: &str, token: &str) {
+fn allow_login(cloud: &Cloud, password: &str, token: &str) {
     let mut auth = Keystone::account("ada", password, "", "Default");
     auth["scope"] = json!({"system": {"all": true}});
     cloud.keystone.service().admit(auth, token, recorded("system-admin"));
 }
 
-async fn log_in(cloud: &Cloud, password: &str, next: &str, more: &[(&str, &str)]) -> Answer {
+async fn log_in(cloud: &Cloud, password: &str, next: &str, extra_headers: &[(&str, &str)]) -> HttpResponse {
     let fields = [("user", "ada"), ("password", password), ("next", next)];
     let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
-    let headers = [&[OWN_PAGE], more].concat();
+    let headers = [&[OWN_PAGE], extra_headers].concat();
     client::send(cloud.lab.address, "POST", "/ui/login", &headers, Some(form.as_bytes())).await
 }
 
-async fn open(cloud: &Cloud, path: &str, headers: &[(&str, &str)]) -> Answer {
+async fn open(cloud: &Cloud, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
     client::send(cloud.lab.address, "GET", path, headers, None).await
 }
 
 #[tokio::test]
 async fn a_session_begins_with_the_form_and_ends_with_the_token() {
-    let cloud = with_person().await;
+    let cloud = start_with_operator().await;
     let asked = open(&cloud, "/ui/holds?type=x", &[]).await.expect(401);
     assert!(asked.body.contains("name=\"next\" value=\"/ui/holds?type=x\""), "{}", asked.body);
     assert_eq!(asked.header("refresh"), None);
@@ -83,9 +83,9 @@ async fn a_session_begins_with_the_form_and_ends_with_the_token() {
 #[tokio::test]
 async fn a_new_login_ends_the_session_before_it() {
     const NEXT: &str = "gAAAAAB-next_token==";
-    let cloud = with_person().await;
+    let cloud = start_with_operator().await;
     log_in(&cloud, " s3cret&+", "", &[]).await.expect(303);
-    admit(&cloud, "other", NEXT);
+    allow_login(&cloud, "other", NEXT);
     let old = format!("apelora_session={TOKEN}");
     let next = log_in(&cloud, "other", "", &[("Cookie", &old)]).await.expect(303);
     assert!(next.header("set-cookie").unwrap().starts_with(&format!("apelora_session={NEXT};")));
@@ -96,17 +96,17 @@ async fn a_new_login_ends_the_session_before_it() {
 
 #[tokio::test]
 async fn the_session_is_for_encrypted_connections_where_there_are_some() {
-    let cloud = with_person().await;
+    let cloud = start_with_operator().await;
     assert!(!log_in(&cloud, " s3cret&+", "", &[]).await.header("set-cookie").unwrap().contains("Secure"));
     let cloud = Cloud::configured(|_| {}, |config| config.proxy_headers = true).await;
-    admit(&cloud, "p", TOKEN);
+    allow_login(&cloud, "p", TOKEN);
     let through_proxy = log_in(&cloud, "p", "", &[("X-Forwarded-Proto", "https")]).await.expect(303);
     assert!(through_proxy.header("set-cookie").unwrap().ends_with("; Secure"));
 }
 
 #[tokio::test]
 async fn nobody_can_try_passwords_quickly() {
-    let cloud = with_person().await;
+    let cloud = start_with_operator().await;
     for _ in 0..10 {
         log_in(&cloud, "wrong", "", &[]).await.expect(401);
     }
@@ -135,7 +135,7 @@ async fn nobody_can_try_passwords_quickly() {
 
 #[tokio::test]
 async fn a_keystone_that_does_not_answer_is_not_a_wrong_password() {
-    let cloud = with_person().await;
+    let cloud = start_with_operator().await;
     cloud
         .keystone
         .service()

@@ -3,18 +3,18 @@
 use serde_json::{Value, json};
 
 use crate::Microversion;
-use crate::app::{App, Context};
+use crate::app::{App, RequestContext};
 use crate::error::ApiError;
 use crate::node::render::RenderContext;
-use crate::request::Request;
+use crate::request::BufferedRequest;
 use crate::route::{Ident, Route};
 
 /// The input of a handler.
 #[derive(Debug)]
-pub(super) struct Call<'a> {
+pub(super) struct RoutedRequest<'a> {
     pub(super) app: &'a App,
-    pub(super) cx: Context<'a>,
-    pub(super) request: &'a Request,
+    pub(super) cx: RequestContext<'a>,
+    pub(super) request: &'a BufferedRequest,
     pub(super) route: &'a Route,
     /// `http://host:port`, as the client addressed the service.
     pub(super) base: &'a str,
@@ -22,7 +22,7 @@ pub(super) struct Call<'a> {
     pub(super) max: Microversion,
 }
 
-impl Call<'_> {
+impl RoutedRequest<'_> {
     /// Returns the settings for rendering nodes.
     pub(super) fn render_context(&self) -> RenderContext<'_> {
         RenderContext {
@@ -52,21 +52,21 @@ impl Call<'_> {
             | Route::HistoryRecord(ident, _)
             | Route::States(ident)
             | Route::StateChange(ident, _)
-            | Route::NodePart(ident, _)
+            | Route::NodeSubresource(ident, _)
             | Route::TooDeep(ident)
-            | Route::NodeRest(ident) => Ok(ident),
-            _ => Err(ApiError::no_resource()),
+            | Route::UnknownSubresource(ident) => Ok(ident),
+            _ => Err(ApiError::resource_not_found()),
         }
     }
 
     /// Returns the path parameter that follows the node identifier, such as the UUID of an entry.
-    pub(super) fn tail(&self) -> &str {
+    pub(super) fn last_parameter(&self) -> &str {
         match self.route {
-            Route::MaintenanceEntry(_, tail)
-            | Route::HistoryRecord(_, tail)
-            | Route::StateChange(_, tail)
-            | Route::NodePart(_, tail)
-            | Route::Driver(tail) => tail,
+            Route::MaintenanceEntry(_, last_parameter)
+            | Route::HistoryRecord(_, last_parameter)
+            | Route::StateChange(_, last_parameter)
+            | Route::NodeSubresource(_, last_parameter)
+            | Route::Driver(last_parameter) => last_parameter,
             _ => "",
         }
     }

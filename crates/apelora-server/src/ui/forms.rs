@@ -11,9 +11,9 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use super::pages::{self, PageRequest, advice};
-use crate::api::{RESERVATION_PAUSE, RESERVATION_TRIES};
+use super::pages::{self, PageRequest, error_advice};
 use crate::error::ApiError;
+use crate::request_pipeline::{RESERVATION_ATTEMPTS, RESERVATION_RETRY_DELAY};
 use crate::response::Success;
 
 /// The longest planned work that the form accepts, in hours.
@@ -27,88 +27,88 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let Some(simulation) = page.pages.simulation.clone() else {
         return Err(ApiError::method_not_allowed("GET, HEAD"));
     };
-    let form = page.sent_form();
+    let form = page.submitted_form();
     let (event, server) = match form.get("repair") {
         "" => (form.get("failure"), form.get("break")),
         server => ("heal", server),
     };
-    let changed = simulation.play(event, server).map(|()| None).map_err(ApiError::conflict);
-    answer(page, form, changed, pages::servers).await
+    let result = simulation.play(event, server).map(|()| None).map_err(ApiError::conflict);
+    respond(page, form, result, pages::servers).await
 }
 
 /// Handles a form submitted from a server's page.
 pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
-    let form = page.sent_form();
-    let changed = change_server(&page, &form).await;
-    answer(page, form, changed, pages::server).await
+    let form = page.submitted_form();
+    let result = change_server(&page, &form).await;
+    respond(page, form, result, pages::server).await
 }
 
 /// Handles a form submitted from a node's page.
 pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
-    let form = page.sent_form();
-    let changed = change_node(&page, &form).await;
-    answer(page, form, changed, pages::node).await
+    let form = page.submitted_form();
+    let result = change_node(&page, &form).await;
+    respond(page, form, result, pages::node).await
 }
 
 /// Handles the form that releases several holds.
 pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
-    let form = page.sent_form();
-    let changed = release_chosen(&page, &form).await;
-    if matches!(changed, Ok(None)) {
+    let form = page.submitted_form();
+    let result = release_selected(&page, &form).await;
+    if matches!(result, Ok(None)) {
         return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Release.word())));
     }
-    answer(page, form, changed, pages::release).await
+    respond(page, form, result, pages::release).await
 }
 
 /// Handles the form that adds a hold to several nodes.
 pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
-    let form = page.sent_form();
-    let changed = hold_chosen(&page, &form).await;
-    if matches!(changed, Ok(None)) {
+    let form = page.submitted_form();
+    let result = hold_selected(&page, &form).await;
+    if matches!(result, Ok(None)) {
         return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Add.word())));
     }
-    answer(page, form, changed, pages::add_holds).await
+    respond(page, form, result, pages::add_holds).await
 }
 
 /// Responds to a form. On success it redirects to the page. On failure it shows the page again, with the
 /// error and the user's input.
-async fn answer<F>(
+async fn respond<F>(
     mut page: PageRequest,
     form: Form,
-    changed: FormResult,
-    show: impl FnOnce(PageRequest) -> F,
+    result: FormResult,
+    render: impl FnOnce(PageRequest) -> F,
 ) -> Result<Success, ApiError>
 where
     F: Future<Output = Result<Success, ApiError>>,
 {
-    match changed {
+    match result {
         Ok(None) => {
             let done = form.action().map(FormAction::word).unwrap_or_default();
             Ok(Success::see_other(&format!("{}?done={done}", page.path())))
         }
         Ok(Some(notice)) => {
             page.notice = Some(notice);
-            show(page).await
+            render(page).await
         }
         Err(error) => {
-            page.notice = Some(FlashMessage::warning(refusal(&error)));
+            page.notice = Some(FlashMessage::warning(error_text(&error)));
             page.form = form;
-            Ok(show(page).await?.with_status(error.status()))
+            Ok(render(page).await?.with_status(error.status()))
         }
     }
 }
 
 /// Rewords an API error for the web UI.
-fn refusal(error: &ApiError) -> String {
-    if let ApiError::Reserved { by, .. } = error {
+fn error_text(error: &ApiError) -> String {
+    if let ApiError::Reserved { host, .. } = error {
         return format!(
-            "Another service ({by}) is changing this node. Nothing was changed. Please try again."
+            "Another service ({host}) is changing this node. Nothing was changed. Please try again."
         );
     }
-    let text = error.text().unwrap_or(advice(error.status()));
+    let text = error.text().unwrap_or(error_advice(error.status()));
     // Strip the leading reason code, which is meant for programs. Refer to the checkbox instead of the API
     // argument.
-    let is_code = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+    let is_code = |prefix: &str| prefix.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
     let text = text.split_once(": ").filter(|(code, _)| is_code(code)).map_or(text, |(_, text)| text);
     text.split_once(", say so with \"although_it_reads_on\"")
         .map_or_else(|| text.to_owned(), |(text, _)| format!("{text}, tick the box."))
@@ -119,7 +119,7 @@ fn unknown_action() -> ApiError {
 }
 
 impl PageRequest {
-    fn sent_form(&self) -> Form {
+    fn submitted_form(&self) -> Form {
         Form::parse(self.request.request.body())
     }
 
@@ -127,9 +127,9 @@ impl PageRequest {
     ///
     /// It is retried while another service holds the node's reservation, like every other request.
     async fn change(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Success, ApiError> {
-        for _ in 1..RESERVATION_TRIES {
+        for _ in 1..RESERVATION_ATTEMPTS {
             match self.call(method.clone(), path, body).await {
-                Err(ApiError::Reserved { .. }) => sleep(RESERVATION_PAUSE).await,
+                Err(ApiError::Reserved { .. }) => sleep(RESERVATION_RETRY_DELAY).await,
                 outcome => return outcome,
             }
         }
@@ -153,11 +153,11 @@ impl PageRequest {
 async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
     match form.action() {
         Some(FormAction::Add) => {
-            let new = json!({"type": form.get("type"), "reason": form.get("reason")});
-            page.add_hold(page.name(), &new).await?;
+            let hold = json!({"type": form.get("type"), "reason": form.get("reason")});
+            page.add_hold(page.last_segment(), &hold).await?;
         }
         Some(FormAction::Release) => {
-            page.release_hold(page.name(), form.get("hold"), form.get("note")).await?;
+            page.release_hold(page.last_segment(), form.get("hold"), form.get("note")).await?;
         }
         _ => return Err(unknown_action()),
     }
@@ -165,95 +165,97 @@ async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
 }
 
 /// Adds a hold to each node listed in the page's URL. An error on one node does not stop the others.
-async fn hold_chosen(page: &PageRequest, form: &Form) -> FormResult {
+async fn hold_selected(page: &PageRequest, form: &Form) -> FormResult {
     if form.action() != Some(FormAction::Add) {
         return Err(unknown_action());
     }
-    let new = json!({"type": form.get("type"), "reason": form.get("reason")});
-    let nodes = page.chosen_nodes();
-    let mut refused = Vec::new();
+    let hold = json!({"type": form.get("type"), "reason": form.get("reason")});
+    let nodes = page.selected_nodes();
+    let mut errors = Vec::new();
     for node in &nodes {
-        match page.add_hold(node, &new).await {
+        match page.add_hold(node, &hold).await {
             Ok(_) => {}
             // The node already has this hold, perhaps from a previous attempt.
-            Err(ApiError::Resource(why)) if why.status == StatusCode::CONFLICT => {}
-            Err(error) => refused.push(error),
+            Err(ApiError::Resource(refusal)) if refusal.status == StatusCode::CONFLICT => {}
+            Err(error) => errors.push(error),
         }
     }
-    let Some(error) = refused.first() else { return Ok(None) };
-    let held = nodes.len() - refused.len();
+    let Some(error) = errors.first() else { return Ok(None) };
+    let added = nodes.len() - errors.len();
     Err(ApiError::resource(
         error.status(),
-        format!("{held} of {} nodes have the hold. The first refusal: {}", nodes.len(), refusal(error)),
+        format!("{added} of {} nodes have the hold. The first refusal: {}", nodes.len(), error_text(error)),
     ))
 }
 
 /// Releases each hold listed in the page's URL. An error on one hold does not stop the others.
-async fn release_chosen(page: &PageRequest, form: &Form) -> FormResult {
+async fn release_selected(page: &PageRequest, form: &Form) -> FormResult {
     if form.action() != Some(FormAction::Release) {
         return Err(unknown_action());
     }
     let entries: PlacedMaintenanceEntries = page.holds().await?;
-    let chosen = apelora_pages::chosen(&entries, page.query());
-    let mut refused = Vec::new();
-    for placed in &chosen {
+    let selected = apelora_pages::chosen(&entries, page.query());
+    let mut errors = Vec::new();
+    for placed in &selected {
         let (node, entry) = (&placed.node, &placed.entry);
         match page.release_hold(&node.uuid, &entry.uuid, form.get("note")).await {
             // Somebody else released it at the same moment.
             Err(error) if error.status() == StatusCode::NOT_FOUND => {}
-            Err(error) => refused.push((node.name.as_ref().unwrap_or(&node.uuid), error)),
+            Err(error) => errors.push((node.name.as_ref().unwrap_or(&node.uuid), error)),
             Ok(()) => {}
         }
     }
-    let Some((name, error)) = refused.first() else { return Ok(None) };
-    let released = chosen.len() - refused.len();
+    let Some((name, error)) = errors.first() else { return Ok(None) };
+    let released = selected.len() - errors.len();
     Err(ApiError::resource(
         error.status(),
-        format!("{released} of {} were released. {name} was not: {}", chosen.len(), refusal(error)),
+        format!("{released} of {} were released. {name} was not: {}", selected.len(), error_text(error)),
     ))
 }
 
 async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
-    let address = format!("/apelora/v1/members/{}", page.name());
+    let member_path = format!("/apelora/v1/members/{}", page.last_segment());
     let reason = json!({"reason": form.get("reason")});
     match form.action() {
         Some(FormAction::ConfirmOff) => {
-            let (typed, name) = (form.get("member"), percent_decode_str(page.name()).decode_utf8_lossy());
+            let (typed, name) =
+                (form.get("member"), percent_decode_str(page.last_segment()).decode_utf8_lossy());
             if typed != name {
                 return Err(ApiError::bad_request(format!(
                     "You typed {typed}, and this is the page of {name}. Type the name of the server that is off."
                 )));
             }
-            let mut word = json!({
+            let mut body = json!({
                 "member": form.get("member"),
                 "incarnation": form.get("incarnation").parse::<u64>().ok(),
                 "reason": form.get("reason"),
             });
             if !form.get("although_it_reads_on").is_empty() {
-                word["although_it_reads_on"] = true.into();
+                body["although_it_reads_on"] = true.into();
             }
-            let path = format!("{address}/confirm-off");
-            let confirmed: ConfirmedOff = page.read(page.change(Method::POST, &path, Some(&word)).await?)?;
+            let path = format!("{member_path}/confirm-off");
+            let confirmed: ConfirmedOff =
+                page.parse_response(page.change(Method::POST, &path, Some(&body)).await?)?;
             if !confirmed.warnings.is_empty() {
                 let text = format!("The server counts as off. {}", confirmed.warnings.join(" "));
                 return Ok(Some(FlashMessage::warning(text)));
             }
         }
         Some(FormAction::Trust) => {
-            page.change(Method::POST, &format!("{address}/trust"), Some(&reason)).await?;
+            page.change(Method::POST, &format!("{member_path}/trust"), Some(&reason)).await?;
         }
         Some(FormAction::EndBoot) => {
-            page.change(Method::POST, &format!("{address}/end-boot"), Some(&reason)).await?;
+            page.change(Method::POST, &format!("{member_path}/end-boot"), Some(&reason)).await?;
         }
-        Some(FormAction::StartWork) => return start_work(page, form, &address).await,
-        Some(FormAction::EndWork) => end_work(page, form, &address).await?,
+        Some(FormAction::StartWork) => return start_work(page, form, &member_path).await,
+        Some(FormAction::EndWork) => end_work(page, form, &member_path).await?,
         _ => return Err(unknown_action()),
     }
     Ok(None)
 }
 
 /// Adds a power lock to the server's node, as `apelora member work start` does.
-async fn start_work(page: &PageRequest, form: &Form, address: &str) -> FormResult {
+async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormResult {
     let reason = form.get("reason");
     if !reason.chars().any(char::is_alphanumeric) {
         return Err(ApiError::bad_request("Describe the work. Whoever is on call will read it."));
@@ -264,24 +266,24 @@ async fn start_work(page: &PageRequest, form: &Form, address: &str) -> FormResul
             + Duration::from_secs(3_600) * u32::try_from(hours.clamp(1, WORK_HOURS_MAX)).unwrap_or(1);
         extra.insert("until".to_owned(), maintenance_json::iso(until).into());
     }
-    let before: MemberDetail = page.get(address).await?;
+    let before: MemberDetail = page.get(member_path).await?;
     let name = &before.member.name;
     let node = before.member.node_uuid.as_ref().ok_or_else(|| {
         ApiError::conflict(format!(
             "{name} has no node, and the lock is a hold of the node. Create its node first."
         ))
     })?;
-    let new = json!({"type": registry::POWER_LOCK, "reason": reason, "extra": extra});
-    let added = page.add_hold(node, &new).await?;
-    let entry: MaintenanceEntry = page.read(added)?;
+    let hold = json!({"type": registry::POWER_LOCK, "reason": reason, "extra": extra});
+    let added = page.add_hold(node, &hold).await?;
+    let entry: MaintenanceEntry = page.parse_response(added)?;
 
     // The worker may have sent a power-off before the lock was set.
-    let now = page.get::<MemberDetail>(address).await?.member;
-    if now.power_locks.iter().all(|lock| lock.entry_uuid != entry.uuid) {
+    let after = page.get::<MemberDetail>(member_path).await?.member;
+    if after.power_locks.iter().all(|lock| lock.entry_uuid != entry.uuid) {
         let text = format!("{name} is not locked: its node changed at the same moment. Please repeat it.");
         return Err(ApiError::conflict(text));
     }
-    let was_sent = now.in_progress.is_some_and(|open| open.status == RecordStatus::Sent);
+    let was_sent = after.in_progress.is_some_and(|open| open.status == RecordStatus::Sent);
     Ok(was_sent.then(|| {
         FlashMessage::warning(format!(
             "Wait: a power-off was sent before {name} was locked. It may go off at any moment."
@@ -290,8 +292,8 @@ async fn start_work(page: &PageRequest, form: &Form, address: &str) -> FormResul
 }
 
 /// Releases a power lock of the server, as `apelora member work stop` does.
-async fn end_work(page: &PageRequest, form: &Form, address: &str) -> Result<(), ApiError> {
-    let member = page.get::<MemberDetail>(address).await?.member;
+async fn end_work(page: &PageRequest, form: &Form, member_path: &str) -> Result<(), ApiError> {
+    let member = page.get::<MemberDetail>(member_path).await?.member;
     let hold = form.get("hold");
     let lock = member.power_locks.iter().find(|lock| lock.entry_uuid == hold);
     let lock = lock.ok_or_else(|| ApiError::not_found("This work has ended already."))?;
@@ -314,11 +316,11 @@ mod tests {
         let text = "reads_on: Member s4 is not confirmed off: it runs. Only if you see that it is off, say so with \
                     \"although_it_reads_on\": true, or `apelora member confirm-off s4`";
         assert_eq!(
-            refusal(&ApiError::conflict(text)),
+            error_text(&ApiError::conflict(text)),
             "Member s4 is not confirmed off: it runs. Only if you see that it is off, tick the box."
         );
-        assert_eq!(refusal(&ApiError::conflict("Node x: it is full")), "Node x: it is full");
-        let reserved = ApiError::Reserved { uuid: "u".to_owned(), by: "ironic-1".to_owned() };
-        assert!(refusal(&reserved).contains("ironic-1"));
+        assert_eq!(error_text(&ApiError::conflict("Node x: it is full")), "Node x: it is full");
+        let reserved = ApiError::Reserved { uuid: "u".to_owned(), host: "ironic-1".to_owned() };
+        assert!(error_text(&reserved).contains("ironic-1"));
     }
 }

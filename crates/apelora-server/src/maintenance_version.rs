@@ -9,7 +9,7 @@ use apelora_api::{MaintenanceApi, Service};
 use http::{HeaderMap, Method, StatusCode};
 
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::request::BufferedRequest;
 use crate::route::{self, Route};
 use crate::{BadVersion, Microversion, microversion};
 
@@ -30,14 +30,14 @@ pub(crate) struct Versions {
 impl Versions {
     /// Whether Apelora runs alongside Ironic: typed maintenance is enabled, but its microversion is not
     /// offered.
-    const fn beside_ironic(self) -> bool {
+    const fn is_alongside_ironic(self) -> bool {
         self.typed_maintenance && self.max.minor() < Microversion::TYPED_MAINTENANCE.minor()
     }
 
     /// Describes this service.
     pub(crate) fn service(self) -> Service {
         let maintenance = self.typed_maintenance.then(|| MaintenanceApi {
-            microversion: (!self.beside_ironic()).then(|| Microversion::TYPED_MAINTENANCE.to_string()),
+            microversion: (!self.is_alongside_ironic()).then(|| Microversion::TYPED_MAINTENANCE.to_string()),
             service_type: SERVICE_TYPE.to_owned(),
             min_version: VERSION.to_owned(),
             max_version: VERSION.to_owned(),
@@ -50,19 +50,24 @@ impl Versions {
     ///
     /// When Apelora runs alongside a newer Ironic, clients send that Ironic's microversions on maintenance
     /// routes too. Such requests are served at Apelora's highest microversion.
-    pub(crate) fn for_later_ironic(self, request: &Request, refused: &BadVersion) -> Option<Microversion> {
-        let BadVersion::Minor { asked, .. } = refused else { return None };
-        let minor: u64 = asked.strip_prefix("1.")?.parse().ok()?;
+    pub(crate) fn fallback_for_newer_ironic(
+        self,
+        request: &BufferedRequest,
+        error: &BadVersion,
+    ) -> Option<Microversion> {
+        let BadVersion::Minor { requested, .. } = error else { return None };
+        let minor: u64 = requested.strip_prefix("1.")?.parse().ok()?;
         let route = route::parse(request.uri.path(), false).ok()?;
-        let has_own_version = microversion::in_shared_header(&request.headers, SERVICE_TYPE).is_some();
-        let is_known = match route {
+        let has_maintenance_version =
+            microversion::standard_header_version(&request.headers, SERVICE_TYPE).is_some();
+        let is_supported = match route {
             Route::Maintenance(_) => {
-                has_own_version || [Method::PUT, Method::DELETE].contains(&request.method)
+                has_maintenance_version || [Method::PUT, Method::DELETE].contains(&request.method)
             }
-            Route::MaintenanceEntry(..) => has_own_version,
+            Route::MaintenanceEntry(..) => has_maintenance_version,
             _ => false,
         };
-        (self.beside_ironic() && is_known && minor > self.max.minor().into()).then_some(self.max)
+        (self.is_alongside_ironic() && is_supported && minor > self.max.minor().into()).then_some(self.max)
     }
 
     /// Returns the microversion that applies to a route.
@@ -82,16 +87,16 @@ impl Versions {
         if !is_maintenance || !self.typed_maintenance {
             return Ok(negotiated);
         }
-        let Some(asked) = microversion::in_shared_header(headers, SERVICE_TYPE) else {
+        let Some(requested) = microversion::standard_header_version(headers, SERVICE_TYPE) else {
             return Ok(negotiated);
         };
-        if asked.eq_ignore_ascii_case("latest")
-            || microversion::normalized(&asked).as_deref() == Some(VERSION)
+        if requested.eq_ignore_ascii_case("latest")
+            || microversion::normalize(&requested).as_deref() == Some(VERSION)
         {
             return Ok(negotiated.max(Microversion::TYPED_MAINTENANCE));
         }
         let description = format!(
-            "Version {asked} of {SERVICE_TYPE} was requested but is not supported by this service. The supported \
+            "Version {requested} of {SERVICE_TYPE} was requested but is not supported by this service. The supported \
              version range is: [{VERSION}, {VERSION}]."
         );
         Err(ApiError::router(StatusCode::NOT_ACCEPTABLE, description))

@@ -118,7 +118,7 @@ pub(crate) fn check_deletable(row: &NodeRow) -> Result<(), ApiError> {
         return Ok(());
     }
     if let Some(instance) = row.text(NodeColumn::InstanceUuid) {
-        return Err(associated(uuid, instance));
+        return Err(instance_conflict(uuid, instance));
     }
     let state = row.text(NodeColumn::ProvisionState).unwrap_or_default();
     if !DELETE_ALLOWED.contains(&state) {
@@ -142,17 +142,17 @@ pub(crate) fn complete_update(
 ) -> Result<(), ApiError> {
     check_protection(row, changes)?;
     check_retirement(row, changes)?;
-    let new_instance = text_of(changes.get(NodeColumn::InstanceUuid));
+    let new_instance = cell_text(changes.get(NodeColumn::InstanceUuid));
     if let (Some(new), Some(old)) = (new_instance, row.text(NodeColumn::InstanceUuid))
         && new != old
     {
-        return Err(associated(uuid(row), old));
+        return Err(instance_conflict(uuid(row), old));
     }
     complete_hardware(row, changes, reset_interfaces)
 }
 
 fn check_protection(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiError> {
-    let new = bool_of(changes.get(NodeColumn::Protected));
+    let new = cell_bool(changes.get(NodeColumn::Protected));
     match new {
         Some(true) => {
             let state = row.text(NodeColumn::ProvisionState).unwrap_or_default();
@@ -168,7 +168,7 @@ fn check_protection(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
         None => {}
     }
     let protected = new.or(row.bool(NodeColumn::Protected)).unwrap_or(false);
-    if !protected && text_of(changes.get(NodeColumn::ProtectedReason)).is_some_and(|r| !r.is_empty()) {
+    if !protected && cell_text(changes.get(NodeColumn::ProtectedReason)).is_some_and(|r| !r.is_empty()) {
         return Err(ApiError::bad_request(
             "The protected_reason field can only be set when protected is True",
         ));
@@ -177,7 +177,7 @@ fn check_protection(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
 }
 
 fn check_retirement(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiError> {
-    let new = bool_of(changes.get(NodeColumn::Retired));
+    let new = cell_bool(changes.get(NodeColumn::Retired));
     match new {
         Some(true) if row.text(NodeColumn::ProvisionState) == Some("available") => {
             return Err(ApiError::conflict(format!(
@@ -190,7 +190,7 @@ fn check_retirement(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
         _ => {}
     }
     let retired = new.or(row.bool(NodeColumn::Retired)).unwrap_or(false);
-    if !retired && text_of(changes.get(NodeColumn::RetiredReason)).is_some_and(|r| !r.is_empty()) {
+    if !retired && cell_text(changes.get(NodeColumn::RetiredReason)).is_some_and(|r| !r.is_empty()) {
         return Err(ApiError::bad_request("The retired_reason field can only be set when retired is True"));
     }
     Ok(())
@@ -219,23 +219,23 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
     }
     let group = match changes.get(NodeColumn::ConductorGroup) {
         None => row.text(NodeColumn::ConductorGroup),
-        cell => text_of(cell),
+        cell => cell_text(cell),
     };
-    let name = text_of(changes.get(NodeColumn::Driver)).or(row.text(NodeColumn::Driver));
-    let driver = known_driver(name.unwrap_or_default(), group.unwrap_or_default())?;
+    let name = cell_text(changes.get(NodeColumn::Driver)).or(row.text(NodeColumn::Driver));
+    let driver = find_driver(name.unwrap_or_default(), group.unwrap_or_default())?;
     let new_driver = changes.get(NodeColumn::Driver).is_some();
     for interface in driver.interfaces {
-        let given = changes.get(interface.column);
-        let value = match given {
-            Some(cell) => text_of(Some(cell)),
+        let new_cell = changes.get(interface.column);
+        let value = match new_cell {
+            Some(cell) => cell_text(Some(cell)),
             None if reset_interfaces => None,
             None => row.text(interface.column),
         };
         match value {
-            None if given.is_some() || reset_interfaces => {
-                changes.set(interface.column, interface.valid.first().copied().unwrap_or_default());
+            None if new_cell.is_some() || reset_interfaces => {
+                changes.set(interface.column, interface.implementations.first().copied().unwrap_or_default());
             }
-            Some(value) if given.is_some() || new_driver => check_interface(interface, value)?,
+            Some(value) if new_cell.is_some() || new_driver => check_interface(interface, value)?,
             _ => {}
         }
     }
@@ -246,7 +246,7 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
 ///
 /// # Errors
 /// Returns 400 for an unknown hardware type or conductor group.
-pub(crate) fn known_driver(name: &str, group: &str) -> Result<&'static Driver, ApiError> {
+pub(crate) fn find_driver(name: &str, group: &str) -> Result<&'static Driver, ApiError> {
     drivers::find(name).filter(|_| group.is_empty()).ok_or_else(|| {
         ApiError::bad_request(format!(
             "No valid host was found. Reason: No conductor service registered which supports driver {name} for \
@@ -260,21 +260,21 @@ pub(crate) fn known_driver(name: &str, group: &str) -> Result<&'static Driver, A
 /// # Errors
 /// Returns 400 if it is not.
 pub(crate) fn check_interface(interface: &drivers::Interface, value: &str) -> Result<(), ApiError> {
-    if interface.valid.contains(&value) {
+    if interface.implementations.contains(&value) {
         return Ok(());
     }
-    let mut valid = interface.valid.to_vec();
-    valid.sort_unstable();
+    let mut implementations = interface.implementations.to_vec();
+    implementations.sort_unstable();
     Err(ApiError::bad_request(format!(
         "Could not find the following interface in the 'ironic.hardware.interfaces.{}' entrypoint: {value}. Valid \
          interfaces are {}.",
         interface.kind,
-        python_format::repr_list(&valid)
+        python_format::repr_list(&implementations)
     )))
 }
 
 /// 409 because the node has an instance.
-fn associated(uuid: &str, instance: &str) -> ApiError {
+fn instance_conflict(uuid: &str, instance: &str) -> ApiError {
     ApiError::conflict(format!("Node {uuid} is associated with instance {instance}."))
 }
 
@@ -290,14 +290,14 @@ fn uuid(row: &NodeRow) -> &str {
     row.text(NodeColumn::Uuid).unwrap_or_default()
 }
 
-pub(super) fn text_of(cell: Option<&Cell>) -> Option<&str> {
+pub(super) fn cell_text(cell: Option<&Cell>) -> Option<&str> {
     match cell {
         Some(Cell::Text(text)) => Some(text),
         _ => None,
     }
 }
 
-fn bool_of(cell: Option<&Cell>) -> Option<bool> {
+fn cell_bool(cell: Option<&Cell>) -> Option<bool> {
     match cell {
         Some(Cell::Bool(value)) => Some(*value),
         _ => None,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use apelora_store::with_deadline;
 use axum::body::Body;
-use axum::extract::{MatchedPath, Request as AxumRequest, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use bytes::Bytes;
 use http::{Extensions, Method, Response, StatusCode, request};
@@ -27,12 +27,12 @@ use crate::baremetal::RouteTemplate;
 use crate::error::ApiError;
 use crate::listener::ConnectionInfo;
 use crate::machine_accounts::RefusalLog;
-use crate::maintenance_api::Versions;
+use crate::maintenance_version::Versions;
 use crate::metrics::Metrics;
 use crate::microversion;
 use crate::policy::Policy;
 use crate::public_address::PublicAddress;
-use crate::request::{AuthenticatedRequest, Request};
+use crate::request::{AuthenticatedRequest, BufferedRequest};
 use crate::response::{HandlerOutcome, ResponseContext, Success};
 use crate::simulation::Simulation;
 
@@ -51,7 +51,7 @@ pub(crate) struct Api {
     pub(crate) simulation: Option<Arc<dyn Simulation>>,
     pub(crate) body_timeout: Duration,
     /// Limits `/readyz` and `/metrics` to one database query at a time.
-    pub(crate) probe: tokio::sync::Mutex<()>,
+    pub(crate) probe_lock: tokio::sync::Mutex<()>,
     pub(crate) refusals: RefusalLog,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Api {
 #[derive(Debug, Clone)]
 struct RequestMetadata {
     context: ResponseContext,
-    began: Instant,
+    started_at: Instant,
     /// The path template of the route.
     route: Cow<'static, str>,
     caller: Option<String>,
@@ -67,23 +67,23 @@ struct RequestMetadata {
 
 /// Maximum number of attempts to change a node that another service has reserved. Source:
 /// tests/data/ironic/README.md section 3.8.
-pub(crate) const RESERVATION_TRIES: u32 = 3;
-pub(crate) const RESERVATION_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RESERVATION_ATTEMPTS: u32 = 3;
+pub(crate) const RESERVATION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Timeout for a write request. It is long enough to outlast the stall while a database cluster evicts a
 /// failed host.
-const CHANGE_LIMIT: Duration = Duration::from_millis(4_800);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(4_800);
 
 /// The route label of requests that match no route.
 const NO_ROUTE: &str = "none";
 
 /// The middleware that wraps all routes of the Bare Metal API and the cluster API.
-pub(crate) async fn serve(State(api): State<Arc<Api>>, request: AxumRequest, next: Next) -> Response<Body> {
+pub(crate) async fn serve(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response<Body> {
     api.serve(request, next).await.map(Body::new)
 }
 
 impl Api {
-    async fn serve(self: Arc<Self>, request: AxumRequest, next: Next) -> Response<Full<Bytes>> {
+    async fn serve(self: Arc<Self>, request: Request, next: Next) -> Response<Full<Bytes>> {
         let (mut parts, body) = request.into_parts();
         let extensions = std::mem::take(&mut parts.extensions);
         if let Some(connection) = extensions.get::<ConnectionInfo>() {
@@ -95,29 +95,29 @@ impl Api {
             request_id: format!("req-{}", self.app.new_id()),
             method: parts.method.clone(),
             at_root: matches!(parts.uri.path(), "/" | "//"),
-            accept: Accept::of(&parts.headers),
+            accept: Accept::from_headers(&parts.headers),
             version: None,
             max: self.versions.max,
         };
         let route = matched.map_or(Cow::Borrowed(NO_ROUTE), Cow::Owned);
-        let mut metadata = RequestMetadata { context, began: Instant::now(), route, caller: None };
+        let mut metadata = RequestMetadata { context, started_at: Instant::now(), route, caller: None };
         if metadata.context.method == Method::OPTIONS && !metadata.context.at_root {
             return self.finish(&metadata, &Ok(Success::options()));
         }
         let request = match self.receive(&mut metadata, parts, body).await {
             Ok(request) => Arc::new(request),
-            Err(refusal) => return self.finish(&metadata, &Err(refusal)),
+            Err(error) => return self.finish(&metadata, &Err(error)),
         };
         let slot = match self.admission.acquire().await {
             Ok(slot) => slot,
-            Err(why) => return self.finish(&metadata, &Err(self.busy(why))),
+            Err(reason) => return self.finish(&metadata, &Err(self.overloaded(reason))),
         };
         // The request runs in its own task. It completes even if the client disconnects, and a panic ends only this
         // request.
         let span = info_span!("request", id = metadata.context.request_id);
         let task = {
             let (api, mut metadata) = (Arc::clone(&self), metadata.clone());
-            let began = Instant::now();
+            let started_at = Instant::now();
             async move {
                 let _in_flight = api.metrics.http.track_request();
                 metadata.context.version = Some(request.version);
@@ -125,7 +125,7 @@ impl Api {
                 let outcome = if request.request.method.is_safe() {
                     outcome.await
                 } else {
-                    with_deadline(began + CHANGE_LIMIT, outcome).await
+                    with_deadline(started_at + WRITE_TIMEOUT, outcome).await
                 };
                 api.finish(&metadata, &outcome)
             }
@@ -148,15 +148,15 @@ impl Api {
     pub(crate) async fn authenticate(&self, parts: &request::Parts) -> Result<Caller, ApiError> {
         let (now, limit) = (|| self.app.now(), &self.login_limit);
         let authenticated = self.authenticator.authenticate(parts, now, &self.policy, limit).await;
-        authenticated.map_err(|(why, refusal)| {
-            match why {
-                AuthFailure::Undecided(why) => self.metrics.undecided.inc(why),
-                AuthFailure::InvalidCredentials if refusal.status() == StatusCode::BAD_REQUEST => {
+        authenticated.map_err(|(kind, error)| {
+            match kind {
+                AuthFailure::Undecided(reason) => self.metrics.undecided.inc(reason),
+                AuthFailure::InvalidCredentials if error.status() == StatusCode::BAD_REQUEST => {
                     self.metrics.auth_failures.inc("malformed");
                 }
                 AuthFailure::InvalidCredentials => {}
             }
-            refusal
+            error
         })
     }
 
@@ -170,11 +170,14 @@ impl Api {
         let caller = self.authenticate(&parts).await?;
         metadata.caller = Some(caller.user.clone());
         check_origin(&caller, &parts)?;
-        let by = Instant::now() + self.body_timeout;
-        let request = Request::read(parts, body, by).await?;
-        let version = microversion::negotiate(&request.headers, self.versions.max).or_else(|refused| {
-            self.versions.for_later_ironic(&request, &refused).ok_or(ApiError::Version(refused))
-        })?;
+        let deadline = Instant::now() + self.body_timeout;
+        let request = BufferedRequest::read(parts, body, deadline).await?;
+        let version =
+            microversion::negotiate(&request.headers, self.versions.max).or_else(|bad_version| {
+                self.versions
+                    .fallback_for_newer_ironic(&request, &bad_version)
+                    .ok_or(ApiError::Version(bad_version))
+            })?;
         let base = self.address.base(&request.uri, &request.headers);
         let accept = metadata.context.accept.clone();
         Ok(AuthenticatedRequest { caller, request, accept, version, versions: self.versions, base })
@@ -192,39 +195,39 @@ impl Api {
         extensions: &Extensions,
         next: Next,
     ) -> Result<Success, ApiError> {
-        for _ in 1..RESERVATION_TRIES {
-            match run(metadata, request, extensions, next.clone()).await {
+        for _ in 1..RESERVATION_ATTEMPTS {
+            match run_handler(metadata, request, extensions, next.clone()).await {
                 Err(ApiError::Reserved { .. }) => {}
                 outcome => return outcome,
             }
             drop(slot);
-            sleep(RESERVATION_PAUSE).await;
-            slot = self.admission.acquire().await.map_err(|why| self.busy(why))?;
+            sleep(RESERVATION_RETRY_DELAY).await;
+            slot = self.admission.acquire().await.map_err(|reason| self.overloaded(reason))?;
         }
-        let outcome = run(metadata, request, extensions, next).await;
+        let outcome = run_handler(metadata, request, extensions, next).await;
         drop(slot);
         outcome
     }
 
-    fn busy(&self, why: Rejection) -> ApiError {
-        self.metrics.turned_away.inc(why.as_str());
+    fn overloaded(&self, reason: Rejection) -> ApiError {
+        self.metrics.rejections.inc(reason.as_str());
         ApiError::unavailable("The service is overloaded at the moment. Please retry", admission::RETRY_AFTER)
     }
 
     /// Counts a refused request of a machine account. The server logs and audits these refusals at most once
     /// an hour.
-    fn note_refused_machine(&self, user: &str, refusal: &ApiError) {
+    fn record_machine_account_refusal(&self, user: &str, error: &ApiError) {
         if !self.policy.authority().machine_accounts.iter().any(|account| account == user) {
             return;
         }
-        self.metrics.refused_machines.inc();
+        self.metrics.machine_account_refusals.inc();
         let stamp = self.app.stamp();
         let Some(requests) = self.refusals.count(user, stamp.at) else { return };
-        let why = refusal.text().unwrap_or_default().to_owned();
-        warn!(user, requests, why, "requests of a machine account were refused");
+        let reason = error.text().unwrap_or_default().to_owned();
+        warn!(user, requests, why = reason, "requests of a machine account were refused");
         let (store, user) = (self.app.store().clone(), user.to_owned());
         tokio::spawn(async move {
-            if let Err(error) = store.note_refusal(&stamp, &user, requests, &why).await {
+            if let Err(error) = store.note_refusal(&stamp, &user, requests, &reason).await {
                 error!(?error, "could not write the refusals to the audit trail");
             }
         });
@@ -238,17 +241,17 @@ impl Api {
     ) -> Response<Full<Bytes>> {
         let response = metadata.context.response(outcome);
         let status = response.status();
-        let took = metadata.began.elapsed();
-        if let (StatusCode::FORBIDDEN, Err(refusal), Some(user)) = (status, outcome, &metadata.caller) {
-            self.note_refused_machine(user, refusal);
+        let elapsed = metadata.started_at.elapsed();
+        if let (StatusCode::FORBIDDEN, Err(error), Some(user)) = (status, outcome, &metadata.caller) {
+            self.record_machine_account_refusal(user, error);
         }
-        self.metrics.answered(metadata.route.clone(), &metadata.context.method, status, took);
+        self.metrics.record_response(metadata.route.clone(), &metadata.context.method, status, elapsed);
         info!(
             id = metadata.context.request_id,
             method = %metadata.context.method,
             route = &*metadata.route,
             status = status.as_u16(),
-            ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+            ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
             caller = ?metadata.caller.as_deref().unwrap_or_default(),
             "answered"
         );
@@ -257,7 +260,7 @@ impl Api {
 }
 
 /// Runs the handler of the request's route.
-async fn run(
+async fn run_handler(
     metadata: &mut RequestMetadata,
     request: &Arc<AuthenticatedRequest>,
     extensions: &Extensions,
@@ -267,11 +270,11 @@ async fn run(
     if let Some(RouteTemplate(template)) = response.extensions_mut().remove() {
         metadata.route = Cow::Borrowed(template);
     }
-    outcome(response)
+    take_outcome(response)
 }
 
 /// Extracts the handler's result from the extensions of its response.
-pub(crate) fn outcome(mut response: Response<Body>) -> Result<Success, ApiError> {
+pub(crate) fn take_outcome(mut response: Response<Body>) -> Result<Success, ApiError> {
     match response.extensions_mut().remove() {
         Some(HandlerOutcome(outcome)) => outcome,
         // A response without an `HandlerOutcome` comes from Axum itself: a wrong method, or a name that is not
@@ -279,6 +282,6 @@ pub(crate) fn outcome(mut response: Response<Body>) -> Result<Success, ApiError>
         None if response.status() == StatusCode::METHOD_NOT_ALLOWED => {
             Err(ApiError::method_not_allowed("GET, HEAD"))
         }
-        None => Err(ApiError::no_route()),
+        None => Err(ApiError::route_not_found()),
     }
 }

@@ -32,9 +32,9 @@ pub(crate) struct FakeWorker {
 }
 
 /// A clock that never advances. These tests do not depend on elapsed time.
-struct Frozen;
+struct FrozenClock;
 
-impl Clock for Frozen {
+impl Clock for FrozenClock {
     fn boot(&self) -> BootTime {
         BootTime::new(Duration::from_secs(1_000))
     }
@@ -42,9 +42,9 @@ impl Clock for Frozen {
 
 impl FakeWorker {
     /// Takes the leader lease.
-    pub(crate) async fn begin(store: &Store) -> Self {
+    pub(crate) async fn start(store: &Store) -> Self {
         let config = LeaderConfig::new(Limits::PRODUCTION, WORKER);
-        let leader = store.campaign(&config, HolderId(new_id()), Arc::new(Frozen)).await.unwrap();
+        let leader = store.campaign(&config, HolderId(new_id()), Arc::new(FrozenClock)).await.unwrap();
         Self { leader: leader.expect("nobody else leads") }
     }
 
@@ -53,12 +53,12 @@ impl FakeWorker {
     }
 
     /// Records that `members` were Online and then failed, each in its first incarnation.
-    pub(crate) async fn lose(&self, members: &[&str]) {
-        self.see(members, &ObservedMember::Online(OnlineDetails::default())).await;
-        self.see(members, &ObservedMember::Away(None)).await;
+    pub(crate) async fn fail_members(&self, members: &[&str]) {
+        self.observe(members, &ObservedMember::Online(OnlineDetails::default())).await;
+        self.observe(members, &ObservedMember::Away(None)).await;
     }
 
-    pub(crate) async fn see(&self, members: &[&str], seen: &ObservedMember) {
+    pub(crate) async fn observe(&self, members: &[&str], seen: &ObservedMember) {
         let seen = members
             .iter()
             .map(|member| Observation { member: MemberName::from(*member), seen: seen.clone() })
@@ -66,13 +66,13 @@ impl FakeWorker {
         self.write(Write::Observed(seen)).await;
     }
 
-    pub(crate) async fn checked(&self, member: &str, found: CheckFinding) {
+    pub(crate) async fn record_check(&self, member: &str, found: CheckFinding) {
         self.write(Write::Checked(vec![Check { member: member.into(), found }])).await;
     }
 
     /// Stores a fence record that was closed before a power-off was sent. Returns its id.
-    pub(crate) async fn refuse(&self, member: &str, reason: ReasonCode) -> String {
-        let record = self.intend(member).await;
+    pub(crate) async fn record_refusal(&self, member: &str, reason: ReasonCode) -> String {
+        let record = self.open_record(member).await;
         self.write(Write::Final(FinalRecord {
             record,
             outcome: RecordOutcome::Refused,
@@ -102,7 +102,7 @@ impl FakeWorker {
     }
 
     /// Opens a fence record.
-    pub(crate) async fn intend(&self, member: &str) -> RecordId {
+    pub(crate) async fn open_record(&self, member: &str) -> RecordId {
         let record = RecordId(new_id());
         self.write(Write::Intent(Intent {
             record,
@@ -139,12 +139,12 @@ impl FakeWorker {
 
 /// Builds a `World` from pairs of member name and status. All other facts allow a power-off.
 pub(crate) fn world(members: &[(&str, &str)]) -> World {
-    let facts = |(name, word): &(&str, &str)| MemberFacts {
-        offline_for: (*word == "Offline").then_some(Duration::from_secs(65)),
+    let facts = |(name, status): &(&str, &str)| MemberFacts {
+        offline_for: (*status == "Offline").then_some(Duration::from_secs(65)),
         second_view_agrees: true,
         mapped: true,
         ever_online: true,
-        ..MemberFacts::new(MemberName::from(*name), Some(ListedStatus::from_word(word)))
+        ..MemberFacts::new(MemberName::from(*name), Some(ListedStatus::from_word(status)))
     };
     World {
         fence_after: Duration::from_secs(30),
@@ -169,8 +169,8 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
 pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let world = world(members);
     let decision = decide(&world, &Limits::PRODUCTION);
-    let mut judged = MemberStatus::of(&decision);
-    for (member, facts) in judged.iter_mut().zip(&world.members) {
+    let mut verdicts = MemberStatus::of(&decision);
+    for (member, facts) in verdicts.iter_mut().zip(&world.members) {
         member.check = Some(CheckStatus { age_ms: 4_000, reason: None, detail: "no word".to_owned() });
         member.instances = vec![InstanceStatus {
             project: "default".to_owned(),
@@ -223,7 +223,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             warnings: Vec::new(),
             members: members.iter().map(entry).collect(),
         },
-        members: judged,
+        members: verdicts,
         settings: vec![SettingStatus {
             name: "APELORA_BMC_FENCE_AFTER_SECS".to_owned(),
             value: "30".to_owned(),

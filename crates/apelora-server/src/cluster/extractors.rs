@@ -25,14 +25,14 @@ pub(super) struct AllowedRequest {
     pub(super) app: Arc<App>,
     /// The nodes whose data the response may contain.
     pub(super) visible_nodes: VisibleNodes,
-    sent: Arc<AuthenticatedRequest>,
+    authenticated: Arc<AuthenticatedRequest>,
 }
 
 impl Deref for AllowedRequest {
     type Target = AuthenticatedRequest;
 
     fn deref(&self) -> &AuthenticatedRequest {
-        &self.sent
+        &self.authenticated
     }
 }
 
@@ -40,16 +40,16 @@ impl FromRequestParts<Arc<App>> for AllowedRequest {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
-        let sent = parts.extensions.get().cloned();
+        let authenticated = parts.extensions.get().cloned();
         // Only the policy check of the route adds this extension. Without the check, no handler runs.
         let visible_nodes = parts.extensions.get().cloned();
-        let (Some(sent), Some(visible_nodes)) = (sent, visible_nodes) else {
+        let (Some(authenticated), Some(visible_nodes)) = (authenticated, visible_nodes) else {
             error!(path = parts.uri.path(), "the route has no policy check");
             return Err(ApiError::internal());
         };
         let last_known = if parts.method.is_safe() { app.last_known().await } else { None };
         let app = last_known.map_or_else(|| Arc::clone(app), Arc::new);
-        Ok(Self { app, visible_nodes, sent })
+        Ok(Self { app, visible_nodes, authenticated })
     }
 }
 

@@ -16,17 +16,17 @@ use http_body_util::channel::{Channel, Sender};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
-use crate::api::Api;
 use crate::app::App;
 use crate::auth::check_origin;
 use crate::listener::ConnectionInfo;
+use crate::request_pipeline::Api;
 
 /// How often the database is checked while pages are open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time that a page open in a browser goes without a refresh, even if nothing has changed.
-const QUIET_MAX: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay between notifying one page and the next. It limits the load if many pages are open.
-const PACE: Duration = Duration::from_millis(25);
+const NOTIFY_DELAY: Duration = Duration::from_millis(25);
 /// The interval of keep-alive events. Without them, a browser would not notice a lost connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -39,14 +39,14 @@ const ALIVE: Bytes = Bytes::from_static(b"event: alive\ndata: -\n\n");
 pub(crate) struct OpenPages {
     /// A counter that is incremented on every change.
     version: watch::Sender<u64>,
-    pace: Mutex<Interval>,
+    throttle: Mutex<Interval>,
 }
 
 impl OpenPages {
     pub(crate) fn new() -> Arc<Self> {
-        let mut pace = interval(PACE);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Arc::new(Self { version: watch::Sender::new(0), pace: Mutex::new(pace) })
+        let mut throttle = interval(NOTIFY_DELAY);
+        throttle.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Arc::new(Self { version: watch::Sender::new(0), throttle: Mutex::new(throttle) })
     }
 
     /// Polls the database for changes on behalf of all open pages. Never returns.
@@ -63,7 +63,7 @@ impl OpenPages {
                 Ok(change) => app.members_fingerprint().await.ok().map(|members| (change, members)),
                 Err(_) => None,
             };
-            if state != last || notified_at.elapsed() >= QUIET_MAX {
+            if state != last || notified_at.elapsed() >= REFRESH_INTERVAL {
                 last = state;
                 notified_at = Instant::now();
                 self.version.send_modify(|version| *version += 1);
@@ -83,12 +83,12 @@ impl OpenPages {
         loop {
             let event = tokio::select! {
                 _ = version.changed() => {
-                    self.pace.lock().await.tick().await;
+                    self.throttle.lock().await.tick().await;
                     version.mark_unchanged();
                     CHANGED
                 }
                 () = sleep(KEEP_ALIVE_INTERVAL) => ALIVE,
-                () = connection.is_closing() => return,
+                () = connection.wait_for_close() => return,
             };
             if events.send_data(event).await.is_err() {
                 return;

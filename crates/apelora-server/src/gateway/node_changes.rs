@@ -1,0 +1,161 @@
+//! Handles the Ironic requests that can end a node's maintenance: deleting the node, and patching its flag.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use http_body_util::{BodyExt as _, Collected, Limited};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::routing::{SplitPatch, split};
+use super::{ErrorResponse, GatewayResult, Services, error_response, with_json, with_path};
+use crate::microversion::{LEGACY_HEADER, STANDARD_HEADER};
+use crate::request::BufferedRequest;
+
+/// Maximum size of a node's JSON in bytes.
+const NODE_MAX: usize = 64 << 20;
+/// Timeout for reading a response body, counted from the arrival of its headers.
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A node as Ironic shows it to the caller.
+struct NodeResponse {
+    fields: NodeFields,
+    /// Ironic's answer.
+    response: Response<Body>,
+}
+
+#[derive(Deserialize)]
+struct NodeFields {
+    uuid: String,
+    maintenance: bool,
+}
+
+impl Services {
+    /// Forwards a node deletion to Ironic, provided that the caller may release all of the node's entries.
+    pub(super) async fn delete_node(&self, request: &BufferedRequest) -> GatewayResult {
+        let node = self.fetch_node(request).await?;
+        self.check_release(request, &node.fields.uuid).await?;
+        self.send_to_ironic(with_path(request, &request.uri.to_string())?).await
+    }
+
+    /// Changes the maintenance flag of a node through Apelora, and its other fields through Ironic.
+    pub(super) async fn patch_node(&self, request: &BufferedRequest) -> GatewayResult {
+        let patch = split(request.body()).map_err(|text| error_response(StatusCode::BAD_REQUEST, &text))?;
+        let Some(flag) = patch.flag else {
+            let unchanged =
+                with_json(request, Method::PATCH, &request.uri.to_string(), request.body().clone())?;
+            return self.send_to_ironic(unchanged).await;
+        };
+        let node = self.fetch_node(request).await?;
+        match flag {
+            _ if node.fields.maintenance == flag && patch.others.is_empty() => Ok(node.response),
+            _ if node.fields.maintenance == flag => self.patch_other_fields(request, &patch).await,
+            true => self.set_flag(request, &node.fields.uuid, &patch).await,
+            false => self.clear_flag(request, &node.fields.uuid, &patch).await,
+        }
+    }
+
+    /// Sets the node's maintenance flag, then applies the rest of the patch.
+    async fn set_flag(&self, request: &BufferedRequest, uuid: &str, patch: &SplitPatch) -> GatewayResult {
+        match self.send_to_apelora(with_json(request, Method::PUT, &maintenance_path(uuid), "{}")?).await {
+            Err(_) => return self.set_flag_in_ironic(request).await,
+            Ok(response) if !response.status().is_success() => return Err(Box::new(response)),
+            Ok(_) => {}
+        }
+        let changed = match patch.others.is_empty() {
+            true => return self.fetch_node(request).await.map(|node| node.response),
+            false => self.patch_other_fields(request, patch).await,
+        };
+        prefix_error(changed, "The node is in maintenance now, but nothing else was changed").await
+    }
+
+    /// Applies the rest of the patch, then clears the node's maintenance flag.
+    ///
+    /// The order matters, because Ironic allows some changes only while the node is in maintenance.
+    async fn clear_flag(&self, request: &BufferedRequest, uuid: &str, patch: &SplitPatch) -> GatewayResult {
+        let release = with_json(request, Method::DELETE, &maintenance_path(uuid), "")?;
+        let released = async {
+            let response = self.send_to_apelora(release).await?;
+            if response.status().is_success() { Ok(response) } else { Err(Box::new(response)) }
+        };
+        if patch.others.is_empty() {
+            released.await?;
+        } else {
+            self.check_release(request, uuid).await?;
+            let changed = self.patch_other_fields(request, patch).await?;
+            if !changed.status().is_success() {
+                return Ok(changed);
+            }
+            prefix_error(released.await, "The other fields were changed, but the release failed").await?;
+        }
+        self.fetch_node(request).await.map(|node| node.response)
+    }
+
+    /// Asks Apelora whether the caller may release all entries of a node.
+    async fn check_release(&self, request: &BufferedRequest, uuid: &str) -> Result<(), ErrorResponse> {
+        let path = format!("/apelora/v1/nodes/{uuid}/release-check");
+        let mut check = with_json(request, Method::GET, &path, "")?;
+        // Send no version, because Apelora would refuse the microversions of a newer Ironic.
+        for header in [LEGACY_HEADER, STANDARD_HEADER] {
+            check.headers_mut().remove(header);
+        }
+        let response = self.send_to_apelora(check).await?;
+        if response.status() == StatusCode::NO_CONTENT { Ok(()) } else { Err(Box::new(response)) }
+    }
+
+    /// Reads the node from Ironic, which finds it by UUID or name.
+    async fn fetch_node(&self, request: &BufferedRequest) -> Result<NodeResponse, ErrorResponse> {
+        let response = self.send_to_ironic(with_json(request, Method::GET, request.uri.path(), "")?).await?;
+        if response.status() != StatusCode::OK {
+            return Err(Box::new(response));
+        }
+        let (parts, body) = response.into_parts();
+        let body = read_body(body).await?;
+        let fields = serde_json::from_slice(&body)
+            .map_err(|_| error_response(StatusCode::BAD_GATEWAY, "Ironic's answer is not a node."))?;
+        Ok(NodeResponse { fields, response: Response::from_parts(parts, Body::from(body)) })
+    }
+
+    /// Sends the patch to Ironic, without the operations on the maintenance flag.
+    async fn patch_other_fields(&self, request: &BufferedRequest, patch: &SplitPatch) -> GatewayResult {
+        let body = serde_json::to_vec(&patch.others)
+            .map_err(|_| error_response(StatusCode::BAD_REQUEST, "The request body is not valid JSON."))?;
+        self.send_to_ironic(with_json(request, Method::PATCH, &request.uri.to_string(), body)?).await
+    }
+}
+
+fn maintenance_path(uuid: &str) -> String {
+    format!("/v1/nodes/{uuid}/maintenance")
+}
+
+/// Reads the whole body of an answer.
+async fn read_body(body: Body) -> Result<bytes::Bytes, ErrorResponse> {
+    let broken =
+        || error_response(StatusCode::BAD_GATEWAY, "The answer of a service behind the gateway broke off.");
+    let collected =
+        timeout(BODY_TIMEOUT, Limited::new(body, NODE_MAX).collect()).await.map_err(|_| broken())?;
+    collected.map(Collected::to_bytes).map_err(|_| broken())
+}
+
+/// Prefixes the error message in `outcome`, if any, with `prefix`. That text tells the client what has already
+/// been changed.
+async fn prefix_error(outcome: GatewayResult, prefix: &str) -> GatewayResult {
+    let refusal = match outcome {
+        Ok(response) if response.status().is_success() => return Ok(response),
+        Ok(response) => response,
+        Err(refusal) => *refusal,
+    };
+    let status = refusal.status();
+    let text = read_body(refusal.into_body()).await.ok().and_then(|body| fault_text(&body));
+    Err(error_response(status, &format!("{prefix}: {}", text.unwrap_or_else(|| status.to_string()))))
+}
+
+/// Returns the text of an error of the Bare Metal API.
+fn fault_text(body: &[u8]) -> Option<String> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let fault: Value = serde_json::from_str(body["error_message"].as_str()?).ok()?;
+    let text = fault["faultstring"].as_str().or_else(|| fault["description"].as_str());
+    text.filter(|text| !text.is_empty()).map(str::to_owned)
+}
