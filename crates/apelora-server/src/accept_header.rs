@@ -1,8 +1,8 @@
 //! Parses the `Accept` header.
 //!
 //! Responses are JSON, and a client that does not accept JSON gets a 406. Only the audit trail offers other
-//! formats. For routing errors, the header also selects whether the message inside the JSON body is HTML or
-//! plain text. Source: tests/data/ironic/README.md section 1.3.
+//! formats. For routing errors, the header also selects whether the message inside the JSON body is JSON,
+//! HTML or plain text. Source: tests/data/ironic/README.md section 1.3.
 
 use http::{HeaderMap, header::ACCEPT};
 

@@ -1,7 +1,8 @@
 //! Decides what a caller may do: policy rules, and the caller's authority over a node.
 //!
-//! Each check runs twice. The first one reads the node without a lock, so that forbidden requests never take the lock.
-//! The second one runs under the lock. Source: tests/data/policy/README.md sections 2 to 4.
+//! A change of a node is checked twice. The first check reads the node without a lock, so that forbidden
+//! requests never take the lock. The second check runs under the lock. Source: tests/data/policy/README.md
+//! sections 2 to 4.
 
 use apelora_maintenance::{Authority, Entry, NodeFacts, Scope};
 use apelora_policy::{EntryTarget, PolicyTarget, Rank};
@@ -99,7 +100,9 @@ fn is_allowed(caller: &Caller, rule: RuleName, node: Option<&NodeFacts>, entry: 
     }
 }
 
-/// Evaluates the rule regardless of how the caller was authenticated. `owner_and_lessee` is the node's owner and lessee.
+/// Evaluates the rule regardless of how the caller was authenticated.
+///
+/// `owner_and_lessee` is `None` if the request concerns no particular node.
 fn evaluate(
     caller: &Caller,
     rule: RuleName,
@@ -138,8 +141,8 @@ fn evaluate(
 
 /// Whether policy lets the caller release `entry`.
 ///
-/// For `legacy` and `fault` entries, the caller needs only `reserved_rule`, the policy rule of the current
-/// request. Other entry types have a separate release rule, which is evaluated against the stored entry.
+/// The rule [`ENTRY_REMOVE`] can allow the release of any entry. For the reserved types `legacy` and `fault`,
+/// passing `reserved_rule` is also enough.
 pub(crate) fn may_release(caller: &Caller, node: &NodeFacts, entry: &Entry, reserved_rule: RuleName) -> bool {
     is_allowed(caller, ENTRY_REMOVE, Some(node), Some(entry))
         || (entry.is_reserved() && is_allowed(caller, reserved_rule, Some(node), None))

@@ -49,7 +49,7 @@ pub struct TlsFiles {
 /// Resource limits, timeouts and the reload interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerLimits {
-    /// Maximum number of open connections. When all are in use, the oldest idle one is closed.
+    /// Maximum number of open connections. When the limit is reached, an idle one is closed.
     pub connections: usize,
     /// Maximum number of API requests that run at the same time.
     pub in_flight: usize,

@@ -1,4 +1,4 @@
-//! Limits the number of connections. If all are in use, the oldest idle one is closed.
+//! Limits the number of connections. If all slots are in use, an idle connection is closed.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

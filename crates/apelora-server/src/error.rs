@@ -1,4 +1,4 @@
-//! Errors of the Bare Metal API, with Ironic's messages and its four error formats.
+//! Errors of both APIs, with Ironic's messages and its four error formats.
 //!
 //! Source: tests/data/ironic/README.md section 1.3. An error text names the field and says what to do. It never
 //! contains internals such as SQL statements, paths or backtraces.
@@ -13,7 +13,9 @@ use crate::BadVersion;
 pub(crate) enum ApiError {
     /// An error from a resource handler, with all version headers (Ironic's error format 1).
     Resource(Refusal),
-    /// 409, formatted like `Resource`: the node is still reserved by another service after all retries.
+    /// 409, formatted like `Resource`: another service, on `host`, has reserved the node.
+    ///
+    /// The server retries the request a few times before it sends this error.
     Reserved { uuid: String, host: String },
     /// An error from the router, without version headers (Ironic's error format 2). The `Accept` header
     /// selects the format of its text.

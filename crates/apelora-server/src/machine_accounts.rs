@@ -1,6 +1,6 @@
 //! Restricts the automation users listed in the setting `machine_accounts`.
 //!
-//! They may release only `legacy` entries, not holds created by people.
+//! They may release only entries of the type `legacy`.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -37,7 +37,7 @@ pub(crate) fn check(caller: &Caller, locked: &LockedNode, plan: &Plan) -> Result
     }
 }
 
-/// For each account, the number of requests refused since a refusal was last logged.
+/// For each account: when a refusal was last logged, and how many have happened since.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog(Mutex<HashMap<String, (PrimitiveDateTime, u64)>>);
 

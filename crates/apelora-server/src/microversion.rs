@@ -28,7 +28,7 @@ impl Microversion {
     pub const MIN: Self = Self(1);
     /// The first version with typed maintenance entries. This is the only definition of that number.
     pub const TYPED_MAINTENANCE: Self = Self(116);
-    /// The highest version that this code implements.
+    /// The highest version that Apelora implements.
     pub const MAX: Self = Self::TYPED_MAINTENANCE;
 
     /// Creates the version `1.minor`.

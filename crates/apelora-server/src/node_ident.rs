@@ -1,4 +1,4 @@
-//! Parses node idents: UUIDs and logical names.
+//! Parses node idents. An ident is the UUID or the name by which a client addresses a node.
 //!
 //! Source: tests/data/ironic/README.md section 2.
 

@@ -45,7 +45,7 @@ impl PolicyFiles {
         Rules::compile(&sources, &self.settings).map_err(|error| error.to_string())
     }
 
-    /// Reads the policy file and the files in the directory, in no particular order.
+    /// Reads the policy file first, then the files in `policy.d` in no particular order.
     fn read(&self) -> Result<Vec<(PathBuf, String)>, String> {
         let read_file = |path: PathBuf| match read(&path) {
             Ok(text) => Ok((path, text)),
@@ -55,7 +55,7 @@ impl PolicyFiles {
         files.map_err(|(path, cause)| format!("cannot read {}: {cause}", path.display()))
     }
 
-    /// Returns the policy file first, then the files in the directory.
+    /// Returns the policy file first, then the files in `policy.d`.
     fn paths(&self) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
         let Some(main) = &self.file else { return Ok(Vec::new()) };
         let mut paths = vec![main.clone()];

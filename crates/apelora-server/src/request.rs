@@ -1,4 +1,4 @@
-//! A request of the Bare Metal API with its complete body.
+//! Reads a request's body within limits, and parses its arguments.
 
 use std::fmt;
 use std::sync::Arc;
@@ -190,8 +190,9 @@ impl BufferedRequest {
     /// Parses the body as an `application/json` object without duplicate names. An empty body is an empty
     /// object.
     ///
-    /// Use this for requests with serious effects. Requiring JSON forces a CORS preflight for cross-site
-    /// requests. Duplicate names are rejected because parsers disagree on which value wins.
+    /// Use this for dangerous requests, such as confirming that a member is off. Requiring JSON forces a CORS
+    /// preflight for cross-site requests. Duplicate names are rejected because parsers disagree on which
+    /// value wins.
     ///
     /// # Errors
     /// Returns 415 for another content type, and 400 if the body is not such an object.

@@ -70,14 +70,14 @@ struct RequestMetadata {
 pub(crate) const RESERVATION_ATTEMPTS: u32 = 3;
 pub(crate) const RESERVATION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Timeout for a write request. It is long enough to outlast the stall while a database cluster evicts a
-/// failed host.
+/// Timeout for a write request. A database cluster stalls while it evicts a failed host, and this timeout is
+/// longer than that stall.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(4_800);
 
 /// The route label of requests that match no route.
 const NO_ROUTE: &str = "none";
 
-/// The middleware that wraps all routes of the Bare Metal API and the cluster API.
+/// The middleware that wraps both APIs and the pages of the web UI.
 pub(crate) async fn serve(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response<Body> {
     api.serve(request, next).await.map(Body::new)
 }
@@ -277,8 +277,8 @@ async fn run_handler(
 pub(crate) fn take_outcome(mut response: Response<Body>) -> Result<Success, ApiError> {
     match response.extensions_mut().remove() {
         Some(HandlerOutcome(outcome)) => outcome,
-        // A response without an `HandlerOutcome` comes from Axum itself: a wrong method, or a name that is not
-        // UTF-8.
+        // Without a `HandlerOutcome`, axum itself rejected the request: the method is wrong, or a path
+        // parameter is not UTF-8.
         None if response.status() == StatusCode::METHOD_NOT_ALLOWED => {
             Err(ApiError::method_not_allowed("GET, HEAD"))
         }

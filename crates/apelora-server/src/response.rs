@@ -1,4 +1,4 @@
-//! Renders responses of the Bare Metal API: body, headers and reason phrase.
+//! Renders the responses of both APIs: body, headers and reason phrase.
 //!
 //! Source: tests/data/ironic/README.md sections 1.1 to 1.3.
 
@@ -29,7 +29,9 @@ const HEAD_ERROR_BODY: &[u8] = b"{\"error_message\": \"\"}";
 const MALFORMED: &str =
     "The server could not comply with the request since it is either malformed or otherwise incorrect.";
 
-/// A successful response.
+/// A response that a handler built itself, unlike an [`ApiError`].
+///
+/// Its status is usually 2xx. The web UI also uses it for redirects and error pages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Success {
     status: StatusCode,
@@ -265,8 +267,8 @@ impl ResponseContext {
         }
     }
 
-    /// Renders a routing error. `error_message` contains an error page, as HTML or plain text depending on
-    /// `Accept`.
+    /// Renders a routing error. `error_message` contains an error page, as JSON, HTML or plain text depending
+    /// on `Accept`.
     fn router_body(&self, status: StatusCode, description: &str) -> String {
         let title = reason_phrase(status);
         let code = status.as_u16();

@@ -39,7 +39,7 @@ pub(crate) enum Route {
     NodeSubresource(Ident, String),
     /// Extra segments after a route that has no sub-resources. Ironic crashes on these paths.
     TooDeep(Ident),
-    /// `/v1/nodes/{ident}/{anything else}`. Ironic treats this path as a request for the node itself.
+    /// `/v1/nodes/{ident}/{anything else}`. Ironic treats this path as the node itself. Apelora refuses it.
     UnknownSubresource(Ident),
     /// `/v1/drivers`
     Drivers,

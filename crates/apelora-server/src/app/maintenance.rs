@@ -52,7 +52,7 @@ impl App {
             && authorise::authorise(caller, authorise::ENTRY_ADD, Some(&current.node)).is_ok();
         let stamp = self.stamp();
         let may_release = |entry: &Entry| {
-            // Releasing another person's power lock requires a note.
+            // Pass a dummy note, because releasing another person's power lock requires one.
             let operation = Operation::Release { entry: entry.uuid, note: Some("preview".to_owned()) };
             plan_operation(caller, &operation, &current, authorise::MAINTENANCE_CLEAR, &stamp).is_ok()
         };
@@ -118,7 +118,7 @@ impl App {
         note: Option<String>,
     ) -> Result<(), ApiError> {
         let Some(uuid) = entry_uuid(entry) else {
-            // Check access to the node first. Otherwise the error would reveal whether an entry exists.
+            // Check access first, so that a caller who may not see the node always gets the same 404.
             self.node(cx, ident, authorise::ENTRY_GET, &[]).await?;
             return Err(entry_not_found(entry));
         };

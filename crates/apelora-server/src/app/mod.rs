@@ -98,7 +98,7 @@ impl App {
 
     /// Generates the timestamp and the ids for one change.
     ///
-    /// They are generated before the node is locked, so that a retried transaction writes identical rows.
+    /// These are generated before the node is locked, so that a retried transaction writes identical rows.
     pub(crate) fn stamp(&self) -> Stamp {
         Stamp::new(
             self.clock_and_ids.new_id(),

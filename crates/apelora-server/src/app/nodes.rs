@@ -22,7 +22,7 @@ impl App {
     ) -> Result<Vec<NodeRow>, ApiError> {
         let visible_nodes =
             authorise::visible_nodes(cx.caller, cx.rule, authorise::NODE_LIST, project_filter)?;
-        // Owner and lessee determine which fields the caller may see.
+        // Always read owner and lessee, because they determine which fields the caller may see.
         query.columns.extend([NodeColumn::Owner, NodeColumn::Lessee]);
         if let VisibleNodes::Project(project) = visible_nodes {
             if let Some(marker) = &query.marker {
@@ -141,8 +141,8 @@ impl App {
     }
 }
 
-/// Checks whether the node's owner may be changed. A separate policy rule applies while the node has an
-/// instance.
+/// Checks whether the node's owner may be changed. A separate policy rule applies while the node's provision
+/// state is `active`.
 ///
 /// Source: Ironic's handler for PATCH of a node.
 fn check_new_owner(cx: RequestContext<'_>, locked: &LockedRow) -> Result<(), ApiError> {

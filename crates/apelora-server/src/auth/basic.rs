@@ -80,7 +80,7 @@ impl BasicAuth {
     ) -> Result<String, ApiError> {
         let BasicCredentials { user, password } = parse_credentials(&parts.headers)?;
         let users = Arc::clone(&self.users.read().unwrap_or_else(PoisonError::into_inner));
-        // Checking an unknown user takes as long as checking a known one.
+        // For an unknown user, check another user's hash. Then the response time does not reveal who exists.
         let user_hash = users.get(&user);
         let Some(hash) = user_hash.or_else(|| users.values().next()).cloned() else {
             return Err(wrong_credentials());

@@ -84,7 +84,8 @@ impl TokenAuth {
             let value = single_header(&parts.headers, &SERVICE_TOKEN).ok_or_else(unauthorized)?;
             Some(Token::read(value).map_err(|_| unauthorized())?)
         };
-        // Use the path that the router sees. Otherwise another spelling could bypass an access rule.
+        // Use the path that the router sees. Otherwise percent-encoding could bypass the access rules of an
+        // application credential.
         let path = route::decode_path(parts.uri.path());
         let auth_request = AuthRequest {
             token: &token,

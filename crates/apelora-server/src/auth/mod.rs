@@ -133,8 +133,8 @@ impl Authenticator {
     /// Authenticates the sender of a request and attaches the current policy rules. `now` is the time in UTC.
     ///
     /// # Errors
-    /// Returns 401 or 400 for missing or invalid credentials. Returns 503, with the reason, if the
-    /// credentials could not be validated.
+    /// Returns 401 or 400 for missing or invalid credentials. Returns 429 after too many wrong passwords, and
+    /// 503 if the credentials could not be validated.
     pub(crate) async fn authenticate(
         &self,
         parts: &request::Parts,
@@ -193,8 +193,8 @@ impl Authenticator {
 
 /// Converts an identity from Keystone for the policy rules.
 fn policy_identity(identity: apelora_keystone::Identity) -> Identity {
-    // Ignore the roles of an unscoped token, although Keystone returns none. They would apply to nodes
-    // without an owner, because policy rules treat a missing project as equal to a missing owner.
+    // Keystone returns no roles for an unscoped token. Drop them anyway, as a precaution. They would apply to
+    // nodes without an owner, because policy rules treat a missing project as equal to a missing owner.
     let scoped =
         identity.system_scope.is_some() || identity.domain_id.is_some() || identity.project_id.is_some();
     let service = identity.service;

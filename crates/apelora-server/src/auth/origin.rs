@@ -12,7 +12,8 @@ use crate::error::ApiError;
 /// Refuses cross-site requests from browsers.
 ///
 /// Browsers attach Basic credentials to these requests automatically, and `noauth` needs no credentials.
-/// Token authentication is not at risk, because only programs send tokens.
+/// Token authentication is not at risk, because browsers never add the token header by themselves. The web UI
+/// has its own check for its session cookie.
 ///
 /// # Errors
 /// Returns 403 for a cross-site request.

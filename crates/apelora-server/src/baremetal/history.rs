@@ -36,7 +36,7 @@ pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> 
     let records = page.records.iter().map(|record| record_json(call, &page.node_uuid, record, detail));
     let mut body = json!({});
     body["history"] = records.collect();
-    // Unlike Ironic's `next` link for the history, this link can be followed.
+    // This `next` link differs from Ironic's on purpose, because Ironic's link does not work.
     if let Some(last) = page.records.last().filter(|_| page.records.len() == limit as usize) {
         let link = format!(
             "{}/v1/nodes/{}/history?sort_key={key}&sort_dir={}{}&limit={limit}&marker={}",

@@ -24,7 +24,7 @@ const fn text_filter(name: &'static str, column: NodeColumn, since: u16) -> Text
     TextFilter { name, column, since }
 }
 
-/// The filters that need no special handling.
+/// The filters that compare a column with a string, each with its first version.
 static TEXT_FILTERS: &[TextFilter] = &[
     text_filter("driver", NodeColumn::Driver, 16),
     text_filter("resource_class", NodeColumn::ResourceClass, 21),

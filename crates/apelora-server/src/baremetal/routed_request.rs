@@ -9,7 +9,7 @@ use crate::node::render::RenderContext;
 use crate::request::BufferedRequest;
 use crate::route::{Ident, Route};
 
-/// The input of a handler.
+/// A request with its route, caller and version: the input of a handler.
 #[derive(Debug)]
 pub(super) struct RoutedRequest<'a> {
     pub(super) app: &'a App,
@@ -59,7 +59,9 @@ impl RoutedRequest<'_> {
         }
     }
 
-    /// Returns the path parameter that follows the node identifier, such as the UUID of an entry.
+    /// Returns the last path parameter, such as an entry's UUID or a driver's name.
+    ///
+    /// The node ident does not count. The result is empty if the path has no other parameter.
     pub(super) fn last_parameter(&self) -> &str {
         match self.route {
             Route::MaintenanceEntry(_, last_parameter)

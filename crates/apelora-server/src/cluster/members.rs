@@ -289,7 +289,7 @@ fn instances(
             recovery: None,
         })
         .collect();
-    // The rows are sorted by age. The newest one overwrites those of earlier incarnations.
+    // The oldest rows come first, so an instance's latest restart overwrites those of earlier incarnations.
     for stored in recoveries {
         let row = &stored.row;
         let recovery = Recovery {

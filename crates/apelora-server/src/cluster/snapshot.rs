@@ -39,7 +39,7 @@ pub(crate) struct ClusterSnapshot {
     lease: LeaseState,
     row: Option<StatusRow>,
     report: Option<Report>,
-    /// Why the report cannot be parsed.
+    /// The error, if the stored report cannot be parsed.
     parse_error: Option<String>,
     /// Whether the database has quorum. If not, the snapshot contains the last known state.
     has_majority: bool,
@@ -145,7 +145,7 @@ impl ClusterSnapshot {
         self.stored.get(member)
     }
 
-    /// Returns the member's node and its power locks. `None` if the member is not bound to a node.
+    /// Returns what is stored about the member's node, including its power locks.
     pub(super) fn node(&self, member: &MemberName) -> Option<&MemberNode> {
         self.nodes.get(member)
     }

@@ -291,7 +291,7 @@ impl Services {
     }
 }
 
-/// Returns the client's request with another path, or a 400 if the path is invalid.
+/// Copies the client's request, with `path` as its path and query. An invalid `path` gives a 400.
 fn with_path(client: &BufferedRequest, path: &str) -> Result<Request<Body>, ErrorResponse> {
     let uri =
         Uri::try_from(path).map_err(|_| error_response(StatusCode::BAD_REQUEST, "The path is not valid."))?;

@@ -88,8 +88,8 @@ pub(crate) fn empty_object() -> Cell {
 /// Checks the name of a node.
 ///
 /// # Errors
-/// Returns 400 for an invalid or reserved name. The message starts with the text in `message_prefix`, or lists the
-/// reserved names.
+/// Returns 400 for an invalid or reserved name. For an invalid name, the message starts with
+/// `message_prefix`.
 pub(crate) fn check_name(name: &str, version: Microversion, message_prefix: &str) -> Result<(), ApiError> {
     if node_ident::RESERVED.contains(&name) {
         return Err(ApiError::bad_request(format!(

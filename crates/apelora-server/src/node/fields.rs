@@ -19,7 +19,7 @@ pub(crate) enum FieldSource {
     SubresourceLinks(&'static str),
     /// The name of the service that manages the node.
     Conductor,
-    /// A fixed JSON value, used for fields that Apelora's nodes never have a value for.
+    /// A fixed JSON text, such as `null`, for a field that Apelora does not store.
     Constant(&'static str),
 }
 
@@ -108,7 +108,7 @@ impl Field {
             || matches!(self.name, "allocation_uuid" | "chassis_uuid")
     }
 
-    /// Whether `fields=` accepts the field. Timestamps and the node's own links cannot be selected.
+    /// Whether `fields=` accepts the field. Links, `created_at` and `updated_at` cannot be selected.
     pub(crate) fn is_selectable(&self) -> bool {
         !matches!(self.name, "created_at" | "updated_at")
             && !matches!(self.source, FieldSource::Links | SubresourceLinks(_))

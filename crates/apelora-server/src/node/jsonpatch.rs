@@ -1,4 +1,4 @@
-//! Applies a JSON Patch (RFC 6902) to a node, all or nothing.
+//! Applies a JSON Patch (RFC 6902) to a node.
 //!
 //! Only add, replace and remove are supported. No library is used, because clients compare the error texts. Source:
 //! tests/data/ironic/README.md section 3.6.
@@ -61,7 +61,7 @@ pub(crate) fn parse(body: &Value) -> Result<Vec<PatchOperation>, String> {
             items.len()
         ));
     }
-    // Ironic reports the outermost error first: errors of the operations, then errors of their fields.
+    // Ironic reports the outermost error first: check the keys of all operations, and only then their values.
     let members: Vec<_> = items.iter().map(operation_members).collect::<Result<_, _>>()?;
     members.into_iter().zip(items).map(|(members, source)| operation(members, source)).collect()
 }
@@ -135,10 +135,10 @@ pub(crate) fn missing_property(name: &str) -> String {
 /// Maximum nesting depth of stored JSON. Without a limit, each patch could add further levels indefinitely.
 const DEPTH_MAX: usize = 100;
 
-/// Applies all operations to the document, or none.
+/// Applies the operations to the document, in order.
 ///
 /// # Errors
-/// Returns the error of the first operation that fails.
+/// Returns the error of the first operation that fails. The document is then empty.
 pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperation]) -> Result<(), String> {
     let mut root = Value::Object(std::mem::take(document));
     for operation in operations {

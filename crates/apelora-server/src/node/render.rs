@@ -79,7 +79,7 @@ pub(crate) fn write_node(
     render_context: &RenderContext<'_>,
 ) {
     let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
-    // Most lists contain no guarded fields and need no policy check.
+    // In most lists no field depends on policy, so the rules need not be evaluated.
     let visibility = selection.0.iter().any(|field| depends_on_policy(field)).then(|| {
         FieldVisibility::new(render_context.caller, row.text(NodeColumn::Owner), row.text(NodeColumn::Lessee))
     });

@@ -1,4 +1,4 @@
-//! Schemas of maintenance entries for the OpenAPI document.
+//! OpenAPI schemas for the bodies that have no type in `apelora-api`.
 
 // The derived code contains unnecessary qualifications.
 #![allow(unused_qualifications)]

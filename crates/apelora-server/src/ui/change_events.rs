@@ -58,7 +58,8 @@ impl OpenPages {
             if self.version.receiver_count() == 0 {
                 continue;
             }
-            // While the database is unavailable, this is `None`. That is a change too: the pages then say so.
+            // While the database is unavailable, this is `None`. That counts as a change, so the pages reload
+            // and show the error.
             let state = match app.store().newest_change().await {
                 Ok(change) => app.members_fingerprint().await.ok().map(|members| (change, members)),
                 Err(_) => None,

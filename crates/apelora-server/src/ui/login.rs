@@ -145,7 +145,7 @@ fn with_cookie(mut response: Response, cookie: &[u8]) -> Response {
     response
 }
 
-/// Rounds up to whole seconds.
+/// Returns the next whole number of seconds above `wait`.
 fn whole_secs(wait: Duration) -> u64 {
     wait.as_secs() + 1
 }

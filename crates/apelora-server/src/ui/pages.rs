@@ -137,7 +137,7 @@ impl PageRequest {
         })
     }
 
-    /// Returns the holds that the reader may see, oldest first. The list may be truncated.
+    /// Returns the holds that the user may see, oldest first. The list may be truncated.
     pub(super) async fn holds(&self) -> Result<PlacedMaintenanceEntries, ApiError> {
         let mut entries: PlacedMaintenanceEntries = self.get(HOLDS_URL).await?;
         for _ in 1..HOLD_REQUESTS_MAX {

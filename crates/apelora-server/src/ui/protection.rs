@@ -55,7 +55,7 @@ pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, n
     response
 }
 
-/// Whether a state-changing request comes from the web UI itself (CSRF check).
+/// The CSRF check: whether the request only reads, or comes from the web UI itself.
 ///
 /// The check uses `Sec-Fetch-Site`. Browsers omit that header over plain HTTP, so `Origin` is the fallback.
 fn comes_from_own_page(request: &Request) -> bool {

@@ -123,7 +123,7 @@ async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
         ] {
             assert!(fault.contains(part), "{engine} {part} in {fault}");
         }
-        // Of several problems, the error reports the one that `although_it_reads_on` cannot override.
+        // If there are several problems, the error names the one that `although_it_reads_on` cannot override.
         let fault = lab.call("POST", &path, Some(confirm(7))).await.expect(409).fault();
         assert!(fault.starts_with("back_online: "), "{engine} {fault}");
         let online = json!({"member": "s1", "incarnation": 1, "reason": "r"});

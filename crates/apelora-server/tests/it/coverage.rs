@@ -147,7 +147,8 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
         if let Some(rule) = rule {
             let registered = defaults::all().find(|known| known.name == rule);
             let Some(registered) = registered else { panic!("{at}: {rule} is not registered") };
-            // A rule must list its cluster API operations. For the Bare Metal API, Ironic's lists are kept.
+            // A route of the cluster API must be listed in its rule's definition. Bare Metal rules are
+            // exempt, because their lists are copied from Ironic.
             assert!(
                 !template.starts_with("/apelora/")
                     || registered.operations.contains(&(method.as_str(), template.as_str())),

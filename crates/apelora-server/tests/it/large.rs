@@ -60,7 +60,8 @@ async fn seed(engine: &str, lab: &Lab) {
     lab.sql(analyse).await;
 }
 
-/// Lists all nodes in pages of 1,000. Returns the node count and the durations of the first and last pages.
+/// Lists all nodes in pages of 1,000. Returns the node count and the mean durations of the first ten and the
+/// last ten pages.
 async fn list_all_pages(lab: &Lab, order: &str) -> (usize, Duration, Duration) {
     let mut path = format!("/v1/nodes?fields=uuid,name,extra&limit=1000{order}");
     let mut seen = std::collections::HashSet::new();

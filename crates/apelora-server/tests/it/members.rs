@@ -17,6 +17,7 @@ pub const MEMBERS: &str = "/apelora/v1/members";
 /// Three members, of which s2 is Offline.
 pub const ONE_OFFLINE: [(&str, &str); 3] = [("s1", "Online"), ("s2", "Offline"), ("s3", "Online")];
 
+/// Stores the members of [`ONE_OFFLINE`] and a report about them, as a leading worker would.
 pub async fn seed_cluster(lab: &Lab) -> FakeWorker {
     let worker = FakeWorker::start(&lab.store).await;
     worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;

@@ -81,7 +81,7 @@ fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Acces
 }
 
 async fn seed_failed_member(cloud: &Cloud) -> String {
-    // The lessee of the server itself sees nothing of its fencing either.
+    // Give the member's node an owner and a lessee. Even they must not see its fencing.
     let operator = cloud.persona("system-admin");
     let (owner, lessee) = (project("owner-a-member"), project("lessee-a-admin"));
     cloud.node(&operator, "s2", Some(&owner), Some(&lessee)).await;
