@@ -87,7 +87,7 @@ impl AuthenticatedRequest {
 }
 
 impl BufferedRequest {
-    /// Reads the body. `deadline` is the deadline.
+    /// Reads the whole body, which must arrive before `deadline`.
     ///
     /// # Errors
     /// Fails if the body is too large, is nested too deeply, arrives too slowly or breaks off.

@@ -46,7 +46,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Binds the address and reads the configured files. `clock_and_ids` provides the time and new ids.
+    /// Binds the address and reads the configured files.
     ///
     /// # Errors
     /// Fails if the server cannot start with `config`. The message names the wrong setting and says what to

@@ -157,15 +157,10 @@ impl App {
         ident: &Ident,
         entry: &str,
     ) -> Result<NodeEntries, ApiError> {
-        let NodeEntries { node_uuid, entries } = self.entries(cx, ident).await?;
+        let mut node = self.entries(cx, ident).await?;
         let uuid = entry_uuid(entry);
-        let found: Vec<_> =
-            entries.into_iter().filter(|redacted| Some(redacted.entry.uuid) == uuid).collect();
-        if found.is_empty() {
-            Err(entry_not_found(entry))
-        } else {
-            Ok(NodeEntries { node_uuid, entries: found })
-        }
+        node.entries.retain(|redacted| Some(redacted.entry.uuid) == uuid);
+        if node.entries.is_empty() { Err(entry_not_found(entry)) } else { Ok(node) }
     }
 
     /// Reads a node with its entries, after checking visibility and policy. It takes no lock.

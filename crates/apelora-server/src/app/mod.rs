@@ -100,12 +100,7 @@ impl App {
     ///
     /// These are generated before the node is locked, so that a retried transaction writes identical rows.
     pub(crate) fn stamp(&self) -> Stamp {
-        Stamp::new(
-            self.clock_and_ids.new_id(),
-            self.clock_and_ids.new_id(),
-            self.clock_and_ids.now(),
-            self.host.clone(),
-        )
+        Stamp::new(self.new_id(), self.new_id(), self.now(), self.host.clone())
     }
 
     /// Reads columns of a node, after checking visibility and policy.

@@ -49,7 +49,7 @@ impl App {
         }
         let owner = authorise::new_node_owner(cx.caller, cx.rule, new.owner.clone())?;
         let parent = self.parent(cx, new.parent.as_deref()).await?;
-        let uuid = new.uuid().map_or_else(|| self.clock_and_ids.new_id().to_string(), str::to_owned);
+        let uuid = new.uuid().map_or_else(|| self.new_id().to_string(), str::to_owned);
         let fields = new.with_defaults(&uuid, owner, parent)?;
         let stamp = self.stamp();
         let first_entry = if new.maintenance {

@@ -15,8 +15,9 @@ use crate::response::{Success, json_text};
 const PROJECT_SINCE: Microversion = Microversion::new(113);
 const STATE_SINCE: Microversion = Microversion::new(115);
 
-/// Maximum length of an event in lists, in characters. Longer ones are cut to `EVENT_PREFIX`.
+/// Maximum length of an event in lists, in characters. Longer ones are truncated.
 const EVENT_MAX: usize = 255;
+/// How many characters a truncated event keeps.
 const EVENT_PREFIX: usize = 251;
 
 /// Handles `GET …/history`.

@@ -54,23 +54,16 @@ async fn run_handler(
     authenticated: &AuthenticatedRequest,
     route: &Route,
 ) -> Result<Success, ApiError> {
-    let version =
-        authenticated.versions.version_for(route, &authenticated.request.headers, authenticated.version)?;
-    let endpoint = endpoints::find(route, &authenticated.request.method, version)?;
-    if !matches!(route, Route::Root) && !authenticated.accept.allows_json() {
+    let AuthenticatedRequest { caller, request, accept, version, versions, base } = authenticated;
+    let version = versions.version_for(route, &request.headers, *version)?;
+    let endpoint = endpoints::find(route, &request.method, version)?;
+    if !matches!(route, Route::Root) && !accept.allows_json() {
         return Err(ApiError::NotAcceptable);
     }
     // Even a route that is always refused requires permission to see the node.
     let rule = endpoint.and_then(|endpoint| endpoint.rule).unwrap_or(authorise::NODE_GET);
-    let cx = RequestContext { caller: &authenticated.caller, rule, version };
-    let call = &RoutedRequest {
-        app,
-        cx,
-        request: &authenticated.request,
-        route,
-        base: &authenticated.base,
-        max: authenticated.versions.max,
-    };
+    let cx = RequestContext { caller, rule, version };
+    let call = &RoutedRequest { app, cx, request, route, base, max: versions.max };
     let Some(endpoint) = endpoint else { return nodes::refuse_unsupported(call).await };
     match endpoint.operation {
         ApiOperation::ShowRoot => root::root(call),

@@ -132,12 +132,7 @@ impl NewNode {
         for interface in driver.interfaces {
             match self.provided.get(interface.column) {
                 Some(Cell::Text(value)) => state_rules::check_interface(interface, value)?,
-                _ => {
-                    node.set(
-                        interface.column,
-                        interface.implementations.first().copied().unwrap_or_default(),
-                    );
-                }
+                _ => node.set(interface.column, interface.default_name()),
             }
         }
         for (column, cell) in self.provided.cells() {

@@ -24,6 +24,13 @@ pub(crate) struct Interface {
     pub(crate) implementations: &'static [&'static str],
 }
 
+impl Interface {
+    /// Returns the name of the default implementation.
+    pub(crate) fn default_name(&self) -> &'static str {
+        self.implementations.first().copied().unwrap_or_default()
+    }
+}
+
 const fn interface(
     kind: &'static str,
     column: NodeColumn,

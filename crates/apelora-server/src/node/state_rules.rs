@@ -233,7 +233,7 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
         };
         match value {
             None if new_cell.is_some() || reset_interfaces => {
-                changes.set(interface.column, interface.implementations.first().copied().unwrap_or_default());
+                changes.set(interface.column, interface.default_name());
             }
             Some(value) if new_cell.is_some() || new_driver => check_interface(interface, value)?,
             _ => {}
