@@ -19,33 +19,34 @@ impl Args {
     /// Parses a query string or a form.
     pub(crate) fn parse(query: &str) -> Self {
         let mut args = Self::default();
-        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-            args.add(name.into_owned(), Value::String(value.into_owned()));
-        }
+        args.merge_form(query);
         args
+    }
+
+    /// Adds the arguments of a query string or a form.
+    pub(crate) fn merge_form(&mut self, form: &str) {
+        let pairs = form_urlencoded::parse(form.as_bytes()).into_owned();
+        self.merge(pairs.map(|(name, value)| (name, Value::String(value))));
     }
 
     /// Adds arguments. If a name already exists, its value becomes a list.
     pub(crate) fn merge(&mut self, others: impl IntoIterator<Item = (String, Value)>) {
         for (name, value) in others {
-            self.add(name, value);
+            let merged = match self.0.remove(&name) {
+                None => value,
+                Some(Value::Array(mut values)) if values.len() > 1 => {
+                    values.push(value);
+                    Value::Array(values)
+                }
+                Some(first) => Value::Array(vec![first, value]),
+            };
+            self.0.insert(name, merged);
         }
     }
 
-    fn add(&mut self, name: String, value: Value) {
-        match self.0.remove(&name) {
-            None => self.0.insert(name, value),
-            Some(Value::Array(mut values)) if values.len() > 1 => {
-                values.push(value);
-                self.0.insert(name, Value::Array(values))
-            }
-            Some(first) => self.0.insert(name, Value::Array(vec![first, value])),
-        };
-    }
-
-    /// Returns an error if the request has an argument that is not in `known`.
-    pub(crate) fn only(&self, known: &[&str]) -> Result<(), ApiError> {
-        let unknown: Vec<_> = self.0.keys().map(String::as_str).filter(|k| !known.contains(k)).collect();
+    /// Returns an error if the request has an argument that is not in `allowed`.
+    pub(crate) fn deny_unknown(&self, allowed: &[&str]) -> Result<(), ApiError> {
+        let unknown: Vec<_> = self.0.keys().map(String::as_str).filter(|k| !allowed.contains(k)).collect();
         if unknown.is_empty() {
             return Ok(());
         }
@@ -60,8 +61,8 @@ impl Args {
     pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, ApiError> {
         match self.get(name) {
             None => Ok(None),
-            Some(Value::String(text)) => storable(name, text).map(Some),
-            Some(other) => Err(expected("string", name, other)),
+            Some(Value::String(text)) => reject_nul(name, text).map(Some),
+            Some(other) => Err(type_error("string", name, other)),
         }
     }
 
@@ -69,20 +70,14 @@ impl Args {
     pub(crate) fn mandatory_text(&self, name: &str) -> Result<&str, ApiError> {
         match self.0.get(name) {
             None => Err(ApiError::bad_request(format!("Missing mandatory parameter: {name}"))),
-            Some(Value::String(text)) => storable(name, text),
-            Some(other) => Err(expected("string", name, other)),
+            Some(Value::String(text)) => reject_nul(name, text),
+            Some(other) => Err(type_error("string", name, other)),
         }
     }
 
     /// Returns a UUID argument in the format of the database.
     pub(crate) fn uuid(&self, name: &str) -> Result<Option<String>, ApiError> {
-        let Some(value) = self.get(name) else { return Ok(None) };
-        match value.as_str() {
-            Some(text) if node_ident::is_uuid_like(text) => {
-                Ok(Some(node_ident::canonical_uuid(text).unwrap_or_else(|| text.to_owned())))
-            }
-            _ => Err(expected("UUID", name, value)),
-        }
+        self.get(name).map(|value| uuid(name, value)).transpose()
     }
 
     /// Returns a boolean argument.
@@ -93,11 +88,8 @@ impl Args {
     /// Returns the page size: at least 1, and silently capped at `max`.
     pub(crate) fn limit(&self, max: u32) -> Result<u32, ApiError> {
         let Some(value) = self.get("limit") else { return Ok(max) };
-        let digits = match value {
-            Value::String(text) => python_format::integer(text),
-            _ => None,
-        };
-        let digits = digits.ok_or_else(|| expected("an integer", "limit", value))?;
+        let digits = value.as_str().and_then(python_format::integer);
+        let digits = digits.ok_or_else(|| type_error("an integer", "limit", value))?;
         if digits.starts_with('-') || digits == "0" {
             return Err(ApiError::bad_request("Limit must be positive"));
         }
@@ -118,12 +110,12 @@ impl Args {
     /// Parses the argument `name` as a sequence number, the pagination marker of lists sorted by `seq`.
     pub(crate) fn seq(&self, name: &str) -> Result<Option<i64>, ApiError> {
         let Some(text) = self.text(name)? else { return Ok(None) };
-        let seq = text.parse().map_err(|_| expected("the seq of a row", name, &text.into()))?;
+        let seq = text.parse().map_err(|_| type_error("the seq of a row", name, &text.into()))?;
         Ok(Some(seq))
     }
 
     /// Returns the URL of the next page: the same arguments with `last` as the marker.
-    pub(crate) fn next(&self, base: &str, path: &str, last: i64) -> String {
+    pub(crate) fn next_page_url(&self, base: &str, path: &str, last: i64) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
         let texts = self.0.iter().filter_map(|(name, value)| Some((name, value.as_str()?)));
         for (name, value) in texts.filter(|(name, _)| *name != "marker") {
@@ -138,7 +130,7 @@ impl Args {
             None => return Ok(None),
             Some(Value::String(text)) => vec![text],
             Some(Value::Array(items)) => items.iter().filter_map(Value::as_str).collect(),
-            Some(other) => return Err(expected("comma-separated list", name, other)),
+            Some(other) => return Err(type_error("comma-separated list", name, other)),
         };
         let mut names: Vec<String> = Vec::new();
         for item in texts.iter().flat_map(|t| t.split(',')).map(|t| t.trim().to_lowercase()) {
@@ -160,28 +152,32 @@ pub(crate) fn boolean(name: &str, value: &Value) -> Result<bool, ApiError> {
         return Ok(*value);
     }
     let text = python_format::display(value);
-    let word = text.trim().to_lowercase();
-    match (TRUE.contains(&word.as_str()), FALSE.contains(&word.as_str())) {
-        (true, _) => Ok(true),
-        (_, true) => Ok(false),
-        _ => {
-            let words: Vec<_> = FALSE.iter().chain(&TRUE).map(|w| python_format::repr_text(w)).collect();
-            Err(ApiError::bad_request(format!(
-                "Invalid {name}: Unrecognized value {}, acceptable values are: {}",
-                python_format::repr_text(&text),
-                in_order(words).join(", ")
-            )))
-        }
-    }
+    parse_bool(&text).ok_or_else(|| {
+        let mut spellings = [FALSE, TRUE].concat();
+        spellings.sort_unstable();
+        ApiError::bad_request(format!(
+            "Invalid {name}: Unrecognized value {}, acceptable values are: {}",
+            python_format::repr_text(&text),
+            python_format::repr_joined(&spellings)
+        ))
+    })
 }
 
-fn in_order(mut words: Vec<String>) -> Vec<String> {
-    words.sort();
-    words
+/// Parses one of Ironic's spellings of a boolean. Case and surrounding spaces are ignored.
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+    let matches = |spelling: &&str| text.trim().eq_ignore_ascii_case(spelling);
+    if TRUE.iter().any(matches) { Some(true) } else { FALSE.iter().any(matches).then_some(false) }
+}
+
+/// Parses a UUID. The usual spelling is converted to lower case, and other spellings stay as they are.
+pub(crate) fn uuid(name: &str, value: &Value) -> Result<String, ApiError> {
+    let text = value.as_str().filter(|text| node_ident::is_uuid_like(text));
+    let text = text.ok_or_else(|| type_error("UUID", name, value))?;
+    Ok(node_ident::canonical_uuid(text).unwrap_or_else(|| text.to_owned()))
 }
 
 /// Refuses text that contains U+0000, which not every database can store.
-fn storable<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiError> {
+pub(crate) fn reject_nul<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiError> {
     if text.contains('\0') {
         return Err(ApiError::bad_request(format!(
             "The {name} must not contain the character U+0000. Remove it"
@@ -191,8 +187,8 @@ fn storable<'a>(name: &str, text: &'a str) -> Result<&'a str, ApiError> {
 }
 
 /// 400 for a value of the wrong type.
-pub(crate) fn expected(what: &str, name: &str, value: &Value) -> ApiError {
-    ApiError::bad_request(format!("Expected {what} for {name}: {}", python_format::display(value)))
+pub(crate) fn type_error(type_name: &str, name: &str, value: &Value) -> ApiError {
+    ApiError::bad_request(format!("Expected {type_name} for {name}: {}", python_format::display(value)))
 }
 
 #[cfg(test)]
@@ -201,7 +197,7 @@ mod tests {
 
     use super::*;
 
-    fn text_of(error: ApiError) -> String {
+    fn error_text(error: ApiError) -> String {
         match error {
             ApiError::Resource(refusal) => refusal.text,
             other => panic!("{other:?}"),
@@ -213,7 +209,7 @@ mod tests {
         let mut args = Args::parse("reason=viaquery");
         args.merge([("reason".to_owned(), json!("viabody"))]);
         assert_eq!(
-            text_of(args.text("reason").unwrap_err()),
+            error_text(args.text("reason").unwrap_err()),
             "Expected string for reason: ['viaquery', 'viabody']"
         );
         assert_eq!(Args::parse("a=1&a=2&a=3").get("a"), Some(&json!(["1", "2", "3"])));
@@ -222,10 +218,10 @@ mod tests {
     #[test]
     fn unknown_arguments() {
         assert_eq!(
-            text_of(Args::parse("bogus=1&limit=2").only(&["limit"]).unwrap_err()),
+            error_text(Args::parse("bogus=1&limit=2").deny_unknown(&["limit"]).unwrap_err()),
             "Unexpected arguments: bogus"
         );
-        assert!(Args::parse("limit=2").only(&["limit"]).is_ok());
+        assert!(Args::parse("limit=2").deny_unknown(&["limit"]).is_ok());
     }
 
     #[test]
@@ -233,7 +229,7 @@ mod tests {
         assert_eq!(Args::parse("maintenance=Yes").bool("maintenance"), Ok(Some(true)));
         assert_eq!(Args::parse("").bool("maintenance"), Ok(None));
         assert_eq!(
-            text_of(Args::parse("maintenance=maybe").bool("maintenance").unwrap_err()),
+            error_text(Args::parse("maintenance=maybe").bool("maintenance").unwrap_err()),
             "Invalid maintenance: Unrecognized value 'maybe', acceptable values are: '0', '1', 'f', 'false', 'n', \
              'no', 'off', 'on', 't', 'true', 'y', 'yes'"
         );
@@ -248,9 +244,12 @@ mod tests {
             assert_eq!(Args::parse(query).limit(1_000), Ok(limit), "{query}");
         }
         for query in ["limit=0", "limit=-5"] {
-            assert_eq!(text_of(Args::parse(query).limit(1_000).unwrap_err()), "Limit must be positive");
+            assert_eq!(error_text(Args::parse(query).limit(1_000).unwrap_err()), "Limit must be positive");
         }
-        assert_eq!(text_of(Args::parse("limit=x").limit(9).unwrap_err()), "Expected an integer for limit: x");
+        assert_eq!(
+            error_text(Args::parse("limit=x").limit(9).unwrap_err()),
+            "Expected an integer for limit: x"
+        );
     }
 
     #[test]
@@ -261,7 +260,7 @@ mod tests {
         );
         assert_eq!(Args::parse("fields=").names("fields"), Ok(Some(vec![])));
         assert_eq!(
-            text_of(Args::parse("marker=node1").uuid("marker").unwrap_err()),
+            error_text(Args::parse("marker=node1").uuid("marker").unwrap_err()),
             "Expected UUID for marker: node1"
         );
     }

@@ -1,4 +1,4 @@
-//! Errors of the Bare Metal API, with Ironic's messages and its four error formats.
+//! Errors of both APIs, with Ironic's messages and its four error formats.
 //!
 //! Source: tests/data/ironic/README.md section 1.3. An error text names the field and says what to do. It never
 //! contains internals such as SQL statements, paths or backtraces.
@@ -13,8 +13,10 @@ use crate::BadVersion;
 pub(crate) enum ApiError {
     /// An error from a resource handler, with all version headers (Ironic's error format 1).
     Resource(Refusal),
-    /// 409, formatted like `Resource`: the node is still reserved by another service after all retries.
-    Reserved { uuid: String, by: String },
+    /// 409, formatted like `Resource`: another service, on `host`, has reserved the node.
+    ///
+    /// The server retries the request a few times before it sends this error.
+    Reserved { uuid: String, host: String },
     /// An error from the router, without version headers (Ironic's error format 2). The `Accept` header
     /// selects the format of its text.
     Router {
@@ -32,7 +34,7 @@ pub(crate) enum ApiError {
     /// 401 in Keystone's format: there is no valid token. `uri` is where clients get one.
     TokenRequired { uri: String },
     /// 503 in Keystone's format: the token could not be validated. `retry_after` is in seconds.
-    NoDecision { retry_after: u16 },
+    KeystoneUnavailable { retry_after: u16 },
     /// The body was refused before it was parsed (Ironic's error format 4).
     Body { status: StatusCode, message: &'static str },
 }
@@ -76,12 +78,12 @@ impl ApiError {
     }
 
     /// Creates the 404 for an unknown node. The message quotes the name or UUID that the client sent.
-    pub(crate) fn no_node(ident: &str) -> Self {
+    pub(crate) fn node_not_found(ident: &str) -> Self {
         Self::not_found(format!("Node {ident} could not be found."))
     }
 
     /// 404 for a resource that the negotiated version does not have.
-    pub(crate) fn no_resource() -> Self {
+    pub(crate) fn resource_not_found() -> Self {
         Self::not_found("Resource could not be found.")
     }
 
@@ -96,9 +98,14 @@ impl ApiError {
         Self::resource(StatusCode::NOT_ACCEPTABLE, text)
     }
 
+    /// Creates an error in the router's format.
+    pub(crate) fn router(status: StatusCode, description: String) -> Self {
+        Self::Router { status, description, allow: None }
+    }
+
     /// 404 from the router.
-    pub(crate) fn no_route() -> Self {
-        Self::Router { status: StatusCode::NOT_FOUND, description: String::new(), allow: None }
+    pub(crate) fn route_not_found() -> Self {
+        Self::router(StatusCode::NOT_FOUND, String::new())
     }
 
     /// 405 from the router.
@@ -112,20 +119,12 @@ impl ApiError {
 
     /// 503: nothing was changed, and a retry is safe.
     pub(crate) fn unavailable(text: impl Into<String>, retry_after: u16) -> Self {
-        Self::Resource(Refusal {
-            status: StatusCode::SERVICE_UNAVAILABLE,
-            text: text.into(),
-            retry_after: Some(retry_after),
-        })
+        Self::retry_later(StatusCode::SERVICE_UNAVAILABLE, text, retry_after)
     }
 
-    /// Creates a 429 that tells the client to retry after `retry_after` seconds.
-    pub(crate) fn too_many_requests(text: impl Into<String>, retry_after: u16) -> Self {
-        Self::Resource(Refusal {
-            status: StatusCode::TOO_MANY_REQUESTS,
-            text: text.into(),
-            retry_after: Some(retry_after),
-        })
+    /// Creates an error that tells the client to retry after `seconds`.
+    pub(crate) fn retry_later(status: StatusCode, text: impl Into<String>, seconds: u16) -> Self {
+        Self::Resource(Refusal { status, text: text.into(), retry_after: Some(seconds) })
     }
 
     /// Creates the 500 for an internal fault. Only the log has the details.
@@ -154,7 +153,7 @@ impl ApiError {
                 *status
             }
             Self::TokenRequired { .. } => StatusCode::UNAUTHORIZED,
-            Self::NoDecision { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            Self::KeystoneUnavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::Version(_) | Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
             Self::Reserved { .. } => StatusCode::CONFLICT,
         }

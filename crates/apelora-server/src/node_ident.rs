@@ -1,4 +1,4 @@
-//! Parses node idents: UUIDs and logical names.
+//! Parses node idents. An ident is the UUID or the name by which a client addresses a node.
 //!
 //! Source: tests/data/ironic/README.md section 2.
 
@@ -43,7 +43,7 @@ pub(crate) fn is_valid_name(name: &str, version: Microversion) -> bool {
 }
 
 /// Whether nodes have names in `version`.
-pub(crate) fn names_exist(version: Microversion) -> bool {
+pub(crate) fn supports_names(version: Microversion) -> bool {
     version >= NAMES_SINCE
 }
 

@@ -4,7 +4,6 @@
 //! as a whole, so each request uses one set of rules. An invalid file is fatal at startup. If a reload finds
 //! an invalid file, the current rules stay in force.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -15,7 +14,7 @@ use std::time::SystemTime;
 use apelora_policy::{AuthoritySettings, RuleSettings, Rules, Source};
 
 /// The directory next to the policy file. Its files are applied after the policy file.
-const FOLDER: &str = "policy.d";
+const POLICY_DIR: &str = "policy.d";
 /// Maximum number of bytes read from a file. It exceeds the largest file that the policy parser accepts.
 const READ_MAX: u64 = 2 << 20;
 
@@ -43,27 +42,24 @@ impl PolicyFiles {
         let mut sources = names.iter().zip(&files).map(|(name, (_, text))| Source { name, text });
         let main = sources.next();
         let sources = Source::in_order(main, sources.collect());
-        Rules::compile(&sources, &self.settings).map_err(|refused| refused.to_string())
+        Rules::compile(&sources, &self.settings).map_err(|error| error.to_string())
     }
 
-    /// Reads the policy file and the files in the directory, in no particular order.
+    /// Reads the policy file first, then the files in `policy.d` in no particular order.
     fn read(&self) -> Result<Vec<(PathBuf, String)>, String> {
-        let paths =
-            self.paths().map_err(|(path, cause)| format!("cannot read {}: {cause}", path.display()))?;
-        paths
-            .into_iter()
-            .map(|path| match read(&path) {
-                Ok(text) => Ok((path, text)),
-                Err(cause) => Err(format!("cannot read {}: {cause}", path.display())),
-            })
-            .collect()
+        let read_file = |path: PathBuf| match read(&path) {
+            Ok(text) => Ok((path, text)),
+            Err(cause) => Err((path, cause)),
+        };
+        let files = self.paths().and_then(|paths| paths.into_iter().map(read_file).collect());
+        files.map_err(|(path, cause)| format!("cannot read {}: {cause}", path.display()))
     }
 
-    /// Returns the policy file first, then the files in the directory.
+    /// Returns the policy file first, then the files in `policy.d`.
     fn paths(&self) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
         let Some(main) = &self.file else { return Ok(Vec::new()) };
         let mut paths = vec![main.clone()];
-        let folder = main.with_file_name(FOLDER);
+        let folder = main.with_file_name(POLICY_DIR);
         let entries = match std::fs::read_dir(&folder) {
             Ok(entries) => entries,
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => return Ok(paths),
@@ -88,6 +84,7 @@ fn read(path: &Path) -> io::Result<String> {
 }
 
 /// The current policy rules.
+#[derive(Debug)]
 pub(crate) struct Policy {
     files: PolicyFiles,
     rules: RwLock<Arc<Rules>>,
@@ -150,39 +147,28 @@ impl Policy {
     /// Checks the files, and reads them again if they changed. Blocks on the file system.
     pub(crate) fn reload_if_changed(&self) -> PolicyReload {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = file_versions(&self.files);
-        if *versions == now {
+        let current = file_versions(&self.files);
+        if *versions == current {
             return PolicyReload::Unchanged;
         }
-        *versions = now;
+        *versions = current;
         match self.files.compile() {
             Ok(rules) => {
                 *self.rules.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(rules);
                 PolicyReload::Reloaded(self.warnings())
             }
-            Err(refused) => PolicyReload::Invalid(refused),
+            Err(error) => PolicyReload::Invalid(error),
         }
-    }
-}
-
-impl fmt::Debug for Policy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Policy").field("files", &self.files).finish_non_exhaustive()
     }
 }
 
 fn file_versions(files: &PolicyFiles) -> PolicyFileVersions {
-    let paths = match files.paths() {
-        Ok(mut paths) => {
-            paths.sort();
-            paths
-        }
-        // Record an unreadable directory too, so that it is detected as a change.
-        Err((path, _)) => vec![path],
-    };
+    // Record an unreadable directory too, so that it is detected as a change.
+    let mut paths = files.paths().unwrap_or_else(|(path, _)| vec![path]);
+    paths.sort();
     let state = |path: &Path| {
         let metadata = std::fs::metadata(path).ok()?;
         Some((metadata.modified().ok()?, metadata.len(), metadata.ino()))
     };
-    paths.into_iter().map(|path| (state(&path), path)).map(|(state, path)| (path, state)).collect()
+    paths.iter().map(|path| (path.clone(), state(path))).collect()
 }

@@ -1,10 +1,12 @@
-//! A request of the Bare Metal API with its complete body.
+//! Reads a request's body within limits, and parses its arguments.
 
 use std::fmt;
+use std::sync::Arc;
 
+use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, request};
+use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri, request};
 use http_body_util::BodyExt;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
 use serde_json::{Map, Value};
@@ -15,7 +17,7 @@ use crate::accept_header::Accept;
 use crate::args::Args;
 use crate::auth::Caller;
 use crate::error::ApiError;
-use crate::maintenance_api::Versions;
+use crate::maintenance_version::Versions;
 
 /// Maximum size of a body in bytes.
 pub(crate) const BODY_MAX: usize = 1 << 20;
@@ -28,7 +30,7 @@ const DRAIN_MAX: usize = 8 << 20;
 
 /// A request with its complete body.
 #[derive(Debug)]
-pub(crate) struct Request {
+pub(crate) struct BufferedRequest {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
     pub(crate) headers: HeaderMap,
@@ -39,7 +41,7 @@ pub(crate) struct Request {
 #[derive(Debug)]
 pub(crate) struct AuthenticatedRequest {
     pub(crate) caller: Caller,
-    pub(crate) request: Request,
+    pub(crate) request: BufferedRequest,
     pub(crate) accept: Accept,
     pub(crate) version: Microversion,
     /// The versions that this service supports.
@@ -49,19 +51,34 @@ pub(crate) struct AuthenticatedRequest {
 }
 
 impl AuthenticatedRequest {
+    /// Converts this request for the router. Handlers find it, with its body, in the extensions.
+    pub(crate) fn into_http(self: Arc<Self>, extensions: Extensions) -> http::Request<Body> {
+        let mut request = http::Request::new(Body::empty());
+        *request.method_mut() = self.request.method.clone();
+        *request.uri_mut() = self.request.uri.clone();
+        *request.extensions_mut() = extensions;
+        request.extensions_mut().insert(self);
+        request
+    }
+
     /// Builds an internal API request on behalf of the same caller, at the highest microversion.
     ///
     /// # Errors
     /// Returns 400 if `path` is invalid.
-    pub(crate) fn derive(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Self, ApiError> {
+    pub(crate) fn internal_request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Self, ApiError> {
         let uri = path.parse().map_err(|_| ApiError::bad_request("The address is not valid."))?;
         let json = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let headers = HeaderMap::from_iter(body.map(|_| json));
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         Ok(Self {
             caller: self.caller.clone(),
-            accept: Accept::of(&headers),
-            request: Request { method, uri, headers, body },
+            accept: Accept::from_headers(&headers),
+            request: BufferedRequest { method, uri, headers, body },
             version: Microversion::MAX,
             versions: self.versions,
             base: self.base.clone(),
@@ -69,52 +86,48 @@ impl AuthenticatedRequest {
     }
 }
 
-/// Why a body was not read.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum BodyError {
-    /// The request is refused with the given error.
-    Refused(ApiError),
-    /// The client disconnected, or sent an invalid body.
-    Disconnected,
-}
-
-impl Request {
-    /// Reads the body. `by` is the deadline.
+impl BufferedRequest {
+    /// Reads the whole body, which must arrive before `deadline`.
     ///
     /// # Errors
-    /// Fails if the body is too large, is nested too deeply or arrives too slowly.
-    pub(crate) async fn read<B>(parts: request::Parts, mut body: B, by: Instant) -> Result<Self, BodyError>
+    /// Fails if the body is too large, is nested too deeply, arrives too slowly or breaks off.
+    pub(crate) async fn read<B>(
+        parts: request::Parts,
+        mut body: B,
+        deadline: Instant,
+    ) -> Result<Self, ApiError>
     where
         B: hyper::body::Body<Data = Bytes> + Unpin,
     {
         let request::Parts { method, uri, headers, .. } = parts;
-        let mut read = BytesMut::new();
+        let mut buffer = BytesMut::new();
         let mut received = 0_usize;
-        let slow = |_| {
+        let timed_out = |_| {
             let message = "The request body did not arrive in time.";
-            BodyError::Refused(ApiError::Body { status: StatusCode::REQUEST_TIMEOUT, message })
+            ApiError::Body { status: StatusCode::REQUEST_TIMEOUT, message }
         };
-        while let Some(frame) = timeout_at(by, body.frame()).await.map_err(slow)? {
-            let Ok(data) = frame.map_err(|_| BodyError::Disconnected)?.into_data() else { continue };
+        let unreadable = |_| {
+            let message = "The request body could not be read.";
+            ApiError::Body { status: StatusCode::BAD_REQUEST, message }
+        };
+        while let Some(frame) = timeout_at(deadline, body.frame()).await.map_err(timed_out)? {
+            let Ok(data) = frame.map_err(unreadable)?.into_data() else { continue };
             received = received.saturating_add(data.len());
             if received > DRAIN_MAX {
                 break;
             }
             if received <= BODY_MAX {
-                read.extend_from_slice(&data);
+                buffer.extend_from_slice(&data);
             }
         }
         if received > BODY_MAX {
             let message = "Request body is too large. Please contact the service administrator.";
-            return Err(BodyError::Refused(ApiError::Body {
-                status: StatusCode::PAYLOAD_TOO_LARGE,
-                message,
-            }));
+            return Err(ApiError::Body { status: StatusCode::PAYLOAD_TOO_LARGE, message });
         }
-        let request = Self { method, uri, headers, body: read.freeze() };
+        let request = Self { method, uri, headers, body: buffer.freeze() };
         if request.content_type_is_json() && is_too_deep(&request.body) {
             let message = "Request body JSON is nested too deeply. Please contact the service administrator.";
-            return Err(BodyError::Refused(ApiError::Body { status: StatusCode::BAD_REQUEST, message }));
+            return Err(ApiError::Body { status: StatusCode::BAD_REQUEST, message });
         }
         Ok(request)
     }
@@ -157,10 +170,7 @@ impl Request {
         let is_form = content_type.starts_with("application/x-www-form-urlencoded")
             || (content_type.is_empty() && self.method == Method::POST);
         if is_form && !self.body.is_empty() {
-            let form = String::from_utf8_lossy(&self.body);
-            args.merge(
-                form_urlencoded::parse(form.as_bytes()).map(|(k, v)| (k.into_owned(), Value::from(v))),
-            );
+            args.merge_form(&String::from_utf8_lossy(&self.body));
         }
         args
     }
@@ -180,8 +190,9 @@ impl Request {
     /// Parses the body as an `application/json` object without duplicate names. An empty body is an empty
     /// object.
     ///
-    /// Use this for requests with serious effects. Requiring JSON forces a CORS preflight for cross-site
-    /// requests. Duplicate names are rejected because parsers disagree on which value wins.
+    /// Use this for dangerous requests, such as confirming that a member is off. Requiring JSON forces a CORS
+    /// preflight for cross-site requests. Duplicate names are rejected because parsers disagree on which
+    /// value wins.
     ///
     /// # Errors
     /// Returns 415 for another content type, and 400 if the body is not such an object.
@@ -195,8 +206,9 @@ impl Request {
                 "Send the request body as JSON, with the header Content-Type: application/json",
             ));
         }
-        let read = serde_json::from_slice::<StrictObject>(&self.body);
-        read.map(|object| object.0)
+        let parsed = serde_json::from_slice::<StrictObject>(&self.body);
+        parsed
+            .map(|object| object.0)
             .map_err(|e| ApiError::bad_request(format!("The request body must be a JSON object: {e}")))
     }
 
@@ -229,26 +241,26 @@ impl<'de> Visitor<'de> for StrictObjectVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<StrictObject, A::Error> {
-        let mut read = Map::new();
+        let mut object = Map::new();
         while let Some((name, value)) = members.next_entry::<String, Value>()? {
-            if read.contains_key(&name) {
+            if object.contains_key(&name) {
                 return Err(A::Error::custom(format_args!("{name} is given twice")));
             }
-            read.insert(name, value);
+            object.insert(name, value);
         }
-        Ok(StrictObject(read))
+        Ok(StrictObject(object))
     }
 }
 
 /// Whether brackets nest deeper than [`DEPTH_MAX`]. It only counts brackets and does not parse.
 fn is_too_deep(body: &[u8]) -> bool {
-    let (mut depth, mut in_text, mut escaped) = (0_usize, false, false);
+    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
     for byte in body {
         match byte {
             _ if escaped => escaped = false,
-            b'\\' if in_text => escaped = true,
-            b'"' => in_text = !in_text,
-            _ if in_text => {}
+            b'\\' if in_string => escaped = true,
+            b'"' => in_string = !in_string,
+            _ if in_string => {}
             b'[' | b'{' => {
                 depth += 1;
                 if depth > DEPTH_MAX {
@@ -274,13 +286,13 @@ mod tests {
         uri: &str,
         content_type: Option<&str>,
         body: &[u8],
-    ) -> Result<Request, BodyError> {
+    ) -> Result<BufferedRequest, ApiError> {
         let mut builder = http::Request::builder().method(method).uri(uri).header(HOST, "h:1");
         if let Some(content_type) = content_type {
             builder = builder.header(CONTENT_TYPE, content_type);
         }
         let (parts, ()) = builder.body(()).unwrap().into_parts();
-        Request::read(parts, Full::new(Bytes::copy_from_slice(body)), Instant::now()).await
+        BufferedRequest::read(parts, Full::new(Bytes::copy_from_slice(body)), Instant::now()).await
     }
 
     #[tokio::test]
@@ -293,10 +305,7 @@ mod tests {
             (None, nested(26), None),
             (None, vec![b' '; BODY_MAX + 1], Some(413)),
         ] {
-            let status_of = |unread| match unread {
-                BodyError::Refused(error) => error.status().as_u16(),
-                BodyError::Disconnected => 0,
-            };
+            let status_of = |error: ApiError| error.status().as_u16();
             let outcome = request("POST", "/", content_type, &body).await.map_err(status_of);
             assert_eq!(outcome.err(), status);
         }
@@ -305,9 +314,9 @@ mod tests {
 
     #[tokio::test]
     async fn where_arguments_come_from() {
-        let names = |request: Result<Request, BodyError>| {
+        let names = |request: Result<BufferedRequest, ApiError>| {
             let args = request.unwrap().arguments().unwrap();
-            (args.get("reason").cloned(), args.only(&["reason"]).is_ok())
+            (args.get("reason").cloned(), args.deny_unknown(&["reason"]).is_ok())
         };
         let json = Some("application/json");
         let text = |t: &str| Some(Value::from(t));

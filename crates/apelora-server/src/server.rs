@@ -14,26 +14,25 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, SERVER};
-use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 
 use crate::admission::Admission;
-use crate::api::{self, Api};
 use crate::app::App;
 use crate::auth::{Authenticator, LoginLimit};
 use crate::config::{ClockAndIds, ServerConfig, StartError};
+use crate::listener::Listener;
 use crate::machine_accounts::RefusalLog;
-use crate::maintenance_api::Versions;
+use crate::maintenance_version::Versions;
 use crate::metrics::{self, Metrics};
-use crate::policy::Policy;
+use crate::policy::{Policy, PolicyReload};
 use crate::public_address::PublicAddress;
-use crate::tls::Tls;
+use crate::request_pipeline::{self, Api};
 use crate::ui::OpenPages;
-use crate::{baremetal, cluster, listener, openapi, reload, ui};
+use crate::{baremetal, cluster, openapi, reload, ui};
 
 /// Database timeout for `/readyz` and `/metrics`.
-const READY_WAIT: Duration = Duration::from_secs(2);
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The value of the `Server` header.
 const NAME: HeaderValue = HeaderValue::from_static("apelora");
@@ -42,77 +41,76 @@ const NAME: HeaderValue = HeaderValue::from_static("apelora");
 #[derive(Debug)]
 pub struct Server {
     config: ServerConfig,
-    listener: TcpListener,
-    address: SocketAddr,
+    listener: Listener,
     api: Arc<Api>,
-    tls: Option<Arc<Tls>>,
 }
 
 impl Server {
-    /// Binds the address and reads the configured files. `sources` provides the time and new ids.
+    /// Binds the address and reads the configured files.
     ///
     /// # Errors
     /// Fails if the server cannot start with `config`. The message names the wrong setting and says what to
     /// do.
-    pub async fn bind(config: ServerConfig, store: Store, sources: ClockAndIds) -> Result<Self, StartError> {
+    pub async fn bind(
+        config: ServerConfig,
+        store: Store,
+        clock_and_ids: ClockAndIds,
+    ) -> Result<Self, StartError> {
         config.check()?;
-        let authenticator = Authenticator::new(&config.auth, &sources)?;
+        let authenticator = Authenticator::new(&config.auth, &clock_and_ids)?;
         let policy = Policy::load(config.policy.clone(), authenticator.is_one_trust_domain())
             .map_err(StartError::Policy)?;
         for warning in policy.warnings() {
             warn!(warning, "policy_file");
         }
-        let tls = config.tls.as_ref().map(Tls::open).transpose().map_err(StartError::Tls)?.map(Arc::new);
-        let listen_error = |cause| StartError::Listen { address: config.listen, cause };
-        let listener = TcpListener::bind(config.listen).await.map_err(listen_error)?;
-        let address = listener.local_addr().map_err(listen_error)?;
+        let listener = Listener::bind(config.listen, config.tls.as_ref()).await?;
         let api = Arc::new(Api {
             admission: Admission::new(&config.limits),
             metrics: Metrics::new(store.clone()),
-            app: Arc::new(App::new(store, sources, config.host.clone(), config.settings.clone())),
+            app: Arc::new(App::new(store, clock_and_ids, config.host.clone(), config.settings.clone())),
             authenticator,
             login_limit: LoginLimit::new(config.proxy_headers),
             policy,
             versions: Versions { max: config.max_microversion, typed_maintenance: config.typed_maintenance },
             address: PublicAddress {
-                scheme: if tls.is_some() { "https" } else { "http" },
-                local: address,
-                fixed: config.public_endpoint.clone(),
+                scheme: listener.scheme(),
+                local: listener.address,
+                public_endpoint: config.public_endpoint.clone(),
                 proxy_headers: config.proxy_headers,
             },
             simulation: config.simulation.clone(),
             body_timeout: config.limits.body_timeout,
-            probe: Mutex::new(()),
+            probe_lock: Mutex::new(()),
             refusals: RefusalLog::default(),
-            open_pages: OpenPages::new(),
         });
-        Ok(Self { config, listener, address, api, tls })
+        Ok(Self { config, listener, api })
     }
 
     /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.listener.address
     }
 
     /// Returns the base URL, for example `http://127.0.0.1:6385`.
     pub fn url(&self) -> String {
-        format!("{}://{}", self.api.address.scheme, self.address)
+        format!("{}://{}", self.listener.scheme(), self.listener.address)
     }
 
     /// Serves requests until `shutdown` completes. Running requests may then finish within `stop_timeout`.
     pub async fn serve(self, shutdown: impl Future<Output = ()>) {
-        let Self { config, listener, address, api, tls } = self;
+        let Self { config, listener, api } = self;
+        let address = listener.address;
         info!(%address, host = config.host, max_microversion = %config.max_microversion, "serving");
-        let router = router(Arc::clone(&api));
+        let open_pages = OpenPages::new();
+        let router = router(Arc::clone(&api), Arc::clone(&open_pages));
         let users = api.authenticator.user_file().map(Path::to_owned).into_iter().collect();
-        let serving = listener::serve(listener, tls.clone(), router, &config.limits, shutdown);
+        let serving = listener.serve(router, &config.limits, shutdown);
         tokio::select! {
             () = serving => {}
             () = reload::watch("http_basic_user_file", users, config.limits.reload_interval, || api.authenticator.reload()) => {}
-            () = Tls::watch(tls, config.limits.reload_interval) => {}
-            () = reload::watch_policy(Arc::clone(&api), config.limits.reload_interval) => {}
-            () = prepare(&api) => {}
-            () = api.open_pages.watch(&api.app) => {}
+            () = watch_policy(Arc::clone(&api), config.limits.reload_interval) => {}
+            () = log_in_to_keystone(&api) => {}
+            () = open_pages.watch(&api.app) => {}
         }
         // A request may still be running after its client disconnected.
         if tokio::time::timeout(config.limits.stop_timeout, api.admission.wait_until_idle()).await.is_err() {
@@ -122,35 +120,67 @@ impl Server {
     }
 }
 
-/// Warms up the authenticator in the background, then waits forever.
-async fn prepare(api: &Api) {
-    api.authenticator.prepare().await;
+/// Logs in to Keystone before the first request, if Keystone is used. Then waits forever.
+async fn log_in_to_keystone(api: &Api) {
+    if let Some(tokens) = api.authenticator.keystone() {
+        tokens.log_in().await;
+    }
     std::future::pending::<()>().await;
+}
+
+/// Checks the policy files for changes, forever.
+async fn watch_policy(api: Arc<Api>, interval: Duration) {
+    if !api.policy.has_files() {
+        return std::future::pending().await;
+    }
+    loop {
+        tokio::time::sleep(interval).await;
+        let blocking_api = Arc::clone(&api);
+        // Reading files and compiling rules would block the async threads.
+        let outcome = tokio::task::spawn_blocking(move || blocking_api.policy.reload_if_changed()).await;
+        match outcome {
+            Ok(PolicyReload::Unchanged) => {}
+            Ok(PolicyReload::Reloaded(warnings)) => {
+                api.metrics.policy_reloaded(true);
+                info!(setting = "policy_file", "read again");
+                for warning in warnings {
+                    warn!(setting = "policy_file", warning);
+                }
+            }
+            Ok(PolicyReload::Invalid(error)) => {
+                api.metrics.policy_reloaded(false);
+                error!(setting = "policy_file", error, "cannot be used, the previous rules stay in force");
+            }
+            Err(failure) => error!(%failure, "the policy files could not be checked"),
+        }
+    }
 }
 
 /// Builds the router for operational endpoints such as `/healthz`, the cluster API and the web UI.
 ///
 /// All other paths go to the Bare Metal API, which has its own path parser.
-fn router(api: Arc<Api>) -> Router {
+fn router(api: Arc<Api>, open_pages: Arc<OpenPages>) -> Router {
     let (cluster, document) = cluster::routes().split_for_parts();
     let document = openapi::document(document);
     let service = json::to_string(&api.versions.service()).unwrap_or_default();
     let apis = cluster.fallback(baremetal::dispatch).with_state(Arc::clone(&api.app));
-    let pages = ui::routes(&api, apis.clone(), &document);
-    let apis = ui::redirect_browsers(apis.layer(from_fn_with_state(Arc::clone(&api), api::serve)));
+    let pages = ui::routes(&api, open_pages, apis.clone(), &document);
+    let apis = apis
+        .layer(from_fn_with_state(Arc::clone(&api), request_pipeline::serve))
+        .layer(from_fn(ui::redirect_browsers));
     Router::new()
         .route("/healthz", get(|| async { (StatusCode::OK, "ok\n") }))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics_page))
-        .route("/openapi.json", get(move || async move { json_page(document) }))
-        .route("/apelora/v1", get(move || async move { json_page(service) }))
+        .route("/openapi.json", get(move || async move { json_response(document) }))
+        .route("/apelora/v1", get(move || async move { json_response(service) }))
         .with_state(api)
         .merge(apis)
         .merge(pages)
         .layer(from_fn(add_headers))
 }
 
-fn json_page(text: impl IntoResponse) -> Response {
+fn json_response(text: impl IntoResponse) -> Response {
     ([(CONTENT_TYPE, "application/json")], text).into_response()
 }
 
@@ -167,12 +197,12 @@ async fn add_headers(request: Request, next: Next) -> Response {
 
 /// Handles `/readyz`, which reports whether the service can handle requests now.
 async fn ready(State(api): State<Arc<Api>>) -> Response {
-    let asked = async {
+    let query = async {
         // This page needs no authentication, so it is limited to one query at a time.
-        let _alone = api.probe.lock().await;
+        let _guard = api.probe_lock.lock().await;
         api.app.store().ping().await
     };
-    match tokio::time::timeout(READY_WAIT, asked).await {
+    match tokio::time::timeout(READY_TIMEOUT, query).await {
         Ok(Ok(())) => (StatusCode::OK, "ok\n").into_response(),
         Ok(Err(_)) | Err(_) => {
             (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "2")], "the database does not answer\n")
@@ -182,16 +212,16 @@ async fn ready(State(api): State<Arc<Api>>) -> Response {
 }
 
 async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
-    let asked = async {
-        let _alone = api.probe.lock().await;
+    let query = async {
+        let _guard = api.probe_lock.lock().await;
         let store = api.app.store();
         let holds_without_flag = store.holds_without_flag().await.ok();
-        (store.entry_counts().await, api.app.cluster_metrics().await, holds_without_flag)
+        (store.entry_counts().await, api.app.snapshot().await, holds_without_flag)
     };
-    let (counts, cluster) = match tokio::time::timeout(READY_WAIT, asked).await {
+    let (counts, cluster) = match tokio::time::timeout(READY_TIMEOUT, query).await {
         Ok((counts, cluster, holds_without_flag)) => {
             if let Some(nodes) = holds_without_flag {
-                api.metrics.set_holds_without_flag(nodes);
+                api.metrics.holds_without_flag.set(i64::try_from(nodes).unwrap_or(i64::MAX));
             }
             if let Err(failure) = &counts {
                 error!(?failure, "the entries could not be counted for the metrics");

@@ -2,26 +2,28 @@
 
 use apelora_maintenance::json::iso;
 use apelora_store::HistoryColumn;
+use serde_json::{Value, json};
 
-use super::{Call, node_list};
+use super::node_list;
+use super::routed_request::RoutedRequest;
 use crate::Microversion;
 use crate::app::RedactedRecord;
 use crate::args::PAGE_MAX;
 use crate::error::ApiError;
-use crate::node::render::write_text;
-use crate::response::Success;
+use crate::response::{Success, json_text};
 
 const PROJECT_SINCE: Microversion = Microversion::new(113);
 const STATE_SINCE: Microversion = Microversion::new(115);
 
-/// Maximum length of an event in lists, in characters. Longer ones are cut to `EVENT_CUT`.
+/// Maximum length of an event in lists, in characters. Longer ones are truncated.
 const EVENT_MAX: usize = 255;
-const EVENT_CUT: usize = 251;
+/// How many characters a truncated event keeps.
+const EVENT_PREFIX: usize = 251;
 
 /// Handles `GET …/history`.
-pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
+pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     let args = call.request.query();
-    args.only(&["detail", "limit", "marker", "sort_dir", "sort_key"])?;
+    args.deny_unknown(&["detail", "limit", "marker", "sort_dir", "sort_key"])?;
     let detail = args.bool("detail")?.unwrap_or(false);
     let marker = args.uuid("marker")?;
     let limit = args.limit(PAGE_MAX)?;
@@ -32,15 +34,10 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
     })?;
     let ident = call.ident()?;
     let page = call.app.history(call.cx, ident, (column, direction), marker, limit).await?;
-    let mut out = b"{\"history\": [".to_vec();
-    for (i, redacted) in page.records.iter().enumerate() {
-        if i > 0 {
-            out.extend_from_slice(b", ");
-        }
-        write_record(&mut out, call, &page.node_uuid, redacted, detail);
-    }
-    out.push(b']');
-    // Unlike Ironic's `next` link for the history, this link can be followed.
+    let records = page.records.iter().map(|record| record_json(call, &page.node_uuid, record, detail));
+    let mut body = json!({});
+    body["history"] = records.collect();
+    // This `next` link differs from Ironic's on purpose, because Ironic's link does not work.
     if let Some(last) = page.records.last().filter(|_| page.records.len() == limit as usize) {
         let link = format!(
             "{}/v1/nodes/{}/history?sort_key={key}&sort_dir={}{}&limit={limit}&marker={}",
@@ -50,69 +47,48 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Success, ApiError> {
             if detail { "&detail=True" } else { "" },
             last.record().uuid,
         );
-        out.extend_from_slice(b", \"next\": ");
-        write_text(&mut out, &link);
+        body["next"] = link.into();
     }
-    out.push(b'}');
-    Ok(Success::json(out))
+    json_text(&body).map(Success::json)
 }
 
 /// Handles `GET …/history/{record}`.
-pub(super) async fn show(call: &Call<'_>) -> Result<Success, ApiError> {
-    call.request.query().only(&[])?;
-    let page = call.app.history_record(call.cx, call.ident()?, call.tail()).await?;
+pub(super) async fn show(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let page = call.app.history_record(call.cx, call.ident()?, call.last_parameter()).await?;
     let redacted = page.records.first().ok_or_else(ApiError::internal)?;
-    let mut out = Vec::with_capacity(512);
-    write_record(&mut out, call, &page.node_uuid, redacted, true);
-    Ok(Success::json(out))
+    json_text(&record_json(call, &page.node_uuid, redacted, true)).map(Success::json)
 }
 
-fn write_record(
-    out: &mut Vec<u8>,
-    call: &Call<'_>,
-    node_uuid: &str,
-    redacted: &RedactedRecord,
-    detail: bool,
-) {
+/// Converts a record to JSON, with the fields in Ironic's order.
+fn record_json(call: &RoutedRequest<'_>, node_uuid: &str, redacted: &RedactedRecord, detail: bool) -> Value {
     let record = redacted.record();
-    let version = call.cx.version;
-    let text = |out: &mut Vec<u8>, name: &str, value: Option<&str>| {
-        out.extend_from_slice(format!("\"{name}\": ").as_bytes());
-        match value {
-            Some(value) => write_text(out, value),
-            None => out.extend_from_slice(b"null"),
-        }
-        out.extend_from_slice(b", ");
-    };
-    out.push(b'{');
-    text(out, "uuid", Some(&record.uuid));
-    text(out, "created_at", record.created_at.map(iso).as_deref());
-    text(out, "severity", record.severity.as_deref());
+    let created_at = record.created_at.map(iso);
+    let mut object = json!({"uuid": record.uuid, "created_at": created_at, "severity": record.severity});
     if detail {
-        text(out, "event_type", record.event_type.as_deref());
-        text(out, "event", record.event.as_deref());
-        text(out, "conductor", record.conductor.as_deref());
-        text(out, "user", record.user.as_deref());
-        if version >= PROJECT_SINCE {
-            text(out, "project", record.project.as_deref());
+        object["event_type"] = json!(record.event_type);
+        object["event"] = json!(record.event);
+        object["conductor"] = json!(record.conductor);
+        object["user"] = json!(record.user);
+        if call.cx.version >= PROJECT_SINCE {
+            object["project"] = json!(record.project);
         }
-        if version >= STATE_SINCE {
-            text(out, "state", record.state.as_deref());
-            text(out, "target_provision_state", record.target_provision_state.as_deref());
-            let seconds = record.duration_seconds.map_or_else(|| "null".to_owned(), |s| s.to_string());
-            out.extend_from_slice(format!("\"duration_seconds\": {seconds}, ").as_bytes());
+        if call.cx.version >= STATE_SINCE {
+            object["state"] = json!(record.state);
+            object["target_provision_state"] = json!(record.target_provision_state);
+            object["duration_seconds"] = json!(record.duration_seconds);
         }
     } else {
-        text(out, "event", record.event.as_deref().map(shortened).as_deref());
+        object["event"] = json!(record.event.as_deref().map(truncate_event));
     }
-    out.extend_from_slice(b"\"links\": [{\"href\": ");
-    write_text(out, &format!("{}/v1/nodes/{node_uuid}/history/{}", call.base, record.uuid));
-    out.extend_from_slice(b", \"rel\": \"self\"}]}");
+    let href = format!("{}/v1/nodes/{node_uuid}/history/{}", call.base, record.uuid);
+    object["links"] = json!([{"href": href, "rel": "self"}]);
+    object
 }
 
-fn shortened(event: &str) -> String {
+fn truncate_event(event: &str) -> String {
     if event.chars().count() <= EVENT_MAX {
         return event.to_owned();
     }
-    event.chars().take(EVENT_CUT).chain("...".chars()).collect()
+    event.chars().take(EVENT_PREFIX).chain("...".chars()).collect()
 }

@@ -7,7 +7,7 @@ mod audit;
 mod condition;
 mod confirmations;
 mod csv;
-mod extract;
+mod extractors;
 mod fence_records;
 mod maintenance;
 mod members;
@@ -17,5 +17,6 @@ mod routes;
 mod settings;
 mod snapshot;
 
-pub(crate) use metrics::{ClusterGauges, ClusterMetrics};
+pub(crate) use metrics::ClusterGauges;
 pub(crate) use routes::routes;
+pub(crate) use snapshot::ClusterSnapshot;

@@ -16,15 +16,13 @@ use crate::{Microversion, args, node_ident, python_format};
 /// # Errors
 /// Fails if the type or the length is wrong. The message matches that of Ironic's schema validation.
 pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
-    let types: &[&str] = match (field.format, field.limit) {
+    let types: &[&str] = match (field.format, field.constraint) {
         (FieldFormat::Text | FieldFormat::Computed, StringConstraint::Required(_)) => &["string"],
         (FieldFormat::Bool | FieldFormat::OptionalBool, _) => &["string", "boolean", "null"],
-        (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, _) => {
-            &["object", "null"]
-        }
+        _ if field.is_object() => &["object", "null"],
         _ => &["string", "null"],
     };
-    let of = match value {
+    let actual = match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
         Value::Number(_) => "number",
@@ -32,16 +30,15 @@ pub(crate) fn check(field: &Field, value: &Value) -> Result<(), String> {
         Value::Array(_) => "array",
         Value::Object(_) => "object",
     };
-    if !types.contains(&of) {
-        let types: Vec<_> = types.iter().map(|t| python_format::repr_text(t)).collect();
-        return Err(format!("{} is not of type {}", python_format::repr(value), types.join(", ")));
+    if !types.contains(&actual) {
+        return Err(jsonpatch::wrong_type(value, types));
     }
     let Value::String(text) = value else { return Ok(()) };
-    if matches!(field.limit, StringConstraint::NonEmpty(_)) && text.is_empty() {
+    if matches!(field.constraint, StringConstraint::NonEmpty(_)) && text.is_empty() {
         return Err(format!("{} should be non-empty", python_format::repr(value)));
     }
     let (StringConstraint::MaxChars(max) | StringConstraint::NonEmpty(max) | StringConstraint::Required(max)) =
-        field.limit
+        field.constraint
     else {
         return Ok(());
     };
@@ -65,10 +62,8 @@ pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
         (FieldFormat::Bool | FieldFormat::OptionalBool, value) => {
             Cell::Bool(args::boolean(field.name, value)?)
         }
-        (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, Value::Null) => {
-            empty_object()
-        }
-        (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, value) => {
+        (_, Value::Null) if field.is_object() => empty_object(),
+        _ if field.is_object() => {
             if jsonpatch::is_too_deep(value) {
                 return Err(ApiError::bad_request(format!("The {} field is nested too deeply", field.name)));
             }
@@ -77,14 +72,11 @@ pub(crate) fn cell(field: &Field, value: &Value) -> Result<Cell, ApiError> {
         (_, Value::Null) if field.name == "conductor_group" => Cell::from(""),
         (_, Value::Null) => Cell::Null,
         (_, Value::String(text)) if field.name == "conductor_group" => Cell::from(text.to_lowercase()),
-        (_, Value::String(text)) if field.limit == StringConstraint::Uuid => {
-            if !node_ident::is_uuid_like(text) {
-                return Err(args::expected("UUID", field.name, value));
-            }
-            Cell::from(node_ident::canonical_uuid(text).unwrap_or_else(|| text.clone()))
+        (_, Value::String(_)) if field.constraint == StringConstraint::Uuid => {
+            Cell::from(args::uuid(field.name, value)?)
         }
         (_, Value::String(text)) => Cell::from(text.as_str()),
-        (_, other) => return Err(args::expected("string", field.name, other)),
+        (_, other) => return Err(args::type_error("string", field.name, other)),
     })
 }
 
@@ -96,9 +88,9 @@ pub(crate) fn empty_object() -> Cell {
 /// Checks the name of a node.
 ///
 /// # Errors
-/// Returns 400 for an invalid or reserved name. The message starts with the text in `invalid`, or lists the
-/// reserved names.
-pub(crate) fn check_name(name: &str, version: Microversion, invalid: &str) -> Result<(), ApiError> {
+/// Returns 400 for an invalid or reserved name. For an invalid name, the message starts with
+/// `message_prefix`.
+pub(crate) fn check_name(name: &str, version: Microversion, message_prefix: &str) -> Result<(), ApiError> {
     if node_ident::RESERVED.contains(&name) {
         return Err(ApiError::bad_request(format!(
             "The word \"{name}\" is reserved and can not be used as a node name. Reserved words are: {}.",
@@ -106,7 +98,7 @@ pub(crate) fn check_name(name: &str, version: Microversion, invalid: &str) -> Re
         )));
     }
     if !node_ident::is_valid_name(name, version) {
-        return Err(ApiError::bad_request(format!("{invalid} invalid name '{name}'")));
+        return Err(ApiError::bad_request(format!("{message_prefix} invalid name '{name}'")));
     }
     Ok(())
 }

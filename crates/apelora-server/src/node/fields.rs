@@ -16,11 +16,11 @@ pub(crate) enum FieldSource {
     /// Links to the node itself.
     Links,
     /// Links to the named sub-resource of the node, such as `ports`.
-    PartLinks(&'static str),
+    SubresourceLinks(&'static str),
     /// The name of the service that manages the node.
     Conductor,
-    /// A fixed JSON value, used for fields that Apelora's nodes never have a value for.
-    Absent(&'static str),
+    /// A fixed JSON text, such as `null`, for a field that Apelora does not store.
+    Constant(&'static str),
 }
 
 /// The JSON format of a value.
@@ -63,7 +63,7 @@ pub(crate) enum Writability {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StringConstraint {
     /// No limit.
-    None,
+    Unlimited,
     /// At most this many characters.
     MaxChars(usize),
     /// At least one character, and at most this many.
@@ -83,14 +83,14 @@ pub(crate) struct Field {
     pub(crate) since: Microversion,
     pub(crate) source: FieldSource,
     pub(crate) format: FieldFormat,
-    pub(crate) write: Writability,
-    pub(crate) limit: StringConstraint,
+    pub(crate) writability: Writability,
+    pub(crate) constraint: StringConstraint,
 }
 
 use FieldFormat::{Bool, InstanceInfo, Object, OptionalBool, ProvisionState, SecretObject, Text, Time};
-use FieldSource::{Absent, PartLinks};
+use FieldSource::{Constant, SubresourceLinks};
 use NodeColumn as C;
-use StringConstraint::{MaxChars, NonEmpty, Required};
+use StringConstraint::{MaxChars, NonEmpty, Required, Unlimited};
 use Writability::{Both, Create, Never, Patch};
 
 impl Field {
@@ -104,18 +104,18 @@ impl Field {
 
     /// Whether the field comes after `links` in the JSON of a node.
     pub(crate) fn after_links(&self) -> bool {
-        matches!(self.source, FieldSource::Conductor | PartLinks(_))
+        matches!(self.source, FieldSource::Conductor | SubresourceLinks(_))
             || matches!(self.name, "allocation_uuid" | "chassis_uuid")
     }
 
-    /// Whether `fields=` accepts the field. Timestamps and the node's own links cannot be selected.
-    pub(crate) fn selectable(&self) -> bool {
+    /// Whether `fields=` accepts the field. Links, `created_at` and `updated_at` cannot be selected.
+    pub(crate) fn is_selectable(&self) -> bool {
         !matches!(self.name, "created_at" | "updated_at")
-            && !matches!(self.source, FieldSource::Links | PartLinks(_))
+            && !matches!(self.source, FieldSource::Links | SubresourceLinks(_))
     }
 
     /// Whether `sort_key=` accepts the field.
-    pub(crate) fn sortable(&self) -> bool {
+    pub(crate) fn is_sortable(&self) -> bool {
         self.column().is_some() && !self.is_object()
     }
 
@@ -125,16 +125,16 @@ impl Field {
     }
 
     /// Returns the placeholder for readers who may not see the field.
-    pub(crate) fn redacted(&self) -> Option<&'static Redacted> {
-        REDACTED.iter().find(|redacted| redacted.field == self.name)
+    pub(crate) fn redaction(&self) -> Option<&'static Redaction> {
+        REDACTIONS.iter().find(|redaction| redaction.field == self.name)
     }
 
-    pub(crate) fn creatable(&self) -> bool {
-        matches!(self.write, Create | Both)
+    pub(crate) fn is_creatable(&self) -> bool {
+        matches!(self.writability, Create | Both)
     }
 
-    pub(crate) fn patchable(&self) -> bool {
-        matches!(self.write, Patch | Both)
+    pub(crate) fn is_patchable(&self) -> bool {
+        matches!(self.writability, Patch | Both)
     }
 }
 
@@ -143,10 +143,17 @@ const fn column(
     since: u16,
     column: NodeColumn,
     format: FieldFormat,
-    write: Writability,
-    limit: StringConstraint,
+    writability: Writability,
+    constraint: StringConstraint,
 ) -> Field {
-    Field { name, since: Microversion::new(since), source: FieldSource::Column(column), format, write, limit }
+    Field {
+        name,
+        since: Microversion::new(since),
+        source: FieldSource::Column(column),
+        format,
+        writability,
+        constraint,
+    }
 }
 
 const fn computed(name: &'static str, since: u16, source: FieldSource) -> Field {
@@ -155,14 +162,14 @@ const fn computed(name: &'static str, since: u16, source: FieldSource) -> Field 
         since: Microversion::new(since),
         source,
         format: FieldFormat::Computed,
-        write: Never,
-        limit: StringConstraint::None,
+        writability: Never,
+        constraint: Unlimited,
     }
 }
 
 /// Defines a hardware interface field, such as `power_interface`.
-const fn interface(name: &'static str, since: u16, of: NodeColumn) -> Field {
-    column(name, since, of, Text, Both, MaxChars(255))
+const fn interface(name: &'static str, since: u16, node_column: NodeColumn) -> Field {
+    column(name, since, node_column, Text, Both, MaxChars(255))
 }
 
 /// Maximum length of `description` in characters.
@@ -171,79 +178,83 @@ pub(crate) const DESCRIPTION_MAX: usize = 4_096;
 /// All fields, in the order of the response.
 pub(crate) static FIELDS: &[Field] = &[
     column("uuid", 1, C::Uuid, Text, Create, StringConstraint::Uuid),
-    column("created_at", 1, C::CreatedAt, Time, Never, StringConstraint::None),
-    column("updated_at", 1, C::UpdatedAt, Time, Never, StringConstraint::None),
-    column("automated_clean", 47, C::AutomatedClean, OptionalBool, Both, StringConstraint::None),
+    column("created_at", 1, C::CreatedAt, Time, Never, Unlimited),
+    column("updated_at", 1, C::UpdatedAt, Time, Never, Unlimited),
+    column("automated_clean", 47, C::AutomatedClean, OptionalBool, Both, Unlimited),
     interface("bios_interface", 40, C::BiosInterface),
     interface("boot_interface", 31, C::BootInterface),
-    column("boot_mode", 75, C::BootMode, Text, Never, StringConstraint::None),
-    column("clean_step", 7, C::CleanStep, Object, Never, StringConstraint::None),
+    column("boot_mode", 75, C::BootMode, Text, Never, Unlimited),
+    column("clean_step", 7, C::CleanStep, Object, Never, Unlimited),
     column("conductor_group", 46, C::ConductorGroup, Text, Both, MaxChars(255)),
-    column("console_enabled", 1, C::ConsoleEnabled, Bool, Never, StringConstraint::None),
+    column("console_enabled", 1, C::ConsoleEnabled, Bool, Never, Unlimited),
     interface("console_interface", 31, C::ConsoleInterface),
-    column("disable_power_off", 95, C::DisablePowerOff, Bool, Both, StringConstraint::None),
+    column("disable_power_off", 95, C::DisablePowerOff, Bool, Both, Unlimited),
     interface("deploy_interface", 31, C::DeployInterface),
-    column("deploy_step", 44, C::DeployStep, Object, Never, StringConstraint::None),
+    column("deploy_step", 44, C::DeployStep, Object, Never, Unlimited),
     column("description", 51, C::Description, Text, Both, MaxChars(DESCRIPTION_MAX)),
     column("driver", 1, C::Driver, Text, Both, Required(255)),
-    column("driver_info", 1, C::DriverInfo, SecretObject, Both, StringConstraint::None),
-    column("driver_internal_info", 3, C::DriverInternalInfo, SecretObject, Never, StringConstraint::None),
-    column("extra", 1, C::Extra, Object, Both, StringConstraint::None),
-    column("fault", 42, C::Fault, Text, Never, StringConstraint::None),
+    column("driver_info", 1, C::DriverInfo, SecretObject, Both, Unlimited),
+    column("driver_internal_info", 3, C::DriverInternalInfo, SecretObject, Never, Unlimited),
+    column("extra", 1, C::Extra, Object, Both, Unlimited),
+    column("fault", 42, C::Fault, Text, Never, Unlimited),
     interface("firmware_interface", 86, C::FirmwareInterface),
-    column("health", 109, C::Health, Text, Never, StringConstraint::None),
-    column("inspection_finished_at", 6, C::InspectionFinishedAt, Time, Never, StringConstraint::None),
-    column("inspection_started_at", 6, C::InspectionStartedAt, Time, Never, StringConstraint::None),
+    column("health", 109, C::Health, Text, Never, Unlimited),
+    column("inspection_finished_at", 6, C::InspectionFinishedAt, Time, Never, Unlimited),
+    column("inspection_started_at", 6, C::InspectionStartedAt, Time, Never, Unlimited),
     interface("inspect_interface", 31, C::InspectInterface),
-    column("instance_info", 1, C::InstanceInfo, InstanceInfo, Both, StringConstraint::None),
+    column("instance_info", 1, C::InstanceInfo, InstanceInfo, Both, Unlimited),
     column("instance_name", 104, C::InstanceName, Text, Both, NonEmpty(255)),
     column("instance_uuid", 1, C::InstanceUuid, Text, Both, StringConstraint::Uuid),
-    column("last_error", 1, C::LastError, Text, Never, StringConstraint::None),
+    column("last_error", 1, C::LastError, Text, Never, Unlimited),
     column("lessee", 65, C::Lessee, Text, Both, MaxChars(255)),
-    column("maintenance", 1, C::Maintenance, Bool, Both, StringConstraint::None),
-    column("maintenance_reason", 1, C::MaintenanceReason, Text, Never, StringConstraint::None),
+    column("maintenance", 1, C::Maintenance, Bool, Both, Unlimited),
+    column("maintenance_reason", 1, C::MaintenanceReason, Text, Never, Unlimited),
     interface("management_interface", 31, C::ManagementInterface),
-    column("name", 5, C::Name, Text, Both, StringConstraint::None),
-    column("network_data", 66, C::NetworkData, Object, Both, StringConstraint::None),
+    column("name", 5, C::Name, Text, Both, Unlimited),
+    column("network_data", 66, C::NetworkData, Object, Both, Unlimited),
     interface("network_interface", 20, C::NetworkInterface),
     column("owner", 50, C::Owner, Text, Both, MaxChars(255)),
     column("parent_node", 83, C::ParentNode, Text, Both, MaxChars(36)),
     interface("power_interface", 31, C::PowerInterface),
-    column("power_state", 1, C::PowerState, Text, Never, StringConstraint::None),
-    column("properties", 1, C::Properties, Object, Both, StringConstraint::None),
-    column("protected", 48, C::Protected, Bool, Patch, StringConstraint::None),
-    column("protected_reason", 48, C::ProtectedReason, Text, Patch, StringConstraint::None),
-    column("provision_state", 1, C::ProvisionState, ProvisionState, Never, StringConstraint::None),
-    column("provision_updated_at", 1, C::ProvisionUpdatedAt, Time, Never, StringConstraint::None),
-    column("raid_config", 12, C::RaidConfig, Object, Never, StringConstraint::None),
+    column("power_state", 1, C::PowerState, Text, Never, Unlimited),
+    column("properties", 1, C::Properties, Object, Both, Unlimited),
+    column("protected", 48, C::Protected, Bool, Patch, Unlimited),
+    column("protected_reason", 48, C::ProtectedReason, Text, Patch, Unlimited),
+    column("provision_state", 1, C::ProvisionState, ProvisionState, Never, Unlimited),
+    column("provision_updated_at", 1, C::ProvisionUpdatedAt, Time, Never, Unlimited),
+    column("raid_config", 12, C::RaidConfig, Object, Never, Unlimited),
     interface("raid_interface", 31, C::RaidInterface),
     interface("rescue_interface", 38, C::RescueInterface),
-    column("reservation", 1, C::Reservation, Text, Never, StringConstraint::None),
+    column("reservation", 1, C::Reservation, Text, Never, Unlimited),
     column("resource_class", 21, C::ResourceClass, Text, Both, MaxChars(80)),
-    column("retired", 61, C::Retired, Bool, Both, StringConstraint::None),
-    column("retired_reason", 61, C::RetiredReason, Text, Both, StringConstraint::None),
-    column("secure_boot", 75, C::SecureBoot, OptionalBool, Never, StringConstraint::None),
-    column("service_step", 87, C::ServiceStep, Object, Never, StringConstraint::None),
+    column("retired", 61, C::Retired, Bool, Both, Unlimited),
+    column("retired_reason", 61, C::RetiredReason, Text, Both, Unlimited),
+    column("secure_boot", 75, C::SecureBoot, OptionalBool, Never, Unlimited),
+    column("service_step", 87, C::ServiceStep, Object, Never, Unlimited),
     column("shard", 82, C::Shard, Text, Both, MaxChars(255)),
     interface("storage_interface", 33, C::StorageInterface),
-    column("target_power_state", 1, C::TargetPowerState, Text, Never, StringConstraint::None),
-    column("target_provision_state", 1, C::TargetProvisionState, Text, Never, StringConstraint::None),
-    column("target_raid_config", 12, C::TargetRaidConfig, Object, Never, StringConstraint::None),
-    computed("traits", 37, Absent("[]")),
+    column("target_power_state", 1, C::TargetPowerState, Text, Never, Unlimited),
+    column("target_provision_state", 1, C::TargetProvisionState, Text, Never, Unlimited),
+    column("target_raid_config", 12, C::TargetRaidConfig, Object, Never, Unlimited),
+    computed("traits", 37, Constant("[]")),
     interface("vendor_interface", 31, C::VendorInterface),
     computed("links", 1, FieldSource::Links),
     computed("conductor", 49, FieldSource::Conductor),
-    computed("allocation_uuid", 52, Absent("null")),
-    Field { write: Both, limit: StringConstraint::Uuid, ..computed("chassis_uuid", 1, Absent("null")) },
-    computed("ports", 1, PartLinks("ports")),
-    computed("states", 14, PartLinks("states")),
-    computed("portgroups", 24, PartLinks("portgroups")),
-    computed("volume", 32, PartLinks("volume")),
+    computed("allocation_uuid", 52, Constant("null")),
+    Field {
+        writability: Both,
+        constraint: StringConstraint::Uuid,
+        ..computed("chassis_uuid", 1, Constant("null"))
+    },
+    computed("ports", 1, SubresourceLinks("ports")),
+    computed("states", 14, SubresourceLinks("states")),
+    computed("portgroups", 24, SubresourceLinks("portgroups")),
+    computed("volume", 32, SubresourceLinks("volume")),
 ];
 
 /// The placeholder for a field that a policy rule hides from some readers.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Redacted {
+pub(crate) struct Redaction {
     field: &'static str,
     /// The rule that allows seeing the field.
     pub(crate) rule: &'static str,
@@ -253,23 +264,23 @@ pub(crate) struct Redacted {
 
 /// The fields that policy can hide, with Ironic's placeholders. Source: tests/data/policy/README.md section
 /// 2.3.
-static REDACTED: &[Redacted] = &[
-    Redacted {
+static REDACTIONS: &[Redaction] = &[
+    Redaction {
         field: "last_error",
         rule: "baremetal:node:get:last_error",
         json: r#""** Value Redacted - Requires baremetal:node:get:last_error permission. **""#,
     },
-    Redacted {
+    Redaction {
         field: "reservation",
         rule: "baremetal:node:get:reservation",
         json: r#""** Redacted - requires baremetal:node:get:reservation permission. **""#,
     },
-    Redacted {
+    Redaction {
         field: "driver_internal_info",
         rule: "baremetal:node:get:driver_internal_info",
         json: r#"{"content": "** Redacted - Requires baremetal:node:get:driver_internal_info permission. **"}"#,
     },
-    Redacted {
+    Redaction {
         field: "driver_info",
         rule: "baremetal:node:get:driver_info",
         json: r#"{"content": "** Redacted - requires baremetal:node:get:driver_info permission. **"}"#,
@@ -297,20 +308,20 @@ pub(crate) const STATES: [&str; 11] = [
 ];
 
 /// The fields that a node list shows by default, in the order in which the `next` link names them.
-pub(crate) const LISTED: [&str; 6] =
+pub(crate) const LIST_DEFAULT: [&str; 6] =
     ["instance_uuid", "maintenance", "power_state", "provision_state", "uuid", "name"];
 
 /// Returns the field names that PATCH accepts, in the order in which the error message lists them.
 ///
 /// The order is alphabetical, except that two newer fields come last.
 pub(crate) fn patchable_names() -> Vec<&'static str> {
-    let late = |name: &str| match name {
+    let rank = |name: &str| match name {
         "parent_node" => 1,
         "firmware_interface" => 2,
         _ => 0,
     };
-    let mut names: Vec<_> = FIELDS.iter().filter(|f| f.patchable()).map(|f| f.name).collect();
-    names.sort_by_key(|name| (late(name), *name));
+    let mut names: Vec<_> = FIELDS.iter().filter(|f| f.is_patchable()).map(|f| f.name).collect();
+    names.sort_by_key(|name| (rank(name), *name));
     names
 }
 
@@ -323,7 +334,7 @@ mod tests {
         for (i, field) in FIELDS.iter().enumerate() {
             assert!(FIELDS[..i].iter().all(|f| f.name != field.name), "{}", field.name);
         }
-        for name in STATES.iter().chain(&LISTED) {
+        for name in STATES.iter().chain(&LIST_DEFAULT) {
             assert!(find(name).is_some(), "{name}");
         }
     }

@@ -1,15 +1,15 @@
-//! Applies a JSON Patch (RFC 6902) to a node, all or nothing.
+//! Applies a JSON Patch (RFC 6902) to a node.
 //!
 //! Only add, replace and remove are supported. No library is used, because clients compare the error texts. Source:
 //! tests/data/ironic/README.md section 3.6.
 
 use serde_json::{Map, Value};
 
-use crate::python_format;
+use crate::python_format::{repr, repr_joined, repr_list, repr_text};
 
 /// The kind of an operation.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum PatchAction {
+enum PatchAction {
     Add,
     Replace,
     Remove,
@@ -18,7 +18,7 @@ pub(crate) enum PatchAction {
 /// An operation of a patch.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PatchOperation {
-    pub(crate) action: PatchAction,
+    action: PatchAction,
     /// The path, as the client wrote it.
     pub(crate) path: String,
     /// `None` if the operation has no `value`.
@@ -34,8 +34,18 @@ impl PatchOperation {
     }
 
     /// Whether the operation targets `field` itself rather than a value nested inside it.
-    pub(crate) fn is_whole(&self, field: &str) -> bool {
+    pub(crate) fn targets(&self, field: &str) -> bool {
         self.path.strip_prefix('/') == Some(field)
+    }
+
+    /// Whether the operation adds or replaces `field` as a whole.
+    pub(crate) fn sets(&self, field: &str) -> bool {
+        self.action != PatchAction::Remove && self.targets(field)
+    }
+
+    /// Whether the operation removes `field` as a whole.
+    pub(crate) fn removes(&self, field: &str) -> bool {
+        self.action == PatchAction::Remove && self.targets(field)
     }
 }
 
@@ -44,16 +54,14 @@ impl PatchOperation {
 /// # Errors
 /// Fails if `body` is not a valid list of operations. The message matches that of Ironic's schema validation.
 pub(crate) fn parse(body: &Value) -> Result<Vec<PatchOperation>, String> {
-    let Value::Array(items) = body else {
-        return Err(format!("{} is not of type 'array'", python_format::repr(body)));
-    };
+    let items = body.as_array().ok_or_else(|| wrong_type(body, &["array"]))?;
     if items.len() > OPERATIONS_MAX {
         return Err(format!(
             "a list of {} operations is too long: at most {OPERATIONS_MAX} are taken",
             items.len()
         ));
     }
-    // Ironic reports the outermost error first: errors of the operations, then errors of their fields.
+    // Ironic reports the outermost error first: check the keys of all operations, and only then their values.
     let members: Vec<_> = items.iter().map(operation_members).collect::<Result<_, _>>()?;
     members.into_iter().zip(items).map(|(members, source)| operation(members, source)).collect()
 }
@@ -66,16 +74,14 @@ const ACTIONS: [&str; 3] = ["add", "replace", "remove"];
 const MEMBERS: [&str; 3] = ["op", "path", "value"];
 
 fn operation_members(item: &Value) -> Result<&Map<String, Value>, String> {
-    let Value::Object(members) = item else {
-        return Err(format!("{} is not of type 'object'", python_format::repr(item)));
-    };
+    let members = item.as_object().ok_or_else(|| wrong_type(item, &["object"]))?;
     let unknown: Vec<_> = members.keys().map(String::as_str).filter(|k| !MEMBERS.contains(k)).collect();
     if !unknown.is_empty() {
-        return Err(unexpected(&unknown));
+        return Err(unexpected_properties(&unknown));
     }
     for required in ["op", "path"] {
         if !members.contains_key(required) {
-            return Err(missing(required));
+            return Err(missing_property(required));
         }
     }
     Ok(members)
@@ -87,24 +93,12 @@ fn operation(members: &Map<String, Value>, source: &Value) -> Result<PatchOperat
         Some("add") => PatchAction::Add,
         Some("replace") => PatchAction::Replace,
         Some("remove") => PatchAction::Remove,
-        _ => {
-            return Err(format!(
-                "{} is not one of {}",
-                python_format::repr(op),
-                python_format::repr_list(&ACTIONS)
-            ));
-        }
+        _ => return Err(format!("{} is not one of {}", repr(op), repr_list(&ACTIONS))),
     };
     let path = members.get("path").unwrap_or(&Value::Null);
-    let Some(text) = path.as_str() else {
-        return Err(format!("{} is not of type 'string'", python_format::repr(path)));
-    };
+    let text = path.as_str().ok_or_else(|| wrong_type(path, &["string"]))?;
     if !is_path(text) {
-        return Err(format!(
-            "{} does not match {}",
-            python_format::repr(path),
-            python_format::repr_text(r"^(/[\w-]+)+$")
-        ));
+        return Err(format!("{} does not match {}", repr(path), repr_text(r"^(/[\w-]+)+$")));
     }
     Ok(PatchOperation {
         action,
@@ -122,30 +116,34 @@ fn is_path(text: &str) -> bool {
     })
 }
 
+/// Ironic's schema error for a value that has none of the `expected` types.
+pub(crate) fn wrong_type(value: &Value, expected: &[&str]) -> String {
+    format!("{} is not of type {}", repr(value), repr_joined(expected))
+}
+
 /// Ironic's schema error for unknown fields.
-pub(crate) fn unexpected(names: &[&str]) -> String {
-    let quoted: Vec<_> = names.iter().map(|n| python_format::repr_text(n)).collect();
+pub(crate) fn unexpected_properties(names: &[&str]) -> String {
     let verb = if names.len() == 1 { "was" } else { "were" };
-    format!("Additional properties are not allowed ({} {verb} unexpected)", quoted.join(", "))
+    format!("Additional properties are not allowed ({} {verb} unexpected)", repr_joined(names))
 }
 
 /// Ironic's schema error for a missing field.
-pub(crate) fn missing(name: &str) -> String {
-    format!("{} is a required property", python_format::repr_text(name))
+pub(crate) fn missing_property(name: &str) -> String {
+    format!("{} is a required property", repr_text(name))
 }
 
 /// Maximum nesting depth of stored JSON. Without a limit, each patch could add further levels indefinitely.
 const DEPTH_MAX: usize = 100;
 
-/// Applies all operations to the document, or none.
+/// Applies the operations to the document, in order.
 ///
 /// # Errors
-/// Returns the error of the first operation that fails.
+/// Returns the error of the first operation that fails. The document is then empty.
 pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperation]) -> Result<(), String> {
     let mut root = Value::Object(std::mem::take(document));
     for operation in operations {
-        apply_one(&mut root, operation).map_err(|reason| {
-            format!("Couldn't apply patch '{}'. Reason: {reason}", python_format::repr(&operation.source))
+        apply_operation(&mut root, operation).map_err(|reason| {
+            format!("Couldn't apply patch '{}'. Reason: {reason}", repr(&operation.source))
         })?;
     }
     if let Value::Object(patched) = root {
@@ -154,7 +152,7 @@ pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperat
     Ok(())
 }
 
-fn apply_one(root: &mut Value, operation: &PatchOperation) -> Result<(), String> {
+fn apply_operation(root: &mut Value, operation: &PatchOperation) -> Result<(), String> {
     let value = match (&operation.action, &operation.value) {
         (PatchAction::Remove, _) => None,
         (_, None) => return Err("The operation does not contain a 'value' member".to_owned()),
@@ -167,7 +165,7 @@ fn apply_one(root: &mut Value, operation: &PatchOperation) -> Result<(), String>
     }
     let mut target = root;
     for part in parents {
-        target = step(target, part)?;
+        target = descend(target, part)?;
     }
     match (target, value) {
         (Value::Object(members), None) => match members.shift_remove(*last) {
@@ -182,7 +180,7 @@ fn apply_one(root: &mut Value, operation: &PatchOperation) -> Result<(), String>
             Ok(())
         }
         (Value::Array(items), value) => change_item(items, last, &operation.action, value),
-        (other, _) => Err(no_container(other)),
+        (other, _) => Err(not_indexable(other)),
     }
 }
 
@@ -196,69 +194,60 @@ fn change_item(
         items.extend(value);
         return Ok(());
     }
-    let at = index(part)?;
+    let index = parse_index(part)?;
     match (action, value) {
-        (PatchAction::Add, Some(value)) if at <= items.len() => {
-            items.insert(at, value);
-            Ok(())
+        (PatchAction::Add, Some(value)) if index <= items.len() => items.insert(index, value),
+        (PatchAction::Add, _) => return Err("can't insert outside of list".to_owned()),
+        (PatchAction::Replace, Some(value)) => {
+            *items.get_mut(index).ok_or("can't replace outside of list")? = value;
         }
-        (PatchAction::Add, _) => Err("can't insert outside of list".to_owned()),
-        (PatchAction::Replace, Some(value)) => match items.get_mut(at) {
-            Some(item) => {
-                *item = value;
-                Ok(())
-            }
-            None => Err("can't replace outside of list".to_owned()),
-        },
-        _ if at < items.len() => {
-            items.remove(at);
-            Ok(())
-        }
-        _ => Err(format!("can't remove a non-existent object '{part}'")),
+        _ if index < items.len() => drop(items.remove(index)),
+        _ => return Err(format!("can't remove a non-existent object '{part}'")),
     }
+    Ok(())
 }
 
 /// Follows one element of the path.
-fn step<'a>(value: &'a mut Value, part: &str) -> Result<&'a mut Value, String> {
+fn descend<'a>(value: &'a mut Value, part: &str) -> Result<&'a mut Value, String> {
     match value {
         Value::Object(members) => {
             // A single lookup is not possible, because the error message needs the object.
             if !members.contains_key(part) {
                 return Err(format!(
                     "member '{part}' not found in {}",
-                    shown(&Value::Object(members.clone()))
+                    truncated_repr(&Value::Object(members.clone()))
                 ));
             }
             Ok(members.entry(part).or_insert(Value::Null))
         }
         Value::Array(items) => {
-            let at = index(part)?;
-            items.get_mut(at).ok_or_else(|| format!("index '{part}' is out of bounds"))
+            let index = parse_index(part)?;
+            items.get_mut(index).ok_or_else(|| format!("index '{part}' is out of bounds"))
         }
-        other => Err(no_container(other)),
+        other => Err(not_indexable(other)),
     }
 }
 
-fn index(part: &str) -> Result<usize, String> {
+fn parse_index(part: &str) -> Result<usize, String> {
     let canonical = part == "0" || (!part.starts_with('0') && part.bytes().all(|b| b.is_ascii_digit()));
-    let at = if canonical { part.parse().ok() } else { None };
-    at.ok_or_else(|| format!("'{part}' is not a valid sequence index"))
+    let index = if canonical { part.parse().ok() } else { None };
+    index.ok_or_else(|| format!("'{part}' is not a valid sequence index"))
 }
 
-fn no_container(value: &Value) -> String {
+fn not_indexable(value: &Value) -> String {
     format!(
         "Document '{}' does not support indexing, must be a mapping/sequence or support __getitem__",
-        shown(value)
+        truncated_repr(value)
     )
 }
 
 /// Maximum length of a document in error messages, in bytes.
-const SHOWN_MAX: usize = 4_096;
+const REPR_MAX: usize = 4_096;
 
-fn shown(value: &Value) -> String {
-    let mut text = python_format::repr(value);
-    if text.len() > SHOWN_MAX {
-        text.truncate(text.floor_char_boundary(SHOWN_MAX));
+fn truncated_repr(value: &Value) -> String {
+    let mut text = repr(value);
+    if text.len() > REPR_MAX {
+        text.truncate(text.floor_char_boundary(REPR_MAX));
         text.push_str("...");
     }
     text
@@ -266,14 +255,14 @@ fn shown(value: &Value) -> String {
 
 /// Whether a value is nested too deeply to be stored.
 pub(crate) fn is_too_deep(value: &Value) -> bool {
-    fn deeper(value: &Value, left: usize) -> bool {
+    fn exceeds(value: &Value, remaining: usize) -> bool {
         match value {
-            Value::Array(items) => left == 0 || items.iter().any(|v| deeper(v, left - 1)),
-            Value::Object(members) => left == 0 || members.values().any(|v| deeper(v, left - 1)),
+            Value::Array(items) => remaining == 0 || items.iter().any(|v| exceeds(v, remaining - 1)),
+            Value::Object(members) => remaining == 0 || members.values().any(|v| exceeds(v, remaining - 1)),
             _ => false,
         }
     }
-    deeper(value, DEPTH_MAX)
+    exceeds(value, DEPTH_MAX)
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@
 //! the node itself. Source: tests/data/ironic/README.md section 3.6.
 
 use apelora_store::{Cell, NodeColumn, NodePatch, NodeRow};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::fields::{self, FIELDS, Field};
-use super::jsonpatch::{self, PatchAction, PatchOperation};
-use super::{field_values, rules};
+use super::jsonpatch::{self, PatchOperation};
+use super::{field_values, state_rules};
 use crate::Microversion;
 use crate::authorise::RuleName;
 use crate::error::ApiError;
@@ -47,12 +47,12 @@ pub(crate) fn parse(
     if body.is_null() {
         return Err(ApiError::bad_request("The request body must be a list of operations"));
     }
-    let operations = jsonpatch::parse(body).map_err(schema)?;
+    let operations = jsonpatch::parse(body).map_err(schema_error)?;
     if reset_interfaces.is_some() && version < RESET_INTERFACES_SINCE {
         return Err(ApiError::version_too_low());
     }
     for operation in &operations {
-        if fields::find(operation.field()).is_none_or(|f| !f.patchable()) {
+        if fields::find(operation.field()).is_none_or(|f| !f.is_patchable()) {
             return Err(ApiError::bad_request(format!(
                 "Cannot patch {}. Only the following can be updated: {}",
                 operation.path,
@@ -60,23 +60,21 @@ pub(crate) fn parse(
             )));
         }
     }
-    let gives =
-        |field: &Field| operations.iter().any(|o| o.action != PatchAction::Remove && o.is_whole(field.name));
-    if FIELDS.iter().any(|field| field.since > version && gives(field)) {
+    let sets = |field: &str| operations.iter().any(|o| o.sets(field));
+    if FIELDS.iter().any(|field| field.since > version && sets(field.name)) {
         return Err(ApiError::version_too_low());
     }
-    let whole = |name: &str| operations.iter().filter(|o| o.is_whole(name)).collect::<Vec<_>>();
-    if version < REMOVE_CHASSIS_SINCE && whole("chassis_uuid").iter().any(|o| o.action == PatchAction::Remove)
-    {
+    if version < REMOVE_CHASSIS_SINCE && operations.iter().any(|o| o.removes("chassis_uuid")) {
         return Err(ApiError::version_too_low());
     }
     let reset_interfaces = reset_interfaces.unwrap_or(false);
-    if reset_interfaces && !whole("driver").iter().any(|o| o.action != PatchAction::Remove) {
+    if reset_interfaces && !sets("driver") {
         return Err(ApiError::bad_request(
             "The reset_interfaces parameter can only be used when changing the node's driver.",
         ));
     }
-    let description = whole("description").into_iter().find_map(|o| o.value.as_ref()?.as_str());
+    let description =
+        operations.iter().filter(|o| o.targets("description")).find_map(|o| o.value.as_ref()?.as_str());
     if description.is_some_and(|d| d.chars().count() > fields::DESCRIPTION_MAX) {
         return Err(ApiError::bad_request(format!(
             "Cannot update node with description exceeding {} characters",
@@ -94,7 +92,7 @@ impl Patch {
     pub(crate) fn rules(&self, rule: RuleName) -> Vec<RuleName> {
         let mut rules = Vec::new();
         for operation in &self.operations {
-            let rule = own_rule(operation).unwrap_or(rule);
+            let rule = field_rule(operation).unwrap_or(rule);
             if !rules.contains(&rule) {
                 rules.push(rule);
             }
@@ -110,8 +108,8 @@ impl Patch {
     /// # Errors
     /// Returns 400 or 409 if the patch cannot be applied to the node.
     pub(crate) fn apply(&self, row: &NodeRow, ident: &str) -> Result<PatchChanges, ApiError> {
-        rules::check_updatable(row, ident, self.only_frees_instance(), self.version)?;
-        for name in self.operations.iter().filter(|o| o.action != PatchAction::Remove && o.is_whole("name")) {
+        state_rules::check_updatable(row, ident, self.only_frees_instance(), self.version)?;
+        for name in self.operations.iter().filter(|o| o.sets("name")) {
             if let Some(Value::String(name)) = &name.value {
                 field_values::check_name(
                     name,
@@ -125,44 +123,41 @@ impl Patch {
         let mut document = document(row, &touched);
         jsonpatch::apply(&mut document, &self.operations).map_err(ApiError::bad_request)?;
         if touched.iter().any(|f| f.name == "driver") && !document.contains_key("driver") {
-            return Err(schema(jsonpatch::missing("driver")));
+            return Err(schema_error(jsonpatch::missing_property("driver")));
         }
         for field in &touched {
-            field_values::check(field, document.get(field.name).unwrap_or(&Value::Null)).map_err(schema)?;
+            field_values::check(field, document.get(field.name).unwrap_or(&Value::Null))
+                .map_err(schema_error)?;
         }
-        let mut effect = PatchChanges { fields: NodePatch::new(), maintenance: None };
+        let mut changes = PatchChanges { fields: NodePatch::new(), maintenance: None };
         for field in touched {
             let value = document.get(field.name).unwrap_or(&Value::Null);
             let cell = field_values::cell(field, value)?;
             match (field.column(), cell) {
-                (Some(NodeColumn::Maintenance), cell) => effect.maintenance = Some(cell == Cell::Bool(true)),
-                (Some(column), cell) if is_change(row, column, &cell) => effect.fields.set(column, cell),
+                (Some(NodeColumn::Maintenance), cell) => changes.maintenance = Some(cell == Cell::Bool(true)),
+                (Some(column), cell) if is_change(row, column, &cell) => changes.fields.set(column, cell),
                 (None, Cell::Text(uuid)) => {
                     return Err(ApiError::bad_request(format!("Chassis {uuid} could not be found.")));
                 }
                 _ => {}
             }
         }
-        rules::complete_update(row, &mut effect.fields, self.reset_interfaces)?;
-        Ok(effect)
+        state_rules::complete_update(row, &mut changes.fields, self.reset_interfaces)?;
+        Ok(changes)
     }
 
     /// Returns the requested parent node, as the client wrote it.
     pub(crate) fn parent(&self) -> Option<&str> {
-        self.operations
-            .iter()
-            .rev()
-            .find(|o| o.action != PatchAction::Remove && o.is_whole("parent_node"))
-            .and_then(|o| o.value.as_ref()?.as_str())
+        self.operations.iter().rev().find(|o| o.sets("parent_node"))?.value.as_ref()?.as_str()
     }
 
     fn only_frees_instance(&self) -> bool {
-        matches!(self.operations.as_slice(), [only] if only.action == PatchAction::Remove && only.is_whole("instance_uuid"))
+        matches!(self.operations.as_slice(), [only] if only.removes("instance_uuid"))
     }
 }
 
 /// Returns the dedicated policy rule for the field that `operation` changes, if that field has one.
-fn own_rule(operation: &PatchOperation) -> Option<RuleName> {
+fn field_rule(operation: &PatchOperation) -> Option<RuleName> {
     Some(match operation.field() {
         "chassis_uuid" => "baremetal:node:update:chassis_uuid",
         "conductor_group" => "baremetal:node:update:conductor_group",
@@ -192,7 +187,7 @@ fn is_false(value: &Value) -> bool {
     matches!(crate::args::boolean("automated_clean", value), Ok(false))
 }
 
-fn schema(text: impl std::fmt::Display) -> ApiError {
+fn schema_error(text: impl std::fmt::Display) -> ApiError {
     ApiError::bad_request(format!("Schema error for patch: {text}"))
 }
 
@@ -201,11 +196,10 @@ fn document(row: &NodeRow, fields: &[&'static Field]) -> Map<String, Value> {
     let value = |field: &Field| match field.column().map(|column| row.get(column)) {
         Some(Cell::Text(text)) => Value::from(text.as_str()),
         Some(Cell::Bool(value)) => Value::from(*value),
-        Some(Cell::Json(text)) => serde_json::from_str(text)
-            .ok()
-            .filter(Value::is_object)
-            .unwrap_or_else(|| Value::Object(Map::new())),
-        _ if field.is_object() => Value::Object(Map::new()),
+        Some(Cell::Json(text)) => {
+            serde_json::from_str(text).ok().filter(Value::is_object).unwrap_or_else(|| json!({}))
+        }
+        _ if field.is_object() => json!({}),
         _ => Value::Null,
     };
     fields.iter().map(|field| (field.name.to_owned(), value(field))).collect()
@@ -222,7 +216,6 @@ fn is_change(row: &NodeRow, column: NodeColumn, new: &Cell) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
 
     use super::*;
 
@@ -239,8 +232,8 @@ mod tests {
         NodeRow::from_cells(base.into_iter().chain(cells.iter().cloned()))
     }
 
-    fn effect_at(minor: u16, on: &NodeRow, body: &Value) -> Result<PatchChanges, (u16, String)> {
-        parse(body, None, Microversion::new(minor)).and_then(|patch| patch.apply(on, "n1")).map_err(|e| {
+    fn apply_at(minor: u16, node: &NodeRow, body: &Value) -> Result<PatchChanges, (u16, String)> {
+        parse(body, None, Microversion::new(minor)).and_then(|patch| patch.apply(node, "n1")).map_err(|e| {
             match e {
                 ApiError::Resource(refusal) => (refusal.status.as_u16(), refusal.text),
                 other => panic!("{other:?}"),
@@ -255,10 +248,10 @@ mod tests {
 
     #[test]
     fn changes() {
-        let on = row(&[]);
-        let effect = effect_at(
+        let node = row(&[]);
+        let changes = apply_at(
             115,
-            &on,
+            &node,
             &json!([
                 {"op": "add", "path": "/extra/b", "value": 2.50},
                 {"op": "replace", "path": "/owner", "value": "p"},
@@ -268,23 +261,23 @@ mod tests {
             ]),
         )
         .unwrap();
-        assert_eq!(effect.maintenance, Some(true));
+        assert_eq!(changes.maintenance, Some(true));
         assert_eq!(
-            effect.fields.cells(),
+            changes.fields.cells(),
             [
                 (NodeColumn::Extra, Cell::Json(r#"{"a": 1, "b": 2.5}"#.into())),
                 (NodeColumn::Owner, Cell::from("p"))
             ]
         );
         assert_eq!(
-            effect_at(115, &on, &json!([])).unwrap(),
+            apply_at(115, &node, &json!([])).unwrap(),
             PatchChanges { fields: NodePatch::new(), maintenance: None }
         );
     }
 
     #[test]
     fn recorded_refusals() {
-        let on = row(&[]);
+        let node = row(&[]);
         for (body, status, text) in [
             (
                 replace("/name", json!("bad name")),
@@ -326,14 +319,14 @@ mod tests {
             ),
             (replace("/instance_uuid", json!("nope")), 400, "Expected UUID for instance_uuid: nope"),
         ] {
-            assert_eq!(effect_at(115, &on, &body), Err((status, text.to_owned())));
+            assert_eq!(apply_at(115, &node, &body), Err((status, text.to_owned())));
         }
         assert_eq!(
-            effect_at(49, &on, &replace("/owner", json!("x"))),
+            apply_at(49, &node, &replace("/owner", json!("x"))),
             Err((406, "Request not acceptable.".to_owned()))
         );
-        assert!(effect_at(49, &on, &json!([{"op": "remove", "path": "/owner"}])).is_ok());
-        let refused = effect_at(115, &on, &replace("/fault", json!("x"))).unwrap_err();
+        assert!(apply_at(49, &node, &json!([{"op": "remove", "path": "/owner"}])).is_ok());
+        let refused = apply_at(115, &node, &replace("/fault", json!("x"))).unwrap_err();
         assert!(
             refused
                 .1
@@ -352,26 +345,23 @@ mod tests {
         };
         for state in ["available", "active", "deploying", "wait call-back", "cleaning", "rescue", "deleting"]
         {
-            let refused = effect_at(115, &moving(state), &replace("/maintenance", json!(false)));
+            let refused = apply_at(115, &moving(state), &replace("/maintenance", json!(false)));
             assert_eq!(refused.unwrap_err().0, 409, "{state}");
-            let freed = effect_at(115, &moving(state), &json!([{"op": "remove", "path": "/instance_uuid"}]));
+            let freed = apply_at(115, &moving(state), &json!([{"op": "remove", "path": "/instance_uuid"}]));
             assert!(freed.is_ok(), "{state}");
         }
         for state in ["deploy failed", "clean failed", "inspect wait", "error", "verifying"] {
-            assert!(
-                effect_at(115, &moving(state), &replace("/maintenance", json!(false))).is_ok(),
-                "{state}"
-            );
+            assert!(apply_at(115, &moving(state), &replace("/maintenance", json!(false))).is_ok(), "{state}");
         }
-        assert!(effect_at(38, &moving("inspecting"), &json!([])).is_ok());
-        assert!(effect_at(39, &moving("inspecting"), &json!([])).is_err());
+        assert!(apply_at(38, &moving("inspecting"), &json!([])).is_ok());
+        assert!(apply_at(39, &moving("inspecting"), &json!([])).is_err());
     }
 
     #[test]
     fn a_node_of_an_unknown_hardware_type_can_be_changed_otherwise() {
-        let on =
+        let node =
             row(&[(NodeColumn::Driver, Cell::from("ilo5")), (NodeColumn::PowerInterface, Cell::from("ilo"))]);
-        assert!(effect_at(115, &on, &replace("/owner", json!("p"))).is_ok());
-        assert!(effect_at(115, &on, &replace("/maintenance", json!(true))).is_ok());
+        assert!(apply_at(115, &node, &replace("/owner", json!("p"))).is_ok());
+        assert!(apply_at(115, &node, &replace("/maintenance", json!(true))).is_ok());
     }
 }

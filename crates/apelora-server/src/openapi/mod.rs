@@ -20,7 +20,7 @@ use utoipa::openapi::{
 
 use crate::Microversion;
 use crate::authorise::RuleName;
-use crate::endpoints::{self, ApiEndpoint, ENDPOINTS};
+use crate::endpoints::{ApiEndpoint, ApiOperation, ENDPOINTS};
 use crate::microversion::LEGACY_HEADER;
 use schemas::{Error, MaintenanceReason};
 
@@ -37,7 +37,7 @@ fn build() -> OpenApi {
         let item = paths.entry(endpoint.template).or_default();
         item.merge_operations(PathItem::new(method(endpoint), operation(endpoint)));
     }
-    for (path, summary, responses) in OWN_PAGES {
+    for (path, summary, responses) in OPERATIONAL_ENDPOINTS {
         let operation =
             responses.iter().fold(OperationBuilder::new().summary(Some(*summary)), |operation, response| {
                 operation.response(response.status, response.build())
@@ -55,7 +55,10 @@ fn build() -> OpenApi {
         .schema_from::<Service>()
         .schema_from::<MaintenanceApi>()
         .responses_from_iter(
-            COMMON_ERRORS.iter().chain(&BODY_ERRORS).map(|error| (common_name(error.status), error.build())),
+            COMMON_ERRORS
+                .iter()
+                .chain(&BODY_ERRORS)
+                .map(|error| (common_error_name(error.status), error.build())),
         )
         .security_scheme(
             "basic",
@@ -84,7 +87,7 @@ fn build() -> OpenApi {
 }
 
 /// The service's operational endpoints, such as `/healthz`. They need no authentication.
-const OWN_PAGES: &[(&str, &str, &[ResponseSpec])] = &[
+const OPERATIONAL_ENDPOINTS: &[(&str, &str, &[ResponseSpec])] = &[
     ("/healthz", "Whether the process is alive", &[without_body("200", "Done")]),
     (
         "/readyz",
@@ -116,14 +119,10 @@ fn operation(endpoint: &ApiEndpoint) -> Operation {
         .summary(Some(endpoint.summary))
         .description(Some(description(endpoint.since, endpoint.rule)))
         .parameters(Some(common_parameters(endpoint.template)));
-    for (name, meaning) in arguments(endpoint) {
-        operation = operation.parameter(
-            ParameterBuilder::new()
-                .name(*name)
-                .parameter_in(ParameterIn::Query)
-                .description(Some(*meaning))
-                .schema(Some(schema::ObjectBuilder::new().schema_type(schema::Type::String))),
-        );
+    if endpoint.operation == ApiOperation::ReleaseEntry {
+        let description = "Why the release is safe; needed for a power lock that somebody else asserted. At most 4,096 bytes";
+        operation =
+            operation.parameter(string_parameter("note", ParameterIn::Query).description(Some(description)));
     }
     let (body, responses) = body_and_responses(endpoint);
     if let Some(body) = body {
@@ -142,16 +141,16 @@ fn operation(endpoint: &ApiEndpoint) -> Operation {
 
 /// Adds references to the common error responses, except for statuses that the operation describes itself.
 fn add_common_errors(operation: &mut Operation) {
-    let of_body = operation.request_body.is_some().then_some(&BODY_ERRORS).into_iter().flatten();
-    for error in COMMON_ERRORS.iter().chain(of_body) {
-        let reference = Ref::from_response_name(common_name(error.status));
+    let body_errors = operation.request_body.is_some().then_some(&BODY_ERRORS).into_iter().flatten();
+    for error in COMMON_ERRORS.iter().chain(body_errors) {
+        let reference = Ref::from_response_name(common_error_name(error.status));
         let responses = &mut operation.responses.responses;
         responses.entry(error.status.to_owned()).or_insert_with(|| RefOr::Ref(reference));
     }
 }
 
 /// The name of a common error among the document's reusable responses.
-fn common_name(status: &str) -> String {
+fn common_error_name(status: &str) -> String {
     format!("Error{status}")
 }
 
@@ -167,27 +166,24 @@ fn description(since: Microversion, rule: Option<RuleName>) -> String {
 
 /// Returns the OpenAPI parameters for the version header and for each placeholder in `template`.
 fn common_parameters(template: &str) -> Vec<Parameter> {
-    let text = || Some(schema::ObjectBuilder::new().schema_type(schema::Type::String));
-    let version = ParameterBuilder::new()
-        .name(LEGACY_HEADER)
-        .parameter_in(ParameterIn::Header)
-        .description(Some("The microversion of the request, `1.N` or `latest`; 1.1 when it is missing"))
-        .schema(text())
-        .build();
+    let version = string_parameter(LEGACY_HEADER, ParameterIn::Header)
+        .description(Some("The microversion of the request, `1.N` or `latest`; 1.1 when it is missing"));
     let names = template.split('{').skip(1).filter_map(|part| part.split('}').next());
-    let in_path = names.map(|name| {
-        let parameter = ParameterBuilder::new().name(name).parameter_in(ParameterIn::Path);
-        parameter.required(Required::True).schema(text()).build()
-    });
-    std::iter::once(version).chain(in_path).collect()
+    let in_path = names.map(|name| string_parameter(name, ParameterIn::Path).required(Required::True));
+    std::iter::once(version).chain(in_path).map(ParameterBuilder::build).collect()
+}
+
+fn string_parameter(name: &str, location: ParameterIn) -> ParameterBuilder {
+    let schema = schema::ObjectBuilder::new().schema_type(schema::Type::String);
+    ParameterBuilder::new().name(name).parameter_in(location).schema(Some(schema))
 }
 
 /// Completes the description of a cluster API operation with the parts that all operations share.
-pub(crate) fn complete(operation: &mut Operation, path: &str, rule: RuleName) {
+pub(crate) fn add_common_parts(operation: &mut Operation, path: &str, rule: RuleName) {
     operation.description = Some(description(Microversion::MIN, Some(rule)));
-    let own = operation.parameters.take().unwrap_or_default();
-    operation.parameters = Some(common_parameters(path).into_iter().map(RefOr::T).chain(own).collect());
-    let mut errors = vec![BAD, FORBIDDEN];
+    let specific = operation.parameters.take().unwrap_or_default();
+    operation.parameters = Some(common_parameters(path).into_iter().map(RefOr::T).chain(specific).collect());
+    let mut errors = vec![BAD_REQUEST, FORBIDDEN];
     errors.extend(path.contains('{').then_some(with_body("404", "Not found", "Error")));
     let responses = &mut operation.responses.responses;
     for error in errors {
@@ -204,27 +200,16 @@ pub(crate) fn complete(operation: &mut Operation, path: &str, rule: RuleName) {
     add_common_errors(operation);
 }
 
-/// Returns the query arguments to document for an endpoint. Only fully documented endpoints list any.
-fn arguments(endpoint: &ApiEndpoint) -> &'static [(&'static str, &'static str)] {
-    match endpoint.template {
-        endpoints::MAINTENANCE_ENTRY if endpoint.method == "DELETE" => &[(
-            "note",
-            "Why the release is safe; needed for a power lock that somebody else asserted. At most 4,096 bytes",
-        )],
-        _ => &[],
-    }
-}
-
 /// A possible response of an endpoint.
 struct ResponseSpec {
     status: &'static str,
-    meaning: &'static str,
+    description: &'static str,
     schema: Option<&'static str>,
 }
 
 impl ResponseSpec {
     fn build(&self) -> Response {
-        let response = ResponseBuilder::new().description(self.meaning);
+        let response = ResponseBuilder::new().description(self.description);
         match self.schema {
             Some(schema) => response.content("application/json", json_content(schema)).build(),
             None => response.build(),
@@ -232,12 +217,12 @@ impl ResponseSpec {
     }
 }
 
-const fn without_body(status: &'static str, meaning: &'static str) -> ResponseSpec {
-    ResponseSpec { status, meaning, schema: None }
+const fn without_body(status: &'static str, description: &'static str) -> ResponseSpec {
+    ResponseSpec { status, description, schema: None }
 }
 
-const fn with_body(status: &'static str, meaning: &'static str, schema: &'static str) -> ResponseSpec {
-    ResponseSpec { status, meaning, schema: Some(schema) }
+const fn with_body(status: &'static str, description: &'static str, schema: &'static str) -> ResponseSpec {
+    ResponseSpec { status, description, schema: Some(schema) }
 }
 
 /// Errors that any request can return. The document describes them once.
@@ -264,47 +249,47 @@ const BODY_ERRORS: [ResponseSpec; 3] = [
     with_body("415", "The body is not sent as `application/json`", "Error"),
 ];
 
-const BAD: ResponseSpec = with_body("400", "A field is invalid; the text names it", "Error");
+const BAD_REQUEST: ResponseSpec = with_body("400", "A field is invalid; the text names it", "Error");
 const FORBIDDEN: ResponseSpec =
     with_body("403", "Policy, or entries that the caller may not release; the text names every one", "Error");
-const NO_NODE: ResponseSpec = with_body("404", "No such node or entry, or an older version", "Error");
+const NOT_FOUND: ResponseSpec = with_body("404", "No such node or entry, or an older version", "Error");
 const DUPLICATE: ResponseSpec =
     with_body("409", "The same type at the same scope from the same project is active already", "Error");
 const LOCKED: ResponseSpec = with_body("409", "Another service holds the node's reservation", "Error");
 const ENTRY: &str = "MaintenanceEntry";
 
 /// Returns the schema of the request body and the possible responses.
-fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, &'static [ResponseSpec]) {
-    static LIST: [ResponseSpec; 3] =
-        [with_body("200", "The entries", "MaintenanceEntries"), FORBIDDEN, NO_NODE];
-    static ADD: [ResponseSpec; 6] = [
-        with_body("200", "The caller's own power lock was updated; omitted fields are unchanged", ENTRY),
-        with_body("201", "The entry", ENTRY),
-        BAD,
-        FORBIDDEN,
-        NO_NODE,
-        DUPLICATE,
-    ];
-    static SET: [ResponseSpec; 5] = [without_body("202", "Done"), BAD, FORBIDDEN, NO_NODE, LOCKED];
-    static CLEAR: [ResponseSpec; 5] = [
-        without_body("202", "Done, below 1.116"),
-        without_body("204", "Done, from 1.116 on"),
-        FORBIDDEN,
-        NO_NODE,
-        LOCKED,
-    ];
-    static SHOW: [ResponseSpec; 3] = [with_body("200", "The entry", ENTRY), FORBIDDEN, NO_NODE];
-    static RELEASE: [ResponseSpec; 4] = [without_body("204", "Done"), FORBIDDEN, NO_NODE, LOCKED];
-    static ELSEWHERE: [ResponseSpec; 1] = [without_body("default", "As the Bare Metal API documents it")];
-    match (endpoint.template, endpoint.method) {
-        (endpoints::MAINTENANCE, "GET") => (None, &LIST),
-        (endpoints::MAINTENANCE, "POST") => (Some("NewMaintenanceEntry"), &ADD),
-        (endpoints::MAINTENANCE, "PUT") => (Some("MaintenanceReason"), &SET),
-        (endpoints::MAINTENANCE, _) => (None, &CLEAR),
-        (endpoints::MAINTENANCE_ENTRY, "GET") => (None, &SHOW),
-        (endpoints::MAINTENANCE_ENTRY, _) => (None, &RELEASE),
-        _ => (None, &ELSEWHERE),
-    }
+fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, Vec<ResponseSpec>) {
+    let (body, mut responses) = match endpoint.operation {
+        ApiOperation::ListEntries => (None, vec![with_body("200", "The entries", "MaintenanceEntries")]),
+        ApiOperation::AddEntry => {
+            let updated = with_body(
+                "200",
+                "The caller's own power lock was updated; omitted fields are unchanged",
+                ENTRY,
+            );
+            (
+                Some("NewMaintenanceEntry"),
+                vec![updated, with_body("201", "The entry", ENTRY), BAD_REQUEST, DUPLICATE],
+            )
+        }
+        ApiOperation::SetMaintenance => {
+            (Some("MaintenanceReason"), vec![without_body("202", "Done"), BAD_REQUEST, LOCKED])
+        }
+        ApiOperation::ClearMaintenance => (
+            None,
+            vec![
+                without_body("202", "Done, below 1.116"),
+                without_body("204", "Done, from 1.116 on"),
+                LOCKED,
+            ],
+        ),
+        ApiOperation::ShowEntry => (None, vec![with_body("200", "The entry", ENTRY)]),
+        ApiOperation::ReleaseEntry => (None, vec![without_body("204", "Done"), LOCKED]),
+        _ => return (None, vec![without_body("default", "As the Bare Metal API documents it")]),
+    };
+    responses.extend([FORBIDDEN, NOT_FOUND]);
+    (body, responses)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use apelora_store::with_deadline;
 use axum::body::Body;
-use axum::extract::{MatchedPath, Request as AxumRequest, State};
+use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use bytes::Bytes;
 use http::{Extensions, Method, Response, StatusCode, request};
@@ -27,15 +27,14 @@ use crate::baremetal::RouteTemplate;
 use crate::error::ApiError;
 use crate::listener::ConnectionInfo;
 use crate::machine_accounts::RefusalLog;
-use crate::maintenance_api::Versions;
+use crate::maintenance_version::Versions;
 use crate::metrics::Metrics;
+use crate::microversion;
 use crate::policy::Policy;
 use crate::public_address::PublicAddress;
-use crate::request::{AuthenticatedRequest, BodyError, Request};
+use crate::request::{AuthenticatedRequest, BufferedRequest};
 use crate::response::{HandlerOutcome, ResponseContext, Success};
 use crate::simulation::Simulation;
-use crate::ui::OpenPages;
-use crate::{Microversion, microversion};
 
 /// The state that all requests share.
 #[derive(Debug)]
@@ -52,20 +51,15 @@ pub(crate) struct Api {
     pub(crate) simulation: Option<Arc<dyn Simulation>>,
     pub(crate) body_timeout: Duration,
     /// Limits `/readyz` and `/metrics` to one database query at a time.
-    pub(crate) probe: tokio::sync::Mutex<()>,
+    pub(crate) probe_lock: tokio::sync::Mutex<()>,
     pub(crate) refusals: RefusalLog,
-    pub(crate) open_pages: Arc<OpenPages>,
 }
 
 /// Request metadata for the response, the log line and the metrics.
 #[derive(Debug, Clone)]
 struct RequestMetadata {
-    id: String,
-    began: Instant,
-    method: Method,
-    at_root: bool,
-    accept: Accept,
-    version: Option<Microversion>,
+    context: ResponseContext,
+    started_at: Instant,
     /// The path template of the route.
     route: Cow<'static, str>,
     caller: Option<String>,
@@ -73,23 +67,23 @@ struct RequestMetadata {
 
 /// Maximum number of attempts to change a node that another service has reserved. Source:
 /// tests/data/ironic/README.md section 3.8.
-pub(crate) const RESERVATION_TRIES: u32 = 3;
-pub(crate) const RESERVATION_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RESERVATION_ATTEMPTS: u32 = 3;
+pub(crate) const RESERVATION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Timeout for a write request. It is long enough to outlast the stall while a database cluster evicts a
-/// failed host.
-const CHANGE_LIMIT: Duration = Duration::from_millis(4_800);
+/// Timeout for a write request. A database cluster stalls while it evicts a failed host, and this timeout is
+/// longer than that stall.
+const WRITE_TIMEOUT: Duration = Duration::from_millis(4_800);
 
 /// The route label of requests that match no route.
 const NO_ROUTE: &str = "none";
 
-/// The middleware that wraps all routes of the Bare Metal API and the cluster API.
-pub(crate) async fn serve(State(api): State<Arc<Api>>, request: AxumRequest, next: Next) -> Response<Body> {
+/// The middleware that wraps both APIs and the pages of the web UI.
+pub(crate) async fn serve(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response<Body> {
     api.serve(request, next).await.map(Body::new)
 }
 
 impl Api {
-    async fn serve(self: Arc<Self>, request: AxumRequest, next: Next) -> Response<Full<Bytes>> {
+    async fn serve(self: Arc<Self>, request: Request, next: Next) -> Response<Full<Bytes>> {
         let (mut parts, body) = request.into_parts();
         let extensions = std::mem::take(&mut parts.extensions);
         if let Some(connection) = extensions.get::<ConnectionInfo>() {
@@ -97,41 +91,41 @@ impl Api {
         }
         let matched =
             extensions.get::<MatchedPath>().map(|path| path.as_str().trim_end_matches('/').to_owned());
-        let mut metadata = RequestMetadata {
-            id: format!("req-{}", self.app.new_id()),
-            began: Instant::now(),
+        let context = ResponseContext {
+            request_id: format!("req-{}", self.app.new_id()),
             method: parts.method.clone(),
             at_root: matches!(parts.uri.path(), "/" | "//"),
-            accept: Accept::of(&parts.headers),
+            accept: Accept::from_headers(&parts.headers),
             version: None,
-            route: matched.map_or(Cow::Borrowed(NO_ROUTE), Cow::Owned),
-            caller: None,
+            max: self.versions.max,
         };
-        if metadata.method == Method::OPTIONS && !metadata.at_root {
+        let route = matched.map_or(Cow::Borrowed(NO_ROUTE), Cow::Owned);
+        let mut metadata = RequestMetadata { context, started_at: Instant::now(), route, caller: None };
+        if metadata.context.method == Method::OPTIONS && !metadata.context.at_root {
             return self.finish(&metadata, &Ok(Success::options()));
         }
         let request = match self.receive(&mut metadata, parts, body).await {
             Ok(request) => Arc::new(request),
-            Err(refusal) => return self.finish(&metadata, &Err(refusal)),
+            Err(error) => return self.finish(&metadata, &Err(error)),
         };
         let slot = match self.admission.acquire().await {
             Ok(slot) => slot,
-            Err(why) => return self.finish(&metadata, &Err(self.busy(why))),
+            Err(reason) => return self.finish(&metadata, &Err(self.overloaded(reason))),
         };
         // The request runs in its own task. It completes even if the client disconnects, and a panic ends only this
         // request.
-        let span = info_span!("request", id = metadata.id);
+        let span = info_span!("request", id = metadata.context.request_id);
         let task = {
             let (api, mut metadata) = (Arc::clone(&self), metadata.clone());
-            let began = Instant::now();
+            let started_at = Instant::now();
             async move {
                 let _in_flight = api.metrics.http.track_request();
-                metadata.version = Some(request.version);
+                metadata.context.version = Some(request.version);
                 let outcome = api.run_with_retries(slot, &mut metadata, &request, &extensions, next);
                 let outcome = if request.request.method.is_safe() {
                     outcome.await
                 } else {
-                    with_deadline(began + CHANGE_LIMIT, outcome).await
+                    with_deadline(started_at + WRITE_TIMEOUT, outcome).await
                 };
                 api.finish(&metadata, &outcome)
             }
@@ -140,11 +134,11 @@ impl Api {
             Ok(response) => response,
             Err(failure) => {
                 error!(
-                    id = metadata.id,
+                    id = metadata.context.request_id,
                     panicked = failure.is_panic(),
                     "a request failed with an internal error"
                 );
-                self.metrics.panicked();
+                self.metrics.panics.inc();
                 self.finish(&metadata, &Err(ApiError::internal()))
             }
         }
@@ -154,15 +148,15 @@ impl Api {
     pub(crate) async fn authenticate(&self, parts: &request::Parts) -> Result<Caller, ApiError> {
         let (now, limit) = (|| self.app.now(), &self.login_limit);
         let authenticated = self.authenticator.authenticate(parts, now, &self.policy, limit).await;
-        authenticated.map_err(|(why, refusal)| {
-            match why {
-                AuthFailure::Undecided(why) => self.metrics.undecided(why),
-                AuthFailure::InvalidCredentials if refusal.status() == StatusCode::BAD_REQUEST => {
-                    self.metrics.malformed_credentials();
+        authenticated.map_err(|(kind, error)| {
+            match kind {
+                AuthFailure::Undecided(reason) => self.metrics.undecided.inc(reason),
+                AuthFailure::InvalidCredentials if error.status() == StatusCode::BAD_REQUEST => {
+                    self.metrics.auth_failures.inc("malformed");
                 }
                 AuthFailure::InvalidCredentials => {}
             }
-            refusal
+            error
         })
     }
 
@@ -176,19 +170,16 @@ impl Api {
         let caller = self.authenticate(&parts).await?;
         metadata.caller = Some(caller.user.clone());
         check_origin(&caller, &parts)?;
-        let by = Instant::now() + self.body_timeout;
-        let request = Request::read(parts, body, by).await.map_err(|why| match why {
-            BodyError::Refused(refusal) => refusal,
-            BodyError::Disconnected => {
-                let message = "The request body could not be read.";
-                ApiError::Body { status: StatusCode::BAD_REQUEST, message }
-            }
-        })?;
-        let version = microversion::negotiate(&request.headers, self.versions.max).or_else(|refused| {
-            self.versions.for_later_ironic(&request, &refused).ok_or(ApiError::Version(refused))
-        })?;
+        let deadline = Instant::now() + self.body_timeout;
+        let request = BufferedRequest::read(parts, body, deadline).await?;
+        let version =
+            microversion::negotiate(&request.headers, self.versions.max).or_else(|bad_version| {
+                self.versions
+                    .fallback_for_newer_ironic(&request, &bad_version)
+                    .ok_or(ApiError::Version(bad_version))
+            })?;
         let base = self.address.base(&request.uri, &request.headers);
-        let accept = metadata.accept.clone();
+        let accept = metadata.context.accept.clone();
         Ok(AuthenticatedRequest { caller, request, accept, version, versions: self.versions, base })
     }
 
@@ -198,46 +189,45 @@ impl Api {
     /// concurrency slot.
     async fn run_with_retries(
         &self,
-        slot: OwnedSemaphorePermit,
+        mut slot: OwnedSemaphorePermit,
         metadata: &mut RequestMetadata,
         request: &Arc<AuthenticatedRequest>,
         extensions: &Extensions,
         next: Next,
     ) -> Result<Success, ApiError> {
-        let mut slot = slot;
-        for _ in 1..RESERVATION_TRIES {
-            match run(metadata, request, extensions, next.clone()).await {
+        for _ in 1..RESERVATION_ATTEMPTS {
+            match run_handler(metadata, request, extensions, next.clone()).await {
                 Err(ApiError::Reserved { .. }) => {}
                 outcome => return outcome,
             }
             drop(slot);
-            sleep(RESERVATION_PAUSE).await;
-            slot = self.admission.acquire().await.map_err(|why| self.busy(why))?;
+            sleep(RESERVATION_RETRY_DELAY).await;
+            slot = self.admission.acquire().await.map_err(|reason| self.overloaded(reason))?;
         }
-        let outcome = run(metadata, request, extensions, next).await;
+        let outcome = run_handler(metadata, request, extensions, next).await;
         drop(slot);
         outcome
     }
 
-    fn busy(&self, why: Rejection) -> ApiError {
-        self.metrics.rejected(why.as_str());
+    fn overloaded(&self, reason: Rejection) -> ApiError {
+        self.metrics.rejections.inc(reason.as_str());
         ApiError::unavailable("The service is overloaded at the moment. Please retry", admission::RETRY_AFTER)
     }
 
     /// Counts a refused request of a machine account. The server logs and audits these refusals at most once
     /// an hour.
-    fn note_refused_machine(&self, user: &str, refusal: &ApiError) {
+    fn record_machine_account_refusal(&self, user: &str, error: &ApiError) {
         if !self.policy.authority().machine_accounts.iter().any(|account| account == user) {
             return;
         }
-        self.metrics.refused_machine();
+        self.metrics.machine_account_refusals.inc();
         let stamp = self.app.stamp();
         let Some(requests) = self.refusals.count(user, stamp.at) else { return };
-        let why = refusal.text().unwrap_or_default().to_owned();
-        warn!(user, requests, why, "requests of a machine account were refused");
+        let reason = error.text().unwrap_or_default().to_owned();
+        warn!(user, requests, why = reason, "requests of a machine account were refused");
         let (store, user) = (self.app.store().clone(), user.to_owned());
         tokio::spawn(async move {
-            if let Err(error) = store.note_refusal(&stamp, &user, requests, &why).await {
+            if let Err(error) = store.note_refusal(&stamp, &user, requests, &reason).await {
                 error!(?error, "could not write the refusals to the audit trail");
             }
         });
@@ -249,27 +239,19 @@ impl Api {
         metadata: &RequestMetadata,
         outcome: &Result<Success, ApiError>,
     ) -> Response<Full<Bytes>> {
-        let context = ResponseContext {
-            method: &metadata.method,
-            at_root: metadata.at_root,
-            accept: &metadata.accept,
-            version: metadata.version,
-            max: self.versions.max,
-            request_id: &metadata.id,
-        };
-        let response = context.response(outcome);
+        let response = metadata.context.response(outcome);
         let status = response.status();
-        let took = metadata.began.elapsed();
-        if let (StatusCode::FORBIDDEN, Err(refusal), Some(user)) = (status, outcome, &metadata.caller) {
-            self.note_refused_machine(user, refusal);
+        let elapsed = metadata.started_at.elapsed();
+        if let (StatusCode::FORBIDDEN, Err(error), Some(user)) = (status, outcome, &metadata.caller) {
+            self.record_machine_account_refusal(user, error);
         }
-        self.metrics.answered(metadata.route.clone(), &metadata.method, status, took);
+        self.metrics.record_response(metadata.route.clone(), &metadata.context.method, status, elapsed);
         info!(
-            id = metadata.id,
-            method = %metadata.method,
+            id = metadata.context.request_id,
+            method = %metadata.context.method,
             route = &*metadata.route,
             status = status.as_u16(),
-            ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+            ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
             caller = ?metadata.caller.as_deref().unwrap_or_default(),
             "answered"
         );
@@ -278,34 +260,28 @@ impl Api {
 }
 
 /// Runs the handler of the request's route.
-async fn run(
+async fn run_handler(
     metadata: &mut RequestMetadata,
     request: &Arc<AuthenticatedRequest>,
     extensions: &Extensions,
     next: Next,
 ) -> Result<Success, ApiError> {
-    // The body was read already. Handlers find it in the extension.
-    let mut inner = AxumRequest::new(Body::empty());
-    *inner.method_mut() = metadata.method.clone();
-    *inner.uri_mut() = request.request.uri.clone();
-    *inner.extensions_mut() = extensions.clone();
-    inner.extensions_mut().insert(Arc::clone(request));
-    let mut response = next.run(inner).await;
+    let mut response = next.run(Arc::clone(request).into_http(extensions.clone())).await;
     if let Some(RouteTemplate(template)) = response.extensions_mut().remove() {
         metadata.route = Cow::Borrowed(template);
     }
-    outcome(response)
+    take_outcome(response)
 }
 
 /// Extracts the handler's result from the extensions of its response.
-pub(crate) fn outcome(mut response: Response<Body>) -> Result<Success, ApiError> {
+pub(crate) fn take_outcome(mut response: Response<Body>) -> Result<Success, ApiError> {
     match response.extensions_mut().remove() {
         Some(HandlerOutcome(outcome)) => outcome,
-        // A response without an `HandlerOutcome` comes from Axum itself: a wrong method, or a name that is not
-        // UTF-8.
+        // Without a `HandlerOutcome`, axum itself rejected the request: the method is wrong, or a path
+        // parameter is not UTF-8.
         None if response.status() == StatusCode::METHOD_NOT_ALLOWED => {
             Err(ApiError::method_not_allowed("GET, HEAD"))
         }
-        None => Err(ApiError::no_route()),
+        None => Err(ApiError::route_not_found()),
     }
 }

@@ -10,23 +10,23 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http_body_util::channel::{Channel, Sender};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
-use crate::api::Api;
 use crate::app::App;
 use crate::auth::check_origin;
-use crate::error::ApiError;
 use crate::listener::ConnectionInfo;
+use crate::request_pipeline::Api;
 
 /// How often the database is checked while pages are open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time that a page open in a browser goes without a refresh, even if nothing has changed.
-const QUIET_MAX: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// The delay between notifying one page and the next. It limits the load if many pages are open.
-const PACE: Duration = Duration::from_millis(25);
+const NOTIFY_DELAY: Duration = Duration::from_millis(25);
 /// The interval of keep-alive events. Without them, a browser would not notice a lost connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -39,14 +39,14 @@ const ALIVE: Bytes = Bytes::from_static(b"event: alive\ndata: -\n\n");
 pub(crate) struct OpenPages {
     /// A counter that is incremented on every change.
     version: watch::Sender<u64>,
-    pace: Mutex<Interval>,
+    throttle: Mutex<Interval>,
 }
 
 impl OpenPages {
     pub(crate) fn new() -> Arc<Self> {
-        let mut pace = interval(PACE);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Arc::new(Self { version: watch::Sender::new(0), pace: Mutex::new(pace) })
+        let mut throttle = interval(NOTIFY_DELAY);
+        throttle.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Arc::new(Self { version: watch::Sender::new(0), throttle: Mutex::new(throttle) })
     }
 
     /// Polls the database for changes on behalf of all open pages. Never returns.
@@ -58,12 +58,13 @@ impl OpenPages {
             if self.version.receiver_count() == 0 {
                 continue;
             }
-            // While the database is unavailable, this is `None`. That is a change too: the pages then say so.
+            // While the database is unavailable, this is `None`. That counts as a change, so the pages reload
+            // and show the error.
             let state = match app.store().newest_change().await {
                 Ok(change) => app.members_fingerprint().await.ok().map(|members| (change, members)),
                 Err(_) => None,
             };
-            if state != last || notified_at.elapsed() >= QUIET_MAX {
+            if state != last || notified_at.elapsed() >= REFRESH_INTERVAL {
                 last = state;
                 notified_at = Instant::now();
                 self.version.send_modify(|version| *version += 1);
@@ -83,12 +84,12 @@ impl OpenPages {
         loop {
             let event = tokio::select! {
                 _ = version.changed() => {
-                    self.pace.lock().await.tick().await;
+                    self.throttle.lock().await.tick().await;
                     version.mark_unchanged();
                     CHANGED
                 }
                 () = sleep(KEEP_ALIVE_INTERVAL) => ALIVE,
-                () = connection.is_closing() => return,
+                () = connection.wait_for_close() => return,
             };
             if events.send_data(event).await.is_err() {
                 return;
@@ -98,17 +99,20 @@ impl OpenPages {
 }
 
 /// Handles `/ui/changes`, a stream with one server-sent event per change.
-pub(super) async fn events(State(api): State<Arc<Api>>, request: Request) -> Response {
+pub(super) async fn events(
+    State((api, open_pages)): State<(Arc<Api>, Arc<OpenPages>)>,
+    request: Request,
+) -> Response {
     let (parts, _) = request.into_parts();
     let caller = api.authenticate(&parts).await;
     if let Err(error) = caller.and_then(|caller| check_origin(&caller, &parts)) {
         return error.status().into_response();
     }
     let Some(connection) = parts.extensions.get::<ConnectionInfo>().cloned() else {
-        return ApiError::internal().status().into_response();
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let (events, body) = Channel::new(1);
-    tokio::spawn(Arc::clone(&api.open_pages).send_events(events, connection));
+    tokio::spawn(open_pages.send_events(events, connection));
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     ([(CONTENT_TYPE, "text/event-stream"), (unbuffered, "no")], Body::new(body)).into_response()
 }
