@@ -22,15 +22,14 @@ pub use audit::{AuditRow, AuditTrail};
 pub use confirmation::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, TrustAgain, Trusted};
 pub use fence_record::{Evidence, FenceRecord, FenceRecords};
 pub use maintenance::{
-    Link, MaintainedNode, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry,
-    PlacedMaintenanceEntries, PlacedMaintenanceEntry,
+    Link, MaintainedNode, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage,
 };
 pub use member::{
     BmcMap, Check, Condition, InstanceCounts, Leader, LeaderState, Member, MemberVerdict, Members,
     OpenFenceRecord, Power, PowerLock, Proof, Reason,
 };
 pub use member_detail::{
-    Explanation, Guard, Instance, MapEntry, MemberDetail, Recovery, StoredProof, VoidReason,
+    Explanation, GuardOutcome, Instance, MapEntry, MemberDetail, Recovery, StoredProof, VoidReason,
 };
 pub use open_enum::OpenEnum;
 pub use service::{MaintenanceApi, Service};

@@ -57,10 +57,9 @@ pub struct MaintenanceEntries {
 /// A page of the active entries of all nodes, oldest first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = PlacedMaintenanceEntries)]
-// RENAME NodeEntryPage
-pub struct PlacedMaintenanceEntries {
+pub struct NodeEntryPage {
     /// The entries of the nodes that the caller may see.
-    pub maintenance: Vec<PlacedMaintenanceEntry>,
+    pub maintenance: Vec<NodeEntry>,
     /// The URL of the next page, if there may be one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
@@ -69,8 +68,7 @@ pub struct PlacedMaintenanceEntries {
 /// An active entry with its node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = PlacedMaintenanceEntry)]
-// RENAME NodeEntry
-pub struct PlacedMaintenanceEntry {
+pub struct NodeEntry {
     /// The node of the entry.
     pub node: MaintainedNode,
     /// The entry.

@@ -28,7 +28,7 @@ pub struct MemberDetail {
     /// The member's entry in the BMC map.
     pub mapped: Option<MapEntry>,
     /// The results of all guards in the latest decision, in order.
-    pub guards: Vec<Guard>,
+    pub guards: Vec<GuardOutcome>,
     /// The latest proofs, newest first. They include invalid ones.
     pub proofs: Vec<StoredProof>,
     /// The latest fence records with their evidence, newest first.
@@ -65,8 +65,7 @@ pub enum VoidReason {
 /// The result of a guard. A guard is a check that can prevent a power-off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Guard)]
-// RENAME GuardOutcome
-pub struct Guard {
+pub struct GuardOutcome {
     /// The name of the guard.
     pub guard: String,
     /// Whether the guard allows the power-off.
@@ -154,7 +153,7 @@ pub struct Explanation {
     /// The decision about the member.
     pub judged: Option<MemberVerdict>,
     /// The results of all guards, in order.
-    pub guards: Vec<Guard>,
+    pub guards: Vec<GuardOutcome>,
     /// The input of the decision, for all members. `apelora fence replay` can repeat the decision with it.
     #[schema(value_type = Object)]
     pub world: Option<Value>,
@@ -172,7 +171,7 @@ impl From<&MappedStatus> for MapEntry {
     }
 }
 
-impl From<&GuardStatus> for Guard {
+impl From<&GuardStatus> for GuardOutcome {
     fn from(guard: &GuardStatus) -> Self {
         Self {
             guard: guard.guard.clone(),

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use apelora_api::{
     AuditTrail, BootEnded, ConfirmedOff, Explanation, FenceRecord, FenceRecords, MemberDetail, Members,
-    PlacedMaintenanceEntries, Service, Settings, Trusted,
+    NodeEntryPage, Service, Settings, Trusted,
 };
 use apelora_maintenance::json;
 use serde::Serialize;
@@ -28,7 +28,7 @@ fn types_read_and_write_the_recorded_responses() {
     assert_round_trip::<Explanation>("explain.json");
     assert_round_trip::<FenceRecord>("fence-record.json");
     assert_round_trip::<FenceRecords>("fence-records.json");
-    assert_round_trip::<PlacedMaintenanceEntries>("maintenance.json");
+    assert_round_trip::<NodeEntryPage>("maintenance.json");
     assert_round_trip::<MemberDetail>("member.json");
     assert_round_trip::<Members>("members.json");
     assert_round_trip::<Service>("service.json");

@@ -2,10 +2,7 @@
 //!
 //! Source: docs/maintenance.md, *Entries*.
 
-use apelora_api::{
-    MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, PlacedMaintenanceEntries,
-    PlacedMaintenanceEntry,
-};
+use apelora_api::{MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage};
 use apelora_http::Method;
 use serde_json::json;
 
@@ -15,14 +12,14 @@ use crate::{Client, ClientError};
 /// The feature name used in the error message when the server is too old for typed entries.
 const ENTRIES: &str = "a list of typed maintenance entries";
 
-impl Page for PlacedMaintenanceEntries {
-    type Item = PlacedMaintenanceEntry;
+impl Page for NodeEntryPage {
+    type Item = NodeEntry;
 
-    fn into_parts(self) -> (Vec<PlacedMaintenanceEntry>, bool) {
+    fn into_parts(self) -> (Vec<NodeEntry>, bool) {
         (self.maintenance, self.next.is_some())
     }
 
-    fn marker(item: &PlacedMaintenanceEntry) -> Option<&str> {
+    fn marker(item: &NodeEntry) -> Option<&str> {
         Some(&item.entry.uuid)
     }
 }
@@ -42,12 +39,9 @@ impl Client {
     /// # Errors
     /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
     /// server has no such list.
-    pub async fn entries_of_all_nodes(
-        &self,
-        stale_only: bool,
-    ) -> Result<Vec<PlacedMaintenanceEntry>, ClientError> {
+    pub async fn entries_of_all_nodes(&self, stale_only: bool) -> Result<Vec<NodeEntry>, ClientError> {
         let query = Query::new([("stale", stale_only.then_some("true"))]);
-        let entries = self.pages::<PlacedMaintenanceEntries>("/apelora/v1/maintenance", &query).await;
+        let entries = self.pages::<NodeEntryPage>("/apelora/v1/maintenance", &query).await;
         entries.map_err(|error| error.unsupported_if_404("a list of the entries of all nodes"))
     }
 

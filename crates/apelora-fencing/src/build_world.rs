@@ -9,7 +9,7 @@ use crate::identity::SystemUuid;
 use crate::map::{MapEntry, MapState};
 use crate::name::MemberName;
 use crate::record::{MemberRow, Persisted};
-use crate::supervisor::Settings;
+use crate::supervisor::SupervisorSettings;
 use crate::time::BootTime;
 use crate::tracker::MemberTracker;
 use crate::view::{ClusterView, ListedMember, SecondView};
@@ -20,7 +20,7 @@ pub(crate) struct WorldInputs<'a> {
     pub(crate) now: BootTime,
     pub(crate) fence_after: Duration,
     pub(crate) boot_time: Duration,
-    pub(crate) settings: &'a Settings,
+    pub(crate) settings: &'a SupervisorSettings,
     pub(crate) tracker: &'a MemberTracker,
     pub(crate) lease_left: Duration,
     /// The member whose power-off record is open, according to the database or to this leader's memory.
@@ -98,10 +98,10 @@ fn member_facts(
         lab_refused: entry.is_some() && !inputs.settings.may_use(entry),
         own_host: inputs.settings.own_host.as_ref() == Some(name),
         ever_online: row.is_some_and(|r| r.incarnation.0 > 0),
-        proof: row.and_then(MemberRow::standing_proof).map(|p| p.kind),
-        held: row.is_some_and(|r| r.held),
+        proof: row.and_then(MemberRow::valid_proof).map(|p| p.kind),
+        power_locked: row.is_some_and(|r| r.power_locked),
         distrusted: row.is_some_and(|r| r.distrusted),
-        boot_left: row.and_then(|r| r.boot.left(inputs.boot_time)),
+        boot_left: row.and_then(|r| r.boot.time_left(inputs.boot_time)),
         bmc_pause: pause.map(|(reason, until)| BmcPause { reason, left: until.since(inputs.now) }),
         ..MemberFacts::new(name.clone(), listed.map(|l| l.status.clone()))
     }

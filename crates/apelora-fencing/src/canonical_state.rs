@@ -202,7 +202,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
         Write::Observed(observations) => {
             observations
                 .iter()
-                .for_each(|o| sink.add_for(&o.member, ("observed", std::mem::discriminant(&o.seen))));
+                .for_each(|o| sink.add_for(&o.member, ("observed", std::mem::discriminant(&o.state))));
         }
         Write::Boots(signs) => signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign))),
         Write::Cluster(_) | Write::Bound(_) => {}
@@ -221,7 +221,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
         Write::Proof(new) => sink.add_for(&new.member, ("proof", new.incarnation)),
         Write::Withdraw(w) => sink.add_for(&w.member, ("withdraw", w.incarnation)),
         Write::Refused(refusals) => refusals.iter().for_each(|r| sink.add_for(&r.member, "refused")),
-        Write::Checked(checks) => checks.iter().for_each(|k| sink.add_for(&k.member, ("checked", k.found))),
+        Write::Checked(checks) => checks.iter().for_each(|k| sink.add_for(&k.member, ("checked", k.finding))),
         Write::RecoveryStarted { member, incarnation } => sink.add_for(member, ("recovery", incarnation)),
         Write::SeenAlive { member, incarnation, kind } => {
             sink.add_for(member, ("seen alive", incarnation, kind));
@@ -347,7 +347,7 @@ fn hash_latest(
     }
     for (member, row) in &stored.members {
         let MemberRow { incarnation, online, boot, heartbeat, .. } = row;
-        let proof = row.standing_proof().map(|p| (p.kind, p.recovery_started));
+        let proof = row.valid_proof().map(|p| (p.kind, p.recovery_started));
         sink.add_for(
             member,
             ("row", incarnation, online, proof, std::mem::discriminant(boot), heartbeat.is_some()),

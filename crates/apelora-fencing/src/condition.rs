@@ -16,7 +16,7 @@ use crate::reason::ReasonCode;
 use crate::record::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
 use crate::status::{CheckStatus, InstanceStatus};
 use crate::supervisor::Obstacle;
-use crate::time::in_words;
+use crate::time::format_duration;
 use crate::view::{EvacuationStatus, Healing, ListedStatus};
 use crate::world::{HardwareMatch, MemberFacts, World};
 
@@ -89,8 +89,7 @@ impl MemberState {
 
     /// Parses the name of a member state. Returns `Unknown` if this version of Apelora does not know the
     /// name.
-    // RENAME from_name
-    pub fn from_word(name: &str) -> Self {
+    pub fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|state| state.as_str() == name).unwrap_or(Self::Unknown)
     }
 }
@@ -103,7 +102,7 @@ impl Serialize for MemberState {
 
 impl<'de> Deserialize<'de> for MemberState {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        Ok(Self::from_word(&std::borrow::Cow::<'de, str>::deserialize(d)?))
+        Ok(Self::from_name(&std::borrow::Cow::<'de, str>::deserialize(d)?))
     }
 }
 
@@ -146,7 +145,7 @@ impl Condition {
             return Self::new(MemberState::Unknown, "not known: no worker has looked yet".to_owned());
         };
         let before = last.map(|last| format!("; before that: {}", last.sentence)).unwrap_or_default();
-        let sentence = format!("not known: nobody has looked for {}{before}", in_words(age));
+        let sentence = format!("not known: nobody has looked for {}{before}", format_duration(age));
         Self::new(MemberState::Unknown, sentence)
             .with_needs_person(last.is_some_and(|last| last.needs_person))
     }
@@ -154,7 +153,7 @@ impl Condition {
     /// Describes a member that a person has just confirmed to be off. No worker has processed the
     /// confirmation yet.
     pub fn just_confirmed(age: Duration) -> Self {
-        let ago = in_words(age);
+        let ago = format_duration(age);
         let sentence =
             format!("confirmed off by a person {ago} ago; its instances restart once a worker has seen that");
         Self::new(MemberState::ProvenOff, sentence)
@@ -162,8 +161,7 @@ impl Condition {
 
     /// Builds a fallback condition from the text of a verdict. The fallback is needed if the leader runs an
     /// older version that does not publish conditions.
-    // RENAME from_verdict
-    pub fn of_verdict(sentence: &str) -> Self {
+    pub fn from_verdict(sentence: &str) -> Self {
         Self::new(MemberState::Unknown, sentence.trim_end_matches('.').to_owned())
     }
 
@@ -177,8 +175,7 @@ impl Condition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PowerLock {
     /// Who set it.
-    // RENAME set_by
-    pub by: String,
+    pub set_by: String,
     /// Why it was set.
     pub reason: Option<String>,
     /// When it was set, as Unix time.
@@ -203,8 +200,7 @@ pub struct Situation<'a> {
     /// The record status of the member's power-off, if one is in progress.
     pub power_off: Option<RecordStatus>,
     /// Why the member's latest power-off ended without a proof.
-    // RENAME last_failure
-    pub failed: Option<ReasonCode>,
+    pub last_failure: Option<ReasonCode>,
     /// Why the member's instances may not be restarted elsewhere now.
     pub obstacle: Option<&'a Obstacle>,
     /// The member's instances.
@@ -253,7 +249,7 @@ impl Situation<'_> {
 
     fn describe_running(&self, status: &ListedStatus) -> Condition {
         let name = &self.facts.name;
-        if self.facts.held {
+        if self.facts.power_locked {
             return Condition::new(MemberState::Locked, format!("running; {}", self.lock_clause()));
         }
         let unprotected = |reason: ReasonCode, cause: String| {
@@ -303,7 +299,7 @@ impl Situation<'_> {
             EvacuationStatus::Restoring => "coming back: its instances are moved back to it",
         }
         .to_owned();
-        if self.facts.held {
+        if self.facts.power_locked {
             sentence = format!("{sentence}; {}", self.lock_clause());
         }
         Condition::new(MemberState::Evacuated, sentence)
@@ -313,9 +309,9 @@ impl Situation<'_> {
         let offline_for = self.facts.offline_for.unwrap_or_default() + self.age;
         let left = self.world.fence_after.saturating_sub(offline_for);
         let heartbeat = self.heartbeat.map(|ago| ago + self.age).unwrap_or_default();
-        let silent = format!("silent for {}", in_words(heartbeat.max(offline_for)));
+        let silent = format!("silent for {}", format_duration(heartbeat.max(offline_for)));
         let name = &self.facts.name;
-        if self.facts.held {
+        if self.facts.power_locked {
             let locked = Condition::new(MemberState::Locked, format!("{silent}; {}", self.lock_clause()));
             return locked.with_needs_person(left.is_zero()).with_reason(ReasonCode::Held.as_str());
         }
@@ -334,13 +330,14 @@ impl Situation<'_> {
         let blocker = refusals()
             // Prefer the reason why the last power-off failed: it is more informative than
             // `PoweredOffRecently`.
-            .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.failed.is_none())
-            .chain(self.failed)
+            .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.last_failure.is_none())
+            .chain(self.last_failure)
             .find_map(|reason| Some((reason, persistent_reason_text(reason)?)));
         if !left.is_zero() {
             return match blocker {
                 None => {
-                    let left = if left.as_secs() == 0 { "a moment".to_owned() } else { in_words(left) };
+                    let left =
+                        if left.as_secs() == 0 { "a moment".to_owned() } else { format_duration(left) };
                     let sentence = format!("{silent}; it is switched off in {left} unless it comes back");
                     Condition { will_be_switched_off: true, ..Condition::new(MemberState::Silent, sentence) }
                 }
@@ -371,7 +368,7 @@ impl Situation<'_> {
     }
 
     fn describe_booting(&self, left: Duration) -> Condition {
-        let left_text = in_words(left);
+        let left_text = format_duration(left);
         let until = time_of_day(self.now + left);
         let summary = match self.row.map(|row| row.boot) {
             Some(Boot::Awaited) => format!(
@@ -381,7 +378,7 @@ impl Situation<'_> {
             Some(Boot::Since(ago)) => format!(
                 "booting, or hanging: its power came back {} ago; it is not switched off for {left_text} more (until \
                  {until})",
-                in_words(ago + self.age),
+                format_duration(ago + self.age),
             ),
             // The event that started the boot is not stored yet.
             _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
@@ -392,7 +389,7 @@ impl Situation<'_> {
 
     /// Returns the part of the summary sentence that says who set the power lock, why and when.
     fn lock_clause(&self) -> String {
-        let Some(PowerLock { by, reason, since }) = self.lock else {
+        let Some(PowerLock { set_by: by, reason, since }) = self.lock else {
             return "it stays on: its node has a power lock".to_owned();
         };
         let purpose = reason.as_ref().map(|reason| format!(" for \"{reason}\"")).unwrap_or_default();
@@ -400,13 +397,13 @@ impl Situation<'_> {
         let since = if age < Duration::from_secs(20 * 3_600) {
             format!("since {}", time_of_day(*since))
         } else {
-            format!("for {}", in_words(age))
+            format!("for {}", format_duration(age))
         };
         format!("it stays on: locked by {by}{purpose} {since}")
     }
 
     fn describe_proven_off(&self, proof: &ProofRow) -> Condition {
-        let ago = in_words(proof.age + self.age);
+        let ago = format_duration(proof.age + self.age);
         let off = match proof.kind {
             ProofKind::PowerOff => format!("proven off {ago} ago"),
             ProofKind::LeaseDead => format!("proven off {ago} ago by its storage lease"),

@@ -102,7 +102,7 @@ impl Drill {
         let is_trusted_again = finding == CheckFinding::Contradiction && !context.distrusted;
         let must_report = state.finding != Some(finding) || is_trusted_again;
         state.finding = Some(finding);
-        must_report.then(|| Check { member: member.clone(), found: finding })
+        must_report.then(|| Check { member: member.clone(), finding })
     }
 }
 

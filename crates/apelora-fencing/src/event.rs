@@ -67,8 +67,7 @@ pub struct MemberReport {
     /// The hardware UUID that the member has reported since it last came Online.
     pub hardware: OwnUuid,
     /// How long the member's operating system has been running.
-    // RENAME uptime
-    pub up_for: Option<Duration>,
+    pub uptime: Option<Duration>,
 }
 
 /// The result of an effect.

@@ -40,8 +40,7 @@ pub enum Guard {
     /// The member is not yet proven off.
     Proof,
     /// The member's node has no power lock.
-    // RENAME PowerLock
-    Held,
+    PowerLock,
     /// The member has been seen Online at least once.
     EverOnline,
     /// A second member list, fetched from a different member, confirms this member's status.
@@ -77,7 +76,7 @@ impl Guard {
             Self::Lab => "lab",
             Self::OwnHost => "own_host",
             Self::Proof => "proof",
-            Self::Held => "held",
+            Self::PowerLock => "held",
             Self::EverOnline => "ever_online",
             Self::SecondView => "second_view",
             Self::Healing => "healing",
@@ -215,7 +214,7 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::Lab, |input| flag(input.member.lab_refused, ReasonCode::LabNotAllowed)),
     (Guard::OwnHost, |input| flag(input.member.own_host, ReasonCode::OwnHost)),
     (Guard::Proof, proof),
-    (Guard::Held, |input| flag(input.member.held, ReasonCode::Held)),
+    (Guard::PowerLock, |input| flag(input.member.power_locked, ReasonCode::Held)),
     (Guard::EverOnline, |input| flag(!input.member.ever_online, ReasonCode::NeverOnline)),
     (Guard::SecondView, second_view),
     (Guard::Healing, |input| flag(input.world.view.healing != Healing::Off, ReasonCode::IncusHealingOn)),

@@ -110,15 +110,14 @@ pub enum OwnUuid {
     /// The member has no UUID, or only a firmware placeholder.
     Missing,
     /// The member reported this UUID.
-    // RENAME Known
-    Is(SystemUuid),
+    Known(SystemUuid),
 }
 
 impl OwnUuid {
     /// The UUID, if it is known.
     pub const fn known(self) -> Option<SystemUuid> {
         match self {
-            Self::Is(uuid) => Some(uuid),
+            Self::Known(uuid) => Some(uuid),
             Self::Unread | Self::Missing => None,
         }
     }
@@ -127,7 +126,7 @@ impl OwnUuid {
     pub const fn or_stored(self, stored: Option<SystemUuid>) -> Option<SystemUuid> {
         match self {
             Self::Unread => stored,
-            Self::Missing | Self::Is(_) => self.known(),
+            Self::Missing | Self::Known(_) => self.known(),
         }
     }
 
@@ -139,7 +138,7 @@ impl OwnUuid {
         stored.is_some_and(|stored| match self {
             Self::Unread => false,
             Self::Missing => true,
-            Self::Is(uuid) => !stored.could_be(uuid),
+            Self::Known(uuid) => !stored.could_be(uuid),
         })
     }
 }

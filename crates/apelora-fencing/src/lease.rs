@@ -160,8 +160,7 @@ impl LeaseReading {
     }
 
     /// All reasons not to trust what this reading says about `host_id`.
-    // RENAME distrust_reasons
-    pub fn doubts(&self, host_id: u64) -> Vec<DistrustReason> {
+    pub fn distrust_reasons(&self, host_id: u64) -> Vec<DistrustReason> {
         let observer = &self.observer;
         let max_age = observer.io_timeout.saturating_mul(FRESH_TIMEOUTS);
         let is_old = |at: u64| observer.monotime.checked_sub(at).is_none_or(|age| age > max_age);
@@ -212,8 +211,7 @@ impl HostRow {
     ///
     /// Returns `false` if the storage lease has no I/O timeout, because the required waiting time cannot be
     /// computed then.
-    // RENAME is_dead
-    pub fn says_dead(&self) -> bool {
+    pub fn is_dead(&self) -> bool {
         self.state == Some(HostState::Dead)
             && self.owner_id == self.host_id
             && self.timestamp != 0
@@ -270,7 +268,7 @@ pub struct LeaseEvidence {
 /// Proof that a member is dead, based on its storage leases.
 ///
 /// In every lockspace, two readings must show that the lease the member held while Online is now dead. An
-/// operator must also have confirmed that the member has a working watchdog. Only [`LeaseWatch::dead`]
+/// operator must also have confirmed that the member has a working watchdog. Only [`LeaseWatch::dead_proof`]
 /// creates this proof.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseDeadProof {
@@ -317,15 +315,14 @@ impl LeaseWatch {
     }
 
     /// Adds the readings of one pass, one for each lockspace that could be read.
-    // RENAME observe
-    pub fn see(&mut self, readings: Vec<LeaseReading>) {
+    pub fn observe(&mut self, readings: Vec<LeaseReading>) {
         self.latest = readings.into_iter().map(|r| (r.lockspace.clone(), r)).collect();
         let mut dead = BTreeMap::new();
         for (lockspace, reading) in &self.latest {
             for row in &reading.hosts {
                 if reading.host(row.host_id).is_none()
-                    || !row.says_dead()
-                    || !reading.doubts(row.host_id).is_empty()
+                    || !row.is_dead()
+                    || !reading.distrust_reasons(row.host_id).is_empty()
                 {
                     continue;
                 }
@@ -347,15 +344,14 @@ impl LeaseWatch {
     }
 
     /// Returns the live storage leases of `member`. The leader stores them while the member is Online.
-    // RENAME live_leases
-    pub fn alive(&self, config: &LeaseConfig, member: &MemberName) -> Vec<RecordedLease> {
+    pub fn live_leases(&self, config: &LeaseConfig, member: &MemberName) -> Vec<RecordedLease> {
         let Some(host) = config.members.get(member) else { return Vec::new() };
         let leases = host.host_ids.iter().filter_map(|(lockspace, id)| {
             let reading = self.latest.get(lockspace)?;
             let row = reading.host(*id)?;
             let alive = row.state == Some(HostState::Live)
                 && row.owner_id == *id
-                && reading.doubts(*id).is_empty()
+                && reading.distrust_reasons(*id).is_empty()
                 && config.other_owner(member, &row.owner_name).is_none();
             alive.then(|| RecordedLease {
                 lockspace: lockspace.clone(),
@@ -370,11 +366,11 @@ impl LeaseWatch {
     /// Whether the host of `member` still holds a storage lease that is not dead.
     ///
     /// Returns `false` if there is no trusted reading, so that an unreadable lease does not delay restarts.
-    // RENAME holds_lease
-    pub fn is_held(&self, config: &LeaseConfig, member: &MemberName) -> bool {
+    pub fn holds_lease(&self, config: &LeaseConfig, member: &MemberName) -> bool {
         let Some(host) = config.members.get(member) else { return false };
         host.host_ids.iter().any(|(lockspace, id)| {
-            let reading = self.latest.get(lockspace).filter(|reading| reading.doubts(*id).is_empty());
+            let reading =
+                self.latest.get(lockspace).filter(|reading| reading.distrust_reasons(*id).is_empty());
             let row = reading.and_then(|reading| reading.host(*id));
             row.is_some_and(|row| matches!(row.state, Some(HostState::Live | HostState::Fail)))
         })
@@ -383,8 +379,7 @@ impl LeaseWatch {
     /// Returns a proof if `member` is dead in every configured lockspace.
     ///
     /// `recorded` contains the storage leases that the member held while it was Online.
-    // RENAME dead_proof
-    pub fn dead(
+    pub fn dead_proof(
         &self,
         config: &LeaseConfig,
         member: &MemberName,

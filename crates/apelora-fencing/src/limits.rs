@@ -8,7 +8,7 @@ use thiserror::Error;
 ///
 /// Production uses [`Limits::PRODUCTION`]; only `fence_after`, `pass_interval` and `boot_time` can be
 /// configured. The exhaustive tests use smaller values that meet the same constraints; see
-/// [`Limits::broken`].
+/// [`Limits::violated_constraint`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Limits {
     /// Time between two passes. If two passes are more than twice this far apart, the leader resets its
@@ -208,7 +208,7 @@ impl Limits {
             boot_time: secs(boot_time),
             ..Self::PRODUCTION
         };
-        match limits.broken() {
+        match limits.violated_constraint() {
             None => Ok(limits),
             Some(rule) => Err(LimitError::Relation { rule }),
         }
@@ -227,8 +227,7 @@ impl Limits {
     /// Checks that the limits are consistent with each other, and returns the first violated constraint.
     ///
     /// Returns `None` if all constraints hold.
-    // RENAME violated_constraint
-    pub const fn broken(&self) -> Option<&'static str> {
+    pub const fn violated_constraint(&self) -> Option<&'static str> {
         // Each entry: the condition, and the rule in words.
         let rules = [
             (ns(self.pass_interval) > 0, "the pass interval is more than zero"),
@@ -313,7 +312,8 @@ impl Limits {
     }
 }
 
-const _: () = assert!(Limits::PRODUCTION.broken().is_none(), "the production limits break a rule");
+const _: () =
+    assert!(Limits::PRODUCTION.violated_constraint().is_none(), "the production limits break a rule");
 const _: () = assert!(Limits::PRODUCTION.fence_after_min.as_secs() == 20, "the requirement text fixes 20 s");
 const _: () =
     assert!(Limits::PRODUCTION.loop_guard.as_secs() == 600, "the requirement text fixes ten minutes");

@@ -186,8 +186,7 @@ impl MapEntry {
     }
 
     /// This entry and its fallback, in the order in which they are tried.
-    // RENAME with_fallback
-    pub fn ways(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Self>> {
+    pub fn with_fallback(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Self>> {
         std::iter::once(self).chain(&self.second)
     }
 

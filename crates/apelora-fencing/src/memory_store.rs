@@ -169,9 +169,8 @@ impl MemoryStore {
     }
 
     /// Sets whether `member` has a power lock.
-    // RENAME set_power_locked
-    pub fn set_held(&mut self, member: &MemberName, locked: bool) {
-        self.members.entry(member.clone()).or_default().held = locked;
+    pub fn set_power_locked(&mut self, member: &MemberName, locked: bool) {
+        self.members.entry(member.clone()).or_default().power_locked = locked;
     }
 
     /// Marks `member`'s map entry as trusted again, on a person's request.
@@ -267,14 +266,14 @@ impl MemoryStore {
     fn store_checks(&mut self, checks: &[Check], audit_rows: &mut Vec<AuditRow>) -> CommitResult {
         for check in checks {
             audit_rows.push(AuditRow {
-                reason: match check.found {
+                reason: match check.finding {
                     CheckFinding::Bad(reason) => Some(reason),
                     CheckFinding::Contradiction => Some(ReasonCode::Distrusted),
                     CheckFinding::Good => None,
                 },
                 ..audit(AuditAction::BmcChecked, &check.member, None)
             });
-            if check.found == CheckFinding::Contradiction {
+            if check.finding == CheckFinding::Contradiction {
                 self.members.entry(check.member.clone()).or_default().distrusted = true;
                 audit_rows.push(audit(AuditAction::BmcDistrusted, &check.member, None));
             }
@@ -306,7 +305,7 @@ impl MemoryStore {
         observations: &[Observation],
         audit_rows: &mut Vec<AuditRow>,
     ) -> CommitResult {
-        for Observation { member, seen: state } in observations {
+        for Observation { member, state } in observations {
             let row = self.members.entry(member.clone()).or_default();
             // The new incarnation invalidates a valid proof.
             let mut start = |row: &mut StoredMember| {
@@ -326,11 +325,11 @@ impl MemoryStore {
                     start(row);
                     match known {
                         Some(last) => {
-                            let age = last.ago + self.heartbeat_round;
+                            let age = last.age + self.heartbeat_round;
                             row.last_online_at = last_online_at.max(Some(now.saturating_sub(age)));
                             // If the boot began after the last heartbeat, the member is still booting.
                             if let Boot::Since(at) | Boot::Paused(at) = boot
-                                && at + last.ago > now
+                                && at + last.age > now
                             {
                                 row.boot = boot;
                             }
@@ -348,7 +347,7 @@ impl MemoryStore {
                     let hardware = details.hardware.or_stored(row.hardware);
                     // A firmware update can change the hardware UUID. Keep the member bound to the node that
                     // has its power lock.
-                    if row.held && hardware != row.hardware {
+                    if row.power_locked && hardware != row.hardware {
                         row.node = row.node.or(row.hardware.map(SystemUuid::to_uuid));
                     }
                     row.hardware = hardware;
@@ -499,7 +498,7 @@ impl MemoryStore {
 
     /// Withdraws the member's current proof if the observation in `withdrawal` contradicts that proof.
     fn withdraw(&mut self, now: DbTime, withdrawal: &Withdrawal, audit_rows: &mut Vec<AuditRow>) {
-        let Withdrawal { member, incarnation, by: contradiction } = withdrawal;
+        let Withdrawal { member, incarnation, contradiction } = withdrawal;
         let Some(row) = self.members.get_mut(member).filter(|m| m.incarnation == *incarnation) else {
             return;
         };
@@ -542,7 +541,7 @@ impl MemoryStore {
         if self.members.get(&new.member).is_some_and(|m| m.valid_proof().is_some()) {
             return true;
         }
-        let proven = self.store_proof(now, &new.member, new.incarnation, new.ground.kind());
+        let proven = self.store_proof(now, &new.member, new.incarnation, new.source.kind());
         if proven {
             audit_rows.push(audit(AuditAction::Fenced, &new.member, None));
         }

@@ -198,11 +198,7 @@ impl PowerOff {
 
     fn add_evidence(&mut self, now: BootTime, kind: EvidenceKind, detail: &str) {
         if self.evidence.len() < MAX_EVIDENCE {
-            self.evidence.push(Evidence {
-                offset: now.since(self.started_at),
-                what: kind,
-                detail: detail.into(),
-            });
+            self.evidence.push(Evidence { offset: now.since(self.started_at), kind, detail: detail.into() });
         }
     }
 

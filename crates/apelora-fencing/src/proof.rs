@@ -3,7 +3,7 @@
 //! A [`PowerOffProof`] needs two consecutive Off readings. [`Reading::verify`] checks that they come from the
 //! mapped server, and an [`OffStreak`] counts them. The BMC's answer to a power-off request never counts
 //! (PROOF-READBACK in tests/data/fencing/README.md). Once committed, the proof is a database row, and
-//! [`crate::record::MemberRow::is_fenced`] checks on each use that it is still valid.
+//! [`crate::record::MemberRow::is_proven_off`] checks on each use that it is still valid.
 
 use std::time::Duration;
 
@@ -222,8 +222,7 @@ impl OffStreak {
     }
 
     /// Adds a reading. Returns a proof once there are two Off readings far enough apart.
-    // RENAME observe
-    pub fn see(&mut self, reading: &Reading, limits: &Limits) -> Option<PowerOffProof> {
+    pub fn observe(&mut self, reading: &Reading, limits: &Limits) -> Option<PowerOffProof> {
         if reading.power != PowerState::Off {
             self.first = None;
             return None;
@@ -263,8 +262,7 @@ pub struct PowerOffProof {
 
 impl PowerOffProof {
     /// Whether a power-off request came before the readings.
-    // RENAME origin
-    pub const fn ground(&self) -> OffOrigin {
+    pub const fn origin(&self) -> OffOrigin {
         self.origin
     }
 
@@ -383,10 +381,17 @@ mod tests {
     fn gap_is_measured_from_end_to_begin() {
         for (origin, gap) in [(OffOrigin::Sent(at(0)), 1_000), (OffOrigin::Watched, 60_000)] {
             let mut streak = OffStreak::new(origin);
-            assert_eq!(streak.see(&reading(PowerState::Off, 0, 500), &L), None);
+            assert_eq!(streak.observe(&reading(PowerState::Off, 0, 500), &L), None);
             assert_eq!(streak.second_reading_from(&L), Some(at(500 + gap)));
-            assert_eq!(streak.see(&reading(PowerState::Off, 499 + gap, 900 + gap), &L), None, "{origin:?}");
-            assert!(streak.see(&reading(PowerState::Off, 500 + gap, 900 + gap), &L).is_some(), "{origin:?}");
+            assert_eq!(
+                streak.observe(&reading(PowerState::Off, 499 + gap, 900 + gap), &L),
+                None,
+                "{origin:?}"
+            );
+            assert!(
+                streak.observe(&reading(PowerState::Off, 500 + gap, 900 + gap), &L).is_some(),
+                "{origin:?}"
+            );
         }
     }
 
@@ -400,21 +405,21 @@ mod tests {
             PowerState::Unknown,
         ] {
             let mut streak = OffStreak::new(OffOrigin::Sent(at(0)));
-            streak.see(&reading(PowerState::Off, 0, 0), &L);
-            streak.see(&reading(other, 500, 500), &L);
-            assert_eq!(streak.see(&reading(PowerState::Off, 1_500, 1_500), &L), None, "{other:?}");
-            assert!(streak.see(&reading(PowerState::Off, 2_500, 2_500), &L).is_some(), "{other:?}");
+            streak.observe(&reading(PowerState::Off, 0, 0), &L);
+            streak.observe(&reading(other, 500, 500), &L);
+            assert_eq!(streak.observe(&reading(PowerState::Off, 1_500, 1_500), &L), None, "{other:?}");
+            assert!(streak.observe(&reading(PowerState::Off, 2_500, 2_500), &L).is_some(), "{other:?}");
         }
         let mut streak = OffStreak::new(OffOrigin::Watched);
-        streak.see(&reading(PowerState::Off, 0, 0), &L);
+        streak.observe(&reading(PowerState::Off, 0, 0), &L);
         streak.interrupt();
-        assert_eq!(streak.see(&reading(PowerState::Off, 70_000, 70_000), &L), None);
+        assert_eq!(streak.observe(&reading(PowerState::Off, 70_000, 70_000), &L), None);
     }
 
     #[test]
     fn a_reading_from_before_the_send_does_not_count() {
         let mut streak = OffStreak::new(OffOrigin::Sent(at(1_000)));
-        assert_eq!(streak.see(&reading(PowerState::Off, 999, 1_200), &L), None);
+        assert_eq!(streak.observe(&reading(PowerState::Off, 999, 1_200), &L), None);
         assert_eq!(streak.first(), None);
     }
 

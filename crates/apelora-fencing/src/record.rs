@@ -195,8 +195,7 @@ impl<T> Boot<T> {
 
 impl Boot<Duration> {
     /// How much longer the member counts as booting; `None` if it does not count as booting now.
-    // RENAME time_left
-    pub fn left(self, boot_time: Duration) -> Option<Duration> {
+    pub fn time_left(self, boot_time: Duration) -> Option<Duration> {
         match self {
             Self::Awaited => Some(boot_time),
             Self::Since(age) | Self::Paused(age) => boot_time.checked_sub(age).filter(|left| !left.is_zero()),
@@ -237,8 +236,7 @@ pub struct MemberRow {
     /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
     pub proof: Option<ProofRow>,
     /// Whether the member's node has a power lock.
-    // RENAME power_locked
-    pub held: bool,
+    pub power_locked: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
     /// The storage leases that the member held while it was Online.
@@ -259,15 +257,13 @@ pub struct MemberRow {
 
 impl MemberRow {
     /// The proof that is valid now.
-    // RENAME valid_proof
-    pub fn standing_proof(&self) -> Option<&ProofRow> {
+    pub fn valid_proof(&self) -> Option<&ProofRow> {
         self.proof.as_ref().filter(|proof| is_proof_valid(proof.incarnation, self.incarnation, self.online))
     }
 
     /// Whether the member is proven off.
-    // RENAME is_proven_off
-    pub fn is_fenced(&self) -> bool {
-        self.standing_proof().is_some()
+    pub fn is_proven_off(&self) -> bool {
+        self.valid_proof().is_some()
     }
 }
 
@@ -289,8 +285,7 @@ impl Persisted {
     ///
     /// Clusters are identified by their certificate. If the certificate has changed, the members' hardware
     /// UUIDs can still show that it is the same cluster.
-    // RENAME belongs_to_other_cluster
-    pub fn is_of_another_cluster(
+    pub fn belongs_to_other_cluster(
         &self,
         connected: &ClusterId,
         reports: &BTreeMap<MemberName, MemberReport>,

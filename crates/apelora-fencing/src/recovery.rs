@@ -77,14 +77,12 @@ impl RestartStep {
     }
 
     /// Parses a stable name.
-    // RENAME from_name
-    pub fn from_word(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|step| step.as_str() == name)
     }
 
     /// Whether the restart has ended.
-    // RENAME is_final
-    pub const fn is_end(self) -> bool {
+    pub const fn is_final(self) -> bool {
         matches!(self, Self::Done | Self::Stays) || self.is_failure()
     }
 
@@ -128,8 +126,7 @@ pub enum Permission {
     /// later.
     NotNow,
     /// The action will never be allowed for this incarnation: the member is back, or its proof was withdrawn.
-    // RENAME Revoked
-    Over,
+    Revoked,
 }
 
 /// Where the cluster says an instance is.
@@ -229,8 +226,7 @@ impl Restart {
     /// Whether the restart has ended and the instance may still be running on its old server.
     ///
     /// In that case, two copies of the instance could be using the same storage.
-    // RENAME may_run_twice
-    pub const fn is_doubtful(&self) -> bool {
+    pub const fn may_run_twice(&self) -> bool {
         self.may_run_twice
     }
 
@@ -249,13 +245,13 @@ impl Restart {
 
     /// Returns the next action. `permission` must have been obtained immediately before this call.
     pub fn next(&mut self, permission: Permission) -> RestartAction {
-        if !self.row.step.is_end() && permission == Permission::Over {
+        if !self.row.step.is_final() && permission == Permission::Revoked {
             self.end_without_proof();
         }
         if self.stored.as_ref() != Some(&self.row) {
             return RestartAction::Save(self.row.clone());
         }
-        if self.row.step.is_end() {
+        if self.row.step.is_final() {
             return RestartAction::End;
         }
         if let Some(pause) = self.pause {
@@ -271,7 +267,7 @@ impl Restart {
         if self.runs_on_old_server(&location) {
             let detail = format!("it runs on {}, which may be back", self.row.member);
             self.location = None;
-            self.heard(ActionResult::Unreadable(detail));
+            self.on_result(ActionResult::Unreadable(detail));
             return self.next(permission);
         }
         let (step, action) = match self.next_step(&location) {
@@ -302,8 +298,7 @@ impl Restart {
     }
 
     /// Handles the result of an action.
-    // RENAME on_result
-    pub fn heard(&mut self, result: ActionResult) {
+    pub fn on_result(&mut self, result: ActionResult) {
         match result {
             ActionResult::Saved => {
                 self.stored = Some(self.row.clone());
@@ -336,8 +331,8 @@ impl Restart {
         self.starts_without_effect += u32::from(is_start);
         let problem =
             if is_start { "started, but it does not run" } else { "moved, but its location did not change" };
-        self.heard(ActionResult::Failed(format!("the cluster says that it was {problem}")));
-        if self.starts_without_effect >= MAX_STARTS_WITHOUT_EFFECT && !self.row.step.is_end() {
+        self.on_result(ActionResult::Failed(format!("the cluster says that it was {problem}")));
+        if self.starts_without_effect >= MAX_STARTS_WITHOUT_EFFECT && !self.row.step.is_final() {
             let detail = format!(
                 "it was started {MAX_STARTS_WITHOUT_EFFECT} times, and did not run afterwards: look at its own log"
             );
@@ -357,16 +352,14 @@ impl Restart {
 
     /// Whether the instance was last seen running on its old server, although that server is supposed to be
     /// off.
-    // RENAME was_seen_on_old_server
-    pub fn seen_at_home(&self) -> bool {
+    pub fn was_seen_on_old_server(&self) -> bool {
         self.location.as_ref().is_some_and(|location| self.runs_on_old_server(location))
     }
 
     /// Ends this restart because its target member has failed too. A new restart will move the instance off
     /// that target.
-    // RENAME on_target_failed
-    pub fn followed(&mut self) {
-        if let (false, Some(target)) = (self.row.step.is_end(), self.row.target.clone()) {
+    pub fn on_target_failed(&mut self) {
+        if let (false, Some(target)) = (self.row.step.is_final(), self.row.target.clone()) {
             let detail =
                 format!("{target}, where it was moved to, failed too; its restart goes on from there");
             self.end(RestartStep::GaveUp, detail);

@@ -159,7 +159,7 @@ impl CaseInput {
             facts.own_host = self.own_host;
             facts.ever_online = self.ever_online;
             facts.proof = proof;
-            facts.held = self.hold;
+            facts.power_locked = self.hold;
             facts.last_send = last_send;
             facts.online_since_send = self.online_after_last_send;
         }

@@ -22,8 +22,7 @@ pub enum Evacuate {
 
 impl Evacuate {
     /// Parses an instance's `cluster.evacuate` setting. The default is `auto`.
-    // RENAME from_setting
-    pub fn from_word(value: Option<&str>) -> Self {
+    pub fn from_setting(value: Option<&str>) -> Self {
         match value {
             None | Some("" | "auto") => Self::Auto,
             Some("migrate" | "live-migrate") => Self::Migrate,
@@ -287,7 +286,7 @@ mod tests {
             (|i| i.ephemeral = true, StayReason::Ephemeral),
             (|i| i.shared_storage = false, StayReason::LocalStorage),
             (|i| i.local_device = true, StayReason::LocalDevice),
-            (|i| i.evacuate = Evacuate::from_word(Some("stop")), StayReason::Evacuate),
+            (|i| i.evacuate = Evacuate::from_setting(Some("stop")), StayReason::Evacuate),
             (|i| i.has_backups = true, StayReason::Backups),
         ];
         for (change, reason) in changes {

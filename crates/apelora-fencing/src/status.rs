@@ -190,8 +190,7 @@ pub struct SettingStatus {
 
 impl MemberStatus {
     /// Builds the status of all members from a decision. BMC checks and restarts are not filled in.
-    // RENAME from_decision
-    pub fn of(decision: &Decision) -> Vec<Self> {
+    pub fn from_decision(decision: &Decision) -> Vec<Self> {
         decision.verdicts.iter().map(Self::from_verdict).collect()
     }
 

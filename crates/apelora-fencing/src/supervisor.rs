@@ -30,8 +30,7 @@ pub use obstacle::Obstacle;
 
 /// The supervisor's settings, apart from [`Limits`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-// RENAME SupervisorSettings
-pub struct Settings {
+pub struct SupervisorSettings {
     /// The cluster member that this worker runs on, if any.
     pub own_host: Option<MemberName>,
     /// Whether to skip cross-checking the member list with a second member (`APELORA_INCUS_SINGLE_VIEW`).
@@ -49,7 +48,7 @@ pub struct Settings {
     pub leases: LeaseConfig,
 }
 
-impl Settings {
+impl SupervisorSettings {
     /// Whether there is a map entry and its protocol is allowed.
     pub(crate) fn may_use(&self, entry: Option<&Arc<MapEntry>>) -> bool {
         entry.is_some_and(|e| self.allow_lab || e.provider() != Provider::Lima)
@@ -87,7 +86,7 @@ pub(crate) struct LatestPass {
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     pub(crate) limits: Arc<Limits>,
-    pub(crate) settings: Arc<Settings>,
+    pub(crate) settings: Arc<SupervisorSettings>,
     pub(crate) leadership: Leadership,
     /// The earliest time at which this leader may act: the time of its election plus `Limits::lease_margin`.
     pub(crate) active_from: BootTime,
@@ -115,7 +114,12 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// Creates the supervisor for a worker that became the leader at `now`.
-    pub fn elected(now: BootTime, leadership: Leadership, limits: Limits, settings: Settings) -> Self {
+    pub fn elected(
+        now: BootTime,
+        leadership: Leadership,
+        limits: Limits,
+        settings: SupervisorSettings,
+    ) -> Self {
         let active_from = now + limits.lease_margin;
         Self {
             settings: Arc::new(settings),
@@ -142,8 +146,7 @@ impl Supervisor {
     /// Handles an event and returns the actions to carry out.
     ///
     /// After the election, call this once with [`Event::Woke`] to start the supervisor.
-    // RENAME handle_event
-    pub fn on(&mut self, now: BootTime, event: Event) -> Vec<Effect> {
+    pub fn handle_event(&mut self, now: BootTime, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         if self.stepped_down {
             return effects;
@@ -183,8 +186,7 @@ impl Supervisor {
     }
 
     /// When the latest decision was made.
-    // RENAME decided_at
-    pub fn judged_at(&self) -> Option<BootTime> {
+    pub fn decided_at(&self) -> Option<BootTime> {
         self.latest.as_ref().map(|l| l.decided_at)
     }
 
@@ -202,8 +204,7 @@ impl Supervisor {
     ///
     /// Probing is needed while any member is down. Members that have been proven off for longer than
     /// `Limits::loop_guard` are ignored.
-    // RENAME should_probe_members
-    pub fn asks_members(&self) -> bool {
+    pub fn should_probe_members(&self) -> bool {
         // A permit needs a fresh member list, and waiting for the probes would delay the pass too long.
         if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) {
             return false;
@@ -211,7 +212,7 @@ impl Supervisor {
         let Some(latest) = &self.latest else { return true };
         let Some(view) = &latest.view else { return true };
         let is_settled = |member: &MemberName| {
-            let proof = latest.stored.members.get(member).and_then(MemberRow::standing_proof);
+            let proof = latest.stored.members.get(member).and_then(MemberRow::valid_proof);
             proof.is_some_and(|proof| proof.age > self.limits.loop_guard)
         };
         view.members().iter().any(|listed| !listed.status.is_alive() && !is_settled(&listed.name))
@@ -297,7 +298,7 @@ impl Supervisor {
             let latest = Arc::make_mut(latest);
             // This write made the cached rows stale. Update them now, so that an invalidated proof is not
             // used again.
-            for Observation { member, seen: state } in observations {
+            for Observation { member, state } in observations {
                 let Some(row) = latest.stored.members.get_mut(member) else { continue };
                 row.online = matches!(state, ObservedMember::Online(_));
                 match state {
@@ -314,7 +315,7 @@ impl Supervisor {
         }
         if let (Write::Checked(checks), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);
-            for check in checks.iter().filter(|c| c.found == CheckFinding::Contradiction) {
+            for check in checks.iter().filter(|c| c.finding == CheckFinding::Contradiction) {
                 if let Some(row) = latest.stored.members.get_mut(&check.member) {
                     row.distrusted = true;
                 }

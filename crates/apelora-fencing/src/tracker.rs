@@ -138,17 +138,17 @@ impl MemberTracker {
         let series_broken = match self.series_view_at {
             // After a change of the database leader, healthy members may be reported as Offline.
             Some(before) => {
-                view.asked().since(before) > limits.pass_gap()
+                view.requested_at().since(before) > limits.pass_gap()
                     || view.leader() != self.database_leader.as_ref()
             }
             None => true,
         };
-        let silence = self.latest_view_at.map(|before| view.asked().since(before));
+        let silence = self.latest_view_at.map(|before| view.requested_at().since(before));
         let cluster_away = silence.is_some_and(|silence| silence >= limits.cluster_away_after);
         if series_broken {
             self.reset();
         }
-        self.series_view_at = Some(view.asked());
+        self.series_view_at = Some(view.requested_at());
         self.latest_view_at = self.series_view_at;
         self.database_leader = view.leader().cloned();
         for listed in view.members() {
@@ -216,7 +216,7 @@ impl MemberTracker {
                 {
                     listed
                         .heartbeat
-                        .is_some_and(|h| is_soon_after_send(now.earlier(h.ago) + limits.heartbeat_round))
+                        .is_some_and(|h| is_soon_after_send(now.earlier(h.age) + limits.heartbeat_round))
                 }
                 Reachability::Unknown => false,
                 Reachability::Silent { since, .. } => {

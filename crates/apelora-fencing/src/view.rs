@@ -42,8 +42,7 @@ pub enum EvacuationStatus {
 
 impl ListedStatus {
     /// Parses a status.
-    // RENAME from_name
-    pub fn from_word(name: &str) -> Self {
+    pub fn from_name(name: &str) -> Self {
         match name {
             "Online" => Self::Online,
             "Offline" => Self::Offline,
@@ -89,7 +88,7 @@ impl Serialize for ListedStatus {
 impl<'de> Deserialize<'de> for ListedStatus {
     fn deserialize<D: serde::Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let name = std::borrow::Cow::<'de, str>::deserialize(d)?;
-        Ok(Self::from_word(&name))
+        Ok(Self::from_name(&name))
     }
 }
 
@@ -120,8 +119,7 @@ pub struct LastHeartbeat {
     /// The time of the heartbeat.
     pub at: HeartbeatTime,
     /// The age of the heartbeat, by the clock of the member that returned the member list.
-    // RENAME age
-    pub ago: Duration,
+    pub age: Duration,
 }
 
 /// The time of a heartbeat on the cluster's clock, in seconds since 1970 (UTC).
@@ -150,8 +148,7 @@ pub enum ViewError {
     Empty,
     /// The list contains this member twice.
     #[error("the member list names {0} twice")]
-    // RENAME Duplicate
-    Twice(MemberName),
+    Duplicate(MemberName),
 }
 
 impl ClusterView {
@@ -173,14 +170,13 @@ impl ClusterView {
             return Err(ViewError::Empty);
         }
         if let Some(pair) = members.windows(2).find(|w| w[0].name == w[1].name) {
-            return Err(ViewError::Twice(pair[0].name.clone()));
+            return Err(ViewError::Duplicate(pair[0].name.clone()));
         }
         Ok(Self { requested_at, responder, leader, members })
     }
 
     /// The time just before the request was sent.
-    // RENAME requested_at
-    pub const fn asked(&self) -> BootTime {
+    pub const fn requested_at(&self) -> BootTime {
         self.requested_at
     }
 
@@ -225,8 +221,7 @@ impl ClusterView {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SecondView {
     /// The list that another member returned.
-    // RENAME Available
-    Seen(ClusterView),
+    Available(ClusterView),
     /// There is no second list: only one Incus endpoint is configured, or the other endpoints do not answer.
     Missing,
 }
@@ -237,7 +232,7 @@ impl SecondView {
     /// The second list must come from a different member, and both lists must show that member as Online.
     /// Both lists must also contain the same members; otherwise they may come from different clusters.
     pub fn witness(&self, first: &ClusterView) -> Option<&ClusterView> {
-        let Self::Seen(second) = self else { return None };
+        let Self::Available(second) = self else { return None };
         let is_witness = second.responder != first.responder
             && second.responder_is_alive()
             && first.status(&second.responder) == Some(&ListedStatus::Online)
@@ -281,7 +276,7 @@ mod tests {
     use super::*;
 
     fn view(responder: &str, members: &[(&str, &str)]) -> ClusterView {
-        let listed = members.iter().map(|(n, s)| ListedMember::new((*n).into(), ListedStatus::from_word(s)));
+        let listed = members.iter().map(|(n, s)| ListedMember::new((*n).into(), ListedStatus::from_name(s)));
         ClusterView::new(BootTime::default(), responder.into(), None, listed.collect()).unwrap()
     }
 
@@ -291,14 +286,14 @@ mod tests {
         let now = BootTime::default();
         assert_eq!(ClusterView::new(now, "a".into(), None, vec![]), Err(ViewError::Empty));
         let members = vec![twice("a"), twice("b"), twice("a")];
-        assert_eq!(ClusterView::new(now, "a".into(), None, members), Err(ViewError::Twice("a".into())));
+        assert_eq!(ClusterView::new(now, "a".into(), None, members), Err(ViewError::Duplicate("a".into())));
     }
 
     #[test]
     fn a_second_view_is_a_witness_only_from_another_member_of_the_same_cluster() {
         let first = view("b", &[("a", "Offline"), ("b", "Online"), ("c", "Online")]);
         let all = [("a", "Offline"), ("b", "Online"), ("c", "Online")];
-        let is_witness = |second: ClusterView| SecondView::Seen(second).witness(&first).is_some();
+        let is_witness = |second: ClusterView| SecondView::Available(second).witness(&first).is_some();
         assert!(is_witness(view("c", &all)));
         assert!(!is_witness(view("b", &all)), "the same member again");
         assert!(

@@ -33,7 +33,7 @@ impl Watch {
         limits: &Limits,
     ) -> Option<PowerOffProof> {
         let proof = match result {
-            Ok(reading) => self.streak.see(reading, limits),
+            Ok(reading) => self.streak.observe(reading, limits),
             Err(_) => {
                 self.streak.interrupt();
                 None

@@ -96,8 +96,7 @@ pub struct MemberFacts {
     pub proof: Option<ProofKind>,
     /// Whether the member has a power lock.
     #[serde(rename = "held")]
-    // RENAME power_locked
-    pub held: bool,
+    pub power_locked: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
     /// The age of the latest power-off request that may have reached the member's BMC.
@@ -161,7 +160,7 @@ impl MemberFacts {
             own_host: false,
             ever_online: false,
             proof: None,
-            held: false,
+            power_locked: false,
             distrusted: false,
             last_send: None,
             online_since_send: false,

@@ -130,8 +130,7 @@ pub struct Observation {
     /// The member.
     pub member: MemberName,
     /// The state.
-    // RENAME state
-    pub seen: ObservedMember,
+    pub state: ObservedMember,
 }
 
 /// A member's observed state, based on the member list and on what the member reports about itself.
@@ -151,8 +150,7 @@ pub enum ObservedMember {
 impl ObservedMember {
     /// Whether this observation invalidates the member's proof, because the member is or may have been up
     /// again.
-    // RENAME invalidates_proof
-    pub const fn ends_proof(&self) -> bool {
+    pub const fn invalidates_proof(&self) -> bool {
         matches!(self, Self::Online(_) | Self::WasBack(_))
     }
 }
@@ -174,8 +172,7 @@ pub struct AuditedRefusal {
     /// All reasons.
     pub reasons: BTreeSet<ReasonCode>,
     /// The values that the guards checked.
-    // RENAME guard_values
-    pub numbers: GuardValues,
+    pub guard_values: GuardValues,
 }
 
 /// The values that the guards checked, for records and audit rows.
@@ -209,8 +206,7 @@ pub struct Intent {
     /// The version of the BMC map.
     pub map: MapSha,
     /// The values that the guards checked.
-    // RENAME guard_values
-    pub numbers: GuardValues,
+    pub guard_values: GuardValues,
     /// The members that returned the first and the second member list.
     pub witnesses: (MemberName, Option<MemberName>),
 }
@@ -261,8 +257,7 @@ pub struct Evidence {
     /// The time since this leader opened or adopted the record, on the boot-time clock.
     pub offset: Duration,
     /// What happened.
-    // RENAME kind
-    pub what: EvidenceKind,
+    pub kind: EvidenceKind,
     /// Details from the adapter, limited in length and without secrets.
     pub detail: String,
 }
@@ -288,8 +283,7 @@ pub struct NewProof {
     /// The member's incarnation.
     pub incarnation: Incarnation,
     /// What the proof is based on.
-    // RENAME source
-    pub ground: ProofSource,
+    pub source: ProofSource,
 }
 
 /// Why a member counts as off although no power-off was sent.
@@ -319,8 +313,7 @@ pub struct Withdrawal {
     /// The incarnation that the proof was for.
     pub incarnation: Incarnation,
     /// What contradicts the proof.
-    // RENAME contradiction
-    pub by: Contradiction,
+    pub contradiction: Contradiction,
 }
 
 /// An observation that contradicts a proof.
@@ -340,8 +333,7 @@ pub struct Check {
     /// The member.
     pub member: MemberName,
     /// The finding.
-    // RENAME finding
-    pub found: CheckFinding,
+    pub finding: CheckFinding,
 }
 
 /// The possible findings of a periodic BMC check.

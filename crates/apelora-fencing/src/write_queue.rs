@@ -85,9 +85,10 @@ impl WriteQueue {
         match write {
             Write::Observed(observations) => {
                 let newer = &mut self.pending.observed;
-                for Observation { member, seen: state } in observations.iter().filter(|o| o.seen.ends_proof())
+                for Observation { member, state } in
+                    observations.iter().filter(|o| o.state.invalidates_proof())
                 {
-                    if !newer.get(member).is_some_and(ObservedMember::ends_proof) {
+                    if !newer.get(member).is_some_and(ObservedMember::invalidates_proof) {
                         newer.insert(member.clone(), state.clone());
                     }
                 }
@@ -120,10 +121,10 @@ impl WriteQueue {
 
     /// Whether an uncommitted write records that `member` has come back.
     pub(crate) fn has_unstored_return(&self, member: &MemberName) -> bool {
-        let is_queued = self.pending.observed.get(member).is_some_and(ObservedMember::ends_proof);
+        let is_queued = self.pending.observed.get(member).is_some_and(ObservedMember::invalidates_proof);
         let is_in_flight = match &self.in_flight {
             Some((_, Write::Observed(observations))) => {
-                observations.iter().any(|o| o.member == *member && o.seen.ends_proof())
+                observations.iter().any(|o| o.member == *member && o.state.invalidates_proof())
             }
             _ => false,
         };
@@ -162,7 +163,7 @@ impl PendingWrites {
         if !self.observed.is_empty() {
             let observations = std::mem::take(&mut self.observed).into_iter();
             return Some(Write::Observed(
-                observations.map(|(member, state)| Observation { member, seen: state }).collect(),
+                observations.map(|(member, state)| Observation { member, state }).collect(),
             ));
         }
         if let Some(cluster) = self.cluster.take() {

@@ -32,8 +32,7 @@ pub struct CertificateSummary {
 impl CertificateSummary {
     /// Describes a certificate in DER form.
     #[must_use]
-    // RENAME from_der
-    pub fn of(der: &[u8]) -> Self {
+    pub fn from_der(der: &[u8]) -> Self {
         // webpki also verifies the handshake, so it can parse every certificate that was accepted there.
         let key = webpki::EndEntityCert::try_from(&CertificateDer::from(der))
             .ok()

@@ -51,7 +51,7 @@ impl Dial for Network {
                 Endpoint::Unix(path) => {
                     let stream = UnixStream::connect(path)
                         .await
-                        .map_err(|error| Cause::Connect { to: path.display().to_string(), why: error })?;
+                        .map_err(|error| Cause::Connect { to: path.display().to_string(), error })?;
                     Ok(Dialed { io: Box::new(stream), peer: None })
                 }
             }
@@ -67,7 +67,7 @@ async fn connect_tcp(endpoint: &HostPort, deadline: Instant) -> Result<Dialed, C
     };
     let mut last_error = resolve_error(io::Error::new(io::ErrorKind::NotFound, "it has no address"));
     for (tried, &address) in addresses.iter().enumerate() {
-        let failed = |error| Cause::Connect { to: address.to_string(), why: error };
+        let failed = |error| Cause::Connect { to: address.to_string(), error };
         match timeout_at(attempt_deadline(deadline, addresses.len() - tried), TcpStream::connect(address))
             .await
         {

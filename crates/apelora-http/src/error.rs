@@ -98,13 +98,12 @@ pub enum Cause {
         error: io::Error,
     },
     /// The connection attempt failed.
-    #[error("{to} cannot be connected: {why}; check address, port, routes and packet filters")]
+    #[error("{to} cannot be connected: {error}; check address, port, routes and packet filters")]
     Connect {
         /// The address or the socket's path.
         to: String,
         /// The system's error.
-        // RENAME error
-        why: io::Error,
+        error: io::Error,
     },
     /// The peer closed the connection.
     #[error("the peer closed the connection")]

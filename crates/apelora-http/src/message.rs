@@ -72,8 +72,7 @@ impl Request {
 
     /// Sets the maximum size of the answer's body in bytes. The connection's limit still applies.
     #[must_use]
-    // RENAME response_limit
-    pub fn answer_at_most(mut self, bytes: usize) -> Self {
+    pub fn response_limit(mut self, bytes: usize) -> Self {
         self.body_limit = Some(bytes);
         self
     }

@@ -39,7 +39,7 @@ impl ServerCertVerifier for PinnedLeafVerifier {
         if self.pins.contains(&sha256(end_entity)) {
             Ok(ServerCertVerified::assertion())
         } else {
-            let presented = CertificateSummary::of(end_entity);
+            let presented = CertificateSummary::from_der(end_entity);
             let mismatch = OtherError(Arc::new(PinMismatch { presented, pinned: self.pins.clone() }));
             Err(Error::InvalidCertificate(CertificateError::Other(mismatch)))
         }

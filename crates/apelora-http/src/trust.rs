@@ -29,8 +29,7 @@ pub enum Trust {
     ///
     /// The file is read for each connection, so renewing the CA needs no restart. If the file is missing or
     /// empty, every peer is refused.
-    // RENAME CaFile
-    OnlyFile(PathBuf),
+    CaFile(PathBuf),
     /// Only the pinned leaf certificates, each given as the SHA-256 digest of its DER form.
     ///
     /// The certificate's names and validity dates are ignored. The peer must prove that it has the
@@ -87,7 +86,7 @@ pub(crate) fn client_config(
         .map_err(|error| TlsRefusal::Unusable(error.to_string()))?;
     let builder = match trust {
         Trust::SystemRoots => builder.with_root_certificates(system_roots()?),
-        Trust::OnlyFile(path) => builder.with_root_certificates(file_roots(path)?),
+        Trust::CaFile(path) => builder.with_root_certificates(file_roots(path)?),
         Trust::PinnedLeaf(pins) => builder
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(PinnedLeafVerifier::new(pins.clone(), &provider))),

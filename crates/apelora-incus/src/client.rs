@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::envelope::{self, Content};
-use crate::error::{IncusError, Problem, Refusal, invalid_answer};
+use crate::error::{IncusError, Problem, RefusalKind, invalid_answer};
 use crate::instance::RawInstance;
 use crate::member::RawMemberState;
 use crate::operation::RawOperation;
@@ -48,13 +48,12 @@ impl Client {
     /// `trust` and `identity` are for HTTPS. A Unix socket is protected by its file permissions.
     #[must_use]
     pub fn new(endpoint: Endpoint, trust: Trust, identity: Option<Arc<ClientIdentity>>) -> Self {
-        Self::through(Arc::new(Network), endpoint, trust, identity)
+        Self::with_dialer(Arc::new(Network), endpoint, trust, identity)
     }
 
     /// Like [`new`](Self::new), but opens its streams through `dial`.
     #[must_use]
-    // RENAME with_dialer
-    pub fn through(
+    pub fn with_dialer(
         dial: Arc<dyn Dial>,
         endpoint: Endpoint,
         trust: Trust,
@@ -68,8 +67,7 @@ impl Client {
     /// [`view`](Self::view) must send two requests over the same connection. Make concurrent calls on another
     /// client, so that they cannot take that connection away.
     #[must_use]
-    // RENAME with_own_connection
-    pub fn another(&self) -> Self {
+    pub fn with_own_connection(&self) -> Self {
         Self::from_peer(self.0.peer().clone())
     }
 
@@ -87,7 +85,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if Incus does not send a valid answer. If Incus returns only its public information, the error
-    /// is [`Refusal::Untrusted`].
+    /// is [`RefusalKind::Untrusted`].
     pub async fn server(&self, deadline: Instant) -> Result<ServerInfo, IncusError> {
         Ok(self.server_with_connection(deadline).await?.0)
     }
@@ -103,14 +101,14 @@ impl Client {
     /// could reach a different member.
     ///
     /// # Errors
-    /// Fails if either request fails. The error is [`Refusal::NotClustered`] if the Incus daemon is not in a
+    /// Fails if either request fails. The error is [`RefusalKind::NotClustered`] if the Incus daemon is not in a
     /// cluster. It is [`Problem::ConnectionChanged`] if the connection broke, or was taken by a concurrent
     /// call, between the two requests. In that case a retry may succeed.
     pub async fn view(&self, deadline: Instant) -> Result<View, IncusError> {
         let (server, server_connection) = self.server_with_connection(deadline).await?;
         if !server.clustered {
             let text = format!("{} is not part of a cluster", server.name);
-            let refused = Problem::Refused { kind: Refusal::NotClustered, code: 500, text };
+            let refused = Problem::Refused { kind: RefusalKind::NotClustered, code: 500, text };
             return Err(self.error(ApiRequest::Server, refused));
         }
         let (members, members_connection) = self.members_with_connection(deadline).await?;
@@ -149,15 +147,14 @@ impl Client {
     /// Like [`instances`](Self::instances), but with [`Instance::has_backups`].
     ///
     /// This is much more expensive, because Incus reads the state of every instance.
-    // RENAME instances_with_backups
-    pub async fn instances_in_full(&self, deadline: Instant) -> Result<Vec<Instance>, IncusError> {
+    pub async fn instances_with_backups(&self, deadline: Instant) -> Result<Vec<Instance>, IncusError> {
         self.all_instances(true, deadline).await
     }
 
     /// Reads one instance. An answer about another instance is an error.
     ///
     /// # Errors
-    /// Returns an [`IncusError`] if the request fails, with [`Refusal::NotFound`] if the instance does not
+    /// Returns an [`IncusError`] if the request fails, with [`RefusalKind::NotFound`] if the instance does not
     /// exist.
     pub async fn instance(
         &self,
@@ -177,7 +174,7 @@ impl Client {
 
     /// Reads all storage pools.
     ///
-    /// A restricted client certificate may not be allowed to see them ([`Refusal::Restricted`]).
+    /// A restricted client certificate may not be allowed to see them ([`RefusalKind::Restricted`]).
     pub async fn pools(&self, deadline: Instant) -> Result<Vec<Pool>, IncusError> {
         Ok(self.get_list(ApiRequest::Pools, deadline).await?.0)
     }
@@ -264,7 +261,7 @@ impl Client {
                 // The operation may have failed or may not exist, or the wait may have timed out. Read the
                 // operation to find out.
                 Err(error) => match error.refusal() {
-                    Some(Refusal::Untrusted | Refusal::Restricted) | None => return Err(error),
+                    Some(RefusalKind::Untrusted | RefusalKind::Restricted) | None => return Err(error),
                     Some(_) => self.poll_operation(operation, error.code(), attempt_deadline).await?,
                 },
             };
@@ -289,7 +286,7 @@ impl Client {
         let request = ApiRequest::Operation(operation);
         let outcome = match self.get_object::<RawOperation>(request, deadline).await {
             Ok((state, _)) => state.outcome(operation).map_err(|error| self.error(request, error))?,
-            Err(error) if error.refusal() == Some(Refusal::NotFound) => Some(OperationOutcome::Unknown),
+            Err(error) if error.refusal() == Some(RefusalKind::NotFound) => Some(OperationOutcome::Unknown),
             Err(error) => return Err(error),
         };
         Ok(match (outcome, code) {

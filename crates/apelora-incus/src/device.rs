@@ -44,8 +44,7 @@ const GENERATED_SOURCES: [&str; 2] = ["cloud-init:config", "agent:config"];
 impl Device {
     /// How tightly the device binds its instance to the current server.
     #[must_use]
-    // RENAME server_binding
-    pub fn tie(&self) -> ServerBinding {
+    pub fn server_binding(&self) -> ServerBinding {
         match self.kind.as_str() {
             "none" => ServerBinding::Free,
             "disk" if self.pool.is_some() => ServerBinding::Free,
@@ -118,7 +117,7 @@ mod tests {
             (r#"{"type":""}"#, ServerBinding::Server),
         ] {
             let device = serde_json::from_str::<RawDevice>(json).unwrap().into_device("d".to_owned());
-            assert_eq!(device.tie(), binding, "{json}");
+            assert_eq!(device.server_binding(), binding, "{json}");
         }
     }
 }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::error::{Problem, Refusal, invalid_answer, sanitise};
+use crate::error::{Problem, RefusalKind, invalid_answer, sanitise};
 use crate::operation::OperationId;
 use crate::strict_json::JsonObject;
 
@@ -60,7 +60,7 @@ fn to_refusal(envelope: Envelope<'_>) -> Problem {
     if code < 400 {
         return invalid_answer("error_code", format!("{code} is not an error code"));
     }
-    Problem::Refused { kind: Refusal::classify(code, &error), code, text: sanitise(&error) }
+    Problem::Refused { kind: RefusalKind::classify(code, &error), code, text: sanitise(&error) }
 }
 
 /// Rejects an answer whose `Content-Type` is not JSON.

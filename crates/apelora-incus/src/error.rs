@@ -32,7 +32,7 @@ pub enum Problem {
     #[error("the server refused with error {code}: {text}")]
     Refused {
         /// The category of the error.
-        kind: Refusal,
+        kind: RefusalKind,
         /// The `error_code` of the answer.
         code: u64,
         /// The `error` text of the answer, without control characters, truncated to 2000 characters.
@@ -92,8 +92,7 @@ pub enum NameProblem {
 ///
 /// For finer distinctions, check the error's code and text, or read the cluster's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-// RENAME RefusalKind
-pub enum Refusal {
+pub enum RefusalKind {
     /// Incus does not trust this client (`not authorized`, or `auth` is not `trusted`).
     Untrusted,
     /// The client is trusted, but its certificate is restricted and does not permit the request (code 403 or
@@ -111,7 +110,7 @@ pub enum Refusal {
     Failed,
 }
 
-impl Refusal {
+impl RefusalKind {
     pub(crate) fn classify(code: u64, text: &str) -> Self {
         // These two kinds are recognised by their text, because their codes are not unique.
         if text.contains("Certificate is restricted") {
@@ -137,15 +136,15 @@ impl IncusError {
     pub fn remedy(&self) -> Option<&'static str> {
         match &self.problem {
             Problem::Http(error) => http_remedy(error, self.endpoint.starts_with("unix:")),
-            Problem::Refused { kind: Refusal::Untrusted, .. } => Some(
+            Problem::Refused { kind: RefusalKind::Untrusted, .. } => Some(
                 "the server does not trust this client: add its certificate with `incus config trust add-certificate FILE`, \
                  and check APELORA_INCUS_CLIENT_CERT",
             ),
-            Problem::Refused { kind: Refusal::Restricted, .. } => Some(
+            Problem::Refused { kind: RefusalKind::Restricted, .. } => Some(
                 "the client certificate is restricted: list the projects it needs with `incus config trust edit`, and \
                  attest what it may not see by APELORA_INCUS_SHARED_POOLS and APELORA_INCUS_HEALING_OFF",
             ),
-            Problem::Refused { kind: Refusal::NotClustered, .. } => {
+            Problem::Refused { kind: RefusalKind::NotClustered, .. } => {
                 Some("fencing needs a cluster: check that APELORA_INCUS_URL names members of one")
             }
             Problem::Redirect(_) => {
@@ -169,7 +168,7 @@ impl IncusError {
 
     /// The kind of the server's error, if it answered with one.
     #[must_use]
-    pub fn refusal(&self) -> Option<Refusal> {
+    pub fn refusal(&self) -> Option<RefusalKind> {
         match &self.problem {
             Problem::Refused { kind, .. } => Some(*kind),
             _ => None,
@@ -195,7 +194,7 @@ impl IncusError {
 
 fn http_remedy(error: &HttpError, is_unix_socket: bool) -> Option<&'static str> {
     match error {
-        HttpError::NotSent(Cause::Connect { why: io_error, .. }) if is_unix_socket => {
+        HttpError::NotSent(Cause::Connect { error: io_error, .. }) if is_unix_socket => {
             Some(match io_error.kind() {
                 ErrorKind::PermissionDenied => {
                     "add the service's user to the group incus-admin and restart the service"

@@ -15,8 +15,7 @@ pub struct LastHeartbeat {
     ///
     /// This can overstate the member's downtime, because it includes periods in which the cluster could not
     /// store any heartbeats.
-    // RENAME age
-    pub ago: Duration,
+    pub age: Duration,
 }
 
 impl LastHeartbeat {
@@ -29,7 +28,7 @@ impl LastHeartbeat {
     pub(crate) fn parse(message: &str) -> Option<Self> {
         let (ago, at) = message.trim().strip_prefix("No heartbeat for ")?.split_once('(')?;
         let at = parse_timestamp(at.strip_suffix(')')?).filter(|at| *at >= 0)?;
-        Some(Self { at, ago: parse_duration(ago.trim())? })
+        Some(Self { at, age: parse_duration(ago.trim())? })
     }
 }
 
@@ -104,7 +103,7 @@ mod tests {
     use super::*;
 
     fn parsed(message: &str) -> Option<(i64, Duration)> {
-        LastHeartbeat::parse(message).map(|last| (last.at, last.ago))
+        LastHeartbeat::parse(message).map(|last| (last.at, last.age))
     }
 
     #[test]

@@ -87,8 +87,7 @@ impl Autostart {
     ///
     /// An unknown value yields `Some(false)`.
     #[must_use]
-    // RENAME as_bool
-    pub fn setting(&self) -> Option<bool> {
+    pub fn as_bool(&self) -> Option<bool> {
         match self {
             Self::Unset => None,
             Self::Yes => Some(true),
@@ -124,9 +123,8 @@ impl InstanceConfig {
 
     /// How tightly the most restrictive device binds the instance to its server.
     #[must_use]
-    // RENAME server_binding
-    pub fn tie(&self) -> ServerBinding {
-        self.devices.iter().map(Device::tie).max().unwrap_or(ServerBinding::Free)
+    pub fn server_binding(&self) -> ServerBinding {
+        self.devices.iter().map(Device::server_binding).max().unwrap_or(ServerBinding::Free)
     }
 
     /// `limits.memory` in bytes.
@@ -294,7 +292,7 @@ mod tests {
             (Some("perhaps"), Some(false)),
             (Some("Last-State"), Some(false)),
         ] {
-            assert_eq!(Autostart::parse(value.map(str::to_owned)).setting(), setting, "{value:?}");
+            assert_eq!(Autostart::parse(value.map(str::to_owned)).as_bool(), setting, "{value:?}");
         }
     }
 
@@ -332,11 +330,11 @@ mod tests {
         assert_eq!(config(&[data]).root_pool(), None);
         assert_eq!(config(&[root, ("r2", "disk", Some("local"), Some("/"))]).root_pool(), None, "which?");
         let both = config(&[data, root]);
-        assert_eq!((both.root_pool(), both.tie()), (Some("shared"), ServerBinding::Free));
+        assert_eq!((both.root_pool(), both.server_binding()), (Some("shared"), ServerBinding::Free));
         assert_eq!(both.pools(), BTreeSet::from(["local", "shared"]));
-        assert_eq!(config(&[root, ("eth0", "nic", None, None)]).tie(), ServerBinding::Loose);
+        assert_eq!(config(&[root, ("eth0", "nic", None, None)]).server_binding(), ServerBinding::Loose);
         assert_eq!(
-            config(&[("gpu", "gpu", None, None), ("eth0", "nic", None, None), root]).tie(),
+            config(&[("gpu", "gpu", None, None), ("eth0", "nic", None, None), root]).server_binding(),
             ServerBinding::Server
         );
     }

@@ -13,7 +13,7 @@
 //! | [`Client::member_state`] | `GET /1.0/cluster/members/{name}/state` | 1 MiB |
 //! | [`Client::hardware_uuid`] | `GET /1.0/resources?target={member}` | 8 MiB |
 //! | [`Client::instances`] | `GET /1.0/instances?recursion=1&all-projects=true` | 64 MiB |
-//! | [`Client::instances_in_full`] | `GET /1.0/instances?recursion=2&all-projects=true` | 64 MiB |
+//! | [`Client::instances_with_backups`] | `GET /1.0/instances?recursion=2&all-projects=true` | 64 MiB |
 //! | [`Client::instance`] | `GET /1.0/instances/{name}?project={project}` | 1 MiB |
 //! | [`Client::pools`] | `GET /1.0/storage-pools?recursion=1` | 8 MiB |
 //! | [`Client::move_instance`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
@@ -32,7 +32,7 @@
 //!
 //! * **Connections.** A client keeps one connection alive and reopens it if the peer closed it. Concurrent
 //!   calls open additional connections. [`Client::view`] needs the same connection for two requests, so calls
-//!   that may overlap with it need their own client ([`Client::another`]).
+//!   that may overlap with it need their own client ([`Client::with_own_connection`]).
 //! * **Trust.** All members share one self-signed certificate that names a single host. It is therefore
 //!   pinned ([`apelora_http::Trust::pinned_leaf_file`]), and the peer must prove that it has the key. The
 //!   certificate does not identify a member, so [`ServerInfo::name`] is unverified. Incus uses TLS 1.3. The
@@ -45,7 +45,7 @@
 //!   must agree with it, except for `/wait`, where it is always 200.
 //! * **Unknown values are passed on as strings**, for example the status of a member, the type of an instance
 //!   or device, or the driver of a pool. The caller decides how to handle them. [`Pool::is_shared`] and
-//!   [`Device::tie`] assume the worst case.
+//!   [`Device::server_binding`] assume the worst case.
 //! * **Required and nullable fields** are listed in `tests/data/incus/README.md` section 1. If an instance's
 //!   member is down, [`Instance::config`] is `None`, never empty. An empty list may be `null`, as Go writes
 //!   it. A duplicate key is an error if this crate reads that key.
@@ -67,7 +67,7 @@ mod url;
 
 pub use client::Client;
 pub use device::{Device, ServerBinding};
-pub use error::{IncusError, NameProblem, Problem, Refusal};
+pub use error::{IncusError, NameProblem, Problem, RefusalKind};
 pub use heartbeat::LastHeartbeat;
 pub use instance::{Autostart, Instance, InstanceConfig};
 pub use member::{Member, MemberResources};

@@ -32,8 +32,7 @@ pub struct Member {
 impl Member {
     /// Whether this member is the leader of Incus' cluster database, according to the member that answered.
     #[must_use]
-    // RENAME is_database_leader
-    pub fn leads(&self) -> bool {
+    pub fn is_database_leader(&self) -> bool {
         self.roles.iter().any(|role| role == "database-leader")
     }
 

@@ -76,7 +76,7 @@ impl ApiRequest<'_> {
         self.check_names()?;
         let request = Request::new(self.method(), &self.path())
             .header(ACCEPT, HeaderValue::from_static("application/json"))
-            .answer_at_most(self.max_answer_bytes());
+            .response_limit(self.max_answer_bytes());
         let body = match self {
             Self::Move { .. } => r#"{"migration":true}"#,
             Self::Start { .. } => r#"{"action":"start","timeout":-1}"#,

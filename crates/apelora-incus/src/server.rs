@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::Member;
-use crate::error::{Problem, Refusal, invalid_answer};
+use crate::error::{Problem, RefusalKind, invalid_answer};
 use crate::strict_json::{ConfigSubset, JsonObject, nullable_list};
 
 /// The answering Incus daemon's description of itself.
@@ -76,7 +76,7 @@ impl TryFrom<RawServer> for ServerInfo {
         if raw.auth != "trusted" {
             let text =
                 "the server gave only its public answer, because it does not trust this client".to_owned();
-            return Err(Problem::Refused { kind: Refusal::Untrusted, code: 403, text });
+            return Err(Problem::Refused { kind: RefusalKind::Untrusted, code: 403, text });
         }
         let Some(JsonObject(environment)) = raw.environment else {
             return Err(invalid_answer("metadata.environment", "it is missing"));

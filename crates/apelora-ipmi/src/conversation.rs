@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use crate::cipher_suite::CipherSuite;
 use crate::error::IpmiError;
 use crate::link::{OsEntropy, Udp, UdpLink};
-use crate::report::{Reported, SendReport, SystemGuid, Traffic};
+use crate::report::{ChassisReading, SendReport, SystemGuid, Traffic};
 use crate::session_driver::SessionDriver;
 use crate::target::{Target, Timers};
 
@@ -50,7 +50,7 @@ impl Conversation {
         &mut self,
         is_mapped: impl Fn(SystemGuid) -> bool + Send,
         deadline: Instant,
-    ) -> Result<Reported, IpmiError> {
+    ) -> Result<ChassisReading, IpmiError> {
         self.driver.read(is_mapped, deadline).await
     }
 

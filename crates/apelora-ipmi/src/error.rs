@@ -156,8 +156,7 @@ pub enum IpmiError {
     },
     /// The session has no sequence numbers left, or too many requests were not answered.
     #[error("the session is no longer usable: open a new one")]
-    // RENAME SessionExhausted
-    SessionSpent,
+    SessionExhausted,
 }
 
 impl IpmiError {

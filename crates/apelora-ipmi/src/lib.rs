@@ -64,7 +64,7 @@ pub use credentials::{Credentials, CredentialsError};
 pub use error::{Diagnostics, IpmiError};
 pub use handshake_messages::{SetupMessage, SetupStatus};
 pub use report::{
-    ChassisStatus, Completion, GuidReadTime, NotSent, Power, Reported, SendReport, SystemGuid, Traffic,
+    ChassisReading, ChassisStatus, Completion, GuidReadTime, NotSent, Power, SendReport, SystemGuid, Traffic,
     Unanswered,
 };
 pub use target::{Target, Timers};

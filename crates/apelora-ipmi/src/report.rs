@@ -153,8 +153,7 @@ pub enum GuidReadTime {
 
 /// A reading of the system GUID and the power state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME ChassisReading
-pub struct Reported {
+pub struct ChassisReading {
     /// The system GUID as sent by the BMC.
     pub guid: SystemGuid,
     /// When the system GUID was read.
@@ -167,7 +166,7 @@ pub struct Reported {
     pub suite: CipherSuite,
 }
 
-impl fmt::Display for Reported {
+impl fmt::Display for ChassisReading {
     /// Formats the reading for evidence and logs.
     ///
     /// The text gives the cipher suite, the GUID and when it was read, and the chassis status with any
@@ -201,8 +200,7 @@ pub enum NotSent {
     NoEntropy,
     /// The session has no sequence numbers left, or too many requests were not answered.
     #[error("the session is no longer usable: open a new one")]
-    // RENAME SessionExhausted
-    SessionSpent,
+    SessionExhausted,
     /// The operating system refused to send the datagram.
     #[error("the operating system did not send it: {0}")]
     Socket(std::io::ErrorKind),
@@ -301,7 +299,7 @@ mod tests {
 
     #[test]
     fn a_reading_says_what_it_rests_on() {
-        let reported = Reported {
+        let reported = ChassisReading {
             guid: SystemGuid([0xab; 16]),
             guid_read_time: GuidReadTime::BeforeThePowerOff,
             power: Power::Off,
@@ -320,7 +318,7 @@ mod tests {
             (0x2e, "chassis status 2e1040: power overload and chassis interlock and power fault"),
         ] {
             let chassis = ChassisStatus::from_bytes(&[state, 0x10, 0x40]).unwrap();
-            let text = Reported { chassis, power: chassis.power(), ..reported }.to_string();
+            let text = ChassisReading { chassis, power: chassis.power(), ..reported }.to_string();
             assert!(text.ends_with(ending), "{text}");
         }
     }

@@ -14,7 +14,7 @@ use crate::handshake_driver::establish;
 use crate::lan_messages::{Reply, Request};
 use crate::link::{DatagramLink, Entropy, LinkFactory, LinkStats, random_bytes};
 use crate::report::{
-    Completion, GuidReadTime, NotSent, Power, Reported, SendReport, SystemGuid, Traffic, Unanswered,
+    ChassisReading, Completion, GuidReadTime, NotSent, Power, SendReport, SystemGuid, Traffic, Unanswered,
 };
 use crate::session::Session;
 use crate::target::{Target, Timers, backoff_delay};
@@ -90,7 +90,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         &mut self,
         is_mapped: impl Fn(SystemGuid) -> bool + Send,
         deadline: Instant,
-    ) -> Result<Reported, IpmiError> {
+    ) -> Result<ChassisReading, IpmiError> {
         self.has_fresh_reading = false;
         if self.privilege_lost {
             // If a late copy of RAKP 3 arrives, some BMCs reset the session to user level. So operator level
@@ -119,7 +119,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         };
         let power = chassis.power();
         self.has_fresh_reading = power != Power::OffWithControlFault;
-        Ok(Reported { guid, guid_read_time, power, chassis, suite: self.suite() })
+        Ok(ChassisReading { guid, guid_read_time, power, chassis, suite: self.suite() })
     }
 
     async fn read_guid(&mut self, deadline: Instant) -> Result<SystemGuid, IpmiError> {
@@ -137,7 +137,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         }
         let Ok(iv) = random_bytes(&mut self.entropy) else { return SendReport::NotSent(NotSent::NoEntropy) };
         let Ok(packet) = self.session.start_request(Request::PowerDown, iv) else {
-            return SendReport::NotSent(NotSent::SessionSpent);
+            return SendReport::NotSent(NotSent::SessionExhausted);
         };
         if Instant::now() > not_after {
             return SendReport::NotSent(NotSent::TooLate);
@@ -187,14 +187,15 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             }
             sleep_until(retry_at).await;
         }
-        Err(IpmiError::SessionSpent)
+        Err(IpmiError::SessionExhausted)
     }
 
     /// Sends a request and repeats it if there is no answer. Power-offs never use this method.
     async fn send_with_retries(&mut self, request: Request, deadline: Instant) -> Result<Reply, IpmiError> {
         self.stats.diagnostics = Diagnostics::default();
         let iv = random_bytes(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
-        let mut packet = self.session.start_request(request, iv).map_err(|_spent| IpmiError::SessionSpent)?;
+        let mut packet =
+            self.session.start_request(request, iv).map_err(|_spent| IpmiError::SessionExhausted)?;
         for attempt in 1..=self.timers.tries {
             self.stats.send(&self.link, &packet, deadline).await;
             if let Some(reply) = self.await_reply(deadline).await {
@@ -210,7 +211,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
                 let iv = random_bytes(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
                 match self.session.retransmit(iv) {
                     Ok(Some(repeated)) => packet = repeated,
-                    Ok(None) | Err(_) => return Err(IpmiError::SessionSpent),
+                    Ok(None) | Err(_) => return Err(IpmiError::SessionExhausted),
                 }
             }
         }

@@ -155,7 +155,7 @@ impl KeystoneApi {
 }
 
 fn parse_login(answer: &Answer) -> Result<Login, KeystoneError> {
-    let token = answer.headers.get(X_SUBJECT_TOKEN).and_then(|value| Token::read(value.as_bytes()).ok());
+    let token = answer.headers.get(X_SUBJECT_TOKEN).and_then(|value| Token::parse(value.as_bytes()).ok());
     let token = token.ok_or(KeystoneError::InvalidAnswer("the log-in gives no token"))?;
     // Both timestamps come from Keystone's clock, so clock skew between the hosts does not affect the
     // lifetime.

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 
 use crate::api::ExpiredTokens;
 use crate::token::TokenDigest;
-use crate::{Identity, InvalidToken, KeystoneError, Refusal, ValidatorLimits};
+use crate::{AuthError, Identity, InvalidToken, KeystoneError, ValidatorLimits};
 
 /// The cache key: the token's digest, and whether an expired token is accepted.
 pub(crate) type CacheKey = (TokenDigest, ExpiredTokens);
 
 /// The result of a validation.
-pub(crate) type ValidationOutcome = Result<Arc<Identity>, Refusal>;
+pub(crate) type ValidationOutcome = Result<Arc<Identity>, AuthError>;
 
 /// Receives the result of a running validation.
 pub(crate) type OutcomeReceiver = watch::Receiver<Option<ValidationOutcome>>;
@@ -64,7 +64,7 @@ impl TokenCache {
             return CacheLookup::Wait(receiver.clone());
         }
         if self.in_flight.len() >= self.limits.waiting {
-            return CacheLookup::Ready(Err(Refusal::from(KeystoneError::Overloaded)));
+            return CacheLookup::Ready(Err(AuthError::from(KeystoneError::Overloaded)));
         }
         let (sender, receiver) = watch::channel(None);
         self.in_flight.insert(key, receiver.clone());
@@ -83,7 +83,7 @@ impl TokenCache {
                         return Some(Ok(Arc::clone(identity)));
                     }
                     if expired_tokens == ExpiredTokens::Refused {
-                        return Some(Err(Refusal::Invalid(InvalidToken::Expired)));
+                        return Some(Err(AuthError::Invalid(InvalidToken::Expired)));
                     }
                 }
                 Some(_) => drop(self.valid.pop(&key)),
@@ -91,7 +91,7 @@ impl TokenCache {
             }
         }
         if instant < *self.unknown.get(&key)? {
-            return Some(Err(Refusal::Invalid(InvalidToken::Unknown)));
+            return Some(Err(AuthError::Invalid(InvalidToken::Unknown)));
         }
         self.unknown.pop(&key);
         None
@@ -110,7 +110,7 @@ impl TokenCache {
             Ok(identity) if !self.limits.cache.is_zero() => {
                 self.valid.put(key, (Arc::clone(identity), start + self.limits.cache));
             }
-            Err(Refusal::Invalid(InvalidToken::Unknown)) if !self.limits.refusal_cache.is_zero() => {
+            Err(AuthError::Invalid(InvalidToken::Unknown)) if !self.limits.refusal_cache.is_zero() => {
                 self.unknown.put(key, start + self.limits.refusal_cache);
             }
             _ => {}

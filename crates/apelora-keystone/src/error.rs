@@ -9,8 +9,7 @@ pub(crate) const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Why a request was not authenticated. The error never contains a token, a password or text from Keystone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-// RENAME AuthError
-pub enum Refusal {
+pub enum AuthError {
     /// The token is not valid: HTTP 401.
     #[error("{0}")]
     Invalid(InvalidToken),
@@ -36,7 +35,7 @@ pub enum Refusal {
     },
 }
 
-impl From<KeystoneError> for Refusal {
+impl From<KeystoneError> for AuthError {
     fn from(reason: KeystoneError) -> Self {
         let retry_after = match &reason {
             KeystoneError::Status { retry_after: Some(delay), .. } => *delay,
@@ -46,7 +45,7 @@ impl From<KeystoneError> for Refusal {
     }
 }
 
-impl Refusal {
+impl AuthError {
     /// A stable code for logs and metrics.
     #[must_use]
     pub fn code(&self) -> &'static str {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::Refusal;
+use crate::AuthError;
 
 /// The shortest time between two warnings with the same code.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ impl FailureLog {
     }
 
     /// Logs that Keystone could not validate a token. Quick repeats are logged at debug level only.
-    pub(crate) fn record_failure(&self, refusal: &Refusal) {
+    pub(crate) fn record_failure(&self, refusal: &AuthError) {
         let now = Instant::now();
         let mut state = self.state();
         if state.last_warning.is_some_and(|(code, at)| code == refusal.code() && now < at + WARNING_INTERVAL)
@@ -40,7 +40,7 @@ impl FailureLog {
         }
         *state = LogState { failing: true, last_warning: Some((refusal.code(), now)) };
         match refusal {
-            Refusal::OwnCredentials { .. } => tracing::error!(code = refusal.code(), "{refusal}"),
+            AuthError::OwnCredentials { .. } => tracing::error!(code = refusal.code(), "{refusal}"),
             _ => tracing::warn!(code = refusal.code(), "{refusal}"),
         }
     }

@@ -1,7 +1,7 @@
 //! Validates Keystone tokens.
 //!
 //! [`Validator::validate`] converts the token of a request to an [`Identity`] (Identity API v3), or returns a
-//! [`Refusal`]. The refusal says what failed: the token (401), Keystone (503), or this service's own account
+//! [`AuthError`]. The refusal says what failed: the token (401), Keystone (503), or this service's own account
 //! (503, and an alarm).
 //!
 //! * **Deadline.** Each validation has an absolute deadline that includes connecting, logging in, waiting and
@@ -31,7 +31,7 @@ mod validator;
 pub use access_rule::AccessRule;
 pub use apelora_http::Trust;
 pub use config::{Config, ConfigError, Credentials, ValidatorLimits};
-pub use error::{AccountError, InvalidToken, KeystoneError, Refusal};
+pub use error::{AccountError, AuthError, InvalidToken, KeystoneError};
 pub use identity::{Identity, ServiceIdentity};
 pub use token::{MAX_TOKEN_BYTES, Token};
 pub use validator::{AuthRequest, Validator};

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::{KeystoneApi, Login};
 use crate::error::DEFAULT_RETRY_AFTER;
-use crate::{AccountError, Credentials, KeystoneError, Refusal, Token};
+use crate::{AccountError, AuthError, Credentials, KeystoneError, Token};
 
 /// Minimum interval between attempts to renew the token before it expires.
 ///
@@ -49,7 +49,7 @@ impl OwnToken {
     }
 
     /// Returns a valid token. Logs in if there is none.
-    pub(crate) async fn get(&self, api: &KeystoneApi, deadline: Instant) -> Result<IssuedToken, Refusal> {
+    pub(crate) async fn get(&self, api: &KeystoneApi, deadline: Instant) -> Result<IssuedToken, AuthError> {
         if let Some(issued) = self.cached_newer_than(0) {
             return Ok(issued);
         }
@@ -65,7 +65,7 @@ impl OwnToken {
         generation: u64,
         api: &KeystoneApi,
         deadline: Instant,
-    ) -> Result<IssuedToken, Refusal> {
+    ) -> Result<IssuedToken, AuthError> {
         let _guard =
             timeout_at(deadline, self.login_lock.lock()).await.map_err(|_| KeystoneError::Deadline)?;
         if let Some(issued) = self.cached_newer_than(generation) {
@@ -74,7 +74,7 @@ impl OwnToken {
         let start = Instant::now();
         if let Some((reason, until)) = self.state().refused.filter(|&(_, until)| start < until) {
             let retry_after = (until - start).max(Duration::from_secs(1));
-            return Err(Refusal::OwnCredentials { reason, retry_after });
+            return Err(AuthError::OwnCredentials { reason, retry_after });
         }
         match api.log_in(&self.credentials, deadline).await? {
             Login::Accepted { token, lifetime } => {
@@ -95,7 +95,7 @@ impl OwnToken {
             Login::Refused(status) => {
                 let reason = AccountError::Login(status);
                 self.state().refused = Some((reason, start + self.login_pause));
-                Err(Refusal::OwnCredentials {
+                Err(AuthError::OwnCredentials {
                     reason,
                     retry_after: self.login_pause.max(DEFAULT_RETRY_AFTER),
                 })

@@ -26,8 +26,7 @@ impl Token {
     /// Returns [`InvalidToken::Missing`] if the value is empty, [`InvalidToken::TooLong`] if it exceeds
     /// [`MAX_TOKEN_BYTES`], and [`InvalidToken::Malformed`] if it contains anything but visible ASCII. Keystone
     /// is not asked about such tokens.
-    // RENAME parse
-    pub fn read(raw: &[u8]) -> Result<Self, InvalidToken> {
+    pub fn parse(raw: &[u8]) -> Result<Self, InvalidToken> {
         let trimmed = raw.trim_ascii();
         if trimmed.is_empty() {
             return Err(InvalidToken::Missing);
@@ -69,9 +68,9 @@ mod tests {
 
     #[test]
     fn blanks_around_a_token_do_not_count() {
-        let token = Token::read(b" \tgAAAAABsecret \r\n").unwrap();
-        assert!(token.digest() == Token::read(b"gAAAAABsecret").unwrap().digest());
-        assert!(token.digest() != Token::read(b"gAAAAABsecret==").unwrap().digest());
+        let token = Token::parse(b" \tgAAAAABsecret \r\n").unwrap();
+        assert!(token.digest() == Token::parse(b"gAAAAABsecret").unwrap().digest());
+        assert!(token.digest() != Token::parse(b"gAAAAABsecret==").unwrap().digest());
         assert!(token.header().is_sensitive());
     }
 
@@ -87,13 +86,13 @@ mod tests {
             ("tök".as_bytes().to_vec(), InvalidToken::Malformed),
             (vec![0xff, 0xfe], InvalidToken::Malformed),
         ] {
-            assert_eq!(Token::read(&raw).unwrap_err(), reason);
+            assert_eq!(Token::parse(&raw).unwrap_err(), reason);
         }
-        assert!(Token::read(&vec![b'a'; MAX_TOKEN_BYTES]).is_ok());
+        assert!(Token::parse(&vec![b'a'; MAX_TOKEN_BYTES]).is_ok());
     }
 
     #[test]
     fn a_token_is_not_printed() {
-        assert_eq!(format!("{:?}", Token::read(b"gAAAAABsecret").unwrap()), "Token(…)");
+        assert_eq!(format!("{:?}", Token::parse(b"gAAAAABsecret").unwrap()), "Token(…)");
     }
 }

@@ -14,7 +14,7 @@ use crate::failure_log::FailureLog;
 use crate::own_token::OwnToken;
 use crate::url::KeystoneUrl;
 use crate::{
-    AccountError, Config, ConfigError, Credentials, Identity, InvalidToken, KeystoneError, Refusal,
+    AccountError, AuthError, Config, ConfigError, Credentials, Identity, InvalidToken, KeystoneError,
     ServiceIdentity, Token, ValidatorLimits,
 };
 
@@ -100,9 +100,9 @@ impl Validator {
     /// A failure is logged. The service should start anyway, because Keystone may become available later.
     ///
     /// # Errors
-    /// Returns [`Refusal::Unavailable`] if Keystone gives no usable answer, or [`Refusal::OwnCredentials`] if
+    /// Returns [`AuthError::Unavailable`] if Keystone gives no usable answer, or [`AuthError::OwnCredentials`] if
     /// it refuses the service's account.
-    pub async fn log_in(&self) -> Result<(), Refusal> {
+    pub async fn log_in(&self) -> Result<(), AuthError> {
         let deadline = Instant::now() + self.0.limits.decision;
         let result = self.0.own_token.get(&self.0.api, deadline).await;
         result.map(drop).inspect_err(|refusal| self.0.failure_log.record_failure(refusal))
@@ -113,17 +113,17 @@ impl Validator {
     /// The result does not reveal whether the user, the password or the role is wrong.
     ///
     /// # Errors
-    /// Returns [`Refusal::Unavailable`] if Keystone gives no usable answer.
+    /// Returns [`AuthError::Unavailable`] if Keystone gives no usable answer.
     pub async fn log_in_as(
         &self,
         account: &Credentials,
         deadline: Instant,
-    ) -> Result<Option<Token>, Refusal> {
+    ) -> Result<Option<Token>, AuthError> {
         let deadline = deadline.min(Instant::now() + self.0.limits.decision);
         let _permit = timeout_at(deadline, self.0.request_slots.acquire())
             .await
             .map_err(|_| KeystoneError::Deadline)?;
-        let login = self.0.api.log_in(account, deadline).await.map_err(Refusal::from);
+        let login = self.0.api.log_in(account, deadline).await.map_err(AuthError::from);
         match login.inspect_err(|refusal| self.0.failure_log.record_failure(refusal))? {
             Login::Accepted { token, .. } => Ok(Some(token)),
             Login::Refused(_) => Ok(None),
@@ -133,11 +133,11 @@ impl Validator {
     /// Revokes a token. Other services may still accept it until their cached results expire.
     ///
     /// # Errors
-    /// Returns [`Refusal::Unavailable`] if Keystone does not confirm the revocation. The token may then still
+    /// Returns [`AuthError::Unavailable`] if Keystone does not confirm the revocation. The token may then still
     /// be valid, and this service accepts it for as long as Keystone does.
-    pub async fn revoke(&self, token: &Token, deadline: Instant) -> Result<(), Refusal> {
+    pub async fn revoke(&self, token: &Token, deadline: Instant) -> Result<(), AuthError> {
         let deadline = deadline.min(Instant::now() + self.0.limits.decision);
-        let revoked = self.0.api.revoke(token, deadline).await.map_err(Refusal::from);
+        let revoked = self.0.api.revoke(token, deadline).await.map_err(AuthError::from);
         self.0.cache().forget(token.digest());
         revoked.inspect_err(|refusal| self.0.failure_log.record_failure(refusal))
     }
@@ -148,13 +148,13 @@ impl Validator {
     /// [`ValidatorLimits::decision`].
     ///
     /// # Errors
-    /// Returns a [`Refusal`] if a token is invalid or cannot be validated.
+    /// Returns a [`AuthError`] if a token is invalid or cannot be validated.
     pub async fn validate(
         &self,
         request: &AuthRequest<'_>,
         now: OffsetDateTime,
         deadline: Instant,
-    ) -> Result<Identity, Refusal> {
+    ) -> Result<Identity, AuthError> {
         let deadline = deadline.min(Instant::now() + self.0.limits.decision);
         let service = match request.service_token {
             Some(token) => Some(self.validate_service_token(token, now, deadline).await?),
@@ -164,7 +164,7 @@ impl Validator {
         let user = self.validate_cached(request.token, expired_tokens, now, deadline).await?;
         // Skip the access rules for a forwarded request: they apply to the user's original request.
         if service.is_none() && !user.allows(&self.0.service_type, request.method, request.path) {
-            return Err(Refusal::Invalid(InvalidToken::AccessRules));
+            return Err(AuthError::Invalid(InvalidToken::AccessRules));
         }
         Ok(Identity { service, ..Identity::clone(&user) })
     }
@@ -175,16 +175,16 @@ impl Validator {
         token: &Token,
         now: OffsetDateTime,
         deadline: Instant,
-    ) -> Result<ServiceIdentity, Refusal> {
+    ) -> Result<ServiceIdentity, AuthError> {
         let identity =
             self.validate_cached(token, ExpiredTokens::Refused, now, deadline).await.map_err(|refusal| {
                 match refusal {
-                    Refusal::Invalid(_) => Refusal::Invalid(InvalidToken::ServiceToken),
+                    AuthError::Invalid(_) => AuthError::Invalid(InvalidToken::ServiceToken),
                     other => other,
                 }
             })?;
         if !identity.roles.iter().any(|role| self.0.service_token_roles.contains(role)) {
-            return Err(Refusal::Invalid(InvalidToken::ServiceRole));
+            return Err(AuthError::Invalid(InvalidToken::ServiceRole));
         }
         Ok(ServiceIdentity::from(&*identity))
     }
@@ -202,7 +202,7 @@ impl Validator {
             let lookup = self.0.cache().lookup(key, now);
             let (mut receiver, joined) = match lookup {
                 CacheLookup::Ready(outcome) => {
-                    if let Err(refusal @ Refusal::Unavailable { .. }) = &outcome {
+                    if let Err(refusal @ AuthError::Unavailable { .. }) = &outcome {
                         self.0.failure_log.record_failure(refusal);
                     }
                     return outcome;
@@ -215,7 +215,7 @@ impl Validator {
                     (receiver, false)
                 }
             };
-            let timed_out = Refusal::from(KeystoneError::Deadline);
+            let timed_out = AuthError::from(KeystoneError::Deadline);
             let outcome = match timeout_at(deadline, receiver.wait_for(Option::is_some)).await {
                 Ok(Ok(outcome)) => outcome.clone(),
                 Ok(Err(_)) => None,
@@ -225,7 +225,7 @@ impl Validator {
                 // We joined a validation that hit its own, earlier deadline. Retry, as ours has not passed.
                 Some(Err(refusal)) if joined && refusal == timed_out && Instant::now() < deadline => {}
                 Some(outcome) => return outcome,
-                None => return Err(Refusal::from(KeystoneError::Cancelled)),
+                None => return Err(AuthError::from(KeystoneError::Cancelled)),
             }
         }
     }
@@ -242,7 +242,7 @@ impl ValidatorState {
         token: &Token,
         expired_tokens: ExpiredTokens,
         deadline: Instant,
-    ) -> Result<Identity, Refusal> {
+    ) -> Result<Identity, AuthError> {
         let _permit =
             timeout_at(deadline, self.request_slots.acquire()).await.map_err(|_| KeystoneError::Deadline)?;
         let own = self.own_token.get(&self.api, deadline).await?;
@@ -253,10 +253,10 @@ impl ValidatorState {
             let own = self.own_token.newer_than(own.generation, &self.api, deadline).await?;
             verdict = self.api.validate(&own.token, token, expired_tokens, deadline).await?;
         }
-        let account_error = |reason| Refusal::OwnCredentials { reason, retry_after: DEFAULT_RETRY_AFTER };
+        let account_error = |reason| AuthError::OwnCredentials { reason, retry_after: DEFAULT_RETRY_AFTER };
         match verdict {
             TokenVerdict::Valid(identity) => Ok(*identity),
-            TokenVerdict::Unknown => Err(Refusal::Invalid(InvalidToken::Unknown)),
+            TokenVerdict::Unknown => Err(AuthError::Invalid(InvalidToken::Unknown)),
             TokenVerdict::OwnTokenRefused => Err(account_error(AccountError::TokenRefused)),
             TokenVerdict::OwnTokenForbidden => Err(account_error(AccountError::Forbidden)),
         }
@@ -289,7 +289,7 @@ impl Validation {
         let result =
             self.inner.query_keystone(&token, expired_tokens, self.start + self.inner.limits.decision).await;
         match &result {
-            Ok(_) | Err(Refusal::Invalid(_)) => self.inner.failure_log.record_success(),
+            Ok(_) | Err(AuthError::Invalid(_)) => self.inner.failure_log.record_success(),
             Err(refusal) => self.inner.failure_log.record_failure(refusal),
         }
         let expired = |identity: &Identity| {
@@ -300,7 +300,7 @@ impl Validation {
                 tracing::warn!(
                     "Keystone accepts a token that has expired by this host's clock: compare the clocks"
                 );
-                Err(Refusal::Invalid(InvalidToken::Expired))
+                Err(AuthError::Invalid(InvalidToken::Expired))
             }
             other => other.map(Arc::new),
         };
@@ -315,7 +315,7 @@ impl Drop for Validation {
         // The runtime stopped or the task panicked. Unregister the validation, so that the next request for
         // this token starts a new one. Waiting callers see the channel close.
         if self.sender.borrow().is_none() {
-            let cancelled = Err(Refusal::from(KeystoneError::Cancelled));
+            let cancelled = Err(AuthError::from(KeystoneError::Cancelled));
             self.inner.cache().complete(self.key, &cancelled, self.start);
         }
     }

@@ -138,7 +138,7 @@ fn stop_machine(machine: &Rc<Machine>) {
         match hook_task.await {
             Ok(Ok(status)) if status.success() => {
                 sleep(machine.delay.get()).await;
-                machine.switch.off(Instant::now(), Duration::ZERO);
+                machine.switch.power_off(Instant::now(), Duration::ZERO);
             }
             failed => eprintln!("bmcs: {} stays on: its hook failed: {failed:?}", machine.name),
         }
@@ -157,7 +157,7 @@ fn run_command(
             let bmc = site.bmc(name)?;
             let power = if machine.switch.is_on(Instant::now()) { "on" } else { "off" };
             let pending = if machine.pending.get() > 0 { ",ending" } else { "" };
-            Ok(format!("{name}={power}{pending},asked:{},off:{}", bmc.power_offs_asked(), bmc.power_offs()))
+            Ok(format!("{name}={power}{pending},asked:{},off:{}", bmc.power_off_requests(), bmc.power_offs()))
         };
         let all = machines.iter().map(|(name, machine)| member_status(name, machine));
         return Ok(all.collect::<Result<Vec<_>, _>>()?.join(" "));
@@ -171,14 +171,14 @@ fn run_command(
         ("on", None) if machine.pending.get() > 0 => return Err(format!("{member} is being ended").into()),
         ("on", None) => {
             machine.switch.set_mains(Instant::now(), true);
-            machine.switch.on(Instant::now());
+            machine.switch.power_on(Instant::now());
         }
         ("lose", None) => stop_machine(machine),
         ("delay", Some(seconds)) => machine.delay.set(Duration::try_from_secs_f64(seconds.parse()?)?),
-        ("trouble", Some("unreachable")) => bmc.set_trouble(Some(&BmcFault::Unreachable)),
-        ("trouble", Some("rejects")) => bmc.set_trouble(Some(&BmcFault::Rejects)),
-        ("trouble", Some("ignores")) => bmc.set_trouble(Some(&BmcFault::Ignores)),
-        ("trouble", Some("none")) => bmc.set_trouble(None),
+        ("trouble", Some("unreachable")) => bmc.set_fault(Some(&BmcFault::Unreachable)),
+        ("trouble", Some("rejects")) => bmc.set_fault(Some(&BmcFault::Rejects)),
+        ("trouble", Some("ignores")) => bmc.set_fault(Some(&BmcFault::Ignores)),
+        ("trouble", Some("none")) => bmc.set_fault(None),
         _ => return Err(format!("unknown: {line}").into()),
     }
     Ok(format!("done {line}"))

@@ -84,8 +84,8 @@ fn run_command(site: &Site, members: &[String], line: &str) -> Result<String, Bo
         ["truth"] => {
             let (mut runs, mut requests) = (BTreeMap::new(), BTreeMap::new());
             for member in members {
-                runs.insert(member, cluster.running(PROJECT, member));
-                requests.insert(member, site.bmc(member)?.power_offs_asked());
+                runs.insert(member, cluster.running_on(PROJECT, member));
+                requests.insert(member, site.bmc(member)?.power_off_requests());
             }
             return Ok(
                 json!({"runs": runs, "asked": requests, "twice": cluster.ran_twice().len()}).to_string()

@@ -69,33 +69,28 @@ impl Keystone {
     }
 
     /// Registers a token, and the response body returned when it is validated.
-    // RENAME add_token
-    pub fn know(&self, token: &str, body: Value) {
+    pub fn add_token(&self, token: &str, body: Value) {
         self.state().tokens.insert(token.to_owned(), (body, false));
     }
 
     /// Registers a user. Logging in with `auth` returns `token`, and validating the token returns `body`.
-    // RENAME add_user
-    pub fn admit(&self, auth: Value, token: &str, body: Value) {
+    pub fn add_user(&self, auth: Value, token: &str, body: Value) {
         self.state().users.push((auth, token.to_owned()));
-        self.know(token, body);
+        self.add_token(token, body);
     }
 
     /// Registers an expired token. Validation finds the token only if the request allows expired tokens.
-    // RENAME add_expired_token
-    pub fn know_expired(&self, token: &str, body: Value) {
+    pub fn add_expired_token(&self, token: &str, body: Value) {
         self.state().tokens.insert(token.to_owned(), (body, true));
     }
 
     /// Removes a token, as if it was revoked.
-    // RENAME revoke_token
-    pub fn forget(&self, token: &str) {
+    pub fn revoke_token(&self, token: &str) {
         self.state().tokens.remove(token);
     }
 
     /// Revokes all tokens of the service account.
-    // RENAME revoke_service_tokens
-    pub fn forget_own(&self) {
+    pub fn revoke_service_tokens(&self) {
         self.state().service_tokens.clear();
     }
 
@@ -105,16 +100,14 @@ impl Keystone {
     }
 
     /// Sets the issue and expiry times of the service account's new tokens.
-    // RENAME set_token_lifetime
-    pub fn set_life(&self, issued_at: &str, expires_at: &str) {
+    pub fn set_token_lifetime(&self, issued_at: &str, expires_at: &str) {
         let mut state = self.state();
         state.issued_at = issued_at.to_owned();
         state.expires_at = expires_at.to_owned();
     }
 
     /// Overrides the reply to all requests of the kind `call`. `None` removes the override.
-    // RENAME override_reply
-    pub fn set_instead(&self, call: KeystoneCall, reply: Option<HttpReply>) {
+    pub fn override_reply(&self, call: KeystoneCall, reply: Option<HttpReply>) {
         let overrides = &mut self.state().overrides;
         match reply {
             Some(reply) => drop(overrides.insert(call, reply)),
@@ -148,7 +141,7 @@ impl Handler for Keystone {
             ("DELETE", "/v3/auth/tokens") => KeystoneCall::Revoke,
             _ => {
                 let page = "<!doctype html>\n<title>404 Not Found</title>\n";
-                return HttpReply::Whole(FullResponse::text(404, "text/html; charset=utf-8", page));
+                return HttpReply::Full(FullResponse::text(404, "text/html; charset=utf-8", page));
             }
         };
         let mut state = self.state();
@@ -156,7 +149,7 @@ impl Handler for Keystone {
         if let Some(reply) = state.overrides.get(&call) {
             return reply.clone();
         }
-        HttpReply::Whole(match call {
+        HttpReply::Full(match call {
             KeystoneCall::LogIn => state.log_in(&request.body),
             KeystoneCall::Validate => state.validate(request, query),
             KeystoneCall::Revoke => state.revoke(request),

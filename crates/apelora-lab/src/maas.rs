@@ -32,8 +32,7 @@ pub const USER: &str = "apelora";
 #[derive(Debug, Clone)]
 pub enum MaasFault {
     /// Accepts no connections, and closes existing ones without an answer.
-    // RENAME Unreachable
-    Gone,
+    Unreachable,
     /// Takes the given time to query a BMC's power state.
     Slow(Duration),
     /// Always reports the given power state (`on`, `off`, `unknown` or `error`), regardless of the actual
@@ -45,8 +44,7 @@ pub enum MaasFault {
     /// delay.
     Early(Duration),
     /// MAAS cannot reach the BMCs. Every request that needs a BMC fails with the given status and message.
-    // RENAME BmcUnreachable
-    Cut(u16, String),
+    BmcUnreachable(u16, String),
     /// Refuses power-offs with the given status and text.
     Refuses(u16, String),
     /// Refuses power-offs of machines that are off.
@@ -62,8 +60,7 @@ pub enum MaasFault {
     /// Always returns its first machine, regardless of which one was requested.
     Neighbour,
     /// Sends the given reply to every request.
-    // RENAME FixedReply
-    Instead(HttpReply),
+    FixedReply(HttpReply),
 }
 
 struct MaasMachine {
@@ -102,8 +99,7 @@ impl Maas {
     }
 
     /// Adds a machine with the system id `system`, the hardware UUID `uuid` and a power switch.
-    // RENAME add_machine
-    pub fn add(&self, system: &str, uuid: &str, switch: Arc<Switch>) {
+    pub fn add_machine(&self, system: &str, uuid: &str, switch: Arc<Switch>) {
         let mut recorded: Value = serde_json::from_str(MACHINE_TEMPLATE).unwrap_or_default();
         let record = recorded["body"].take();
         self.lock().machines.insert(system.to_owned(), MaasMachine { record, switch });
@@ -114,13 +110,12 @@ impl Maas {
             ("status", json!(6)),
             ("status_name", json!("Deployed")),
         ] {
-            self.set(system, field, value);
+            self.set_field(system, field, value);
         }
     }
 
     /// Changes a field of a machine, such as `locked`. Ignores an unknown machine.
-    // RENAME set_field
-    pub fn set(&self, system: &str, field: &str, value: Value) {
+    pub fn set_field(&self, system: &str, field: &str, value: Value) {
         if let Some(machine) = self.lock().machines.get_mut(system) {
             machine.record[field] = value;
         }
@@ -150,8 +145,7 @@ impl Maas {
 
     /// The number of received power-offs.
     #[must_use]
-    // RENAME power_off_requests
-    pub fn power_offs_asked(&self) -> u32 {
+    pub fn power_off_requests(&self) -> u32 {
         self.lock().power_off_requests
     }
 
@@ -236,13 +230,13 @@ impl Maas {
         match &fault {
             Some(MaasFault::Says(reported)) => power = reported,
             Some(MaasFault::SaysUntil(reported, until)) if now < *until => power = reported,
-            Some(MaasFault::Cut(status, message)) => return text(*status, message),
+            Some(MaasFault::BmcUnreachable(status, message)) => return text(*status, message),
             _ => {}
         }
         machine.record["power_state"] = power.into();
         let answer = HttpReply::json(200, &json!({ "state": power }));
         match fault {
-            Some(MaasFault::Slow(time)) => HttpReply::Later(time, Box::new(answer)),
+            Some(MaasFault::Slow(time)) => HttpReply::Delayed(time, Box::new(answer)),
             _ => answer,
         }
     }
@@ -257,7 +251,7 @@ impl Maas {
         }
         let is_on = machine.switch.is_on(now);
         match &fault {
-            Some(MaasFault::Cut(status, message) | MaasFault::Refuses(status, message)) => {
+            Some(MaasFault::BmcUnreachable(status, message) | MaasFault::Refuses(status, message)) => {
                 return text(*status, message);
             }
             Some(MaasFault::RefusesWhenOff) if !is_on => return text(500, "exit status 1"),
@@ -273,12 +267,12 @@ impl Maas {
         }
         let extra_delay =
             if let Some(MaasFault::Early(extra_delay)) = fault { extra_delay } else { Duration::ZERO };
-        machine.switch.off(now, delay + extra_delay);
+        machine.switch.power_off(now, delay + extra_delay);
         state.power_offs += 1;
         match fault {
             Some(MaasFault::LosesAnswer) => HttpReply::Drop,
-            Some(MaasFault::Hangs) => HttpReply::Later(Duration::from_secs(900), Box::new(HttpReply::Drop)),
-            _ if is_on && !delay.is_zero() => HttpReply::Later(delay, Box::new(answer)),
+            Some(MaasFault::Hangs) => HttpReply::Delayed(Duration::from_secs(900), Box::new(HttpReply::Drop)),
+            _ if is_on && !delay.is_zero() => HttpReply::Delayed(delay, Box::new(answer)),
             _ => answer,
         }
     }
@@ -286,7 +280,7 @@ impl Maas {
     fn reply(&self, request: &ReceivedRequest) -> HttpReply {
         let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
         let mut state = self.lock();
-        if let Some(MaasFault::Instead(reply)) = &state.fault {
+        if let Some(MaasFault::FixedReply(reply)) = &state.fault {
             return reply.clone();
         }
         let Some(resource) = path.strip_prefix("/MAAS/api/2.0/") else { return text(404, "Not Found") };
@@ -330,14 +324,14 @@ impl Maas {
 const NO_MACHINE: &str = "No Machine matches the given query.";
 
 fn text(status: u16, text: &str) -> HttpReply {
-    HttpReply::Whole(FullResponse::text(status, "text/plain; charset=utf-8", text))
+    HttpReply::Full(FullResponse::text(status, "text/plain; charset=utf-8", text))
 }
 
 /// Adds the header `Date` to an answer.
 fn with_date(reply: HttpReply, date: &str) -> HttpReply {
     match reply {
-        HttpReply::Whole(response) => HttpReply::Whole(response.with_header("Date", date)),
-        HttpReply::Later(time, reply) => HttpReply::Later(time, Box::new(with_date(*reply, date))),
+        HttpReply::Full(response) => HttpReply::Full(response.with_header("Date", date)),
+        HttpReply::Delayed(time, reply) => HttpReply::Delayed(time, Box::new(with_date(*reply, date))),
         other => other,
     }
 }
@@ -355,6 +349,6 @@ impl Handler for Maas {
 
     fn accepts(&self) -> bool {
         let state = self.lock();
-        !state.unpowered && !matches!(state.fault, Some(MaasFault::Gone))
+        !state.unpowered && !matches!(state.fault, Some(MaasFault::Unreachable))
     }
 }

@@ -65,8 +65,7 @@ impl Switch {
     }
 
     /// Switches the machine off after the delay `delay`. Does nothing if the machine is already off.
-    // RENAME power_off
-    pub fn off(&self, now: Instant, delay: Duration) {
+    pub fn power_off(&self, now: Instant, delay: Duration) {
         let mut state = self.lock_at(now);
         if delay.is_zero() {
             state.set(now, false);
@@ -76,8 +75,7 @@ impl Switch {
     }
 
     /// Switches the machine on. Does nothing without mains power.
-    // RENAME power_on
-    pub fn on(&self, now: Instant) {
+    pub fn power_on(&self, now: Instant) {
         let mut state = self.lock_at(now);
         if state.has_mains {
             state.set(now, true);
@@ -103,8 +101,7 @@ impl Switch {
     /// Sets the delay after which the machine powers on automatically, or `None` for never.
     ///
     /// It applies after each power-off and after the return of mains power.
-    // RENAME set_restore_delay
-    pub fn set_restore(&self, delay: Option<Duration>) {
+    pub fn set_restore_delay(&self, delay: Option<Duration>) {
         let mut state = self.lock();
         state.restore_delay = delay;
         if delay.is_none() {
@@ -146,11 +143,11 @@ mod tests {
     fn power_comes_back_by_itself_only_if_it_is_set_to_and_mains_are_there() {
         let (switch, start) = (Switch::new(true), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        switch.off(at(0), Duration::ZERO);
+        switch.power_off(at(0), Duration::ZERO);
         assert!(!switch.is_on(at(100)));
-        switch.on(at(100));
-        switch.set_restore(Some(Duration::from_secs(5)));
-        switch.off(at(110), Duration::from_secs(10));
+        switch.power_on(at(100));
+        switch.set_restore_delay(Some(Duration::from_secs(5)));
+        switch.power_off(at(110), Duration::from_secs(10));
         assert!(switch.is_on(at(119)) && !switch.stays_on(at(119)));
         assert!(!switch.is_on(at(124)) && switch.is_on(at(125)));
         switch.set_mains(at(130), false);

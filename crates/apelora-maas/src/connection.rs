@@ -71,7 +71,7 @@ impl MaasConnection {
         deadline: Instant,
     ) -> Result<Answer, MaasError> {
         let build =
-            || self.signer.request(Method::Get, path).map(|request| request.answer_at_most(body_limit));
+            || self.signer.request(Method::Get, path).map(|request| request.response_limit(body_limit));
         let answer = self.http.send(build, deadline).await?;
         match answer.status {
             200 => Ok(answer),

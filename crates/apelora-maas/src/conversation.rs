@@ -84,7 +84,7 @@ impl Conversation {
     /// function never changes the power state.
     pub async fn open(target: &Target, key: &SecretString, deadline: Instant) -> Result<Self, MaasError> {
         let key = ApiKey::new(key)?;
-        let trust = target.ca_file.clone().map_or(Trust::SystemRoots, Trust::OnlyFile);
+        let trust = target.ca_file.clone().map_or(Trust::SystemRoots, Trust::CaFile);
         let endpoint = target.endpoint.clone();
         let peer = Peer { dial: Arc::new(Network), endpoint, trust, identity: None, limits: LIMITS };
         let mut connection = MaasConnection::new(peer, key);

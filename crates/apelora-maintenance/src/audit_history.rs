@@ -50,8 +50,7 @@ impl HistoryEvent {
 
 /// The action in the audit row of a maintenance change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-// RENAME MaintenanceAction
-pub enum AuditAction {
+pub enum MaintenanceAction {
     /// An entry was created.
     Asserted,
     /// An entry's reason or extra changed.
@@ -64,7 +63,7 @@ pub enum AuditAction {
     NodeDeleted,
 }
 
-impl AuditAction {
+impl MaintenanceAction {
     /// The value of `apelora_audit.action`.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -85,7 +84,7 @@ pub struct AuditEvent {
     /// The time of the change, in UTC and whole seconds.
     pub at: PrimitiveDateTime,
     /// What happened.
-    pub action: AuditAction,
+    pub action: MaintenanceAction,
     /// Who did it.
     pub actor: Authority,
     /// The node's uuid.
@@ -117,14 +116,14 @@ impl<'a> Recorder<'a> {
     pub(crate) fn asserted(&mut self, actor: &Authority, entry: &Entry) {
         self.history(actor, entry, "Maintenance asserted");
         let summary = format!("{} asserted on node {}", describe(entry), self.node_label());
-        self.audit(actor, AuditAction::Asserted, summary, json!({"entry": entry_json(entry)}));
+        self.audit(actor, MaintenanceAction::Asserted, summary, json!({"entry": entry_json(entry)}));
     }
 
     pub(crate) fn amended(&mut self, actor: &Authority, before: &Entry, after: &Entry) {
         self.history(actor, after, "Maintenance reason changed");
         let summary = format!("{} amended on node {}", describe(after), self.node_label());
         let evidence = json!({"entry": entry_json(after), "before": entry_json(before)});
-        self.audit(actor, AuditAction::Amended, summary, evidence);
+        self.audit(actor, MaintenanceAction::Amended, summary, evidence);
     }
 
     pub(crate) fn released(&mut self, actor: &Authority, entry: &Entry, note: Option<&str>) {
@@ -137,7 +136,7 @@ impl<'a> Recorder<'a> {
             evidence["note"] = note.into();
         }
         self.history(actor, entry, &headline);
-        self.audit(actor, AuditAction::Released, summary, evidence);
+        self.audit(actor, MaintenanceAction::Released, summary, evidence);
     }
 
     /// Adds one audit row for the whole reconciliation. The node history, in contrast, gets one event per
@@ -161,7 +160,7 @@ impl<'a> Recorder<'a> {
             "entries_before": before.iter().map(entry_json).collect::<Vec<_>>(),
             "entries_after": after.iter().map(entry_json).collect::<Vec<_>>(),
         });
-        self.audit(actor, AuditAction::Reconciled, summary, evidence);
+        self.audit(actor, MaintenanceAction::Reconciled, summary, evidence);
     }
 
     pub(crate) fn node_deleted(&mut self, actor: &Authority, entries: &[Entry]) {
@@ -172,7 +171,7 @@ impl<'a> Recorder<'a> {
             "lessee": self.node.lessee,
             "entries": entries.iter().map(entry_json).collect::<Vec<_>>(),
         });
-        self.audit(actor, AuditAction::NodeDeleted, summary, evidence);
+        self.audit(actor, MaintenanceAction::NodeDeleted, summary, evidence);
     }
 
     /// Adds a history row that ends with the entry's reason.
@@ -210,7 +209,7 @@ impl<'a> Recorder<'a> {
         });
     }
 
-    fn audit(&mut self, actor: &Authority, action: AuditAction, summary: String, evidence: Value) {
+    fn audit(&mut self, actor: &Authority, action: MaintenanceAction, summary: String, evidence: Value) {
         let uuid = self.next_id();
         self.audit.push(AuditEvent {
             uuid,
@@ -247,7 +246,7 @@ fn entry_json(entry: &Entry) -> Value {
         "scope": entry.scope.as_str(),
         "asserted_by": entry.asserted_by,
         "asserted_by_project": entry.asserted_by_project,
-        "asserted_at": crate::json::iso(entry.asserted_at),
+        "asserted_at": crate::json::format_iso(entry.asserted_at),
         "extra": entry.extra.as_deref().map(|text| {
             serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
         }),

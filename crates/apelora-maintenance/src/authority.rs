@@ -39,8 +39,7 @@ impl Authority {
     /// # Errors
     /// Fails if the entry's scope outranks the caller's. An owner or lessee is also refused if another
     /// project asserted the entry with the same scope.
-    // RENAME check_floor
-    pub fn floor(&self, entry: &Entry) -> Result<(), FloorRefusal> {
+    pub fn check_floor(&self, entry: &Entry) -> Result<(), FloorRefusal> {
         if entry.is_reserved() {
             return Ok(());
         }

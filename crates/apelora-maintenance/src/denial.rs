@@ -29,8 +29,7 @@ pub enum Denial {
         existing: Box<Entry>,
     },
     /// The caller is neither an operator nor in the owner's or lessee's project (403).
-    // RENAME NoAuthority
-    NoStanding,
+    NoAuthority,
     /// The caller may not release the listed entries (403). The list is never empty and has the same order as
     /// the node's entries.
     Blocked(Vec<Blocker>),
@@ -46,8 +45,7 @@ pub enum TextProblem {
     /// The value contains U+0000, which some databases cannot store.
     Nul,
     /// The value is not a valid timestamp.
-    // RENAME InvalidTime
-    NoTime,
+    InvalidTime,
 }
 
 /// An entry that the caller tried to release but is not allowed to.
@@ -119,7 +117,7 @@ impl fmt::Display for Blocker {
                 "): {user} keeps the server on with this lock, set at {}, and may be working on it. Ask {user} to release \
                  it. If you know that nobody works there, release this entry alone with a note that says how you know: \
                  `apelora node maintenance remove NODE {uuid} --note TEXT`, or the query parameter `note` of its DELETE",
-                crate::json::iso(*since),
+                crate::json::format_iso(*since),
             ),
         }
     }
@@ -147,7 +145,7 @@ impl fmt::Display for Denial {
             Self::BadText { field, problem: TextProblem::Nul } => {
                 write!(f, "The maintenance {field} must not contain the character U+0000. Remove it")
             }
-            Self::BadText { field, problem: TextProblem::NoTime } => write!(
+            Self::BadText { field, problem: TextProblem::InvalidTime } => write!(
                 f,
                 "The maintenance {field} must be a time in ISO 8601, such as 2026-11-30T16:00:00Z: when the work should be over"
             ),
@@ -158,7 +156,7 @@ impl fmt::Display for Denial {
                     existing.entry_type,
                     existing.scope,
                     existing.uuid,
-                    crate::json::iso(existing.asserted_at),
+                    crate::json::format_iso(existing.asserted_at),
                 )?;
                 if !existing.asserted_by.is_empty() {
                     write!(f, " by {}", existing.asserted_by)?;
@@ -168,7 +166,7 @@ impl fmt::Display for Denial {
                 }
                 Ok(())
             }
-            Self::NoStanding => f.write_str(
+            Self::NoAuthority => f.write_str(
                 "Cannot add a maintenance entry: your project is neither the owner nor the lessee of the node",
             ),
             Self::Blocked(blockers) => {

@@ -60,9 +60,8 @@ impl Entry {
     }
 
     /// The planned end of the work that a power lock protects (`extra.until`), in UTC.
-    // RENAME planned_end
-    pub fn until(&self) -> Option<PrimitiveDateTime> {
-        json::read_iso(&self.extra_text("until")?)
+    pub fn planned_end(&self) -> Option<PrimitiveDateTime> {
+        json::parse_iso(&self.extra_text("until")?)
     }
 
     /// Whether the cluster member was evacuated for this maintenance (`extra.evacuated`).

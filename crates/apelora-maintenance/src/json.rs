@@ -94,8 +94,7 @@ impl Formatter for PythonFormatter {
 }
 
 /// Formats a UTC time like the Bare Metal API. Microseconds are omitted if they are zero.
-// RENAME format_iso
-pub fn iso(at: PrimitiveDateTime) -> String {
+pub fn format_iso(at: PrimitiveDateTime) -> String {
     let text = if at.microsecond() == 0 {
         at.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]+00:00"))
     } else {
@@ -110,8 +109,7 @@ pub fn iso(at: PrimitiveDateTime) -> String {
 /// that day.
 ///
 /// Returns `None` for invalid texts and for years outside 1 to 9999, which databases cannot store.
-// RENAME parse_iso
-pub fn read_iso(text: &str) -> Option<PrimitiveDateTime> {
+pub fn parse_iso(text: &str) -> Option<PrimitiveDateTime> {
     let text = text.trim();
     let parsed = match OffsetDateTime::parse(text, &Iso8601::DEFAULT) {
         // Late on 9999-12-31, a negative offset gives a UTC time in the year 10000, which is out of range.
@@ -168,7 +166,7 @@ mod tests {
 
     #[test]
     fn times() {
-        assert_eq!(iso(datetime!(2026-11-29 23:49:18.299588)), "2026-11-29T23:49:18.299588+00:00");
-        assert_eq!(iso(datetime!(2026-11-29 23:49:18)), "2026-11-29T23:49:18+00:00");
+        assert_eq!(format_iso(datetime!(2026-11-29 23:49:18.299588)), "2026-11-29T23:49:18.299588+00:00");
+        assert_eq!(format_iso(datetime!(2026-11-29 23:49:18)), "2026-11-29T23:49:18+00:00");
     }
 }

@@ -21,14 +21,14 @@ mod reason;
 pub mod registry;
 mod scope;
 
-pub use audit_history::{AuditAction, AuditEvent, HistoryEvent};
+pub use audit_history::{AuditEvent, HistoryEvent, MaintenanceAction};
 pub use authority::{Authority, FloorRefusal};
 pub use denial::{Blocker, BlockerReason, Denial, TextProblem};
 pub use entry::{EXTRA_MAX_BYTES, Entry, LEGACY_REASON_MAX_CHARS, NOTE_MAX_BYTES, REASON_MAX_BYTES};
 pub use node::{LockedNode, NodeFacts, Stamp};
 pub use operation::{FaultKind, Operation};
 pub use plan::{Amendment, Outcome, Plan, plan};
-pub use reason::synthesise;
+pub use reason::combined_reason;
 pub use scope::{Scope, UnknownScope};
 
 /// The user name in `asserted_by` for entries that Apelora creates itself, such as faults. No http_basic user

@@ -6,9 +6,9 @@ use uuid::Uuid;
 use crate::audit_history::Recorder;
 use crate::registry::{self, FAULT, LEGACY};
 use crate::{
-    AuditAction, AuditEvent, Authority, Blocker, BlockerReason, Denial, EXTRA_MAX_BYTES, Entry, FaultKind,
-    HistoryEvent, LEGACY_REASON_MAX_CHARS, LockedNode, MIGRATION, NOTE_MAX_BYTES, Operation,
-    REASON_MAX_BYTES, Scope, Stamp, TextProblem, json, synthesise,
+    AuditEvent, Authority, Blocker, BlockerReason, Denial, EXTRA_MAX_BYTES, Entry, FaultKind, HistoryEvent,
+    LEGACY_REASON_MAX_CHARS, LockedNode, MIGRATION, MaintenanceAction, NOTE_MAX_BYTES, Operation,
+    REASON_MAX_BYTES, Scope, Stamp, TextProblem, combined_reason, json,
 };
 
 /// Everything that an accepted change writes. Only [`plan`] creates one.
@@ -54,20 +54,17 @@ pub enum Outcome {
 
 impl Plan {
     /// The entries to insert. The store must apply the deletions first.
-    // RENAME insertions
-    pub fn insert(&self) -> &[Entry] {
+    pub fn insertions(&self) -> &[Entry] {
         &self.insert
     }
 
     /// Rows to update.
-    // RENAME amendments
-    pub fn amend(&self) -> &[Amendment] {
+    pub fn amendments(&self) -> &[Amendment] {
         &self.amend
     }
 
     /// Rows to delete.
-    // RENAME deletions
-    pub fn delete(&self) -> &[Uuid] {
+    pub fn deletions(&self) -> &[Uuid] {
         &self.delete
     }
 
@@ -107,9 +104,11 @@ impl Plan {
     }
 
     /// What the reconciliation repaired, in one sentence. Returns `None` if flag and entries agreed.
-    // RENAME repair_summary
-    pub fn repair(&self) -> Option<&str> {
-        self.audit.iter().find(|event| event.action == AuditAction::Reconciled).map(|e| e.summary.as_str())
+    pub fn repair_summary(&self) -> Option<&str> {
+        self.audit
+            .iter()
+            .find(|event| event.action == MaintenanceAction::Reconciled)
+            .map(|e| e.summary.as_str())
     }
 
     /// Removes the history and audit rows from the plan. This avoids flooding those tables when another
@@ -124,7 +123,7 @@ impl Plan {
     /// Notes in the plan's audit row how many earlier reconciliations (`repairs`) were not audited.
     #[must_use]
     pub fn with_unrecorded_count(mut self, repairs: u32) -> Self {
-        let event = self.audit.iter_mut().find(|event| event.action == AuditAction::Reconciled);
+        let event = self.audit.iter_mut().find(|event| event.action == MaintenanceAction::Reconciled);
         if let Some(event) = event.filter(|_| repairs > 0) {
             event.summary.push_str(&format!("; {repairs} earlier repairs like this one were not recorded"));
             event.evidence["repairs_without_row"] = repairs.into();
@@ -133,8 +132,7 @@ impl Plan {
     }
 
     /// Whether the plan changes the entries, the flag, the reason or the fault.
-    // RENAME modifies
-    pub fn changes(&self, locked: &LockedNode) -> bool {
+    pub fn modifies(&self, locked: &LockedNode) -> bool {
         self.flag() != locked.node.maintenance
             || self.reason != locked.node.maintenance_reason
             || self.fault != locked.node.fault
@@ -244,7 +242,7 @@ impl<'a> Draft<'a> {
             }
         } else {
             let reason = node.maintenance_reason.as_deref().map(truncate_legacy_reason);
-            let is_new_reason = node.maintenance_reason != synthesise(&self.locked.entries);
+            let is_new_reason = node.maintenance_reason != combined_reason(&self.locked.entries);
             let old_kind = self.entries.iter().find(|e| e.has_type(FAULT)).map(|e| e.extra_text("fault"));
             match self.fault.clone() {
                 Some(kind) if old_kind != Some(Some(kind.clone())) => {
@@ -343,7 +341,7 @@ impl<'a> Draft<'a> {
         if registry::locks_power(entry_type) {
             check_until(extra)?;
         }
-        let scope = self.actor.scope.ok_or(Denial::NoStanding)?;
+        let scope = self.actor.scope.ok_or(Denial::NoAuthority)?;
         let duplicate = self.entries.iter_mut().find(|e| {
             e.has_type(entry_type) && e.scope == scope && e.asserted_by_project == self.actor.project
         });
@@ -518,7 +516,7 @@ impl<'a> Draft<'a> {
                 .filter(|b| self.entries.iter().all(|e| e.uuid != b.uuid))
                 .map(|b| b.uuid)
                 .collect(),
-            reason: synthesise(&self.entries),
+            reason: combined_reason(&self.entries),
             entries: self.entries,
             fault: self.fault,
             history: self.recorder.history,
@@ -541,7 +539,7 @@ fn find_blocker(
     if !may_release(entry) {
         return Some(Blocker::new(entry, BlockerReason::Policy));
     }
-    if let Err(refusal) = actor.floor(entry) {
+    if let Err(refusal) = actor.check_floor(entry) {
         return Some(Blocker::floor(entry, refusal));
     }
     let needs_note = entry.locks_power() && entry.asserted_by != actor.user;
@@ -565,8 +563,8 @@ fn check_text(field: &'static str, text: Option<&str>, max_bytes: usize) -> Resu
 fn check_until(extra: Option<&str>) -> Result<(), Denial> {
     match json::parse_object(extra).get("until") {
         None | Some(Value::Null) => Ok(()),
-        Some(Value::String(text)) if json::read_iso(text).is_some() => Ok(()),
-        Some(_) => Err(Denial::BadText { field: "extra.until", problem: TextProblem::NoTime }),
+        Some(Value::String(text)) if json::parse_iso(text).is_some() => Ok(()),
+        Some(_) => Err(Denial::BadText { field: "extra.until", problem: TextProblem::InvalidTime }),
     }
 }
 

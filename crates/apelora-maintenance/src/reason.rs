@@ -8,8 +8,7 @@ use crate::registry::LEGACY;
 /// If the only entry is a legacy entry, its reason is returned unchanged, even if null, so that a script
 /// reads back what it wrote. Otherwise each entry is formatted as `<type>: <reason>`, or `<type>` if it has
 /// no reason. The parts are joined with `; ` and truncated to 65,535 bytes on a character boundary.
-// RENAME combined_reason
-pub fn synthesise(entries: &[Entry]) -> Option<String> {
+pub fn combined_reason(entries: &[Entry]) -> Option<String> {
     if entries.is_empty() {
         return None;
     }

@@ -39,8 +39,7 @@ impl AuditFilter {
     }
 
     /// The API URL that returns the rows of the page.
-    // RENAME api_url
-    pub fn source(&self) -> String {
+    pub fn api_url(&self) -> String {
         self.url("/apelora/v1/audit", &[("sort_dir", "desc"), ("limit", &PAGE_SIZE.to_string())], true)
     }
 
@@ -75,7 +74,7 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
             }
             nav.actions aria-label="More" {
                 @if let Some(last) = trail.audit.last().filter(|_| trail.next.is_some()) {
-                    a.button href=(filter.url(Section::Audit.address(), &[("marker", &last.seq.to_string())], false)) { "Older" }
+                    a.button href=(filter.url(Section::Audit.url(), &[("marker", &last.seq.to_string())], false)) { "Older" }
                 }
                 @for (format, name) in FORMATS {
                     a.button href=(filter.url("/apelora/v1/audit", &[("sort_dir", "desc"), ("format", format)], false)) {
@@ -91,7 +90,7 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
 fn filter_form(filter: &AuditFilter) -> Markup {
     let outcome = filter.get("outcome");
     html! {
-        form #filter.card.row role="search" action=(Section::Audit.address()) {
+        form #filter.card.row role="search" action=(Section::Audit.url()) {
             label { "Server" input name="member" value=(filter.get("member")); }
             label { "Node" input name="node" value=(filter.get("node")); }
             label { "Person" input name="actor" value=(filter.get("actor")); }

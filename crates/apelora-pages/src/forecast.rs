@@ -43,7 +43,7 @@ fn obstacle(members: &Members, member: &Member) -> Option<String> {
         return Some(reason.sentence.clone().unwrap_or_else(|| reason.code.to_string()));
     }
     let statuses =
-        || members.members.iter().filter_map(|member| member.status.as_deref()).map(ListedStatus::from_word);
+        || members.members.iter().filter_map(|member| member.status.as_deref()).map(ListedStatus::from_name);
     let (total, silent) = (statuses().count(), statuses().filter(ListedStatus::counts_offline).count() + 1);
     // If half or more of the servers are silent, the network may be at fault, so none is switched off.
     (2 * silent >= total).then(|| format!("{silent} of {total} servers would be silent, so a person decides"))

@@ -20,7 +20,7 @@ impl Form {
 
     /// Returns the trimmed value of the field `name`, or an empty string if the form has no such field.
     pub fn get(&self, name: &str) -> &str {
-        self.all(name).next().unwrap_or_default()
+        self.get_all(name).next().unwrap_or_default()
     }
 
     /// Returns the password exactly as it was typed.
@@ -29,8 +29,7 @@ impl Form {
     }
 
     /// Returns the values of all fields called `name`.
-    // RENAME get_all
-    pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub fn get_all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(candidate, _)| candidate == name).map(|(_, text)| text.trim())
     }
 
@@ -74,8 +73,7 @@ impl FormAction {
     ];
 
     /// The action's identifier, used in forms and in the URL of the success page.
-    // RENAME as_str
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Add => "add",
             Self::Release => "release",
@@ -90,7 +88,7 @@ impl FormAction {
 
     /// Parses an action identifier.
     pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|action| action.word() == name)
+        Self::ALL.into_iter().find(|action| action.as_str() == name)
     }
 
     const fn success_message(self) -> &'static str {
@@ -118,8 +116,7 @@ pub struct FlashMessage {
 
 impl FlashMessage {
     /// Creates a success notice.
-    // RENAME success
-    pub fn done(action: FormAction) -> Self {
+    pub fn success(action: FormAction) -> Self {
         Self { tone: Tone::Fine, text: action.success_message().to_owned() }
     }
 
@@ -150,20 +147,19 @@ pub(crate) fn text_field(refused: Option<&Form>, name: &str, label: &str, placeh
 
 /// Shows the button that sends a form.
 pub(crate) fn submit(action: FormAction, class: &str, text: &str) -> Markup {
-    html! { button.(class) name="action" value=(action.word()) { (text) } }
+    html! { button.(class) name="action" value=(action.as_str()) { (text) } }
 }
 
 /// The changes that the user may make to a node's holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// RENAME HoldPermissions
-pub struct HoldChanges {
+pub struct HoldPermissions {
     /// The types that the user may add.
     pub add: Vec<&'static str>,
     /// The UUIDs of the holds that the user may release.
     pub release: Vec<String>,
 }
 
-impl HoldChanges {
+impl HoldPermissions {
     pub(crate) fn may_release(&self, uuid: &str) -> bool {
         self.release.iter().any(|candidate| candidate == uuid)
     }
@@ -177,11 +173,11 @@ mod tests {
     fn fields_of_a_form() {
         let form = Form::parse(b"action=release&hold=a&hold=+b+&note=it%20is%20safe");
         assert_eq!(form.action(), Some(FormAction::Release));
-        assert_eq!(form.all("hold").collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(form.get_all("hold").collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!((form.get("note"), form.get("other")), ("it is safe", ""));
         assert_eq!(Form::parse(b"action=explode").action(), None);
         for action in FormAction::ALL {
-            assert_eq!(FormAction::parse(action.word()), Some(action));
+            assert_eq!(FormAction::parse(action.as_str()), Some(action));
         }
     }
 }

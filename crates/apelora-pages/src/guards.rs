@@ -1,6 +1,6 @@
 //! The conditions for switching a server off, in plain words.
 
-use apelora_api::Guard;
+use apelora_api::GuardOutcome;
 use maud::{Markup, html};
 
 use crate::text::prose;
@@ -38,7 +38,7 @@ fn description(guard: &str) -> Option<&'static str> {
 /// Lists the unmet conditions for a power-off, each with its remedy. Satisfied conditions are collapsed.
 ///
 /// Guards named in `hidden` are not listed as unmet.
-pub(crate) fn list(guards: &[Guard], hidden: &[&str]) -> Markup {
+pub(crate) fn list(guards: &[GuardOutcome], hidden: &[&str]) -> Markup {
     let (met, unmet): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
     html! {
         ul.checks {
@@ -65,7 +65,7 @@ pub(crate) fn list(guards: &[Guard], hidden: &[&str]) -> Markup {
 }
 
 /// Describes a satisfied guard, with its measured values.
-fn met_guard(guard: &Guard) -> Markup {
+fn met_guard(guard: &GuardOutcome) -> Markup {
     let values = guard.sentence.split_once(" holds").map(|(_, values)| values.trim_end_matches('.'));
     html! {
         @match (description(&guard.guard), values) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use apelora_api::{LeaderState, Member, Members};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::time::in_words;
+use apelora_fencing::time::format_duration;
 use maud::{Markup, html};
 
 use crate::member_state::{Tone, has_failed, is_alive, is_urgent, was_switched_off};
@@ -65,7 +65,7 @@ pub fn headline(members: &Members) -> Headline {
     if !leader.current {
         let title = match leader.pass_age_secs.map(Duration::try_from_secs_f64) {
             Some(Ok(age)) => {
-                format!("Nobody watches the servers. They were last checked {} ago.", in_words(age))
+                format!("Nobody watches the servers. They were last checked {} ago.", format_duration(age))
             }
             _ => "Nobody watches the servers yet.".to_owned(),
         };

@@ -1,6 +1,6 @@
 //! The Holds page: the maintenance entries of all nodes.
 
-use apelora_api::{MaintenanceEntry, PlacedMaintenanceEntries, PlacedMaintenanceEntry};
+use apelora_api::{MaintenanceEntry, NodeEntry, NodeEntryPage};
 use apelora_maintenance::{Scope, registry};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
@@ -49,8 +49,8 @@ impl HoldFilter {
         filter
     }
 
-    fn matches(&self, clock: PageTime, placed: &PlacedMaintenanceEntry) -> bool {
-        let PlacedMaintenanceEntry { node, entry, .. } = placed;
+    fn matches(&self, clock: PageTime, placed: &NodeEntry) -> bool {
+        let NodeEntry { node, entry, .. } = placed;
         let is_old = |days| clock.days_since(&entry.asserted_at).is_none_or(|age| age >= days);
         let node_fields = [&node.name, &node.owner, &node.lessee].into_iter().flatten().chain([&node.uuid]);
         let entry_fields =
@@ -65,7 +65,7 @@ impl HoldFilter {
 }
 
 /// Renders the Holds page. `entries` contains only the oldest holds if the API truncated the list.
-pub fn holds(viewer: &Viewer, entries: &PlacedMaintenanceEntries, filter: &HoldFilter) -> String {
+pub fn holds(viewer: &Viewer, entries: &NodeEntryPage, filter: &HoldFilter) -> String {
     let clock = viewer.clock();
     // The API returns the oldest first. People look for the newest.
     let matching: Vec<_> =
@@ -76,7 +76,7 @@ pub fn holds(viewer: &Viewer, entries: &PlacedMaintenanceEntries, filter: &HoldF
         (headline(entries).render(None))
         (filter_form(viewer, filter))
         @if matching.is_empty() && *filter != HoldFilter::default() {
-            p { "No hold matches. " a href=(Section::Holds.address()) { "Show all" } }
+            p { "No hold matches. " a href=(Section::Holds.url()) { "Show all" } }
         }
         @if !stale.is_empty() {
             section #stale.card {
@@ -101,7 +101,7 @@ pub fn holds(viewer: &Viewer, entries: &PlacedMaintenanceEntries, filter: &HoldF
     viewer.page(Some(Section::Holds), "Holds", &content)
 }
 
-fn headline(entries: &PlacedMaintenanceEntries) -> Headline {
+fn headline(entries: &NodeEntryPage) -> Headline {
     let nodes: BTreeSet<_> = entries.maintenance.iter().map(|placed| &placed.node.uuid).collect();
     let stale = entries.maintenance.iter().filter(|placed| placed.stale).count();
     let at_least = if entries.next.is_some() { "At least " } else { "" };
@@ -120,7 +120,7 @@ fn headline(entries: &PlacedMaintenanceEntries) -> Headline {
 
 fn filter_form(viewer: &Viewer, filter: &HoldFilter) -> Markup {
     html! {
-        form #filter.card.row role="search" action=(Section::Holds.address()) {
+        form #filter.card.row role="search" action=(Section::Holds.url()) {
             label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="node, reason, ticket, person"; }
             label { "Type"
                 select name="type" {
@@ -155,12 +155,12 @@ fn filter_form(viewer: &Viewer, filter: &HoldFilter) -> Markup {
 }
 
 /// Whether the page offers to release the hold. Fault entries are excluded: Apelora releases them itself.
-pub(crate) fn is_releasable(placed: &PlacedMaintenanceEntry) -> bool {
+pub(crate) fn is_releasable(placed: &NodeEntry) -> bool {
     placed.releasable && placed.entry.entry_type != registry::FAULT
 }
 
 /// Renders a table of holds in which the user can select the ones they may release.
-fn selectable_table(clock: PageTime, rows: &[&PlacedMaintenanceEntry]) -> Markup {
+fn selectable_table(clock: PageTime, rows: &[&NodeEntry]) -> Markup {
     let releasable = rows.iter().any(|placed| is_releasable(placed));
     html! {
         @if releasable {
@@ -175,13 +175,13 @@ fn selectable_table(clock: PageTime, rows: &[&PlacedMaintenanceEntry]) -> Markup
     }
 }
 
-fn table(clock: PageTime, rows: &[&PlacedMaintenanceEntry], has_checkboxes: bool) -> Markup {
+fn table(clock: PageTime, rows: &[&NodeEntry], has_checkboxes: bool) -> Markup {
     html! {
         table.stacked {
             thead { tr { @if has_checkboxes { th { span.unseen { "Choose" } } } th { "Node" } th { "Type" } th { "Reason" } th { "By" } th { "For" } } }
             tbody {
                 @for placed in rows {
-                    @let PlacedMaintenanceEntry { node, entry, .. } = placed;
+                    @let NodeEntry { node, entry, .. } = placed;
                     @let name = node.name.as_deref().unwrap_or(&node.uuid);
                     tr id=(format!("hold-{}", entry.uuid)) {
                         @if has_checkboxes {

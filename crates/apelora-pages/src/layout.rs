@@ -26,8 +26,7 @@ impl Section {
     pub const ALL: [Self; 5] = [Self::Servers, Self::Holds, Self::Nodes, Self::Audit, Self::Settings];
 
     /// The address of the section's first page.
-    // RENAME url
-    pub const fn address(self) -> &'static str {
+    pub const fn url(self) -> &'static str {
         match self {
             Self::Servers => "/ui/",
             Self::Holds => "/ui/holds",
@@ -97,7 +96,7 @@ impl Viewer {
 
     /// Renders a page and highlights `section` in the navigation.
     pub(crate) fn page(&self, section: Option<Section>, title: &str, content: &Markup) -> String {
-        let time = self.clock().time_of_day(&apelora_maintenance::json::iso(self.now));
+        let time = self.clock().time_of_day(&apelora_maintenance::json::format_iso(self.now));
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -111,7 +110,7 @@ impl Viewer {
                         a.brand href="/ui/" { "Apelora" }
                         nav aria-label="Pages" {
                             @for entry in &self.sections {
-                                a href=(entry.address()) aria-current=[(section == Some(*entry)).then_some("page")] {
+                                a href=(entry.url()) aria-current=[(section == Some(*entry)).then_some("page")] {
                                     (entry.name())
                                 }
                             }

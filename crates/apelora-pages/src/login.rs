@@ -9,17 +9,18 @@ use crate::layout::Viewer;
 #[derive(Clone, Copy, Debug)]
 pub struct LoginForm<'a> {
     /// Why the last login attempt failed, or an empty string if no attempt has failed.
-    // RENAME error
-    pub problem: &'a str,
+    pub error: &'a str,
     /// The URL to open after a successful login.
     pub next: &'a str,
     /// The form of the failed login. The page shows it again without the password.
-    // RENAME submitted
-    pub typed: &'a Form,
+    pub submitted: &'a Form,
 }
 
 /// Renders the page for logging in.
-pub fn login(viewer: &Viewer, LoginForm { problem, next, typed }: &LoginForm<'_>) -> String {
+pub fn login(
+    viewer: &Viewer,
+    LoginForm { error: problem, next, submitted: typed }: &LoginForm<'_>,
+) -> String {
     let has_project = !typed.get("project").is_empty() || !problem.is_empty();
     let content = html! {
         section #login.card {

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::form::{Form, FormAction, HoldChanges, submit, text_field};
+use crate::form::{Form, FormAction, HoldPermissions, submit, text_field};
 use crate::headline::Headline;
 use crate::holds::{author, type_name, type_tag};
 use crate::layout::{Section, Viewer};
@@ -66,12 +66,12 @@ pub fn node(
     viewer: &Viewer,
     node: &Node,
     entries: &MaintenanceEntries,
-    permissions: &HoldChanges,
+    permissions: &HoldPermissions,
     history: Option<&NodeHistory>,
 ) -> String {
     let clock = viewer.clock();
     let name = node.name.as_deref().unwrap_or(&node.uuid);
-    let breadcrumbs = html! { a href=(Section::Nodes.address()) { "Nodes" } " / " (name) };
+    let breadcrumbs = html! { a href=(Section::Nodes.url()) { "Nodes" } " / " (name) };
     let entries = &entries.maintenance;
     let content = html! {
         (headline(name, entries, permissions).render(Some(breadcrumbs)))
@@ -136,11 +136,11 @@ pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
 }
 
 /// Whether the page offers to release the entry. Fault entries are excluded: Apelora releases them itself.
-fn is_releasable(entry: &MaintenanceEntry, permissions: &HoldChanges) -> bool {
+fn is_releasable(entry: &MaintenanceEntry, permissions: &HoldPermissions) -> bool {
     entry.entry_type != registry::FAULT && permissions.may_release(&entry.uuid)
 }
 
-fn headline(name: &str, entries: &[MaintenanceEntry], permissions: &HoldChanges) -> Headline {
+fn headline(name: &str, entries: &[MaintenanceEntry], permissions: &HoldPermissions) -> Headline {
     let releasable = entries.iter().filter(|entry| is_releasable(entry, permissions)).count();
     match (entries.len(), releasable) {
         (0, _) => Headline::new(Tone::Fine, format!("{name} is in service.")),
@@ -163,7 +163,7 @@ fn headline(name: &str, entries: &[MaintenanceEntry], permissions: &HoldChanges)
     }
 }
 
-fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &HoldChanges) -> Markup {
+fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &HoldPermissions) -> Markup {
     let clock = viewer.clock();
     html! {
         section #holds.card {
@@ -190,7 +190,7 @@ fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &Hold
 }
 
 /// Renders the release button of an entry. If the user may not release the entry, says how it ends instead.
-fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldChanges) -> Markup {
+fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldPermissions) -> Markup {
     html! {
         @if entry.entry_type == registry::FAULT {
             span.quiet { "ends when the fault is over" }

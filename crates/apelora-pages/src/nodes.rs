@@ -57,8 +57,7 @@ impl NodeFilter {
     }
 
     /// Returns the API URL that lists the nodes after `marker`, sorted by name.
-    // RENAME api_url
-    pub fn source(&self, marker: &str) -> String {
+    pub fn api_url(&self, marker: &str) -> String {
         let limit = if self.text.is_empty() { PAGE_SIZE + 1 } else { SEARCH_BATCH_SIZE }.to_string();
         let pairs = [
             ("fields", FIELDS),
@@ -71,8 +70,7 @@ impl NodeFilter {
     }
 
     /// Whether the node matches the search text.
-    // RENAME matches
-    pub fn admits(&self, node: &Node) -> bool {
+    pub fn matches(&self, node: &Node) -> bool {
         let Node { uuid, name, owner, lessee, provision_state, resource_class, description, .. } = node;
         let fields =
             [name, owner, lessee, provision_state, resource_class, description, &node.maintenance_reason];
@@ -81,7 +79,7 @@ impl NodeFilter {
 
     fn page_url(&self, marker: &str) -> String {
         let pairs = [("text", self.text.as_str()), ("maintenance", &self.maintenance), ("marker", marker)];
-        format!("{}?{}", Section::Nodes.address(), query_string(&pairs))
+        format!("{}?{}", Section::Nodes.url(), query_string(&pairs))
     }
 }
 
@@ -158,7 +156,7 @@ fn headline(visible: &[Node], has_more: bool, filter: &NodeFilter) -> Headline {
 
 fn filter_form(filter: &NodeFilter) -> Markup {
     html! {
-        form #filter.card.row role="search" action=(Section::Nodes.address()) {
+        form #filter.card.row role="search" action=(Section::Nodes.url()) {
             label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="name, project, class, reason"; }
             label { "Show"
                 select name="maintenance" {
@@ -216,7 +214,7 @@ fn table(nodes: &[Node], selectable: Option<&[bool]>) -> Markup {
 
 /// Renders the page that adds a hold to several nodes. `types` lists the hold types that the user may add.
 pub fn add_holds(viewer: &Viewer, nodes: &[Node], types: &[&str]) -> String {
-    let breadcrumbs = html! { a href=(Section::Nodes.address()) { "Nodes" } " / Add a hold" };
+    let breadcrumbs = html! { a href=(Section::Nodes.url()) { "Nodes" } " / Add a hold" };
     let names: Vec<_> = nodes.iter().map(|node| node.name.as_deref().unwrap_or(&node.uuid)).collect();
     let refused = viewer.refused_form(FormAction::Add, None);
     let headline = match names.len() {
@@ -228,13 +226,13 @@ pub fn add_holds(viewer: &Viewer, nodes: &[Node], types: &[&str]) -> String {
     let content = html! {
         (headline.render(Some(breadcrumbs)))
         @if names.is_empty() {
-            p { a href=(Section::Nodes.address()) { "Choose some" } }
+            p { a href=(Section::Nodes.url()) { "Choose some" } }
         } @else {
             section #add.card data-keep[refused.is_some()] {
                 form.row method="post" {
                     (hold_fields(refused, types))
                     (submit(FormAction::Add, "main", "Add the hold"))
-                    a.button href=(Section::Nodes.address()) { "Cancel" }
+                    a.button href=(Section::Nodes.url()) { "Cancel" }
                 }
             }
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_api::{MaintenanceEntry, PlacedMaintenanceEntries, PlacedMaintenanceEntry};
+use apelora_api::{MaintenanceEntry, NodeEntry, NodeEntryPage};
 use apelora_maintenance::registry;
 use maud::{Markup, html};
 
@@ -21,11 +21,9 @@ const SELECTED_MAX: usize = 200;
 /// Returns the chosen holds that are still active and that the user may release.
 ///
 /// `query` is the page's query string, with one `hold=UUID` per hold.
-// RENAME selected_holds
-pub fn chosen<'a>(entries: &'a PlacedMaintenanceEntries, query: &str) -> Vec<&'a PlacedMaintenanceEntry> {
+pub fn selected_holds<'a>(entries: &'a NodeEntryPage, query: &str) -> Vec<&'a NodeEntry> {
     let form = Form::parse(query.as_bytes());
-    let is_selected =
-        |placed: &&PlacedMaintenanceEntry| form.all("hold").any(|uuid| uuid == placed.entry.uuid);
+    let is_selected = |placed: &&NodeEntry| form.get_all("hold").any(|uuid| uuid == placed.entry.uuid);
     let matching = entries.maintenance.iter().filter(|placed| is_releasable(placed)).filter(is_selected);
     matching.take(SELECTED_MAX).collect()
 }
@@ -39,8 +37,8 @@ struct NodeHolds<'a> {
 
 /// Renders the page for releasing several holds. `entries` are all holds that the user may see, and `query`
 /// is the page's query string.
-pub fn release(viewer: &Viewer, entries: &PlacedMaintenanceEntries, query: &str) -> String {
-    let selected = chosen(entries, query);
+pub fn release(viewer: &Viewer, entries: &NodeEntryPage, query: &str) -> String {
+    let selected = selected_holds(entries, query);
     let mut nodes: BTreeMap<(&str, &str), NodeHolds<'_>> = BTreeMap::new();
     for placed in &entries.maintenance {
         let node = &placed.node;
@@ -51,11 +49,11 @@ pub fn release(viewer: &Viewer, entries: &PlacedMaintenanceEntries, query: &str)
         let is_released = selected.iter().any(|other| other.entry.uuid == placed.entry.uuid);
         if is_released { &mut holds.released } else { &mut holds.staying }.push(&placed.entry);
     }
-    let breadcrumbs = html! { a href=(Section::Holds.address()) { "Holds" } " / Release" };
+    let breadcrumbs = html! { a href=(Section::Holds.url()) { "Holds" } " / Release" };
     let content = html! {
         (headline(&selected, &nodes).render(Some(breadcrumbs)))
         @if selected.is_empty() {
-            p { a href=(Section::Holds.address()) { "Choose others" } }
+            p { a href=(Section::Holds.url()) { "Choose others" } }
         } @else {
             section #chosen.card { (table(viewer.clock(), &nodes)) }
             (release_form(viewer, &selected))
@@ -64,7 +62,7 @@ pub fn release(viewer: &Viewer, entries: &PlacedMaintenanceEntries, query: &str)
     viewer.page(Some(Section::Holds), "Release holds", &content)
 }
 
-fn headline(selected: &[&PlacedMaintenanceEntry], nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Headline {
+fn headline(selected: &[&NodeEntry], nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Headline {
     if selected.is_empty() {
         return Headline::new(Tone::Fine, "There is nothing to release.")
             .with_detail("No hold was chosen, or somebody else has released them.");
@@ -119,7 +117,7 @@ fn hold_summary(clock: PageTime, entry: &MaintenanceEntry) -> Markup {
     }
 }
 
-fn release_form(viewer: &Viewer, selected: &[&PlacedMaintenanceEntry]) -> Markup {
+fn release_form(viewer: &Viewer, selected: &[&NodeEntry]) -> Markup {
     let refused = viewer.refused_form(FormAction::Release, None);
     let locks = selected.iter().filter(|placed| registry::locks_power(&placed.entry.entry_type));
     let has_foreign_lock =
@@ -138,7 +136,7 @@ fn release_form(viewer: &Viewer, selected: &[&PlacedMaintenanceEntry]) -> Markup
                     input name="note" value=(note) autocomplete="off" required[has_foreign_lock];
                 }
                 (submit(FormAction::Release, "main", &format!("Release {}", count(selected.len(), "hold"))))
-                a.button href=(Section::Holds.address()) { "Cancel" }
+                a.button href=(Section::Holds.url()) { "Cancel" }
             }
         }
     }

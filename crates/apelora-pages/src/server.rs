@@ -8,7 +8,7 @@ use apelora_maintenance::registry::POWER_LOCK;
 use maud::{Markup, html};
 
 use crate::failure_timeline::{self, protocol_name};
-use crate::form::{FormAction, HoldChanges, submit, text_field};
+use crate::form::{FormAction, HoldPermissions, submit, text_field};
 use crate::guards;
 use crate::headline::{Headline, explanation, problem_title};
 use crate::layout::{Section, Viewer};
@@ -22,8 +22,7 @@ const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
 
 /// The changes that the user may make on a server's page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// RENAME ServerPermissions
-pub struct ServerChanges {
+pub struct ServerPermissions {
     /// Confirm that the server is off.
     pub confirm_off: bool,
     /// Trust the server's BMC again.
@@ -31,7 +30,7 @@ pub struct ServerChanges {
     /// Confirm that the server is hung rather than booting.
     pub end_boot: bool,
     /// Add or release holds on the server's node.
-    pub holds: HoldChanges,
+    pub holds: HoldPermissions,
 }
 
 /// Renders the page of a server. `past_states` is its state history for the last 24 hours.
@@ -39,11 +38,11 @@ pub fn server(
     viewer: &Viewer,
     detail: &MemberDetail,
     past_states: &[PastState],
-    permissions: &ServerChanges,
+    permissions: &ServerPermissions,
 ) -> String {
     let clock = viewer.clock();
     let member = &detail.member;
-    let breadcrumbs = html! { a href=(Section::Servers.address()) { "Servers" } " / " (member.name) };
+    let breadcrumbs = html! { a href=(Section::Servers.url()) { "Servers" } " / " (member.name) };
     let content = html! {
         (headline(detail).render(Some(breadcrumbs)))
         @if permissions.confirm_off && may_be_confirmed(member) { (confirmation_card(viewer, member)) }
@@ -68,7 +67,7 @@ pub fn server(
             ul.links {
                 @if let Some(uuid) = &detail.node_uuid { li { a href=(node_url(uuid)) { "Its node: holds and history" } } }
                 @if viewer.sections.contains(&Section::Audit) {
-                    li { a href={ (Section::Audit.address()) "?member=" (url_encode(&member.name)) } { "Its full history" } }
+                    li { a href={ (Section::Audit.url()) "?member=" (url_encode(&member.name)) } { "Its full history" } }
                 }
             }
         }
@@ -239,7 +238,7 @@ fn shell_quote(text: &str) -> String {
 }
 
 /// Renders the "Planned work" section: the server's power locks, and forms to add or release one.
-fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldChanges) -> Markup {
+fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermissions) -> Markup {
     let clock = viewer.clock();
     let may_begin = member.power_locks.is_empty()
         && permissions.add.contains(&POWER_LOCK)
@@ -298,8 +297,7 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
 }
 
 /// Whether Apelora would switch `member` off as soon as its power lock is released.
-// RENAME is_switched_off_on_release
-pub fn falls_without_lock(member: &Member) -> bool {
+pub fn is_switched_off_on_release(member: &Member) -> bool {
     let is_offline = member.status.as_deref().map_or(!member.online, |status| status == "Offline");
     is_offline && !member.fenced
 }
@@ -313,7 +311,7 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
     }
     let refused = viewer.refused_form(FormAction::EndWork, Some(&lock.entry_uuid));
     let is_foreign = lock.asserted_by != viewer.name;
-    let would_switch_off = falls_without_lock(member);
+    let would_switch_off = is_switched_off_on_release(member);
     let form = html! {
         form.stack method="post" {
             input type="hidden" name="hold" value=(lock.entry_uuid);

@@ -31,7 +31,7 @@ pub(crate) fn form(viewer: &Viewer, servers: &[SimulatedServer]) -> Markup {
             section #simulation.card {
                 h2 { "This is a demo: break a server and watch" }
                 form.row method="post" {
-                    input type="hidden" name="action" value=(FormAction::Simulate.word());
+                    input type="hidden" name="action" value=(FormAction::Simulate.as_str());
                     label { "What happens to it"
                         select name="failure" {
                             @for (key, text) in FAILURES { option value=(key) selected[key == selected_key] { (text) } }

@@ -91,7 +91,7 @@ pub(crate) fn card(leader: &Leader, states: &[PastState]) -> Markup {
 ///
 /// Widths are set through attributes, because the Content Security Policy forbids inline styles.
 fn lane(name: &str, segments: &[Segment]) -> Markup {
-    let audit = format!("{}?member={}", Section::Audit.address(), url_encode(name));
+    let audit = format!("{}?member={}", Section::Audit.url(), url_encode(name));
     html! {
         svg viewBox=(format!("0 0 {DAY_SECS} 10")) preserveAspectRatio="none" {
             @for Segment { class, label, began_secs, ended_secs } in segments {

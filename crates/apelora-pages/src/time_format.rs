@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use apelora_fencing::time::in_words;
-use apelora_maintenance::json::read_iso;
+use apelora_fencing::time::format_duration;
+use apelora_maintenance::json::parse_iso;
 use maud::{Markup, html};
 use time::PrimitiveDateTime;
 use time::macros::format_description;
@@ -15,9 +15,11 @@ pub(crate) struct PageTime(pub(crate) PrimitiveDateTime);
 impl PageTime {
     /// Shows how long ago the ISO 8601 timestamp `at` was, for example `4 min`.
     pub(crate) fn age(self, at: &str) -> Markup {
-        match read_iso(at) {
+        match parse_iso(at) {
             // Treat a time in the future, caused by clock skew, as now.
-            Some(at) => time_element(at, &in_words(Duration::try_from(self.0 - at).unwrap_or_default())),
+            Some(at) => {
+                time_element(at, &format_duration(Duration::try_from(self.0 - at).unwrap_or_default()))
+            }
             None => html! { (at) },
         }
     }
@@ -26,14 +28,14 @@ impl PageTime {
     pub(crate) fn age_secs(self, secs: f64) -> Markup {
         let age = Duration::try_from_secs_f64(secs).unwrap_or_default();
         match self.checked_sub(age) {
-            Some(at) => time_element(at, &in_words(age)),
-            None => html! { (in_words(age)) },
+            Some(at) => time_element(at, &format_duration(age)),
+            None => html! { (format_duration(age)) },
         }
     }
 
     /// Shows the time of day, with the date if it was not today.
     pub(crate) fn time_of_day(self, at: &str) -> Markup {
-        let Some(at) = read_iso(at) else { return html! { (at) } };
+        let Some(at) = parse_iso(at) else { return html! { (at) } };
         let text = if at.date() == self.0.date() {
             at.format(format_description!("[hour]:[minute]:[second]"))
         } else {
@@ -46,13 +48,13 @@ impl PageTime {
     /// Subtracts `secs` seconds from the ISO 8601 timestamp `at`, and renders the result as a time of day.
     pub(crate) fn time_before(self, at: &str, secs: f64) -> Option<Markup> {
         let age = Duration::try_from_secs_f64(secs).ok()?;
-        let at = Self(read_iso(at)?).checked_sub(age)?;
+        let at = Self(parse_iso(at)?).checked_sub(age)?;
         Some(self.time_of_day(&format_iso(at)))
     }
 
     /// Returns how many whole days ago the ISO 8601 timestamp `at` was.
     pub(crate) fn days_since(self, at: &str) -> Option<i64> {
-        read_iso(at).map(|at| (self.0 - at).whole_days())
+        parse_iso(at).map(|at| (self.0 - at).whole_days())
     }
 
     fn checked_sub(self, age: Duration) -> Option<PrimitiveDateTime> {
@@ -62,7 +64,7 @@ impl PageTime {
 
 /// Formats a number of seconds, for example as `4 min`. Negative and invalid numbers count as zero.
 pub(crate) fn format_secs(secs: f64) -> String {
-    in_words(Duration::try_from_secs_f64(secs).unwrap_or_default())
+    format_duration(Duration::try_from_secs_f64(secs).unwrap_or_default())
 }
 
 fn time_element(at: PrimitiveDateTime, text: &str) -> Markup {

@@ -9,13 +9,13 @@
 use std::path::Path;
 
 use apelora_api::{
-    AuditTrail, LeaderState, MaintenanceEntries, Member, MemberDetail, Members, OpenEnum, PastState,
-    PlacedMaintenanceEntries, Settings,
+    AuditTrail, LeaderState, MaintenanceEntries, Member, MemberDetail, Members, NodeEntryPage, OpenEnum,
+    PastState, Settings,
 };
 use apelora_pages::{
-    AuditFilter, FlashMessage, Form, HoldChanges, HoldFilter, ICON, Node, NodeHistory, SCRIPT, STYLE,
-    Section, ServerChanges, Tone, Viewer, audit, failures, headline, holds, message, node, release, server,
-    servers, settings,
+    AuditFilter, FlashMessage, Form, HoldFilter, HoldPermissions, ICON, Node, NodeHistory, SCRIPT, STYLE,
+    Section, ServerPermissions, Tone, Viewer, audit, failures, headline, holds, message, node, release,
+    server, servers, settings,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -294,7 +294,7 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     let page = server(&viewer(), &detail, &[], &all_permissions());
     save_and_check("running-server.html", &page);
     assert!(page.contains("<h1>s1 runs.</h1>") && !page.contains("confirm-off"));
-    let page = server(&viewer(), &detail, &[], &ServerChanges::default());
+    let page = server(&viewer(), &detail, &[], &ServerPermissions::default());
     assert!(!page.contains("<form"), "a reader who may change nothing: {page}");
     assert!(page.contains("It runs, so it is not switched off."));
 }
@@ -314,20 +314,20 @@ fn past_states() -> Vec<PastState> {
     ]
 }
 
-fn all_permissions() -> ServerChanges {
-    ServerChanges { confirm_off: true, trust: true, end_boot: true, holds: all_hold_permissions() }
+fn all_permissions() -> ServerPermissions {
+    ServerPermissions { confirm_off: true, trust: true, end_boot: true, holds: all_hold_permissions() }
 }
 
 /// Permissions to add three types of holds, and to release the sample entries 1 to 5.
-fn all_hold_permissions() -> HoldChanges {
+fn all_hold_permissions() -> HoldPermissions {
     let uuid = |number| format!("8f5bd07e-f66c-40e1-ad6a-{number:012}");
-    HoldChanges {
+    HoldPermissions {
         add: vec!["hardware_failure", "operator_hold", "power_lock"],
         release: (1..=5).map(uuid).collect(),
     }
 }
 
-fn entries() -> PlacedMaintenanceEntries {
+fn entries() -> NodeEntryPage {
     let placed = |number: u32,
                   node: &str,
                   kind: &str,
@@ -383,7 +383,7 @@ fn holds_are_found_by_type_person_age_and_text() {
     let page = holds(&viewer(), &many, &HoldFilter::default());
     assert!(page.contains("At least 5 nodes") && page.contains("Only the oldest 6 were searched."));
     assert!(page.contains(&format!("{}…", "x".repeat(300))) && !page.contains(&"x".repeat(301)));
-    let none = PlacedMaintenanceEntries { maintenance: Vec::new(), next: None };
+    let none = NodeEntryPage { maintenance: Vec::new(), next: None };
     assert!(holds(&viewer(), &none, &HoldFilter::default()).contains("All nodes are in service."));
 }
 
@@ -429,7 +429,7 @@ fn the_page_of_a_node_says_who_can_release_it() {
         assert_eq!(page.contains("name=\"note\""), needs_note, "{name}: {page}");
     }
     let none = MaintenanceEntries { maintenance: Vec::new() };
-    let page = node(&viewer(), &sample_node, &none, &HoldChanges::default(), None);
+    let page = node(&viewer(), &sample_node, &none, &HoldPermissions::default(), None);
     assert!(page.contains("rack2-n2 is in service.") && !page.contains("History") && !page.contains("<form"));
 }
 
@@ -461,7 +461,7 @@ fn the_release_page_says_what_stays_out_of_service() {
 fn the_audit_page_keeps_its_filters() {
     let filter = AuditFilter::parse("member=s2&node=&outcome=refused&evil=1&member=s3&marker=9");
     assert_eq!(
-        filter.source(),
+        filter.api_url(),
         "/apelora/v1/audit?member=s2&outcome=refused&marker=9&sort_dir=desc&limit=50"
     );
     let trail = AuditTrail { next: Some("more".to_owned()), ..recorded("audit.json") };

@@ -20,7 +20,7 @@ fn caller(system: bool, project: &str, roles: &[&str]) -> Creds {
         roles: roles.iter().map(|role| (*role).to_owned()).collect(),
         ..Identity::default()
     };
-    Creds::of(&identity, None)
+    Creds::from_identity(&identity, None)
 }
 
 fn mean_time(rounds: u32, mut work: impl FnMut()) -> Duration {

@@ -47,24 +47,24 @@ pub fn authority(
     lessee: Option<&str>,
     settings: &AuthoritySettings,
 ) -> Option<Rank> {
-    if settings.one_trust_domain || creds.text("system_scope") == Some("all") {
+    if settings.one_trust_domain || creds.get_str("system_scope") == Some("all") {
         return Some(Rank::System);
     }
-    if creds.text("domain_id").is_some() {
+    if creds.get_str("domain_id").is_some() {
         return None;
     }
     let is_admin = || creds.has_role("admin") || creds.has_role("administrator");
     if settings.project_admin_is_system && is_admin() {
         return Some(Rank::System);
     }
-    let project_name = creds.text("project_name");
+    let project_name = creds.get_str("project_name");
     let is_service = project_name.is_some()
         && project_name == settings.elevated_service_project.as_deref()
         && creds.has_role("service");
     if is_service {
         return Some(Rank::System);
     }
-    let project = creds.text("project_id")?;
+    let project = creds.get_str("project_id")?;
     if owner == Some(project) {
         Some(Rank::Owner)
     } else if lessee == Some(project) {

@@ -125,8 +125,7 @@ impl Creds {
     ///
     /// `elevated_service_project` is the project whose services count as operators, or `None` if
     /// `APELORA_SERVICE_ROLE_ELEVATED` is off.
-    // RENAME from_identity
-    pub fn of(identity: &Identity, elevated_service_project: Option<&str>) -> Self {
+    pub fn from_identity(identity: &Identity, elevated_service_project: Option<&str>) -> Self {
         let Value::Object(mut values) = json!(identity) else { unreachable!("a struct is a JSON object") };
         if let Some(project) = elevated_service_project {
             values.insert(SERVICE_PROJECT_KEY.to_owned(), Value::String(project.to_owned()));
@@ -157,8 +156,7 @@ impl Creds {
     }
 
     /// Returns a credential if it is a non-empty string.
-    // RENAME get_str
-    pub fn text(&self, name: &str) -> Option<&str> {
+    pub fn get_str(&self, name: &str) -> Option<&str> {
         self.values.get(name).and_then(Value::as_str).filter(|text| !text.is_empty())
     }
 
@@ -210,7 +208,7 @@ mod tests {
     #[test]
     fn every_name_of_an_identity_is_listed() {
         let identity = Identity { system_scope: Some("all".to_owned()), ..Identity::default() };
-        let all = Creds::of(&identity, Some("service"));
+        let all = Creds::from_identity(&identity, Some("service"));
         let mut names: Vec<_> = all.values.keys().map(String::as_str).collect();
         let mut listed = NAMES.to_vec();
         names.sort_unstable();

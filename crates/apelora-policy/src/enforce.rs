@@ -23,8 +23,7 @@ pub struct PolicyDecision<'r> {
     /// The rule and the check that decided.
     ///
     /// The explanatory sentence is built only when this value is displayed.
-    // RENAME reason
-    pub because: DecisionReason<'r>,
+    pub reason: DecisionReason<'r>,
 }
 
 /// Why a decision was made.
@@ -133,7 +132,7 @@ impl Rules {
         let resolved = self.find(name).or_else(|| self.fallback.and_then(|index| self.rules.get(index)));
         let decide = |allowed, decided_by| PolicyDecision {
             allowed,
-            because: DecisionReason { rule: name, resolved, decided_by },
+            reason: DecisionReason { rule: name, resolved, decided_by },
         };
         let Some(rule) = resolved else { return decide(false, DecidedBy::NoSuchRule) };
         // Skip the scope check if an unknown name fell back to the default rule.

@@ -146,12 +146,12 @@ fn eval_line(line: &[u8]) -> Result<EvalAnswer, String> {
     } else {
         rules.enforce(&line.rule, &creds, &target)
     };
-    let result = match decision.because.decided_by() {
+    let result = match decision.reason.decided_by() {
         DecidedBy::Undecided { reason: Undecidable::Cycle | Undecidable::Invalid, .. } => EvalOutcome::Reject,
         _ if decision.allowed => EvalOutcome::Allow,
         _ => EvalOutcome::Deny,
     };
-    Ok(EvalAnswer { result, reason: decision.because.to_string() })
+    Ok(EvalAnswer { result, reason: decision.reason.to_string() })
 }
 
 fn compile_rules(line: &Line) -> Result<Rules, String> {
@@ -181,7 +181,7 @@ fn compile_rules(line: &Line) -> Result<Rules, String> {
         let main = line.policy_file.as_deref().map(|text| Source { name: "policy.yaml", text });
         let folder =
             line.policy_dir_files.iter().flatten().map(|(name, text)| Source { name, text }).collect();
-        Rules::compile_with(&registered, &Source::in_order(main, folder), &settings)
+        Rules::compile_with(&registered, &Source::sorted(main, folder), &settings)
     };
     compiled.map_err(|error| error.to_string())
 }

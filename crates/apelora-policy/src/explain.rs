@@ -18,8 +18,7 @@ pub struct PolicyExplanation {
     /// The rule's text, if it exists.
     pub text: Option<String>,
     /// The reason for the decision, in one sentence.
-    // RENAME reason
-    pub because: String,
+    pub reason: String,
     /// The evaluated checks, in order. Checks that could not change the result were skipped.
     pub steps: Vec<EvaluatedCheck>,
 }
@@ -76,7 +75,7 @@ impl Rules {
             rule: rule.to_owned(),
             origin: definition.map(|(_, origin)| origin.to_string()),
             text: definition.map(|(text, _)| text.to_owned()),
-            because: decision.because.to_string(),
+            reason: decision.reason.to_string(),
             steps: trace.steps,
         }
     }
@@ -85,7 +84,7 @@ impl Rules {
 /// Formats the decision, the rule and each check on a line of its own.
 impl fmt::Display for PolicyExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}: {}", if self.allowed { "allowed" } else { "refused" }, self.because)?;
+        writeln!(f, "{}: {}", if self.allowed { "allowed" } else { "refused" }, self.reason)?;
         if let Some(text) = &self.text {
             writeln!(f, "  {}: \"{text}\"", self.rule)?;
         }

@@ -23,8 +23,7 @@ impl<'a> Source<'a> {
     ///
     /// The main policy file comes first, then the files of the folder `policy.d` by name. Files whose names
     /// begin with a dot are left out. The caller must leave out sub-folders.
-    // RENAME sorted
-    pub fn in_order(main: Option<Self>, folder: Vec<Self>) -> Vec<Self> {
+    pub fn sorted(main: Option<Self>, folder: Vec<Self>) -> Vec<Self> {
         let base_name = |source: &Source<'a>| source.name.rsplit('/').next().unwrap_or(source.name);
         let mut folder: Vec<_> =
             folder.into_iter().filter(|source| !base_name(source).starts_with('.')).collect();
@@ -471,7 +470,7 @@ mod tests {
     fn files_of_a_folder_apply_by_name() {
         let source = |name| Source { name, text: "" };
         let folder = ["d/20.yaml", "d/.hidden", "d/10.yaml", "d/readme.txt"].map(source).to_vec();
-        let order = Source::in_order(Some(source("zz/policy.yaml")), folder);
+        let order = Source::sorted(Some(source("zz/policy.yaml")), folder);
         let names: Vec<_> = order.iter().map(|source| source.name).collect();
         assert_eq!(names, ["zz/policy.yaml", "d/10.yaml", "d/20.yaml", "d/readme.txt"]);
     }

@@ -125,7 +125,7 @@ pub struct Rules {
 impl Rules {
     /// Compiles the built-in rules, overridden by the given policy files.
     ///
-    /// The files must be in the order of [`Source::in_order`]. Without files, the built-in rules apply.
+    /// The files must be in the order of [`Source::sorted`]. Without files, the built-in rules apply.
     ///
     /// # Errors
     /// Fails if a file is invalid. The error lists every problem found in the files. Previously compiled rule

@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn every_listed_name_is_found_and_a_missing_lessee_is_not() {
-        let creds = Creds::of(&Identity::default(), None);
+        let creds = Creds::from_identity(&Identity::default(), None);
         let entry =
             EntryTarget { uuid: "u", kind: "t", scope: "s", asserted_by: "", asserted_by_project: "" };
         let target = PolicyTarget::node(&creds, None, Some("L")).with_entry(entry);

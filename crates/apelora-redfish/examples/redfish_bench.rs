@@ -14,7 +14,7 @@ use std::io::stdin;
 use std::time::Duration;
 
 use apelora_redfish::{
-    Conversation, Endpoint, PowerState, Reported, SystemChoice, SystemPath, Target, Trust,
+    Conversation, Endpoint, PowerState, SystemChoice, SystemPath, SystemReading, Target, Trust,
 };
 use secrecy::SecretString;
 use tokio::time::{Instant, sleep};
@@ -34,7 +34,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let password = SecretString::from(line.trim_end());
     let target = Target {
         endpoint: Endpoint::https(address)?,
-        trust: Trust::OnlyFile(ca_file.into()),
+        trust: Trust::CaFile(ca_file.into()),
         user: user.clone(),
         system: SystemChoice::Path(SystemPath::parse(system)?),
     };
@@ -86,7 +86,7 @@ async fn read(
     conversation: &mut Conversation,
     uuid: &str,
     deadline: Instant,
-) -> Result<Reported, Box<dyn Error>> {
+) -> Result<SystemReading, Box<dyn Error>> {
     let reported = conversation.read(deadline).await?;
     match reported.uuid.text() {
         Some(text) if text.eq_ignore_ascii_case(uuid) => Ok(reported),

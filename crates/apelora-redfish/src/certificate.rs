@@ -15,8 +15,7 @@ use crate::conversation::LIMITS;
 /// # Errors
 /// Fails if the BMC cannot be reached, its TLS version is too old, or the certificate has a factory key that
 /// many devices share.
-// RENAME fetch_certificate
-pub async fn shown_certificate(
+pub async fn fetch_certificate(
     endpoint: &Endpoint,
     deadline: Instant,
 ) -> Result<CertificateSummary, HttpError> {

@@ -91,7 +91,7 @@ impl BmcConnection {
 
 /// Checks that the certificate's key is not a factory key that many devices share.
 pub(crate) fn reject_factory_key(leaf: Option<&[u8]>) -> Result<(), HttpError> {
-    let key = leaf.and_then(|leaf| CertificateSummary::of(leaf).key_sha256);
+    let key = leaf.and_then(|leaf| CertificateSummary::from_der(leaf).key_sha256);
     let Some(key) = key else {
         return Err(HttpError::Tls(TlsRefusal::Unusable("the certificate has no readable key".to_owned())));
     };

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use crate::connection::BmcConnection;
 use crate::resource::{ReadingId, parse_system};
 use crate::{
-    NotSent, PowerState, RedfishError, Reported, ResetAnswer, SendReport, SystemChoice, SystemPath, Target,
-    credentials, discovery, vendor,
+    NotSent, PowerState, RedfishError, ResetAnswer, SendReport, SystemChoice, SystemPath, SystemReading,
+    Target, credentials, discovery, vendor,
 };
 
 /// Connection limits. The largest recorded system resource is 39 kB, and headers stay far below 8 kB.
@@ -77,7 +77,7 @@ impl Conversation {
         connection.http.ready(deadline).await?;
         let system = match &target.system {
             SystemChoice::Path(path) => path.clone(),
-            SystemChoice::Carrying(uuid) => discovery::find(&mut connection, *uuid, deadline).await?,
+            SystemChoice::ByUuid(uuid) => discovery::find(&mut connection, *uuid, deadline).await?,
         };
         let last_reading = ReadingId { conversation: NEXT_ID.fetch_add(1, Ordering::Relaxed), count: 0 };
         Ok(Self {
@@ -128,7 +128,7 @@ impl Conversation {
     /// # Errors
     /// Fails if the BMC cannot be reached, refuses the request or sends an invalid answer.
     /// [`is_transient`](RedfishError::is_transient) says whether a retry makes sense.
-    pub async fn read(&mut self, deadline: Instant) -> Result<Reported, RedfishError> {
+    pub async fn read(&mut self, deadline: Instant) -> Result<SystemReading, RedfishError> {
         self.has_fresh_reading = false;
         let body = self.connection.read(self.system.as_str(), deadline).await?;
         let system = parse_system(&body, &self.system)?;
@@ -137,7 +137,7 @@ impl Conversation {
             self.vendor = vendor::detect(&body);
         }
         self.has_fresh_reading = true;
-        Ok(Reported {
+        Ok(SystemReading {
             reading: self.last_reading,
             power_state: self.connection.quote(&system.power_state),
             ..system
@@ -155,7 +155,7 @@ impl Conversation {
     /// read the power state afterwards.
     pub async fn force_off(
         &mut self,
-        latest: &Reported,
+        latest: &SystemReading,
         may_start: &mut (dyn FnMut() -> bool + Send),
         deadline: Instant,
     ) -> SendReport {
@@ -179,7 +179,7 @@ impl Conversation {
                 .request(Method::Post, &target)
                 .header(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))
                 .body(FORCE_OFF)
-                .answer_at_most(RESET_ANSWER_LIMIT);
+                .response_limit(RESET_ANSWER_LIMIT);
             let sent_before = self.may_have_sent;
             self.may_have_sent = true;
             match self.connection.http.send_now(request, deadline).await {
@@ -202,7 +202,7 @@ impl Conversation {
     }
 
     /// Consumes the reading, and returns the URI of the reset action if a power-off is allowed.
-    fn consume_reading(&mut self, latest: &Reported) -> Result<String, NotSent> {
+    fn consume_reading(&mut self, latest: &SystemReading) -> Result<String, NotSent> {
         if !std::mem::take(&mut self.has_fresh_reading) || latest.reading != self.last_reading {
             return Err(NotSent::NotFresh);
         }

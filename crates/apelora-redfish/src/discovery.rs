@@ -33,6 +33,6 @@ pub(crate) async fn find(
     match (matching.next(), matching.next()) {
         (Some((path, _)), None) => Ok(path.clone()),
         (Some(_), Some(_)) => Err(RedfishError::Ambiguous(expected)),
-        (None, _) => Err(RedfishError::NoneCarries { wanted: expected, seen: found }),
+        (None, _) => Err(RedfishError::UuidNotFound { expected, found }),
     }
 }

@@ -62,11 +62,12 @@ pub enum RedfishError {
         column: usize,
     },
     /// The answer describes a resource other than the one requested.
-    #[error("the answer for {asked} is about another resource: configure the path which the BMC itself uses")]
+    #[error(
+        "the answer for {requested} is about another resource: configure the path which the BMC itself uses"
+    )]
     SystemPath {
         /// The requested path.
-        // RENAME requested
-        asked: SystemPath,
+        requested: SystemPath,
     },
     /// The BMC lists no system.
     #[error("the BMC lists no system: it is not the BMC of one server, or it has not finished starting")]
@@ -78,15 +79,12 @@ pub enum RedfishError {
     #[error("the BMC lists a system which is not at /redfish/v1/Systems: configure the path of the system")]
     ForeignMember,
     /// None of the BMC's systems has the expected UUID.
-    #[error("none of the BMC's systems has the UUID {wanted}, it has {}: check address and UUID of the mapping", format_systems(.seen))]
-    // RENAME UuidNotFound
-    NoneCarries {
+    #[error("none of the BMC's systems has the UUID {expected}, it has {}: check address and UUID of the mapping", format_systems(.found))]
+    UuidNotFound {
         /// The expected UUID.
-        // RENAME expected
-        wanted: Uuid,
+        expected: Uuid,
         /// The path and UUID of each system.
-        // RENAME found
-        seen: Vec<(SystemPath, Option<String>)>,
+        found: Vec<(SystemPath, Option<String>)>,
     },
     /// Several of the BMC's systems have the expected UUID.
     #[error(
@@ -115,8 +113,10 @@ impl RedfishError {
             Self::NoSystem => "no_system",
             Self::TooManySystems(_) => "too_many_systems",
             Self::ForeignMember => "target_foreign",
-            Self::NoneCarries { seen, .. } if seen.iter().all(|(_, uuid)| uuid.is_none()) => "uuid_missing",
-            Self::NoneCarries { .. } => "uuid_mismatch",
+            Self::UuidNotFound { found: seen, .. } if seen.iter().all(|(_, uuid)| uuid.is_none()) => {
+                "uuid_missing"
+            }
+            Self::UuidNotFound { .. } => "uuid_mismatch",
             Self::Ambiguous(_) => "uuid_ambiguous",
             Self::User | Self::Password => "mapping_invalid",
         }

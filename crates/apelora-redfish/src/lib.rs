@@ -34,10 +34,10 @@ mod target;
 mod vendor;
 
 pub use apelora_http::{Dial, Dialed, Dialing, Endpoint, EndpointError, Network, Traffic, Trust};
-pub use certificate::{fetch_certificate_with, shown_certificate};
+pub use certificate::{fetch_certificate, fetch_certificate_with};
 pub use conversation::Conversation;
 pub use error::{RedfishError, http_reason};
 pub use power_off::{NotSent, ResetAnswer, SendReport};
-pub use resource::{NoReset, PowerState, Reported, ReportedUuid};
+pub use resource::{NoReset, PowerState, ReportedUuid, SystemReading};
 pub use system_path::{SystemPath, SystemPathError};
 pub use target::{SystemChoice, Target};

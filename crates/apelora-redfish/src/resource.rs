@@ -10,8 +10,7 @@ use crate::{RedfishError, SystemPath};
 
 /// A reading of a system: its identity and power state from one answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME SystemReading
-pub struct Reported {
+pub struct SystemReading {
     /// The path of the system.
     pub system: SystemPath,
     /// The reported UUID.
@@ -35,7 +34,7 @@ pub(crate) struct ReadingId {
     pub(crate) count: u64,
 }
 
-impl Reported {
+impl SystemReading {
     /// Checks that the BMC offers a `ForceOff` for this system. An error does not invalidate the reported
     /// identity and power state.
     ///
@@ -100,13 +99,15 @@ impl PowerState {
     const KNOWN: [Self; 5] = [Self::On, Self::Off, Self::PoweringOn, Self::PoweringOff, Self::Paused];
 
     fn parse(text: Option<&str>) -> Self {
-        Self::KNOWN.into_iter().find(|known| text.is_some() && known.word() == text).unwrap_or(Self::Unknown)
+        Self::KNOWN
+            .into_iter()
+            .find(|known| text.is_some() && known.as_str() == text)
+            .unwrap_or(Self::Unknown)
     }
 
     /// The `PowerState` string as Redfish spells it. Returns `None` for [`Self::Unknown`].
     #[must_use]
-    // RENAME as_str
-    pub fn word(self) -> Option<&'static str> {
+    pub fn as_str(self) -> Option<&'static str> {
         match self {
             Self::On => Some("On"),
             Self::Off => Some("Off"),
@@ -173,17 +174,17 @@ fn deserialize_present<'de, D: Deserializer<'de>>(
 /// Parses the answer to a GET of `system`.
 ///
 /// The result has no reading id yet, and its `power_state` is the BMC's raw text.
-pub(crate) fn parse_system(body: &[u8], system: &SystemPath) -> Result<Reported, RedfishError> {
+pub(crate) fn parse_system(body: &[u8], system: &SystemPath) -> Result<SystemReading, RedfishError> {
     let found: ComputerSystem = parse_strict(body, system.as_str())?;
     if !found.id.as_deref().is_some_and(|id| system.matches_link(id)) {
-        return Err(RedfishError::SystemPath { asked: system.clone() });
+        return Err(RedfishError::SystemPath { requested: system.clone() });
     }
     let power = PowerState::parse(found.power.as_ref().and_then(Option::as_deref));
     let power_state = match found.power {
         None => "missing".to_owned(),
         Some(text) => text.unwrap_or_else(|| "null".to_owned()),
     };
-    Ok(Reported {
+    Ok(SystemReading {
         system: system.clone(),
         uuid: ReportedUuid::parse(found.uuid),
         power,
@@ -252,7 +253,7 @@ fn parse_strict<T: DeserializeOwned>(body: &[u8], path: &str) -> Result<T, Redfi
 mod tests {
     use super::*;
 
-    fn reported(body: &str) -> Result<Reported, RedfishError> {
+    fn reported(body: &str) -> Result<SystemReading, RedfishError> {
         parse_system(body.as_bytes(), &SystemPath::parse("/redfish/v1/Systems/1").unwrap())
     }
 

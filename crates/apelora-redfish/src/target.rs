@@ -25,6 +25,5 @@ pub enum SystemChoice {
     Path(SystemPath),
     /// Searches for the system by its UUID, compared case-insensitively. The search fails if the BMC has more
     /// than 16 systems.
-    // RENAME ByUuid
-    Carrying(Uuid),
+    ByUuid(Uuid),
 }

@@ -128,7 +128,7 @@ fn evaluate(
     match caller.rules.authorize(rule, creds, &target) {
         Ok(decision) => {
             if !decision.allowed {
-                debug!(because = %decision.because, "policy says no");
+                debug!(because = %decision.reason, "policy says no");
             }
             decision.allowed
         }
@@ -216,7 +216,8 @@ pub(crate) fn new_node_owner(
     rule: RuleName,
     requested: Option<String>,
 ) -> Result<Option<String>, ApiError> {
-    if caller.creds.text("system_scope") == Some("all") || !is_allowed(caller, NODE_CREATE_OWN, None, None) {
+    if caller.creds.get_str("system_scope") == Some("all") || !is_allowed(caller, NODE_CREATE_OWN, None, None)
+    {
         authorise(caller, rule, None)?;
         return Ok(requested);
     }

@@ -166,7 +166,7 @@ impl From<Denial> for ApiError {
             Denial::UnknownType(_) | Denial::ReservedType(_) | Denial::BadText { .. } => {
                 StatusCode::BAD_REQUEST
             }
-            Denial::SystemOnly(_) | Denial::NoStanding | Denial::Blocked(_) => StatusCode::FORBIDDEN,
+            Denial::SystemOnly(_) | Denial::NoAuthority | Denial::Blocked(_) => StatusCode::FORBIDDEN,
             Denial::NoSuchEntry(_) => StatusCode::NOT_FOUND,
             Denial::Duplicate { .. } => StatusCode::CONFLICT,
         };

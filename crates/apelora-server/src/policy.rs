@@ -41,7 +41,7 @@ impl PolicyFiles {
         let names: Vec<_> = files.iter().map(|(path, _)| path.to_string_lossy()).collect();
         let mut sources = names.iter().zip(&files).map(|(name, (_, text))| Source { name, text });
         let main = sources.next();
-        let sources = Source::in_order(main, sources.collect());
+        let sources = Source::sorted(main, sources.collect());
         Rules::compile(&sources, &self.settings).map_err(|error| error.to_string())
     }
 

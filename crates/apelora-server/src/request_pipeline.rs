@@ -227,7 +227,7 @@ impl Api {
         warn!(user, requests, why = reason, "requests of a machine account were refused");
         let (store, user) = (self.app.store().clone(), user.to_owned());
         tokio::spawn(async move {
-            if let Err(error) = store.note_refusal(&stamp, &user, requests, &reason).await {
+            if let Err(error) = store.audit_refusal(&stamp, &user, requests, &reason).await {
                 error!(?error, "could not write the refusals to the audit trail");
             }
         });

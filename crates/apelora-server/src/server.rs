@@ -215,7 +215,7 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
     let query = async {
         let _guard = api.probe_lock.lock().await;
         let store = api.app.store();
-        let holds_without_flag = store.holds_without_flag().await.ok();
+        let holds_without_flag = store.count_holds_without_flag().await.ok();
         (store.entry_counts().await, api.app.snapshot().await, holds_without_flag)
     };
     let (counts, cluster) = match tokio::time::timeout(READY_TIMEOUT, query).await {

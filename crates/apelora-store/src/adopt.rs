@@ -52,8 +52,7 @@ impl Store {
     }
 
     /// Records that the Ironic at `url` manages the nodes. Apelora then refuses to create nodes.
-    // RENAME set_ironic_url
-    pub async fn note_ironic(&self, url: &str) -> Result<(), crate::StoreError> {
+    pub async fn set_ironic_url(&self, url: &str) -> Result<(), crate::StoreError> {
         let update = Query::update()
             .table("apelora_pin")
             .value("ironic_url", url)
@@ -130,7 +129,7 @@ async fn inspect(pools: &Pools, database: &str) -> Result<IronicDatabase, Connec
     schema::check_columns(&mut conn, database).await?;
     let tables = schema::tables(&mut conn).await?;
     let has_table = |name: &str| tables.iter().any(|table| table == name);
-    let is_adopted = schema::status(&mut conn).await?.found >= schema::REPAIRS_SINCE;
+    let is_adopted = schema::status(&mut conn).await?.current >= schema::REPAIRS_SINCE;
     Ok(IronicDatabase {
         is_known_revision: schema::is_known_revision(&revision),
         revision,

@@ -133,7 +133,7 @@ async fn sample(conn: &mut Conn, filter: Cond) -> Result<NodeSample, DbError> {
         let (name, uuid) = (row.opt_text(), row.opt_text());
         name.or(uuid).unwrap_or_default()
     });
-    Ok(NodeSample { first: first.collect(), count: count(conn, filter).await? })
+    Ok(NodeSample { names: first.collect(), count: count(conn, filter).await? })
 }
 
 /// Counts the nodes that a backfill has to check.
@@ -214,11 +214,11 @@ impl RetryableWrite for ReconcileBatch<'_> {
             let Some((_, stamp)) = self.nodes.iter().find(|(node, _)| *node == id) else { continue };
             let mut plan = plan(&Operation::Reconcile, &before, &actor, &mut |_| true, stamp)
                 .map_err(|denial| DbError::new(ErrorClass::Other, denial))?;
-            if !plan.changes(&before) {
+            if !plan.modifies(&before) {
                 continue;
             }
             count_changes(&mut report, &plan, &before);
-            repairs.extend(plan.repair().map(|repair| (repair.to_owned(), stamp.at)));
+            repairs.extend(plan.repair_summary().map(|repair| (repair.to_owned(), stamp.at)));
             if let Some(repair_counts) = self.repair_counts {
                 plan = repair_counts.throttle_records(plan, stamp.at);
             }
@@ -235,17 +235,17 @@ impl RetryableWrite for ReconcileBatch<'_> {
 
 fn count_changes(report: &mut BackfillReport, plan: &Plan, before: &LockedNode) {
     let count_released = |name: &str| {
-        before.entries.iter().filter(|e| e.entry_type == name && plan.delete().contains(&e.uuid)).count()
+        before.entries.iter().filter(|e| e.entry_type == name && plan.deletions().contains(&e.uuid)).count()
             as u64
     };
-    let count_created = |name: &str| plan.insert().iter().filter(|e| e.entry_type == name).count() as u64;
+    let count_created = |name: &str| plan.insertions().iter().filter(|e| e.entry_type == name).count() as u64;
     report.legacy_made += count_created(registry::LEGACY);
     report.fault_made += count_created(registry::FAULT);
     report.legacy_ended += count_released(registry::LEGACY);
     report.fault_ended += count_released(registry::FAULT);
-    report.amended += plan.amend().len() as u64;
+    report.amended += plan.amendments().len() as u64;
     report.flags_raised += u64::from(plan.flag() && !before.node.maintenance);
-    if plan.repair().is_some() {
+    if plan.repair_summary().is_some() {
         report.reconciled += 1;
     } else {
         report.refreshed += 1;

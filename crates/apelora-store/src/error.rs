@@ -48,11 +48,10 @@ pub enum ChangeError<E> {
     #[error(transparent)]
     Conflict(Conflict),
     /// Another service holds the node's `reservation`.
-    #[error("The node is locked by host {by}")]
+    #[error("The node is locked by host {host}")]
     Reserved {
         /// The service that holds the reservation.
-        // RENAME host
-        by: String,
+        host: String,
     },
     /// The callback that plans the change refused it.
     #[error("refused")]

@@ -35,15 +35,15 @@ pub use config::{DatabaseUrl, Engine, StoreConfig};
 pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, StoreError, Unstorable};
 pub use leader::{
-    ConfirmError, ConfirmedOff, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle, LeaseState,
-    MemberDetails, MemberNode, OffConfirmation, PastState, ProofDetails, ProofQuery, RecordQuery, StatusRow,
-    StoredCheck, StoredInstance, StoredRecovery, VoidReason, Warning, WriteResult,
+    ConfirmedOff, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle, LeaseState, MemberDetails,
+    MemberNode, OffConfirmation, OperatorWriteError, PastState, ProofDetails, ProofQuery, RecordQuery,
+    StatusRow, StoredCheck, StoredInstance, StoredRecovery, VoidReason, Warning, WriteResult,
 };
 pub use node_change::{ChangedNode, LockedRow, NodeChange};
 pub use node_column::{CellKind, NodeColumn, TextLimit, UnknownColumn};
 pub use node_row::{Cell, NodeKey, NodePatch, NodeRow};
 pub use query::{AuditQuery, Direction, EntryQuery, HistoryColumn, HistoryQuery, NodeFilter, NodeQuery};
-pub use query_result::{AuditRecord, EntryCount, EntryNode, HistoryRecord, PlacedEntry};
+pub use query_result::{AuditRecord, EntryCount, EntryNode, EntryWithNode, HistoryRecord};
 pub use retention::Retention;
 pub use status::{Contradictions, NodeSample, Retries, SchemaStatus, StoreHealth};
 pub use store::Store;

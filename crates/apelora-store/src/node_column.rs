@@ -148,8 +148,7 @@ impl NodeColumn {
     }
 
     /// The maximum length of the column's text; `None` for other types.
-    // RENAME text_limit
-    pub const fn width(self) -> Option<TextLimit> {
+    pub const fn text_limit(self) -> Option<TextLimit> {
         match self.sql_type() {
             Varchar(n) => Some(TextLimit::Chars(n)),
             Text | JsonText => Some(TextLimit::Bytes(TEXT_BYTES)),

@@ -308,7 +308,7 @@ impl NodePatch {
             if text.contains('\0') {
                 return Err(Unstorable::Nul { column });
             }
-            match column.width() {
+            match column.text_limit() {
                 Some(TextLimit::Chars(limit)) if text.chars().count() > limit => {
                     return Err(Unstorable::TooManyChars { column, limit });
                 }

@@ -59,7 +59,7 @@ where
     ) -> Result<Self::Output, Abort<Self::Refusal>> {
         let Some(locked) = locked else { return Err(Abort::Refused(ChangeError::NotFound)) };
         if let Some(by) = locked.row.text(NodeColumn::Reservation) {
-            return Err(Abort::Refused(ChangeError::Reserved { by: by.to_owned() }));
+            return Err(Abort::Refused(ChangeError::Reserved { host: by.to_owned() }));
         }
         let NodeChange { fields, plan, remove_node } =
             (self.decide)(&locked).map_err(|e| Abort::Refused(ChangeError::Refused(e)))?;

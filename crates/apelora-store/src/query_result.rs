@@ -86,8 +86,7 @@ pub struct EntryNode {
 
 /// An active entry with its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-// RENAME EntryWithNode
-pub struct PlacedEntry {
+pub struct EntryWithNode {
     /// The node.
     pub node: EntryNode,
     /// The entry.

@@ -109,7 +109,7 @@ impl RepairCounts {
 
     /// Removes the history and audit rows from a plan if the same repair was recorded too often.
     pub(crate) fn throttle_records(&self, plan: Plan, at: PrimitiveDateTime) -> Plan {
-        let Some(repair) = plan.repair() else { return plan };
+        let Some(repair) = plan.repair_summary() else { return plan };
         let repair_counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match Self::incremented(&repair_counts, repair, at) {
             RepairCount { count: 1, unrecorded_before, .. } => plan.with_unrecorded_count(unrecorded_before),

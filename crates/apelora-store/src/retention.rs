@@ -33,8 +33,7 @@ impl Store {
     ///
     /// # Errors
     /// Fails only on a database error. Rows deleted before the error stay deleted.
-    // RENAME prune_history
-    pub async fn clean_history(
+    pub async fn prune_history(
         &self,
         retention: &Retention,
         now: PrimitiveDateTime,

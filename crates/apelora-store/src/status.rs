@@ -4,11 +4,9 @@
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaStatus {
     /// The schema version in the database; 0 without a schema.
-    // RENAME current
-    pub found: u32,
+    pub current: u32,
     /// The schema version of this program.
-    // RENAME required
-    pub wanted: u32,
+    pub required: u32,
     /// Whether this program can work with the schema in the database.
     pub usable: bool,
     /// Whether Ironic created the `nodes` table.
@@ -35,8 +33,7 @@ pub struct NodeSample {
     /// The number of nodes.
     pub count: u64,
     /// The names of at most five nodes, oldest first. If a node has no name, its uuid is used.
-    // RENAME names
-    pub first: Vec<String>,
+    pub names: Vec<String>,
 }
 
 /// Connection and retry counts, for health pages and metrics.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use apelora_maintenance::{AuditAction, Authority, LockedNode, Plan, Stamp};
+use apelora_maintenance::{Authority, LockedNode, MaintenanceAction, Plan, Stamp};
 
 use crate::backfill::UpdatePin;
 use crate::engine::clock::micros;
@@ -17,8 +17,8 @@ use crate::schema::{self, AdoptedTables};
 use crate::table::{audit, change_feed, entry, history, node};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
-    ConnectError, Contradictions, Engine, EntryCount, EntryQuery, HistoryQuery, HistoryRecord, LockedRow,
-    NodeChange, NodeColumn, NodeKey, NodePatch, NodeQuery, NodeRow, PlacedEntry, SchemaStatus, StoreConfig,
+    ConnectError, Contradictions, Engine, EntryCount, EntryQuery, EntryWithNode, HistoryQuery, HistoryRecord,
+    LockedRow, NodeChange, NodeColumn, NodeKey, NodePatch, NodeQuery, NodeRow, SchemaStatus, StoreConfig,
     StoreError, StoreHealth, Unstorable, backfill,
 };
 
@@ -272,7 +272,7 @@ impl Store {
     /// # Errors
     /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
     /// error.
-    pub async fn entries_of_all_nodes(&self, query: &EntryQuery) -> Result<Vec<PlacedEntry>, StoreError> {
+    pub async fn entries_of_all_nodes(&self, query: &EntryQuery) -> Result<Vec<EntryWithNode>, StoreError> {
         let page = entry::list(&mut self.reader().await?, query).await?;
         page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
     }
@@ -324,8 +324,7 @@ impl Store {
     /// backfill is due.
     ///
     /// A backfill is due on a new database, and on the first start after the pin was removed.
-    // RENAME record_pin
-    pub async fn note_pin(&self, pinned: bool) -> Result<bool, StoreError> {
+    pub async fn record_pin(&self, pinned: bool) -> Result<bool, StoreError> {
         let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
         Ok(!pinned && pin.is_due())
     }
@@ -406,14 +405,12 @@ impl Store {
     }
 
     /// Counts the nodes that have an entry although their maintenance flag is cleared.
-    // RENAME count_holds_without_flag
-    pub async fn holds_without_flag(&self) -> Result<u64, StoreError> {
+    pub async fn count_holds_without_flag(&self) -> Result<u64, StoreError> {
         Ok(backfill::holds_without_flag(&mut self.reader().await?).await?)
     }
 
     /// Records in the audit trail that requests of a machine account were refused.
-    // RENAME audit_refusal
-    pub async fn note_refusal(
+    pub async fn audit_refusal(
         &self,
         stamp: &Stamp,
         user: &str,
@@ -425,7 +422,7 @@ impl Store {
             outcome: "refused",
             summary: format!("{requests} requests of {user} were refused, the last one because: {reason}"),
             evidence: format!("{{\"requests\": {requests}}}"),
-            ..audit::NewAuditRow::new(stamp.change, stamp.at, &actor, AuditAction::Released.as_str())
+            ..audit::NewAuditRow::new(stamp.change, stamp.at, &actor, MaintenanceAction::Released.as_str())
         };
         let mut conn = self.inner.pools.writer(Some(self.inner.limits.statement)).await?;
         Ok(audit::insert_rows(&mut conn, vec![row]).await?)

@@ -13,7 +13,7 @@ use apelora_fencing::map::{Access, BmcMap, CipherSuite, MapEntry};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
-use apelora_maintenance::json::iso;
+use apelora_maintenance::json::format_iso;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, PrimitiveDateTime};
@@ -125,8 +125,7 @@ impl From<BmcError> for CheckFailure {
 impl CheckRow {
     /// Whether the check succeeded.
     #[must_use]
-    // RENAME passed
-    pub const fn is_good(&self) -> bool {
+    pub const fn passed(&self) -> bool {
         self.failure.is_none()
     }
 
@@ -167,9 +166,9 @@ pub async fn check(
     now: OffsetDateTime,
 ) -> Result<Vec<CheckRow>, NotMapped> {
     let rows = stream::iter(targets(map, selected)?)
-        .map(|target| async move { check_one(providers, &target, Instant::now() + timeout, now).await });
+        .map(|target| async move { check_target(providers, &target, Instant::now() + timeout, now).await });
     let mut rows: Vec<_> = rows.buffered(CONCURRENT_CHECKS).collect().await;
-    refuse_shared_keys(&mut rows);
+    fail_shared_keys(&mut rows);
     Ok(rows)
 }
 
@@ -189,14 +188,15 @@ pub fn targets(map: &BmcMap, selected: &[MemberName]) -> Result<Vec<Target>, Not
         let entry = Arc::new(MapEntry { second: None, ..MapEntry::clone(entry) });
         Target { member: member.clone(), entry, map: map.sha() }
     };
-    Ok(members.flat_map(|(member, entry)| entry.ways().map(|entry| to_target(member, entry))).collect())
+    Ok(members
+        .flat_map(|(member, entry)| entry.with_fallback().map(|entry| to_target(member, entry)))
+        .collect())
 }
 
 /// Marks a BMC's check as failed if its pinned certificate shares its key with a BMC at another address.
 ///
 /// A shared key is a factory default. Other devices have it too, so the pin does not identify the BMC.
-// RENAME fail_shared_keys
-pub fn refuse_shared_keys(rows: &mut [CheckRow]) {
+pub fn fail_shared_keys(rows: &mut [CheckRow]) {
     let key = |row: &CheckRow| {
         let certificate = row.certificate.as_ref().filter(|certificate| certificate.pinned)?;
         let address = row.target.split('/').next()?.to_owned();
@@ -222,8 +222,7 @@ pub struct NotMapped(pub Vec<String>);
 /// Checks the BMC of one member without changing the power state.
 ///
 /// Closing the session may take up to two seconds beyond `deadline`.
-// RENAME check_target
-pub async fn check_one(
+pub async fn check_target(
     providers: &Providers,
     target: &Target,
     deadline: Instant,
@@ -305,7 +304,9 @@ fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now
         sha256: certificate.fingerprint(),
         key_sha256: certificate.key_sha256.as_ref().map(CertificateSummary::format_fingerprint),
         pinned: pins.contains(&certificate.sha256),
-        not_after: certificate.not_after.map(|end| iso(PrimitiveDateTime::new(end.date(), end.time()))),
+        not_after: certificate
+            .not_after
+            .map(|end| format_iso(PrimitiveDateTime::new(end.date(), end.time()))),
         days_left: certificate.not_after.map(|end| (end - now).whole_days()),
     });
     if let Some(CertificateRow { pinned: false, days_left: Some(days), .. }) = row.certificate

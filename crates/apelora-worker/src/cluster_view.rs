@@ -62,16 +62,16 @@ pub(crate) fn from_incus(
         }
         Ok(ListedMember {
             name: member.name.as_str().into(),
-            status: ListedStatus::from_word(&member.status),
+            status: ListedStatus::from_name(&member.status),
             failure_domain: Some(member.failure_domain.clone())
                 .filter(|domain| !domain.is_empty() && domain != DEFAULT_FAILURE_DOMAIN),
             heartbeat: member
                 .last_heartbeat()
-                .map(|heartbeat| LastHeartbeat { at: HeartbeatTime(heartbeat.at), ago: heartbeat.ago }),
+                .map(|heartbeat| LastHeartbeat { at: HeartbeatTime(heartbeat.at), age: heartbeat.age }),
         })
     };
     let members = answer.members.iter().map(listed).collect::<Result<Vec<_>, _>>()?;
-    let mut leaders = answer.members.iter().filter(|member| member.leads());
+    let mut leaders = answer.members.iter().filter(|member| member.is_database_leader());
     let leader = match (leaders.next(), leaders.next()) {
         (Some(only), None) => Some(only.name.as_str().into()),
         _ => None,
@@ -112,7 +112,7 @@ pub(crate) fn choose_two_views(
         return (Err(ViewError::Unreadable(problem())), SecondView::Missing);
     };
     let second = views.iter().find(|view| view.responder() != first.responder());
-    let second = second.map_or(SecondView::Missing, |view| SecondView::Seen((*view).clone()));
+    let second = second.map_or(SecondView::Missing, |view| SecondView::Available((*view).clone()));
     (Ok((*first).clone()), second)
 }
 
@@ -203,11 +203,11 @@ fn instance_from_incus(
     shared_pools: &BTreeSet<String>,
 ) -> Option<Instance> {
     let config = instance.config.as_ref()?;
-    let evacuate = Evacuate::from_word(config.evacuate.as_deref());
+    let evacuate = Evacuate::from_setting(config.evacuate.as_deref());
     let pools = config.pools();
     let shared_storage =
         config.root_pool().is_some() && pools.iter().all(|pool| shared_pools.contains(*pool));
-    let local_device = match config.tie() {
+    let local_device = match config.server_binding() {
         ServerBinding::Free => false,
         // With `cluster.evacuate=migrate` the operator says that the other servers are set up alike.
         ServerBinding::Loose => evacuate != Evacuate::Migrate,
@@ -218,7 +218,7 @@ fn instance_from_incus(
         name: instance.name.clone(),
         member: instance.location.as_str().into(),
         architecture: config.architecture.clone(),
-        autostart: config.autostart.setting(),
+        autostart: config.autostart.as_bool(),
         priority: config.autostart_priority,
         was_running: config.was_running() || matches!(instance.status.as_str(), "Running" | "Ready"),
         evacuate,

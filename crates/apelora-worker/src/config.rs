@@ -42,8 +42,7 @@ pub struct WorkerConfig {
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
     /// The settings in effect, to be shown in the status document. Secrets are listed by name only.
-    // RENAME effective_settings
-    pub effective: Vec<SettingStatus>,
+    pub effective_settings: Vec<SettingStatus>,
     /// Intervals that are not part of the fencing protocol.
     pub intervals: Intervals,
 }
@@ -168,7 +167,7 @@ impl WorkerConfig {
             failure_domain_rule: false,
             leases: LeaseConfig::default(),
             dry_run: false,
-            effective: Vec::new(),
+            effective_settings: Vec::new(),
             intervals: Intervals::default(),
         }
     }
@@ -183,8 +182,10 @@ impl WorkerConfig {
             Limits::configured(fence_after.as_secs(), pass_interval.as_secs(), boot_time.as_secs())?;
         if configured != self.limits {
             // `fence_after`, `pass_interval` and `boot_time` are the only configurable limits.
-            let rule =
-                self.limits.broken().unwrap_or("whole seconds, and the built-in values for all other limits");
+            let rule = self
+                .limits
+                .violated_constraint()
+                .unwrap_or("whole seconds, and the built-in values for all other limits");
             return Err(LimitError::Relation { rule }.into());
         }
         if self.host.is_empty() || self.host.len() > 255 || self.host.chars().any(char::is_control) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::view::{EvacuationStatus, ListedStatus};
-use apelora_incus::{Client, IncusError, OperationOutcome, Refusal};
+use apelora_incus::{Client, IncusError, OperationOutcome, RefusalKind};
 use tokio::time::Instant;
 
 use crate::config::{IncusConfig, WorkerError};
@@ -30,8 +30,7 @@ pub enum Evacuation {
 
 /// Result of an evacuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// RENAME EvacuationOutcome
-pub enum Evacuated {
+pub enum EvacuationOutcome {
     /// The cluster carried out the request.
     Done,
     /// The member was already in the desired state, so no request was sent.
@@ -86,7 +85,7 @@ pub async fn evacuate(
     member: &MemberName,
     action: Evacuation,
     deadline: Instant,
-) -> Result<Evacuated, EvacuationError> {
+) -> Result<EvacuationOutcome, EvacuationError> {
     let mut first_error = None;
     for client in incus.access()?.into_clients() {
         match member_status(&client, member, deadline).await {
@@ -117,8 +116,8 @@ async fn apply(
     action: Evacuation,
     status: &str,
     deadline: Instant,
-) -> Result<Evacuated, EvacuationError> {
-    let is_evacuated = match ListedStatus::from_word(status) {
+) -> Result<EvacuationOutcome, EvacuationError> {
+    let is_evacuated = match ListedStatus::from_name(status) {
         ListedStatus::Online => false,
         ListedStatus::Moved(EvacuationStatus::Evacuated) => true,
         _ => return Err(EvacuationError::Status(member.clone(), status.to_owned())),
@@ -136,7 +135,7 @@ async fn apply(
             return Err(EvacuationError::NotEmpty(member.clone(), names.join(", ")));
         }
     }
-    Ok(if needs_request { Evacuated::Done } else { Evacuated::Unchanged })
+    Ok(if needs_request { EvacuationOutcome::Done } else { EvacuationOutcome::Unchanged })
 }
 
 /// Sends the request to the cluster and waits for its result.
@@ -153,7 +152,7 @@ async fn request(
         Evacuation::End => client.restore(member.as_str(), accept_deadline).await,
     };
     let operation = accepted.map_err(|err| match err.refusal() {
-        Some(Refusal::Restricted) => {
+        Some(RefusalKind::Restricted) => {
             let verb = if action == Evacuation::Begin { "evacuate" } else { "restore" };
             EvacuationError::Restricted(format!("{verb} {member}"))
         }

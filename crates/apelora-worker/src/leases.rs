@@ -43,8 +43,7 @@ pub struct LeaseProblem {
 
 impl LeaseSource {
     /// Reads all lockspaces, giving up at `deadline`. A partly read lockspace counts as unreadable.
-    // RENAME read
-    pub async fn read_with_problems(&self, clock: &dyn Clock, deadline: Instant) -> LeaseReadings {
+    pub async fn read(&self, clock: &dyn Clock, deadline: Instant) -> LeaseReadings {
         let Self::Sanlock(socket) = self else { return LeaseReadings::default() };
         let read_at = clock.boot();
         let reading = match Daemon::new(socket).read(deadline).await {
@@ -70,8 +69,7 @@ impl LeaseSource {
 
 impl LeaseReadings {
     /// Returns the problem of each configured lockspace that could not be read.
-    // RENAME problems_by_lockspace
-    pub fn problems_of(&self, config: &LeaseConfig) -> BTreeMap<String, String> {
+    pub fn problems_by_lockspace(&self, config: &LeaseConfig) -> BTreeMap<String, String> {
         let problem = |lockspace: &String| {
             let applies = |p: &&LeaseProblem| p.lockspace.as_ref().is_none_or(|l| l == lockspace);
             self.problems.iter().find(applies).map(|p| p.error.to_string())

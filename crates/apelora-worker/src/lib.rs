@@ -31,5 +31,5 @@ pub use apelora_incus::endpoint as incus_endpoint;
 pub use config::{IncusConfig, Intervals, WorkerConfig, WorkerError};
 pub use leadership::{IdSource, WallClock};
 pub use notice::{Notice, StepDownReason};
-pub use provider::{ProviderSettings, Providers, shown_certificate};
+pub use provider::{ProviderSettings, Providers, fetch_certificate};
 pub use worker::{Dependencies, Worker, bind};

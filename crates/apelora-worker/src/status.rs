@@ -70,7 +70,7 @@ impl StatusBuilder {
         self.problem = pass.view.as_ref().err().map(ToString::to_string);
         self.view = pass.view.as_ref().ok().cloned();
         self.second = match &pass.second {
-            SecondView::Seen(second) => Some(second.responder().clone()),
+            SecondView::Available(second) => Some(second.responder().clone()),
             SecondView::Missing => None,
         };
         self.map = pass.map.clone();
@@ -112,7 +112,7 @@ impl StatusBuilder {
     /// Builds the document.
     pub(crate) fn build(&self, input: &StatusInput<'_>) -> StatusDocument {
         let StatusInput { now, config, supervisor, .. } = *input;
-        let mut members = supervisor.decision().map(MemberStatus::of).unwrap_or_default();
+        let mut members = supervisor.decision().map(MemberStatus::from_decision).unwrap_or_default();
         for status in &mut members {
             status.check = self.checks.get(&status.member).map(|check| check.status(now));
             status.power = self.powers.get(&status.member).map(|(at, power)| PowerStatus {
@@ -129,12 +129,12 @@ impl StatusBuilder {
             dry_run: config.dry_run,
             pass: supervisor
                 .world()
-                .zip(supervisor.judged_at())
+                .zip(supervisor.decided_at())
                 .map(|(world, at)| self.pass_status(now, at, world)),
             in_progress: in_progress.map(|(member, record)| InProgress { member: member.clone(), record }),
             map: self.map_status(),
             members,
-            settings: config.effective.clone(),
+            settings: config.effective_settings.clone(),
         }
     }
 
@@ -154,10 +154,10 @@ impl StatusBuilder {
             facts: world.members.iter().find(|facts| facts.name == *member)?,
             verdict: supervisor.decision()?.verdict(member)?,
             row: input.stored.members.get(member),
-            age: supervisor.judged_at().map(|at| now.since(at)).unwrap_or_default(),
-            heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(member)?.heartbeat?.ago)),
+            age: supervisor.decided_at().map(|at| now.since(at)).unwrap_or_default(),
+            heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(member)?.heartbeat?.age)),
             power_off,
-            failed: self.failures.get(member).copied(),
+            last_failure: self.failures.get(member).copied(),
             obstacle: obstacle.as_ref(),
             instances: &status.instances,
             check: status.check.as_ref(),

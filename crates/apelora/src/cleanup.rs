@@ -46,7 +46,7 @@ async fn clean_history(store: Store, retention: Retention, period: Duration, now
     let mut ticker = interval(period);
     loop {
         ticker.tick().await;
-        match store.clean_history(&retention, now()).await {
+        match store.prune_history(&retention, now()).await {
             Ok(0) => {}
             Ok(records) => tracing::info!(records, "history cleaned up"),
             Err(error) => log_failure("history clean-up", &error),

@@ -63,9 +63,8 @@ async fn contract_keystone_log_ins() {
         let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
         let answer =
             FullResponse::json(status, &response["body"]).with_header("X-Subject-Token", "recorded-token");
-        let keystone = StubServer::start([HttpReply::Whole(answer)]).await;
-        let api =
-            StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+        let keystone = StubServer::start([HttpReply::Full(answer)]).await;
+        let api = StubServer::start([HttpReply::Full(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
         let client = |region: &str, endpoint: Option<String>| {
             let login = log_in(&request["body"]["auth"], keystone.url(), region)?;
             Some(

@@ -96,7 +96,7 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
         json!({"maintenance": first, "next": "https://elsewhere.example.org/never-followed"}),
         json!({"maintenance": [entry_with_node(1_000, false)]}),
     ];
-    let server = StubServer::start(pages.map(|page| HttpReply::Whole(FullResponse::json(200, &page)))).await;
+    let server = StubServer::start(pages.map(|page| HttpReply::Full(FullResponse::json(200, &page)))).await;
     let entries = server.client().entries_of_all_nodes(true).await.unwrap();
     assert_eq!(entries.len(), 1_001);
     assert!(entries[0].stale && !entries[1_000].stale);
@@ -118,7 +118,7 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
 #[tokio::test]
 async fn a_server_that_repeats_a_page_is_not_asked_for_ever() {
     let page = json!({"maintenance": [entry_with_node(1, false)], "next": "x"});
-    let server = StubServer::start([HttpReply::Whole(FullResponse::json(200, &page))]).await;
+    let server = StubServer::start([HttpReply::Full(FullResponse::json(200, &page))]).await;
     let outcome = server.client().entries_of_all_nodes(false).await;
     assert!(matches!(outcome, Err(ClientError::Answer(_))), "{outcome:?}");
     assert_eq!(server.requests().len(), 2);
@@ -126,7 +126,7 @@ async fn a_server_that_repeats_a_page_is_not_asked_for_ever() {
 
 #[tokio::test]
 async fn a_server_without_the_list_of_all_nodes_is_said_to_lack_it() {
-    let server = StubServer::start([HttpReply::Whole(fault(404, "Not Found"))]).await;
+    let server = StubServer::start([HttpReply::Full(fault(404, "Not Found"))]).await;
     let outcome = server.client().entries_of_all_nodes(true).await;
     assert!(
         matches!(&outcome, Err(error @ ClientError::Unsupported { .. }) if error.to_string().contains("upgrade")),

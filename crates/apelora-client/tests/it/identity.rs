@@ -53,8 +53,8 @@ impl TestKeystone {
     fn set_login_answer(&self, api: &str, token: &str) {
         let body = json!({"token": {"catalog": [{"type": "baremetal", "endpoints": [
             {"interface": "public", "region": "RegionOne", "url": format!("{api}/v1")}]}]}});
-        let reply = HttpReply::Whole(FullResponse::json(201, &body).with_header("X-Subject-Token", token));
-        self.keystone.service().set_instead(KeystoneCall::LogIn, Some(reply));
+        let reply = HttpReply::Full(FullResponse::json(201, &body).with_header("X-Subject-Token", token));
+        self.keystone.handler().override_reply(KeystoneCall::LogIn, Some(reply));
     }
 
     fn log_in(&self) -> Login {
@@ -76,7 +76,7 @@ impl TestKeystone {
 
 #[tokio::test]
 async fn a_log_in_gives_token_and_address() {
-    let api = StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+    let api = StubServer::start([HttpReply::Full(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
     let cloud = TestKeystone::start(&api.url()).await;
     let client = cloud.client(None);
     client.node("n1").await.unwrap();
@@ -85,60 +85,60 @@ async fn a_log_in_gives_token_and_address() {
         api.requests().iter().map(|requests| requests.header("x-auth-token").unwrap().to_owned()).collect();
     assert_eq!(tokens, ["token-1", "token-1"]);
     assert_eq!(api.requests()[0].path, "/v1/nodes/n1");
-    assert_eq!(cloud.keystone.service().count(KeystoneCall::LogIn), 1, "once for all requests");
+    assert_eq!(cloud.keystone.handler().count(KeystoneCall::LogIn), 1, "once for all requests");
     let body: serde_json::Value =
-        serde_json::from_slice(&cloud.keystone.service().last(KeystoneCall::LogIn).unwrap().body).unwrap();
+        serde_json::from_slice(&cloud.keystone.handler().last(KeystoneCall::LogIn).unwrap().body).unwrap();
     assert_eq!(body["auth"], Keystone::account("alice", PASSWORD, "rack", "Default"));
     assert!(!format!("{client:?}").contains("S3cr3t") && !format!("{client:?}").contains("token-1"));
 
     // A configured address takes precedence over the catalogue.
-    let other = StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+    let other = StubServer::start([HttpReply::Full(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
     cloud.client(Some(other.url())).node("n3").await.unwrap();
     assert_eq!((api.requests().len(), other.requests().len()), (2, 1));
 }
 
 #[tokio::test]
 async fn a_token_that_has_ended_is_replaced_once() {
-    let unknown = || HttpReply::Whole(fault(401, "who?"));
+    let unknown = || HttpReply::Full(fault(401, "who?"));
     let api = StubServer::start([
         unknown(),
-        HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"}))),
+        HttpReply::Full(FullResponse::json(200, &json!({"uuid": "u1"}))),
         unknown(),
     ])
     .await;
     let cloud = TestKeystone::start(&api.url()).await;
     let client = cloud.client(None);
     client.node("n1").await.unwrap();
-    assert_eq!(cloud.keystone.service().count(KeystoneCall::LogIn), 2);
+    assert_eq!(cloud.keystone.handler().count(KeystoneCall::LogIn), 2);
     assert_eq!(expect_refusal(client.node("n1").await).status, 401);
-    assert_eq!((cloud.keystone.service().count(KeystoneCall::LogIn), api.requests().len()), (3, 4));
+    assert_eq!((cloud.keystone.handler().count(KeystoneCall::LogIn), api.requests().len()), (3, 4));
 }
 
 #[tokio::test]
 async fn a_refused_log_in_says_what_to_check_and_repeats_nothing() {
-    let api = StubServer::start([HttpReply::Whole(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
+    let api = StubServer::start([HttpReply::Full(FullResponse::json(200, &json!({"uuid": "u1"})))]).await;
     let cloud = TestKeystone::start(&api.url()).await;
     for (reply, wanted) in [
         (
-            HttpReply::Whole(FullResponse::json(401, &json!({"error": {"code": 401, "message": PASSWORD}}))),
+            HttpReply::Full(FullResponse::json(401, &json!({"error": {"code": 401, "message": PASSWORD}}))),
             "OS_PASSWORD",
         ),
         (
-            HttpReply::Whole(FullResponse::json(400, &json!({"error": {"code": 400, "message": PASSWORD}}))),
+            HttpReply::Full(FullResponse::json(400, &json!({"error": {"code": 400, "message": PASSWORD}}))),
             "OS_ variables",
         ),
-        (HttpReply::Whole(FullResponse::empty(503)), "not available"),
-        (HttpReply::Whole(FullResponse::json(200, &json!({}))), "OS_AUTH_URL"),
-        (HttpReply::Whole(FullResponse::json(201, &json!({"token": {}}))), "OS_AUTH_URL"),
+        (HttpReply::Full(FullResponse::empty(503)), "not available"),
+        (HttpReply::Full(FullResponse::json(200, &json!({}))), "OS_AUTH_URL"),
+        (HttpReply::Full(FullResponse::json(201, &json!({"token": {}}))), "OS_AUTH_URL"),
         (
-            HttpReply::Whole(
+            HttpReply::Full(
                 FullResponse::json(201, &json!({"token": {"catalog": []}}))
                     .with_header("X-Subject-Token", "t"),
             ),
             "no public address",
         ),
     ] {
-        cloud.keystone.service().set_instead(KeystoneCall::LogIn, Some(reply));
+        cloud.keystone.handler().override_reply(KeystoneCall::LogIn, Some(reply));
         let outcome = cloud.client(None).node("n1").await;
         let Err(error @ ClientError::Login(_)) = outcome else { panic!("{wanted}: {outcome:?}") };
         assert!(error.to_string().contains(wanted) && !error.to_string().contains("S3cr3t"), "{error}");
@@ -148,7 +148,7 @@ async fn a_refused_log_in_says_what_to_check_and_repeats_nothing() {
 
 #[tokio::test]
 async fn a_catalogue_that_leads_away_from_tls_is_not_followed() {
-    let api = StubServer::start([HttpReply::Whole(FullResponse::empty(200))]).await;
+    let api = StubServer::start([HttpReply::Full(FullResponse::empty(200))]).await;
     let cloud = TestKeystone::start(&api.url()).await;
     cloud.set_login_answer("http://ironic.example.org:6385", "token-1");
     let outcome = cloud.client(None).node("n1").await;

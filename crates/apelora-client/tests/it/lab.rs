@@ -69,7 +69,7 @@ fn new_id() -> Uuid {
 /// A client configuration that retries without delay.
 pub(crate) fn config() -> ClientConfig {
     ClientConfig {
-        trust: Trust::OnlyFile(ca_file()),
+        trust: Trust::CaFile(ca_file()),
         retry: RetryPolicy { pause: Duration::ZERO, ..RetryPolicy::default() },
         ..ClientConfig::default()
     }
@@ -130,7 +130,7 @@ impl StubServer {
     }
 
     pub(crate) fn requests(&self) -> Vec<ReceivedRequest> {
-        self.server.service().requests.lock().unwrap().clone()
+        self.server.handler().requests.lock().unwrap().clone()
     }
 }
 

@@ -10,7 +10,7 @@ use crate::lab::{StubServer, config, expect_refusal, fault};
 const LOCKED: &str = "Node n1 is locked by host c1, please retry after the current operation is completed.";
 
 fn reply(whole: FullResponse) -> HttpReply {
-    HttpReply::Whole(whole)
+    HttpReply::Full(whole)
 }
 
 fn hold() -> NewMaintenanceEntry {
@@ -104,10 +104,10 @@ async fn a_connection_is_used_again_and_replaced_when_it_was_closed() {
     let entries = || FullResponse::json(200, &json!({"maintenance": []}));
     let closing = |after| reply(FullResponse { after, ..entries() });
     let server = StubServer::start([
-        closing(AfterResponse::Keep),
+        closing(AfterResponse::KeepAlive),
         closing(AfterResponse::Close),
-        closing(AfterResponse::Vanish),
-        closing(AfterResponse::Keep),
+        closing(AfterResponse::CloseSilently),
+        closing(AfterResponse::KeepAlive),
     ])
     .await;
     let client = server.client();

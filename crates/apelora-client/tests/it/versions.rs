@@ -63,7 +63,7 @@ async fn a_refusal_that_lowers_nothing_is_told() {
         let whole = fault(406, "no such version")
             .with_header("X-OpenStack-Ironic-API-Minimum-Version", low)
             .with_header("X-OpenStack-Ironic-API-Maximum-Version", high);
-        HttpReply::Whole(whole)
+        HttpReply::Full(whole)
     };
     let same = StubServer::start([range("1.1", "1.116")]).await;
     assert_eq!(expect_refusal(same.client().node("n1").await).status, 406);
@@ -74,7 +74,7 @@ async fn a_refusal_that_lowers_nothing_is_told() {
         matches!(&outcome, Err(ClientError::ServerTooNew { lowest }) if *lowest == Version::new(200)),
         "{outcome:?}"
     );
-    let older = StubServer::start([range("1.1", "1.30"), HttpReply::Whole(fault(404, "none"))]).await;
+    let older = StubServer::start([range("1.1", "1.30"), HttpReply::Full(fault(404, "none"))]).await;
     assert_eq!(expect_refusal(older.client().node("n1").await).status, 404);
     let asked: Vec<_> = older
         .requests()

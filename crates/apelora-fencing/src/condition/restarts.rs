@@ -36,7 +36,7 @@ impl<'a> RestartSummary<'a> {
         // An instance with the plan `move` is moved but stays stopped.
         let should_restart = instance.plan == "restart";
         self.to_restart += usize::from(should_restart);
-        match instance.step.as_deref().and_then(RestartStep::from_word) {
+        match instance.step.as_deref().and_then(RestartStep::from_name) {
             Some(RestartStep::Done) => self.restarted += usize::from(should_restart),
             Some(RestartStep::GaveUp | RestartStep::ProofLost) => self.given_up.push(&instance.name),
             Some(RestartStep::Planned) if instance.target.is_none() => {

@@ -40,7 +40,7 @@ impl MemberCase {
             mapped: true,
             ever_online: true,
             hardware: HardwareMatch::Verified,
-            ..MemberFacts::new(name.into(), Some(ListedStatus::from_word(word)))
+            ..MemberFacts::new(name.into(), Some(ListedStatus::from_name(word)))
         };
         let view =
             ViewFacts { readable: true, responder_online: true, leader_online: true, healing: Healing::Off };
@@ -123,7 +123,7 @@ impl MemberCase {
             age: self.age,
             heartbeat: self.heartbeat,
             power_off: self.power_off,
-            failed: self.failed,
+            last_failure: self.failed,
             obstacle: self.obstacle.as_ref(),
             instances: &self.instances,
             check: self.check.as_ref(),
@@ -177,7 +177,7 @@ fn a_member_that_runs() {
                  4c4c4544-0051-3610-8057-b7c04f4e4d32): correct its entry in the BMC map";
     assert_condition(&case, Unprotected, true, other);
     assert_eq!(case.condition().reason.as_deref(), Some("hardware_mismatch"));
-    case.facts().held = true;
+    case.facts().power_locked = true;
     assert_condition(&case, Locked, false, "running; it stays on: its node has a power lock");
 }
 
@@ -237,15 +237,15 @@ fn a_member_that_is_silent() {
 #[test]
 fn somebody_works_on_it() {
     let mut case = MemberCase::new("Offline");
-    case.facts().held = true;
+    case.facts().power_locked = true;
     let since = NOW.checked_sub(secs(294 * 60)).unwrap();
-    case.lock = Some(PowerLock { by: "ada".to_owned(), reason: Some("new disk".to_owned()), since });
+    case.lock = Some(PowerLock { set_by: "ada".to_owned(), reason: Some("new disk".to_owned()), since });
     let locked = "silent for 4 min; it stays on: locked by ada for \"new disk\" since 21:03 UTC";
     assert_condition(&case, MemberState::Locked, true, locked);
     case.facts().offline_for = Some(secs(5));
     assert!(!case.condition().needs_person, "a reboot is no alarm");
     case.lock =
-        Some(PowerLock { by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
+        Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
     assert!(case.condition().sentence.ends_with("locked by ada for 2 days"));
     case.facts().status = Some(ListedStatus::Moved(EvacuationStatus::Evacuated));
     let evacuated =
@@ -357,7 +357,7 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
 #[test]
 fn every_obstacle_and_every_proof_has_its_sentence() {
     let words = ["Online", "Blocked", "Evacuated", "Evacuating", "Restoring", "Strange\n"];
-    let listed = words.map(|word| Obstacle::Listed(ListedStatus::from_word(word)));
+    let listed = words.map(|word| Obstacle::Listed(ListedStatus::from_name(word)));
     let others = [
         Obstacle::NotLeading,
         Obstacle::NotProven,

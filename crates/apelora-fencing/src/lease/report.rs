@@ -122,8 +122,7 @@ impl LeaseWatch {
     /// contains the storage leases that each member held while it was Online. If `recorded` is `None`, no
     /// member can be proven dead. `problems` contains an error message for each lockspace that could not be
     /// read.
-    // RENAME report_rows
-    pub fn rows(
+    pub fn report_rows(
         &self,
         config: &LeaseConfig,
         recorded: Option<&BTreeMap<MemberName, Vec<RecordedLease>>>,
@@ -179,7 +178,8 @@ impl ReportBuilder<'_> {
             (None, _) => {}
         }
         let dead = member.is_some_and(|m| {
-            self.stored_leases(m).is_some_and(|recorded| self.watch.dead(self.config, m, recorded).is_some())
+            self.stored_leases(m)
+                .is_some_and(|recorded| self.watch.dead_proof(self.config, m, recorded).is_some())
         });
         let first_only = |r: &LeaseReason| r.code == "first_reading";
         let proves = if dead {
@@ -265,7 +265,8 @@ impl ReportBuilder<'_> {
         member: Option<&MemberName>,
         lease: Option<&HostRow>,
     ) -> Vec<LeaseReason> {
-        let mut reasons: Vec<_> = reading.doubts(host_id).into_iter().map(DistrustReason::reason).collect();
+        let mut reasons: Vec<_> =
+            reading.distrust_reasons(host_id).into_iter().map(DistrustReason::reason).collect();
         let Some(lease) = lease else {
             let sentence = "There is no lease with this id: it was never used, or the id is wrong.";
             let remedy = "compare the id with host_id in the server's /etc/lvm/lvmlocal.conf";
@@ -290,7 +291,7 @@ impl ReportBuilder<'_> {
         if let Some(member) = member {
             reasons.extend(self.stored_lease_reason(reading, member, lease));
         }
-        if lease.says_dead() && !self.is_second_reading(reading, lease) {
+        if lease.is_dead() && !self.is_second_reading(reading, lease) {
             let sentence =
                 format!("It is the first such reading; the second is due {} s later.", lease.renewal_s());
             reasons.push(reason("first_reading", false, sentence).with_remedy("ask again"));

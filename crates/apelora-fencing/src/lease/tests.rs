@@ -51,8 +51,8 @@ pub(super) fn recorded() -> Vec<RecordedLease> {
 
 fn is_proven_dead(readings: Vec<LeaseReading>, config: &LeaseConfig, recorded: &[RecordedLease]) -> bool {
     let mut watch = LeaseWatch::default();
-    readings.into_iter().for_each(|r| watch.see(vec![r]));
-    watch.dead(config, &"b".into(), recorded).is_some()
+    readings.into_iter().for_each(|r| watch.observe(vec![r]));
+    watch.dead_proof(config, &"b".into(), recorded).is_some()
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn the_second_reading_needs_a_look_of_its_own() {
     let dead = || row(2, HostState::Dead, 859);
     let mut not_looked = reading(20, dead());
     not_looked.hosts[1].last_check = 1_000;
-    assert!(not_looked.doubts(2).is_empty(), "fresh enough to be believed");
+    assert!(not_looked.distrust_reasons(2).is_empty(), "fresh enough to be believed");
     assert!(!is_proven_dead(vec![reading(0, dead()), not_looked], &config(true), &recorded()));
 }
 
@@ -125,8 +125,8 @@ fn an_observer_in_doubt_and_another_generation_prove_nothing() {
 #[test]
 fn the_boundary_of_the_dead_time_is_strict() {
     // A host is dead after 140 s: 8 I/O timeouts of 10 s, plus 60 s for the watchdog.
-    assert!(!row(2, HostState::Dead, 860).says_dead());
-    assert!(row(2, HostState::Dead, 859).says_dead());
+    assert!(!row(2, HostState::Dead, 860).is_dead());
+    assert!(row(2, HostState::Dead, 859).is_dead());
 }
 
 #[test]
@@ -139,9 +139,9 @@ fn every_lockspace_must_agree() {
 
 #[test]
 fn a_lease_without_timeout_says_nothing() {
-    assert!(!HostRow { io_timeout: 0, ..row(2, HostState::Dead, 0) }.says_dead());
+    assert!(!HostRow { io_timeout: 0, ..row(2, HostState::Dead, 0) }.is_dead());
     let endless = HostRow { io_timeout: u64::MAX, ..row(2, HostState::Dead, 0) };
-    assert!(!endless.says_dead());
+    assert!(!endless.is_dead());
 }
 
 #[test]
@@ -153,8 +153,8 @@ fn a_lease_of_somebody_else_by_its_name_is_neither_alive_nor_dead() {
         config.members.insert("c".into(), other);
         let with = |state, last_live| HostRow { owner_name: owner.clone(), ..row(2, state, last_live) };
         let mut watch = LeaseWatch::default();
-        watch.see(vec![reading(0, with(HostState::Live, 1_000))]);
-        assert_eq!(watch.alive(&config, &"b".into()).len(), usize::from(fits), "{owner}");
+        watch.observe(vec![reading(0, with(HostState::Live, 1_000))]);
+        assert_eq!(watch.live_leases(&config, &"b".into()).len(), usize::from(fits), "{owner}");
         let recorded: Vec<_> =
             recorded().into_iter().map(|s| RecordedLease { owner_name: owner.clone(), ..s }).collect();
         let dead = || with(HostState::Dead, 859);

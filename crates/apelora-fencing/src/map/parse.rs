@@ -334,7 +334,7 @@ fn check_no_conflicts(members: &BTreeMap<MemberName, Arc<MapEntry>>) -> Result<(
                 }
             }
         }
-        for provider in entry.ways() {
+        for provider in entry.with_fallback() {
             let host = match &provider.access {
                 Access::Redfish { address, .. }
                 | Access::Ipmi { address, .. }

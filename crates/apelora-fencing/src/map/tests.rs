@@ -226,7 +226,7 @@ fn a_second_provider_leads_to_the_same_server() {
     let over_ipmi = |address: &str| ipmi(address, "", "").replace(r#", "uuid": """#, "");
     let map = parse(&members(&[("s1", redfish("a", UUID_A, &second(&over_ipmi("a"))))])).unwrap();
     let entry = map.get(&"s1".into()).unwrap();
-    let ways: Vec<_> = entry.ways().map(|way| (way.provider(), way.identity.uuid())).collect();
+    let ways: Vec<_> = entry.with_fallback().map(|way| (way.provider(), way.identity.uuid())).collect();
     let uuid = entry.identity.uuid();
     assert_eq!(ways, [(Provider::Redfish, uuid), (Provider::Ipmi, uuid)]);
     assert_eq!(entry.secrets().count(), 2);

@@ -77,8 +77,7 @@ pub struct StoredMember {
     /// The latest proof that was not withdrawn.
     pub proof: Option<StoredProof>,
     /// Whether the member has a power lock.
-    // RENAME power_locked
-    pub held: bool,
+    pub power_locked: bool,
     /// Whether the member's map entry is distrusted.
     pub distrusted: bool,
     /// The storage leases that the member held while it was Online.
@@ -110,7 +109,7 @@ impl StoredMember {
                 recovery_started: p.recovery_started,
                 seen_alive: p.seen_alive,
             }),
-            held: self.held,
+            power_locked: self.power_locked,
             distrusted: self.distrusted,
             leases: self.leases.clone(),
             hardware: self.hardware,
@@ -152,9 +151,9 @@ impl StoredMember {
         }
         let flags = [
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
-            (self.held, ReasonCode::Held),
+            (self.power_locked, ReasonCode::Held),
             (self.distrusted, ReasonCode::Distrusted),
-            (self.boot.map(|at| now.saturating_sub(at)).left(boot_time).is_some(), ReasonCode::Booting),
+            (self.boot.map(|at| now.saturating_sub(at)).time_left(boot_time).is_some(), ReasonCode::Booting),
         ];
         flags.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
     }

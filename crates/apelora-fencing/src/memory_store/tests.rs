@@ -24,7 +24,7 @@ fn intent() -> Write {
         provider: Provider::Lima,
         target: "apelora-a".into(),
         map: MapSha::from_bytes([1; 32]),
-        numbers: GuardValues::default(),
+        guard_values: GuardValues::default(),
         witnesses: ("b".into(), None),
     })
 }

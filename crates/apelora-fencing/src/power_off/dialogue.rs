@@ -181,7 +181,7 @@ impl Dialogue {
         let (RequestState::Sent { after, .. } | RequestState::Adopted(after)) = &mut self.request else {
             return AfterReading::Wait;
         };
-        if let Some(proof) = after.streak.see(reading, limits) {
+        if let Some(proof) = after.streak.observe(reading, limits) {
             return match seen_alive {
                 true => AfterReading::End(ReasonCode::BackOnline, None),
                 false => AfterReading::End(reason, Some(proof)),

@@ -82,7 +82,7 @@ impl OneInstanceCluster {
             let may = permission(i);
             let action = restart.next(may);
             let Some(result) = self.execute(action, may) else { return };
-            restart.heard(result);
+            restart.on_result(result);
         }
         panic!("no end: {:?}", restart.row());
     }
@@ -150,7 +150,7 @@ fn a_leader_that_dies_anywhere_is_followed_by_one_that_finishes() {
             // The leader crashes before or after its last action, depending on `answered`.
             if i < died_after || answered {
                 let Some(result) = cluster.execute(action, Permission::Granted) else { break };
-                restart.heard(result);
+                restart.on_result(result);
             }
         }
         let next = cluster.stored.clone();
@@ -167,7 +167,7 @@ fn a_leader_that_dies_anywhere_is_followed_by_one_that_finishes() {
 
 #[test]
 fn nothing_moves_without_permission() {
-    for refused in [Permission::NotNow, Permission::Over] {
+    for refused in [Permission::NotNow, Permission::Revoked] {
         let mut cluster = OneInstanceCluster::new(&[]);
         let mut restart = Restart::planned(row(true));
         let until = 40;
@@ -177,7 +177,7 @@ fn nothing_moves_without_permission() {
             assert!(cluster.count(|a| matches!(a, RestartAction::Wait(_))) > 5);
         } else {
             assert_eq!((restart.row().step, cluster.at), (RestartStep::ProofLost, "s1"));
-            assert!(!restart.is_doubtful(), "it was never moved");
+            assert!(!restart.may_run_twice(), "it was never moved");
         }
     }
 }
@@ -189,15 +189,15 @@ fn a_server_that_is_back_ends_it_and_whoever_was_moved_is_doubtful() {
     let mut moved = false;
     let mut starts = 0;
     for i in 0..200 {
-        let may = if starts < 2 { Permission::Granted } else { Permission::Over };
+        let may = if starts < 2 { Permission::Granted } else { Permission::Revoked };
         let action = restart.next(may);
         moved |= matches!(action, RestartAction::Move(_));
         starts += usize::from(action == RestartAction::Start);
         let Some(result) = cluster.execute(action, may) else { break };
-        restart.heard(result);
+        restart.on_result(result);
         assert!(i < 199);
     }
-    assert!(moved && restart.is_doubtful() && !cluster.running);
+    assert!(moved && restart.may_run_twice() && !cluster.running);
     assert_eq!(restart.row().step, RestartStep::ProofLost);
     assert!(restart.row().detail.contains("may still run on s1"), "{}", restart.row().detail);
 }
@@ -225,9 +225,9 @@ fn a_cluster_that_cannot_be_read_uses_up_no_attempt() {
     let mut restart = Restart::planned(row(true));
     for _ in 0..500 {
         match restart.next(Permission::Granted) {
-            RestartAction::Locate => restart.heard(ActionResult::Unreadable("503".to_owned())),
-            RestartAction::Save(_) => restart.heard(ActionResult::Saved),
-            RestartAction::Wait(_) => restart.heard(ActionResult::Waited),
+            RestartAction::Locate => restart.on_result(ActionResult::Unreadable("503".to_owned())),
+            RestartAction::Save(_) => restart.on_result(ActionResult::Saved),
+            RestartAction::Wait(_) => restart.on_result(ActionResult::Waited),
             other => panic!("{other:?}"),
         }
     }
@@ -280,7 +280,7 @@ fn run_without_effect(restart: &mut Restart, location: &InstanceLocation) -> Vec
     for _ in 0..2_000 {
         let action = restart.next(Permission::Granted);
         actions.push(action.clone());
-        restart.heard(match action {
+        restart.on_result(match action {
             RestartAction::Save(_) => ActionResult::Saved,
             RestartAction::Locate => ActionResult::Located(location.clone()),
             RestartAction::Move(_) | RestartAction::Start => ActionResult::Accepted,
@@ -319,9 +319,9 @@ fn what_runs_at_home_is_not_moved() {
     let home = ActionResult::Located(InstanceLocation::At { member: "s1".into(), running: true });
     for _ in 0..200 {
         match restart.next(Permission::Granted) {
-            RestartAction::Locate => restart.heard(home.clone()),
-            RestartAction::Save(_) => restart.heard(ActionResult::Saved),
-            RestartAction::Wait(_) => restart.heard(ActionResult::Waited),
+            RestartAction::Locate => restart.on_result(home.clone()),
+            RestartAction::Save(_) => restart.on_result(ActionResult::Saved),
+            RestartAction::Wait(_) => restart.on_result(ActionResult::Waited),
             other => panic!("{other:?}"),
         }
     }
@@ -336,7 +336,7 @@ fn what_runs_at_home_is_not_moved() {
 #[test]
 fn words_of_steps_are_their_own() {
     for step in RestartStep::ALL {
-        assert_eq!(RestartStep::from_word(step.as_str()), Some(step));
+        assert_eq!(RestartStep::from_name(step.as_str()), Some(step));
     }
-    assert_eq!(RestartStep::from_word("else"), None);
+    assert_eq!(RestartStep::from_name("else"), None);
 }

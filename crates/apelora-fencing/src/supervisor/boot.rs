@@ -32,14 +32,14 @@ impl Supervisor {
             }
         }
         let before = self.latest.iter().flat_map(|latest| &latest.stored.members);
-        for (member, _) in before.filter(|(_, row)| row.held) {
-            let is_locked = stored.members.get(member).is_some_and(|row| row.held);
+        for (member, _) in before.filter(|(_, row)| row.power_locked) {
+            let is_locked = stored.members.get(member).is_some_and(|row| row.power_locked);
             if !is_locked && view.status(member).is_some_and(ListedStatus::is_alive) {
-                self.tracker.member_mut(member).unlocked_at = Some(view.asked());
+                self.tracker.member_mut(member).unlocked_at = Some(view.requested_at());
             }
         }
         for listed in view.members().iter().filter(|listed| !listed.status.is_alive()) {
-            let Some(row) = stored.members.get_mut(&listed.name).filter(|row| !row.is_fenced()) else {
+            let Some(row) = stored.members.get_mut(&listed.name).filter(|row| !row.is_proven_off()) else {
                 continue;
             };
             let sign = if cluster_away || self.went_down_with_cluster(pass, view, listed, row) {
@@ -77,7 +77,7 @@ impl Supervisor {
         match row.boot {
             Boot::No | Boot::WasOff => {
                 // If the last heartbeat is unknown, assume that the member has been silent for one boot time.
-                let silent_for = listed.heartbeat.map_or(self.limits.boot_time, |heartbeat| heartbeat.ago);
+                let silent_for = listed.heartbeat.map_or(self.limits.boot_time, |heartbeat| heartbeat.age);
                 let (started, total) = started_within(silent_for, view, &pass.reports);
                 started > 0 && 2 * started >= total
             }
@@ -94,9 +94,9 @@ impl Supervisor {
     /// Whether the member's power lock was released recently, and the member has sent no heartbeat since.
     fn was_recently_unlocked(&self, view: &ClusterView, listed: &ListedMember) -> bool {
         let unlocked_at = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.unlocked_at);
-        let last = listed.heartbeat.map(|heartbeat| view.asked().earlier(heartbeat.ago));
+        let last = listed.heartbeat.map(|heartbeat| view.requested_at().earlier(heartbeat.age));
         unlocked_at.is_some_and(|at| {
-            view.asked().since(at) <= self.limits.unlock_pause && last.is_none_or(|last| last <= at)
+            view.requested_at().since(at) <= self.limits.unlock_pause && last.is_none_or(|last| last <= at)
         })
     }
 
@@ -119,7 +119,7 @@ impl Supervisor {
     ) -> bool {
         let Some(tracked) = self.tracker.members.get(&listed.name) else { return false };
         // If the last heartbeat is unknown, use the time at which this leader first saw the member down.
-        let heartbeat = listed.heartbeat.map(|heartbeat| view.asked().earlier(heartbeat.ago));
+        let heartbeat = listed.heartbeat.map(|heartbeat| view.requested_at().earlier(heartbeat.age));
         let last = heartbeat.or(tracked.away_since);
         read_at(tracked).is_some_and(|read_at| last.is_some_and(|last| read_at > last))
     }
@@ -144,7 +144,7 @@ impl Supervisor {
         };
         // Without an earlier Off, an On does not contradict a person's confirmation or a dead lease.
         let was_off = row.boot.was_off() || read_off;
-        let proof = row.standing_proof().filter(|_| power.is_running());
+        let proof = row.valid_proof().filter(|_| power.is_running());
         let contradicted = proof.filter(|proof| was_off || proof.kind == ProofKind::PowerOff).copied();
         let came_back = was_off || row.boot == Boot::Awaited || contradicted.is_some();
         let sign = match power {
@@ -160,7 +160,7 @@ impl Supervisor {
         if let Some(proof) = contradicted {
             let contradiction = Contradiction::Reads(power);
             let withdrawal =
-                Withdrawal { member: member.clone(), incarnation: proof.incarnation, by: contradiction };
+                Withdrawal { member: member.clone(), incarnation: proof.incarnation, contradiction };
             if !row.boot.was_off() {
                 self.writes.pending.boots.insert(member.clone(), BootSign::ReadsOff);
             }
@@ -183,6 +183,6 @@ fn started_within(
     reports: &BTreeMap<MemberName, MemberReport>,
 ) -> (usize, usize) {
     let alive = view.members().iter().filter(|listed| listed.status.is_alive());
-    let uptimes: Vec<_> = alive.filter_map(|listed| reports.get(&listed.name)?.up_for).collect();
+    let uptimes: Vec<_> = alive.filter_map(|listed| reports.get(&listed.name)?.uptime).collect();
     (uptimes.iter().filter(|up| **up < time).count(), uptimes.len())
 }

@@ -123,7 +123,7 @@ impl Supervisor {
         let latest = self.latest.as_ref().filter(|_| !self.stepped_down && now < self.leadership.deadline);
         let Some(latest) = latest else { return Some(Obstacle::NotLeading) };
         let Some(row) = latest.stored.members.get(member) else { return Some(Obstacle::NotProven) };
-        let Some(proof) = row.standing_proof() else { return Some(Obstacle::NotProven) };
+        let Some(proof) = row.valid_proof() else { return Some(Obstacle::NotProven) };
         if self.tracker.series_view_at.is_none_or(|view_at| now.since(view_at) > self.limits.pass_gap()) {
             return Some(Obstacle::Unreadable);
         }
@@ -138,7 +138,7 @@ impl Supervisor {
         if self.writes.invalidates_proof_of(member) {
             return Some(Obstacle::NotProven);
         }
-        let is_away_since_proof = self.is_away_since_proof(view.asked(), member, row);
+        let is_away_since_proof = self.is_away_since_proof(view.requested_at(), member, row);
         let stayed_away = match (row.heartbeat, listed.heartbeat) {
             (Some(before), Some(heartbeat)) => before == heartbeat.at,
             _ => is_away_since_proof,
@@ -177,7 +177,7 @@ impl Supervisor {
         if let Some(other) = self.possibly_swapped_with(member, latest).or_else(earlier_suspect) {
             return Some(Obstacle::MayBeSwapped(other.clone()));
         }
-        let holds_lease = self.lease_watch.is_held(&self.settings.leases, member);
+        let holds_lease = self.lease_watch.holds_lease(&self.settings.leases, member);
         (holds_lease && proof.age < self.limits.lease_delay).then_some(Obstacle::StorageLease)
     }
 }

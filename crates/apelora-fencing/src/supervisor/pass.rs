@@ -29,7 +29,7 @@ impl Supervisor {
         effects: &mut Vec<Effect>,
     ) -> Option<StepDownCause> {
         let (ticket, began) = self.awaited_pass.take_if(|(t, _)| *t == pass.ticket)?;
-        if pass.view.as_ref().is_ok_and(|v| v.asked() < began || v.asked() > now) {
+        if pass.view.as_ref().is_ok_and(|v| v.requested_at() < began || v.requested_at() > now) {
             pass.view = Err(ViewError::Unreadable("it is older than the request".into()));
         }
         if self.is_other_cluster(&pass) {
@@ -44,9 +44,9 @@ impl Supervisor {
             if gap.series_broken {
                 self.lease_watch.reset();
             } else {
-                self.lease_watch.see(leases);
+                self.lease_watch.observe(leases);
             }
-            self.tracker.update_reachability(&pass.reports, view.asked());
+            self.tracker.update_reachability(&pass.reports, view.requested_at());
             if let Some(power_off) = &mut self.power_off
                 && self.tracker.member_mut(&power_off.member).answers()
             {
@@ -88,7 +88,7 @@ impl Supervisor {
     /// Otherwise, if the stored cluster id is missing or outdated, this queues a write of the id from `pass`.
     fn is_other_cluster(&mut self, pass: &Pass) -> bool {
         let (Some(cluster), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
-        if stored.is_of_another_cluster(cluster, &pass.reports) {
+        if stored.belongs_to_other_cluster(cluster, &pass.reports) {
             return true;
         }
         self.writes.pending.cluster =
@@ -105,12 +105,14 @@ impl Supervisor {
             power_off.mark_alive();
         }
         let Some(latest) = &self.latest else { return };
-        let read_at = latest.view.as_ref().map(ClusterView::asked).unwrap_or_default();
+        let read_at = latest.view.as_ref().map(ClusterView::requested_at).unwrap_or_default();
         for (member, row) in latest.stored.members.iter().filter(|(_, row)| !row.online) {
             let Some(listed) = view.listed(member) else { continue };
             let state = match listed.status.is_alive() {
                 true => Some(ObservedMember::Online(self.online_details(pass, &listed.name))),
-                false => self.changes_while_away(read_at, listed, row).filter(ObservedMember::ends_proof),
+                false => {
+                    self.changes_while_away(read_at, listed, row).filter(ObservedMember::invalidates_proof)
+                }
             };
             if let Some(state) = state {
                 self.writes.pending.observed.insert(listed.name.clone(), state);
@@ -152,7 +154,7 @@ impl Supervisor {
         member: &MemberName,
         row: &MemberRow,
     ) -> bool {
-        let Some(proof) = row.standing_proof() else { return true };
+        let Some(proof) = row.valid_proof() else { return true };
         let away_since = self.tracker.members.get(member).and_then(|tracked| tracked.away_since);
         away_since.is_some_and(|since| read_at.since(since) >= proof.age)
     }
@@ -211,7 +213,7 @@ impl Supervisor {
         if pass.map == MapState::Invalid {
             return;
         }
-        for (member, row) in stored.members.iter().filter(|(_, row)| !row.held) {
+        for (member, row) in stored.members.iter().filter(|(_, row)| !row.power_locked) {
             let node = pass.map.entry(member).and_then(|entry| entry.node);
             if node != row.node {
                 self.writes.pending.bound.insert(member.clone(), node);
@@ -224,7 +226,7 @@ impl Supervisor {
     /// A write that invalidates a proof stays in the queue until it is committed.
     fn queue_observations(&mut self, pass: &Pass, stored: &Persisted) {
         self.writes.pending.observed.retain(|member, state| {
-            state.ends_proof() && !stored.members.get(member).is_some_and(|row| is_stored(state, row))
+            state.invalidates_proof() && !stored.members.get(member).is_some_and(|row| is_stored(state, row))
         });
         let Ok(view) = &pass.view else {
             // Without a view, the age of the last heartbeat is no longer known.
@@ -239,12 +241,12 @@ impl Supervisor {
             let row = stored.members.get(&listed.name);
             let state = match row {
                 _ if listed.status.is_alive() => self.changes_while_online(pass, listed, row),
-                Some(row) if !row.online => self.changes_while_away(view.asked(), listed, row),
+                Some(row) if !row.online => self.changes_while_away(view.requested_at(), listed, row),
                 _ => Some(ObservedMember::Away(listed.heartbeat.map(|heartbeat| heartbeat.at))),
             };
             let observed = &mut self.writes.pending.observed;
             match state {
-                Some(state) if state.ends_proof() => drop(observed.insert(listed.name.clone(), state)),
+                Some(state) if state.invalidates_proof() => drop(observed.insert(listed.name.clone(), state)),
                 Some(state) => drop(observed.entry(listed.name.clone()).or_insert(state)),
                 None => {}
             }
@@ -270,7 +272,7 @@ impl Supervisor {
     /// The hardware UUID and the storage leases of a member that is Online.
     fn online_details(&self, pass: &Pass, member: &MemberName) -> OnlineDetails {
         OnlineDetails {
-            leases: self.lease_watch.alive(&self.settings.leases, member),
+            leases: self.lease_watch.live_leases(&self.settings.leases, member),
             hardware: pass.reports.get(member).map(|report| report.hardware).unwrap_or_default(),
         }
     }
@@ -281,22 +283,26 @@ impl Supervisor {
     fn queue_lease_proofs(&mut self, pass: &Pass, stored: &Persisted) {
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
-            stored.members.get(member).is_some_and(|r| r.incarnation == proof.incarnation && !r.is_fenced())
+            stored
+                .members
+                .get(member)
+                .is_some_and(|r| r.incarnation == proof.incarnation && !r.is_proven_off())
         });
         let Ok(view) = &pass.view else { return };
         for listed in view.members().iter().filter(|l| l.status == ListedStatus::Offline) {
             let Some(row) =
-                stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && !r.is_fenced())
+                stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && !r.is_proven_off())
             else {
                 continue;
             };
-            if row.boot != Boot::Awaited && row.boot.left(self.limits.boot_time).is_some() {
+            if row.boot != Boot::Awaited && row.boot.time_left(self.limits.boot_time).is_some() {
                 continue;
             }
-            if let Some(proof) = self.lease_watch.dead(&self.settings.leases, &listed.name, &row.leases) {
+            if let Some(proof) = self.lease_watch.dead_proof(&self.settings.leases, &listed.name, &row.leases)
+            {
                 let source = ProofSource::LeaseDead(proof);
                 let new_proof =
-                    NewProof { member: listed.name.clone(), incarnation: row.incarnation, ground: source };
+                    NewProof { member: listed.name.clone(), incarnation: row.incarnation, source };
                 self.writes.pending.proofs.insert(listed.name.clone(), new_proof);
             }
         }
@@ -328,7 +334,7 @@ impl Supervisor {
                 self.writes.pending.refusals.push(AuditedRefusal {
                     member: facts.name.clone(),
                     reasons,
-                    numbers: guard_values,
+                    guard_values,
                 });
             }
         }
@@ -411,10 +417,10 @@ impl Supervisor {
             provider: entry.provider(),
             target: entry.target(),
             map,
-            numbers: guard_values(world, facts.offline_for),
+            guard_values: guard_values(world, facts.offline_for),
             witnesses: (view.responder().clone(), second),
         };
-        self.writes.pending.intent = Some((intent, view.asked() + self.limits.permit_valid));
+        self.writes.pending.intent = Some((intent, view.requested_at() + self.limits.permit_valid));
     }
 }
 
@@ -422,7 +428,7 @@ impl Supervisor {
 /// reply was lost.
 fn is_stored(state: &ObservedMember, row: &MemberRow) -> bool {
     let ObservedMember::WasBack(heartbeat) = state else { return false };
-    !row.online && !row.is_fenced() && row.heartbeat == heartbeat.map(|last| last.at)
+    !row.online && !row.is_proven_off() && row.heartbeat == heartbeat.map(|last| last.at)
 }
 
 fn guard_values(world: &World, offline_for: Option<Duration>) -> GuardValues {

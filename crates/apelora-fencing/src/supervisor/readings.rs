@@ -41,7 +41,7 @@ impl Supervisor {
         }
         let Some(sha) = pass.map.sha().filter(|_| now >= self.active_from) else { return };
         for (member, row) in &stored.members {
-            let Some(proof) = row.standing_proof() else {
+            let Some(proof) = row.valid_proof() else {
                 if let Some(tracked) = self.tracker.members.get_mut(member) {
                     tracked.rechecked_at = None;
                 }
@@ -110,7 +110,7 @@ impl Supervisor {
                     && let Some(proof) = watch.on_result(&result, now, &self.limits)
                 {
                     let source = ProofSource::Watched(proof);
-                    let new_proof = NewProof { member: member.clone(), incarnation, ground: source };
+                    let new_proof = NewProof { member: member.clone(), incarnation, source };
                     self.writes.pending.proofs.insert(member.clone(), new_proof);
                 }
             }

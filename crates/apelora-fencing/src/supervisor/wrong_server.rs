@@ -20,7 +20,7 @@ impl Supervisor {
         stored: &mut Persisted,
     ) {
         let mut contradicted = Vec::new();
-        for (member, _) in stored.members.iter().filter(|(_, row)| row.is_fenced()) {
+        for (member, _) in stored.members.iter().filter(|(_, row)| row.is_proven_off()) {
             let Some(other) = self.silenced_by_power_off_of(now, member, view, stored) else { continue };
             if self.stays_down(now, other, view) {
                 contradicted.push((member.clone(), other.clone()));
@@ -35,7 +35,7 @@ impl Supervisor {
             row.proof = None;
             row.distrusted = true;
             let contradiction = Contradiction::FellSilent(other);
-            let withdrawal = Withdrawal { member, incarnation: row.incarnation, by: contradiction };
+            let withdrawal = Withdrawal { member, incarnation: row.incarnation, contradiction };
             if !self.writes.pending.withdrawals.contains(&withdrawal) {
                 self.writes.pending.withdrawals.push(withdrawal);
             }
@@ -50,7 +50,7 @@ impl Supervisor {
         view: &ClusterView,
         stored: &Persisted,
     ) -> Option<&MemberName> {
-        let proof = stored.members.get(member)?.standing_proof()?;
+        let proof = stored.members.get(member)?.valid_proof()?;
         let sends = stored.sends.iter().filter(|send| send.member == *member);
         let sent = now.earlier(sends.map(|send| send.age).min()?);
         (proof.kind == ProofKind::PowerOff)
@@ -88,7 +88,7 @@ impl Supervisor {
         if !unverified().any(|facts| facts.name == *member) {
             return None;
         }
-        let proof_age = latest.stored.members.get(member)?.standing_proof()?.age;
+        let proof_age = latest.stored.members.get(member)?.valid_proof()?.age;
         let suspect = unverified().find(|other| {
             let reads_off = other.proof == Some(ProofKind::PowerOff)
                 && self.tracker.members.get(&other.name).is_some_and(|tracked| tracked.off_at.is_some());
@@ -108,7 +108,7 @@ impl Supervisor {
         if latest.view.is_none() {
             return;
         }
-        for (member, _) in latest.stored.members.iter().filter(|(_, row)| row.is_fenced()) {
+        for (member, _) in latest.stored.members.iter().filter(|(_, row)| row.is_proven_off()) {
             if let Some(other) = self.possibly_swapped_with(member, latest) {
                 self.tracker.member_mut(member).swap_suspect = Some(other.clone());
             }

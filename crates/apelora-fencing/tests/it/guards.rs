@@ -137,7 +137,7 @@ fn five_in_domains(world: &mut World) {
 #[test]
 fn a_status_that_this_code_does_not_know_counts_as_offline() {
     let mut world = eligible_world();
-    world.members[1].status = Some(ListedStatus::from_word("Fenced"));
+    world.members[1].status = Some(ListedStatus::from_name("Fenced"));
     let decision = decide(&world, &Limits::PRODUCTION);
     assert_eq!(decision.verdict(&"s1".into()).unwrap().reasons(), [ReasonCode::NotMinority].into());
 }
@@ -173,7 +173,7 @@ fn reading_is_allowed_where_only_the_danger_of_switching_off_refuses() {
         |w| w.members[1].status = Some(ListedStatus::Offline),
         |w| w.open = Some("s2".into()),
         |w| s1(w).last_send = Some(Duration::from_secs(5)),
-        |w| s1(w).held = true,
+        |w| s1(w).power_locked = true,
         five_in_domains,
     ];
     for (i, change) in watched.into_iter().enumerate() {
@@ -187,7 +187,7 @@ fn reading_is_allowed_where_only_the_danger_of_switching_off_refuses() {
         |w| w.lease.held = false,
         |w| w.open = Some("s1".into()),
         |w| {
-            s1(w).held = true;
+            s1(w).power_locked = true;
             s1(w).offline_for = Some(Duration::from_secs(29));
         },
     ];

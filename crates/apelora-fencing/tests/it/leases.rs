@@ -117,7 +117,7 @@ fn contract_sanlock_expected() {
                 assert_eq!(expect["why"], serde_json::json!(["unreadable"]), "{at}");
                 continue;
             };
-            let doubts = reading.doubts(host);
+            let doubts = reading.distrust_reasons(host);
             let words: Vec<_> = doubts.iter().map(|d| d.as_str()).collect();
             let why: Vec<_> = expect["why"]
                 .as_array()
@@ -132,7 +132,7 @@ fn contract_sanlock_expected() {
             // The timeout after which a host counts as dead applies only if the host still has a lease.
             let unchanged = row.is_some_and(|r| r.state.is_some() && r.unchanged_over_dead_time());
             assert_eq!(unchanged, expect["unchanged_over_dead_time"].as_bool().unwrap(), "{at}");
-            let says_dead = doubts.is_empty() && row.is_some_and(HostRow::says_dead);
+            let says_dead = doubts.is_empty() && row.is_some_and(HostRow::is_dead);
             assert_eq!(says_dead, expect["dead_in_this_reading"].as_bool().unwrap(), "{at}");
             dead += usize::from(says_dead);
         }

@@ -26,8 +26,8 @@ fn member(i: usize) -> impl Strategy<Value = MemberFacts> {
         ListedStatus::Online,
         ListedStatus::Offline,
         ListedStatus::Blocked,
-        ListedStatus::from_word("Evacuated"),
-        ListedStatus::from_word("x"),
+        ListedStatus::from_name("Evacuated"),
+        ListedStatus::from_name("x"),
     ];
     let flags = prop::collection::vec(prop::bool::weighted(0.85), 7);
     let times = (prop::option::of(duration()), prop::option::of(duration()), any::<bool>());
@@ -46,7 +46,7 @@ fn member(i: usize) -> impl Strategy<Value = MemberFacts> {
                 lab_refused: !flags[2],
                 own_host: !flags[3],
                 ever_online: flags[4],
-                held: !flags[5],
+                power_locked: !flags[5],
                 distrusted: !flags[6],
                 last_send,
                 online_since_send,
@@ -90,7 +90,7 @@ const LESS_SAFE_CHANGES: [fn(&mut World, usize); 21] = [
     |w, i| w.members[i].lab_refused = true,
     |w, i| w.members[i].own_host = true,
     |w, i| w.members[i].ever_online = false,
-    |w, i| w.members[i].held = true,
+    |w, i| w.members[i].power_locked = true,
     |w, i| w.members[i].distrusted = true,
     |w, i| w.members[i].proof = Some(ProofKind::PowerOff),
     |w, i| w.members[i].last_send = Some(w.members[i].last_send.unwrap_or(Duration::MAX) / 2),

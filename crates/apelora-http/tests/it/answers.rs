@@ -19,12 +19,12 @@ struct PathDriven;
 impl Handler for PathDriven {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let sized = |size: usize| FullResponse { body: vec![b'x'; size], ..FullResponse::empty(200) };
-        HttpReply::Whole(match request.path.as_str() {
+        HttpReply::Full(match request.path.as_str() {
             "/drop" => return HttpReply::Drop,
-            "/never" => return HttpReply::Later(Duration::from_secs(3600), Box::new(HttpReply::Drop)),
-            "/vanish" => FullResponse { after: AfterResponse::Vanish, ..sized(1) },
+            "/never" => return HttpReply::Delayed(Duration::from_secs(3600), Box::new(HttpReply::Drop)),
+            "/vanish" => FullResponse { after: AfterResponse::CloseSilently, ..sized(1) },
             "/close" => FullResponse { after: AfterResponse::Close, ..sized(1) },
-            "/half" => FullResponse { pace: Some(Duration::from_secs(3600)), ..sized(2) },
+            "/half" => FullResponse { byte_delay: Some(Duration::from_secs(3600)), ..sized(2) },
             "/short" => return HttpReply::Raw(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf".to_vec()),
             "/chunks" => FullResponse { framing: Framing::Chunked, ..sized(LIMITS.body + 1) },
             "/head" => sized(1).with_header("X-Filler", &"x".repeat(LIMITS.head)),
@@ -44,7 +44,7 @@ async fn connected_by(deadline: Instant) -> Result<Connection, HttpError> {
     let (ca, identity) = trusted();
     let pipe = Pipe(HttpsServer::new(PathDriven, identity.server(TlsVersion::V13).unwrap()));
     let endpoint = Endpoint::https("localhost").unwrap();
-    connect_through(Arc::new(pipe), &endpoint, &Trust::OnlyFile(ca), deadline).await
+    connect_through(Arc::new(pipe), &endpoint, &Trust::CaFile(ca), deadline).await
 }
 
 #[tokio::test]
@@ -86,8 +86,8 @@ async fn each_part_has_its_own_limit() {
 #[tokio::test]
 async fn a_request_may_have_a_smaller_limit() {
     let mut connection = connected().await;
-    assert!(connection.send(get("/10").answer_at_most(10), later()).await.is_ok());
-    let refused = connection.send(get("/11").answer_at_most(10), later()).await.unwrap_err();
+    assert!(connection.send(get("/10").response_limit(10), later()).await.is_ok());
+    let refused = connection.send(get("/11").response_limit(10), later()).await.unwrap_err();
     assert!(matches!(refused, HttpError::TooLarge { limit: 10, .. }), "{refused}");
 }
 

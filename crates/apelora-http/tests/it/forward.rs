@@ -28,7 +28,7 @@ fn request(host: Option<&str>) -> Request<Full<Bytes>> {
 async fn the_peer_is_trusted_first_and_then_gets_the_request_as_it_is() {
     let (ca, identity) = trusted();
     let (_server, _listening, endpoint) = listen(Echo, &identity).await;
-    let trusting = forwarder(endpoint.clone(), Trust::OnlyFile(ca), Duration::from_secs(5));
+    let trusting = forwarder(endpoint.clone(), Trust::CaFile(ca), Duration::from_secs(5));
     let answer = trusting.send(request(Some("cloud.example.org")), later()).await.unwrap();
     assert_eq!(answer.status(), 200);
     let received = answer.into_body().collect().await.unwrap().to_bytes();
@@ -36,7 +36,7 @@ async fn the_peer_is_trusted_first_and_then_gets_the_request_as_it_is() {
     assert!(received.starts_with("put /v1/%6eodes/?a=%2f\n") && received.ends_with("\nbody"), "{received}");
     assert!(received.contains("host: cloud.example.org\n"), "{received}");
     let (other_ca, _) = trusted();
-    let distrusting = forwarder(endpoint, Trust::OnlyFile(other_ca), Duration::from_secs(5));
+    let distrusting = forwarder(endpoint, Trust::CaFile(other_ca), Duration::from_secs(5));
     let refused = distrusting.send(request(None), later()).await.unwrap_err();
     assert!(matches!(refused, HttpError::Tls(_)), "{refused}");
 }

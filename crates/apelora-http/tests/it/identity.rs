@@ -214,8 +214,7 @@ async fn a_refusal_before_the_first_request_keeps_its_reason() {
 async fn nothing_is_shown_to_a_peer_that_is_not_believed() {
     let client = Pair::new();
     let strict = MutualTlsServer::new(&client, &rustls::version::TLS13);
-    for trust in [Trust::PinnedLeaf(vec![Pair::new().pin()]), Trust::OnlyFile(file(&Pair::new().certificate))]
-    {
+    for trust in [Trust::PinnedLeaf(vec![Pair::new().pin()]), Trust::CaFile(file(&Pair::new().certificate))] {
         let refused = strict.connect_trusting(&trust, Some(&client.identity())).await.unwrap_err();
         assert!(matches!(refused, HttpError::Tls(_)), "{refused}");
     }

@@ -60,7 +60,7 @@ impl Handler for Echo {
             body.push_str(&format!("{name}: {value}\n"));
         }
         body.push_str(&String::from_utf8_lossy(&request.body));
-        HttpReply::Whole(FullResponse { body: body.into_bytes(), ..FullResponse::empty(200) })
+        HttpReply::Full(FullResponse { body: body.into_bytes(), ..FullResponse::empty(200) })
     }
 }
 

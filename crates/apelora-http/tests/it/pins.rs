@@ -13,7 +13,7 @@ fn pin(identity: &TlsIdentity) -> [u8; 32] {
 #[tokio::test]
 async fn the_pinned_certificate_is_believed_whatever_it_says() {
     let expired = CertificatePlan {
-        life: Validity::Expired,
+        validity: Validity::Expired,
         ..CertificatePlan::for_address("192.0.2.1".parse().unwrap())
     };
     for plan in [CertificatePlan::for_address(LOOPBACK), expired] {
@@ -48,7 +48,7 @@ async fn no_other_certificate_is_believed() {
 #[tokio::test]
 async fn the_key_must_be_the_certificates() {
     let identity = TlsIdentity::self_signed(&CertificatePlan::for_address(LOOPBACK)).unwrap();
-    let thief = identity.with_another_key().unwrap();
+    let thief = identity.with_wrong_key().unwrap();
     let (server, _listening, endpoint) = listen(Echo, &thief).await;
     let trust = Trust::PinnedLeaf(vec![pin(&identity)]);
     let refused = connect(&endpoint, &trust).await.unwrap_err();

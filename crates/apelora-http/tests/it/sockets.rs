@@ -14,7 +14,7 @@ async fn a_name_is_resolved_and_one_connection_serves_all_requests() {
     let (ca, identity) = trusted();
     let (server, listening, _) = listen(Echo, &identity).await;
     let endpoint = Endpoint::https(&format!("localhost:{}", listening.address().port())).unwrap();
-    let trust = Trust::OnlyFile(ca);
+    let trust = Trust::CaFile(ca);
     let mut connection = connect(&endpoint, &trust).await.unwrap();
     let id = connection.id();
     for number in 0..3 {
@@ -41,21 +41,21 @@ async fn an_endpoint_can_be_held_to_one_address() {
     let (_server, listening, _) = listen(Echo, &identity).await;
     // With a fixed address the name is not resolved, but the certificate must still match it.
     let right = Endpoint::https("localhost").unwrap().with_address(listening.address());
-    assert!(connect(&right, &Trust::OnlyFile(ca.clone())).await.is_ok());
+    assert!(connect(&right, &Trust::CaFile(ca.clone())).await.is_ok());
     let wrong = Endpoint::https("bmc1.invalid").unwrap().with_address(listening.address());
-    let refused = connect(&wrong, &Trust::OnlyFile(ca)).await.unwrap_err();
+    let refused = connect(&wrong, &Trust::CaFile(ca)).await.unwrap_err();
     assert!(matches!(refused, HttpError::Tls(_)), "{refused}");
 }
 
 #[tokio::test]
 async fn a_peer_that_is_not_there_was_sent_nothing() {
     let (ca, _) = trusted();
-    let trust = Trust::OnlyFile(ca);
+    let trust = Trust::CaFile(ca);
     // A port that was free a moment ago.
     let free = TcpListener::bind(SocketAddr::new(LOOPBACK, 0)).unwrap().local_addr().unwrap();
     let closed = Endpoint::https(&free.to_string()).unwrap();
     match connect(&closed, &trust).await.unwrap_err() {
-        HttpError::NotSent(Cause::Connect { to, why: error }) => {
+        HttpError::NotSent(Cause::Connect { to, error }) => {
             assert_eq!((to, error.kind()), (free.to_string(), ErrorKind::ConnectionRefused));
         }
         other => panic!("{other}"),
@@ -90,7 +90,7 @@ async fn a_unix_socket_is_spoken_to_without_tls() {
     });
     let endpoint = Endpoint::unix(&path);
     // A Unix socket has no TLS, so a missing CA file does not matter.
-    let trust = Trust::OnlyFile("/nowhere".into());
+    let trust = Trust::CaFile("/nowhere".into());
     let mut connection = connect(&endpoint, &trust).await.unwrap();
     let answer = connection.send(get("/1.0"), later()).await.unwrap();
     assert_eq!((answer.status, &answer.body[..]), (200, b"ok".as_slice()));

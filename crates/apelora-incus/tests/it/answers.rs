@@ -1,6 +1,6 @@
 //! Tests how answers are classified, and which fields they must have.
 
-use apelora_incus::{HealingSetting, IncusError, Problem, Refusal, ServerBinding};
+use apelora_incus::{HealingSetting, IncusError, Problem, RefusalKind, ServerBinding};
 use serde_json::{Value, json};
 
 use crate::bodies::{OPERATION, accepted_body, envelope, error_body, instance, member, server};
@@ -130,7 +130,11 @@ async fn every_field_of_a_member_is_needed() {
 async fn parse_instances(body: String, full: bool) -> Result<Vec<apelora_incus::Instance>, IncusError> {
     let peer = Peer::new(move |_| Reply::Keep(http_response(200, "application/json", body.as_bytes())));
     let client = pipe_client(&peer);
-    if full { client.instances_in_full(far_deadline()).await } else { client.instances(far_deadline()).await }
+    if full {
+        client.instances_with_backups(far_deadline()).await
+    } else {
+        client.instances(far_deadline()).await
+    }
 }
 
 async fn instances(list: &Value) -> Result<Vec<apelora_incus::Instance>, IncusError> {
@@ -141,7 +145,7 @@ async fn instances(list: &Value) -> Result<Vec<apelora_incus::Instance>, IncusEr
 async fn an_instance_is_read_as_far_as_it_is_known() {
     let read = instances(&json!([instance("s1")])).await.unwrap().remove(0);
     let config = read.config.unwrap();
-    assert_eq!((config.root_pool(), config.tie()), (Some("shared"), ServerBinding::Free));
+    assert_eq!((config.root_pool(), config.server_binding()), (Some("shared"), ServerBinding::Free));
     assert_eq!((config.memory_bytes(), config.was_running()), (Some(2 << 30), true));
     assert_eq!(read.has_backups, None);
     assert!(!format!("{config:?}").contains("secret"), "other settings are not kept");
@@ -273,7 +277,7 @@ async fn the_server_says_who_it_is_and_what_it_shows() {
     // What Incus returns to a client without a certificate (`tests/data/incus/README.md` section 1).
     let peer = Peer::new(|_| sync(&json!({"auth": "untrusted", "api_version": "1.0"})));
     let refused = pipe_client(&peer).server(far_deadline()).await.unwrap_err();
-    assert_eq!(refused.refusal(), Some(Refusal::Untrusted));
+    assert_eq!(refused.refusal(), Some(RefusalKind::Untrusted));
     assert!(refused.to_string().contains("incus config trust add-certificate"), "{refused}");
 
     let mut bare = server(true, &off);
@@ -313,7 +317,7 @@ async fn a_view_is_one_members() {
 
     let peer = Peer::new(script(false, true));
     let alone = pipe_client(&peer).view(far_deadline()).await.unwrap_err();
-    assert_eq!(alone.refusal(), Some(Refusal::NotClustered));
+    assert_eq!(alone.refusal(), Some(RefusalKind::NotClustered));
     assert!(alone.to_string().contains("fencing needs a cluster"), "{alone}");
     assert_eq!(peer.lines(), ["GET /1.0"]);
 }

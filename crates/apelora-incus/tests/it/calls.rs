@@ -32,7 +32,7 @@ async fn exactly_these_requests_are_sent() {
     assert!(client.member_state("m 1", deadline).await.is_err());
     assert!(client.hardware_uuid("m 1", deadline).await.is_err());
     assert!(client.instances(deadline).await.is_err());
-    assert!(client.instances_in_full(deadline).await.is_err());
+    assert!(client.instances_with_backups(deadline).await.is_err());
     assert!(client.instance("web", "s/1", deadline).await.is_err());
     assert!(client.pools(deadline).await.is_err());
     client.move_instance("web", "s1", "m2", deadline).await.unwrap();
@@ -146,7 +146,7 @@ impl Dial for RefusingDial {
         self.0.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             let why = std::io::ErrorKind::ConnectionRefused.into();
-            Err::<Dialed, _>(Cause::Connect { to: to.to_string(), why })
+            Err::<Dialed, _>(Cause::Connect { to: to.to_string(), error: why })
         })
     }
 }
@@ -154,7 +154,7 @@ impl Dial for RefusingDial {
 #[tokio::test]
 async fn what_was_not_sent_says_so() {
     let dial = Arc::new(RefusingDial(AtomicU64::new(0)));
-    let client = Client::through(dial.clone(), Endpoint::unix("/x".as_ref()), Trust::SystemRoots, None);
+    let client = Client::with_dialer(dial.clone(), Endpoint::unix("/x".as_ref()), Trust::SystemRoots, None);
     let refused = client.move_instance("default", "s1", "m1", far_deadline()).await.unwrap_err();
     assert!(!refused.may_have_been_sent(), "{refused}");
     assert_eq!(refused.remedy(), Some("check that incusd runs"));

@@ -45,7 +45,7 @@ async fn only_an_offline_member_has_a_last_heartbeat() {
     let peer = Peer::new(move |_| answer(200, &recorded["body"]));
     let mut members = pipe_client(&peer).members(far_deadline()).await.unwrap();
     let heartbeats: Vec<_> = members.iter().map(Member::last_heartbeat).collect();
-    let [None, None, Some(LastHeartbeat { at, ago })] = heartbeats[..] else { panic!("{heartbeats:?}") };
+    let [None, None, Some(LastHeartbeat { at, age: ago })] = heartbeats[..] else { panic!("{heartbeats:?}") };
     assert_eq!((at, ago.as_millis()), (1_795_996_757, 11_296));
     members[2].status = "Evacuated".to_owned();
     assert_eq!(members[2].last_heartbeat(), None);

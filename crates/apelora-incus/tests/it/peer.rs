@@ -187,7 +187,7 @@ impl Dial for PipeDial {
 /// A client that uses an in-memory pipe, so a paused clock advances only when both ends are idle.
 pub fn pipe_client(peer: &Arc<Peer>) -> Client {
     let dial = Arc::new(PipeDial(Arc::clone(peer), None));
-    Client::through(dial, Endpoint::unix("/piped".as_ref()), Trust::SystemRoots, None)
+    Client::with_dialer(dial, Endpoint::unix("/piped".as_ref()), Trust::SystemRoots, None)
 }
 
 /// Like `pipe_client`, but with TLS. The certificate is self-signed and names another host, as a cluster's does.
@@ -204,7 +204,7 @@ pub fn tls_pipe_client_with(
 ) -> Client {
     let dial = Arc::new(PipeDial(Arc::clone(peer), Some(certificate.server(TlsVersion::V13).unwrap())));
     let endpoint = apelora_incus::endpoint("https://10.118.1.12").unwrap();
-    Client::through(dial, endpoint, trust, identity)
+    Client::with_dialer(dial, endpoint, trust, identity)
 }
 
 /// Creates a certificate like that of an Incus cluster, and a `Trust` that pins it.

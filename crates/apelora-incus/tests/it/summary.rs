@@ -19,7 +19,8 @@ pub fn server(server: &ServerInfo) -> String {
 }
 
 pub fn members(members: &[Member]) -> String {
-    let summarise = |m: &Member| format!("{} {}{}", m.name, m.status, if m.leads() { " leads" } else { "" });
+    let summarise =
+        |m: &Member| format!("{} {}{}", m.name, m.status, if m.is_database_leader() { " leads" } else { "" });
     members.iter().map(summarise).collect::<Vec<_>>().join(", ")
 }
 
@@ -35,9 +36,9 @@ pub fn instance(instance: &Instance) -> String {
             "{} root={} autostart={:?} last={} {:?}",
             config.architecture,
             config.root_pool().unwrap_or("none"),
-            config.autostart.setting(),
+            config.autostart.as_bool(),
             config.last_power.as_deref().unwrap_or("none"),
-            config.tie()
+            config.server_binding()
         ),
     };
     format!("{project}/{name} {kind} on {location} {status}: {config}")

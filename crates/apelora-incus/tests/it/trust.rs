@@ -34,7 +34,7 @@ async fn the_clusters_certificate_is_believed_under_any_name() {
     let requests_before = peer.requests().len();
     for (certificate, trust) in [
         (&renewed, trust.clone()),
-        (&certificate.with_another_key().unwrap(), trust),
+        (&certificate.with_wrong_key().unwrap(), trust),
         (&certificate, Trust::PinnedLeaf(Vec::new())),
     ] {
         let refused =
@@ -63,7 +63,7 @@ async fn a_stranger_is_told_apart_from_a_renewal() {
     };
     let other = TlsIdentity::self_signed(&plan).unwrap();
     std::fs::write(&ca, other.pem()).unwrap();
-    let refused = tls_pipe_client_with(&peer, &certificate, Trust::OnlyFile(ca), None)
+    let refused = tls_pipe_client_with(&peer, &certificate, Trust::CaFile(ca), None)
         .members(far_deadline())
         .await
         .unwrap_err();
@@ -134,9 +134,9 @@ async fn permission_denied_message(endpoint: apelora_http::Endpoint) -> String {
             _deadline: tokio::time::Instant,
         ) -> apelora_http::Dialing<'a> {
             let why = std::io::ErrorKind::PermissionDenied.into();
-            Box::pin(async move { Err(apelora_http::Cause::Connect { to: to.to_string(), why }) })
+            Box::pin(async move { Err(apelora_http::Cause::Connect { to: to.to_string(), error: why }) })
         }
     }
-    let client = apelora_incus::Client::through(Arc::new(Forbidden), endpoint, Trust::SystemRoots, None);
+    let client = apelora_incus::Client::with_dialer(Arc::new(Forbidden), endpoint, Trust::SystemRoots, None);
     client.members(far_deadline()).await.unwrap_err().to_string()
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_http::HttpError;
-use apelora_incus::{IncusError, OperationId, OperationOutcome, Problem, Refusal};
+use apelora_incus::{IncusError, OperationId, OperationOutcome, Problem, RefusalKind};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -171,5 +171,5 @@ async fn a_broken_wait_is_repeated() {
     assert_eq!(wait(&peer, 60).await.unwrap(), OperationOutcome::Unknown);
     assert_eq!(peer.connections(), 2);
     let refused = Peer::new(|_| error(403, "Certificate is restricted"));
-    assert_eq!(wait(&refused, 60).await.unwrap_err().refusal(), Some(Refusal::Restricted));
+    assert_eq!(wait(&refused, 60).await.unwrap_err().refusal(), Some(RefusalKind::Restricted));
 }

@@ -128,7 +128,7 @@ async fn a_power_off_is_read_back_whatever_its_answer() {
     for (fault, report, off) in [
         (IpmiFault::Rejects(0xd5), SendReport::Answered(Completion(0xd5)), false),
         (IpmiFault::Ignores, SendReport::Answered(Completion::SUCCESS), false),
-        (IpmiFault::Hangs, SendReport::MaybeSent(Unanswered::Silence), true),
+        (IpmiFault::LosesAnswer, SendReport::MaybeSent(Unanswered::Silence), true),
     ] {
         let (bmc, _listening, target) = faulty(fault.clone()).await;
         let mut conversation = open(&target).await.unwrap();

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use apelora_ipmi::{
-    Conversation, Credentials, IpmiError, Power, Reported, SendReport, Suites, SystemGuid, Target, Timers,
+    ChassisReading, Conversation, Credentials, IpmiError, Power, SendReport, Suites, SystemGuid, Target,
+    Timers,
 };
 use tokio::time::{Instant, sleep};
 
@@ -249,7 +250,7 @@ fn ipmi_sim(folder: &Path, state: &Path, address: SocketAddr) -> Command {
 /// What the client observed during a power-off.
 #[derive(Debug, Default)]
 pub(crate) struct FenceLog {
-    pub(crate) readings: Vec<Reported>,
+    pub(crate) readings: Vec<ChassisReading>,
     pub(crate) sends: Vec<SendReport>,
     pub(crate) errors: Vec<IpmiError>,
 }
@@ -269,7 +270,7 @@ pub(crate) async fn fence(
     target: &Target,
     timers: Timers,
     conversations: usize,
-    mut on_reading: impl FnMut(&Reported),
+    mut on_reading: impl FnMut(&ChassisReading),
 ) -> FenceLog {
     let mut fenced = FenceLog::default();
     for _ in 0..conversations {

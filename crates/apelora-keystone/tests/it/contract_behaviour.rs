@@ -1,6 +1,6 @@
 //! Tests the validator with recorded answers of a real Keystone.
 
-use apelora_keystone::{AccountError, InvalidToken, KeystoneError, Refusal};
+use apelora_keystone::{AccountError, AuthError, InvalidToken, KeystoneError};
 use apelora_lab::keystone::KeystoneCall;
 use apelora_lab::redfish::{FullResponse, HttpReply};
 use serde_json::Value;
@@ -48,7 +48,7 @@ fn reply(response: &Value) -> HttpReply {
             whole = whole.with_header(name, &value);
         }
     }
-    HttpReply::Whole(whole)
+    HttpReply::Full(whole)
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,7 +68,7 @@ async fn contract_keystone_behaviour() {
             other => panic!("{name}: {other}"),
         };
         let lab = Lab::new();
-        lab.keystone().set_instead(call, Some(reply(response)));
+        lab.keystone().override_reply(call, Some(reply(response)));
         let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
         match (call, status) {
             (KeystoneCall::Validate, 200) => {
@@ -86,7 +86,7 @@ async fn contract_keystone_behaviour() {
             (KeystoneCall::Validate, 404) if response["body"].is_object() => {
                 assert_eq!(
                     lab.validate("subject").await,
-                    Err(Refusal::Invalid(InvalidToken::Unknown)),
+                    Err(AuthError::Invalid(InvalidToken::Unknown)),
                     "{name}"
                 );
             }
@@ -96,7 +96,7 @@ async fn contract_keystone_behaviour() {
                 assert!(
                     matches!(
                         refused,
-                        Err(Refusal::Unavailable { reason: KeystoneError::NotKeystone(404), .. })
+                        Err(AuthError::Unavailable { reason: KeystoneError::NotKeystone(404), .. })
                     ),
                     "{name}: {refused:?}"
                 );
@@ -106,7 +106,7 @@ async fn contract_keystone_behaviour() {
                     if status == 401 { AccountError::TokenRefused } else { AccountError::Forbidden };
                 let refused = lab.validate("subject").await;
                 assert!(
-                    matches!(refused, Err(Refusal::OwnCredentials { reason, .. }) if reason == expected),
+                    matches!(refused, Err(AuthError::OwnCredentials { reason, .. }) if reason == expected),
                     "{name}: {refused:?}"
                 );
                 assert_eq!(lab.request_counts().1, if status == 401 { 2 } else { 1 }, "{name}: log-ins");
@@ -115,7 +115,7 @@ async fn contract_keystone_behaviour() {
             (KeystoneCall::LogIn, 400 | 401 | 404) => {
                 let refused = lab.validate("subject").await;
                 assert!(
-                    matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Login(actual), .. })
+                    matches!(refused, Err(AuthError::OwnCredentials { reason: AccountError::Login(actual), .. })
                         if actual == status),
                     "{name}: {refused:?}"
                 );

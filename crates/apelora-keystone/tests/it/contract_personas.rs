@@ -57,7 +57,7 @@ async fn contract_keystone_personas() {
         let Some(persona) = name.strip_prefix("token-").and_then(|rest| rest.strip_suffix(".json")) else {
             continue;
         };
-        lab.keystone().know(persona, body(persona));
+        lab.keystone().add_token(persona, body(persona));
         let identity = lab.validate(persona).await.unwrap();
         let expected =
             recorded(&format!("list:{persona}")).unwrap_or_else(|| panic!("no live row of {persona}"));
@@ -88,8 +88,8 @@ async fn contract_keystone_service_tokens() {
         ("service-token-system-list", "outsider-member", "system-service"),
     ];
     for (case, user, service) in cases {
-        lab.keystone().know(user, body(user));
-        lab.keystone().know(service, body(service));
+        lab.keystone().add_token(user, body(user));
+        lab.keystone().add_token(service, body(service));
         let mut expected = recorded(case).unwrap();
         // Deliberate deviation from the recording: system scope comes only from the user's token.
         expected["system_scope"] = Value::Null;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_keystone::{AccountError, Refusal};
+use apelora_keystone::{AccountError, AuthError};
 use apelora_lab::keystone::{Keystone, KeystoneCall};
 use apelora_lab::redfish::{FullResponse, HttpReply};
 use tokio::task::JoinSet;
@@ -12,13 +12,13 @@ use crate::support::{Lab, PASSWORD, body};
 
 fn lab() -> Lab {
     let lab = Lab::with_limits(|l| l.cache = Duration::ZERO);
-    lab.keystone().know("the-token", body("nova"));
+    lab.keystone().add_token("the-token", body("nova"));
     lab
 }
 
 async fn expect_account_error(lab: &Lab) -> (AccountError, Duration) {
     match lab.validate("the-token").await {
-        Err(Refusal::OwnCredentials { reason, retry_after }) => (reason, retry_after),
+        Err(AuthError::OwnCredentials { reason, retry_after }) => (reason, retry_after),
         other => panic!("{other:?}"),
     }
 }
@@ -42,16 +42,16 @@ async fn it_is_got_once_and_sent_as_the_service() {
 #[tokio::test(start_paused = true)]
 async fn it_is_renewed_early_and_beside_the_requests() {
     let lab = lab();
-    lab.keystone().set_life("2026-11-30T00:00:00Z", "2026-11-30T00:01:40Z");
+    lab.keystone().set_token_lifetime("2026-11-30T00:00:00Z", "2026-11-30T00:01:40Z");
     assert!(lab.validate("the-token").await.is_ok());
     advance(Duration::from_secs(79)).await;
     assert!(lab.validate("the-token").await.is_ok());
     assert_eq!(lab.request_counts().1, 1);
 
     // The request does not wait for the renewal, even if it hangs.
-    lab.keystone().set_instead(
+    lab.keystone().override_reply(
         KeystoneCall::LogIn,
-        Some(HttpReply::Later(Duration::from_secs(60), Box::new(HttpReply::Drop))),
+        Some(HttpReply::Delayed(Duration::from_secs(60), Box::new(HttpReply::Drop))),
     );
     advance(Duration::from_secs(1)).await;
     assert!(lab.validate("the-token").await.is_ok());
@@ -60,7 +60,7 @@ async fn it_is_renewed_early_and_beside_the_requests() {
     assert!(lab.validate("the-token").await.is_ok());
     assert_eq!(lab.request_counts().1, 2, "one renewal at a time");
 
-    lab.keystone().set_instead(KeystoneCall::LogIn, None);
+    lab.keystone().override_reply(KeystoneCall::LogIn, None);
     sleep(Duration::from_secs(6)).await;
     assert!(lab.validate("the-token").await.is_ok());
     sleep(Duration::from_millis(10)).await;
@@ -75,9 +75,9 @@ async fn it_is_renewed_early_and_beside_the_requests() {
 #[tokio::test(start_paused = true)]
 async fn a_renewal_that_fails_is_no_trouble_before_the_old_one_dies() {
     let lab = lab();
-    lab.keystone().set_life("2026-11-30T00:00:00Z", "2026-11-30T00:01:40Z");
+    lab.keystone().set_token_lifetime("2026-11-30T00:00:00Z", "2026-11-30T00:01:40Z");
     assert!(lab.validate("the-token").await.is_ok());
-    lab.keystone().set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(FullResponse::empty(500))));
+    lab.keystone().override_reply(KeystoneCall::LogIn, Some(HttpReply::Full(FullResponse::empty(500))));
     for _ in 0..19 {
         // Unlike `advance`, `sleep` lets the renewal task finish.
         sleep(Duration::from_secs(5)).await;
@@ -89,8 +89,8 @@ async fn a_renewal_that_fails_is_no_trouble_before_the_old_one_dies() {
     let renewals = lab.request_counts().1 - 1;
     assert!((3..=4).contains(&renewals), "{renewals} tries in the last 20 s");
     sleep(Duration::from_secs(6)).await;
-    assert!(matches!(lab.validate("the-token").await, Err(Refusal::Unavailable { .. })));
-    lab.keystone().set_instead(KeystoneCall::LogIn, None);
+    assert!(matches!(lab.validate("the-token").await, Err(AuthError::Unavailable { .. })));
+    lab.keystone().override_reply(KeystoneCall::LogIn, None);
     assert!(lab.validate("the-token").await.is_ok());
 }
 
@@ -98,11 +98,11 @@ async fn a_renewal_that_fails_is_no_trouble_before_the_old_one_dies() {
 async fn a_refused_one_is_replaced_once_for_all() {
     let lab = lab();
     assert!(lab.validate("the-token").await.is_ok());
-    lab.keystone().forget_own();
+    lab.keystone().revoke_service_tokens();
     let mut all = JoinSet::new();
     for n in 0..30 {
         let token = format!("token-{n}");
-        lab.keystone().know(&token, body("nova"));
+        lab.keystone().add_token(&token, body("nova"));
         let lab = lab.clone();
         all.spawn(async move { lab.validate(&token).await.unwrap().user_name });
     }
@@ -114,7 +114,7 @@ async fn a_refused_one_is_replaced_once_for_all() {
 async fn a_new_one_that_is_refused_too_is_our_trouble() {
     let lab = lab();
     let refused = FullResponse::json(401, &serde_json::json!({"error": {"code": 401, "message": "-"}}));
-    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(refused)));
+    lab.keystone().override_reply(KeystoneCall::Validate, Some(HttpReply::Full(refused)));
     assert_eq!(expect_account_error(&lab).await, (AccountError::TokenRefused, Duration::from_secs(5)));
     assert_eq!(lab.request_counts(), (2, 2));
 }
@@ -123,9 +123,9 @@ async fn a_new_one_that_is_refused_too_is_our_trouble() {
 async fn an_account_without_the_role_is_our_trouble() {
     let lab = lab();
     let refused = FullResponse::json(403, &serde_json::json!({"error": {"code": 403, "message": "-"}}));
-    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(refused)));
+    lab.keystone().override_reply(KeystoneCall::Validate, Some(HttpReply::Full(refused)));
     assert_eq!(expect_account_error(&lab).await.0, AccountError::Forbidden);
-    lab.keystone().set_instead(KeystoneCall::Validate, None);
+    lab.keystone().override_reply(KeystoneCall::Validate, None);
     assert!(lab.validate("the-token").await.is_ok(), "once it has the role");
 }
 
@@ -168,13 +168,13 @@ async fn a_log_in_that_tells_too_little_is_no_log_in() {
         FullResponse::empty(201),
         FullResponse::empty(200),
     ] {
-        lab.keystone().set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(answer.clone())));
+        lab.keystone().override_reply(KeystoneCall::LogIn, Some(HttpReply::Full(answer.clone())));
         let refused = lab.validate("the-token").await;
-        assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{answer:?} {refused:?}");
+        assert!(matches!(refused, Err(AuthError::Unavailable { .. })), "{answer:?} {refused:?}");
     }
     assert_eq!(lab.request_counts().0, 0);
     // An absurdly long token lifetime is capped and causes no failure.
     let long_lived = login_reply(&times("0001-01-01T00:00:00Z", "9999-12-31T00:00:00Z"), "own-token-x");
-    lab.keystone().set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(long_lived)));
+    lab.keystone().override_reply(KeystoneCall::LogIn, Some(HttpReply::Full(long_lived)));
     assert_eq!(lab.validator.log_in().await, Ok(()));
 }

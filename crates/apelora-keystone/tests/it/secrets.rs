@@ -92,33 +92,33 @@ async fn nothing_secret_is_logged_or_printed() {
     wrong_kind["token"]["user"] = json!({"id": {"x": TOKEN}});
 
     for reply in [
-        HttpReply::Whole(FullResponse::json(200, &body("nova"))),
-        HttpReply::Whole(echo(404)),
-        HttpReply::Whole(echo(401)),
-        HttpReply::Whole(echo(403)),
-        HttpReply::Whole(echo(500)),
-        HttpReply::Whole(echo(400)),
-        HttpReply::Whole(FullResponse { body: TOKEN.as_bytes().to_vec(), ..FullResponse::empty(404) }),
-        HttpReply::Whole(FullResponse { body: TOKEN.as_bytes().to_vec(), ..FullResponse::empty(200) }),
-        HttpReply::Whole(
+        HttpReply::Full(FullResponse::json(200, &body("nova"))),
+        HttpReply::Full(echo(404)),
+        HttpReply::Full(echo(401)),
+        HttpReply::Full(echo(403)),
+        HttpReply::Full(echo(500)),
+        HttpReply::Full(echo(400)),
+        HttpReply::Full(FullResponse { body: TOKEN.as_bytes().to_vec(), ..FullResponse::empty(404) }),
+        HttpReply::Full(FullResponse { body: TOKEN.as_bytes().to_vec(), ..FullResponse::empty(200) }),
+        HttpReply::Full(
             FullResponse::empty(302).with_header("Location", &format!("https://192.0.2.99/{TOKEN}")),
         ),
-        HttpReply::Whole(FullResponse::json(200, &wrong_type)),
-        HttpReply::Whole(FullResponse::json(200, &wrong_time)),
-        HttpReply::Whole(FullResponse::json(200, &wrong_kind)),
+        HttpReply::Full(FullResponse::json(200, &wrong_type)),
+        HttpReply::Full(FullResponse::json(200, &wrong_time)),
+        HttpReply::Full(FullResponse::json(200, &wrong_kind)),
         HttpReply::Endless(format!("HTTP/1.1 {TOKEN}\r\n").into_bytes(), b"x".to_vec()),
         HttpReply::Endless(format!("{TOKEN}\r\n").into_bytes(), b"x".to_vec()),
         HttpReply::Drop,
     ] {
         for call in [KeystoneCall::Validate, KeystoneCall::LogIn] {
-            lab.keystone().set_instead(call, Some(reply.clone()));
+            lab.keystone().override_reply(call, Some(reply.clone()));
             advance(Duration::from_secs(3601)).await;
             let outcome = lab.validate(TOKEN).await;
             writeln!(printed, "{outcome:?}").unwrap();
             if let Err(reason) = outcome {
                 writeln!(printed, "{reason} {}", reason.code()).unwrap();
             }
-            lab.keystone().set_instead(call, None);
+            lab.keystone().override_reply(call, None);
         }
     }
     lab.keystone().set_account(Keystone::account("apelora", "another", "service", "Default"));
@@ -129,7 +129,7 @@ async fn nothing_secret_is_logged_or_printed() {
     let request = AuthRequest { token: &subject, service_token: Some(&subject), method: "GET", path: "/" };
     writeln!(printed, "{subject:?} {request:?} {:?}", lab.validator).unwrap();
     writeln!(printed, "{:?}", config("https://keystone.example.org")).unwrap();
-    writeln!(printed, "{:?}", Token::read(format!("{TOKEN} {TOKEN}").as_bytes())).unwrap();
+    writeln!(printed, "{:?}", Token::parse(format!("{TOKEN} {TOKEN}").as_bytes())).unwrap();
     let mut bad = config(&format!("https://apelora:{PASSWORD}@keystone"));
     writeln!(printed, "{:?}", Validator::new(bad.clone())).unwrap();
     bad.url = "https://keystone.example.org".to_owned();
@@ -152,17 +152,17 @@ async fn nothing_secret_is_logged_or_printed() {
 async fn trouble_is_told_when_it_begins_and_now_and_then() {
     let capture = LogCapture::start();
     let lab = Lab::with_limits(|l| l.cache = Duration::ZERO);
-    lab.keystone().know(TOKEN, body("nova"));
-    let broken = Some(HttpReply::Whole(FullResponse::empty(500)));
+    lab.keystone().add_token(TOKEN, body("nova"));
+    let broken = Some(HttpReply::Full(FullResponse::empty(500)));
     let count_lines = |level: &str| capture.captured().matches(level).count();
-    lab.keystone().set_instead(KeystoneCall::Validate, broken.clone());
+    lab.keystone().override_reply(KeystoneCall::Validate, broken.clone());
     for second in 0..60 {
         assert!(lab.validate(TOKEN).await.is_err());
         assert_eq!(count_lines("WARN"), 1 + second / 30, "after {second} s");
         advance(Duration::from_secs(1)).await;
     }
     assert_eq!(count_lines("INFO"), 0);
-    lab.keystone().set_instead(KeystoneCall::Validate, None);
+    lab.keystone().override_reply(KeystoneCall::Validate, None);
     for _ in 0..3 {
         assert!(lab.validate(TOKEN).await.is_ok());
         assert_eq!(count_lines("INFO"), 1);
@@ -170,9 +170,9 @@ async fn trouble_is_told_when_it_begins_and_now_and_then() {
     // An intermittent failure is not logged on every occurrence either.
     let before = count_lines("WARN");
     for _ in 0..10 {
-        lab.keystone().set_instead(KeystoneCall::Validate, broken.clone());
+        lab.keystone().override_reply(KeystoneCall::Validate, broken.clone());
         assert!(lab.validate(TOKEN).await.is_err());
-        lab.keystone().set_instead(KeystoneCall::Validate, None);
+        lab.keystone().override_reply(KeystoneCall::Validate, None);
         assert!(lab.validate(TOKEN).await.is_ok());
     }
     assert!(count_lines("WARN") <= before + 1 && count_lines("INFO") <= 2, "{}", capture.captured());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use apelora_http::{Cause, Dial, Dialed, Dialing, Endpoint};
 use apelora_keystone::{
-    AuthRequest, Config, Credentials, Identity, Refusal, Token, Trust, Validator, ValidatorLimits,
+    AuthError, AuthRequest, Config, Credentials, Identity, Token, Trust, Validator, ValidatorLimits,
 };
 use apelora_lab::keystone::{Keystone, KeystoneCall};
 use apelora_lab::redfish::{CertificateAuthority, CertificatePlan, HttpsServer, TlsVersion};
@@ -73,7 +73,7 @@ pub(crate) fn server(address: IpAddr) -> Arc<HttpsServer<Keystone>> {
 pub(crate) fn config(url: &str) -> Config {
     Config {
         url: url.to_owned(),
-        trust: Trust::OnlyFile(ca_file(authority().pem())),
+        trust: Trust::CaFile(ca_file(authority().pem())),
         allow_plain_http: false,
         credentials: Credentials {
             username: "apelora".to_owned(),
@@ -104,7 +104,7 @@ impl Dial for PipeDial {
                 remaining => {
                     self.refuse.store(remaining - 1, Ordering::Relaxed);
                     let refused = std::io::ErrorKind::ConnectionRefused.into();
-                    return Err(Cause::Connect { to: "keystone".to_owned(), why: refused });
+                    return Err(Cause::Connect { to: "keystone".to_owned(), error: refused });
                 }
             }
             let (near, far) = duplex(64 * 1024);
@@ -140,7 +140,7 @@ impl Lab {
     }
 
     pub(crate) fn keystone(&self) -> &Keystone {
-        self.server.service()
+        self.server.handler()
     }
 
     pub(crate) fn connections(&self) -> u64 {
@@ -157,17 +157,21 @@ impl Lab {
         (self.keystone().count(KeystoneCall::Validate), self.keystone().count(KeystoneCall::LogIn))
     }
 
-    pub(crate) async fn validate(&self, raw: &str) -> Result<Identity, Refusal> {
+    pub(crate) async fn validate(&self, raw: &str) -> Result<Identity, AuthError> {
         self.validate_at(raw, NOW).await
     }
 
-    pub(crate) async fn validate_at(&self, raw: &str, now: OffsetDateTime) -> Result<Identity, Refusal> {
+    pub(crate) async fn validate_at(&self, raw: &str, now: OffsetDateTime) -> Result<Identity, AuthError> {
         let token = token(raw);
         let request = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
         self.validator.validate(&request, now, far_deadline()).await
     }
 
-    pub(crate) async fn validate_with_service(&self, raw: &str, service: &str) -> Result<Identity, Refusal> {
+    pub(crate) async fn validate_with_service(
+        &self,
+        raw: &str,
+        service: &str,
+    ) -> Result<Identity, AuthError> {
         let (token, service) = (token(raw), token(service));
         let request =
             AuthRequest { token: &token, service_token: Some(&service), method: "GET", path: "/v1/nodes" };
@@ -176,7 +180,7 @@ impl Lab {
 }
 
 pub(crate) fn token(raw: &str) -> Token {
-    Token::read(raw.as_bytes()).unwrap()
+    Token::parse(raw.as_bytes()).unwrap()
 }
 
 /// A deadline so distant that the validator's own timeout always expires first.

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use apelora_keystone::{AuthRequest, InvalidToken, KeystoneError, Refusal, Trust, Validator};
+use apelora_keystone::{AuthError, AuthRequest, InvalidToken, KeystoneError, Trust, Validator};
 use apelora_lab::keystone::KeystoneCall;
 use apelora_lab::redfish::{AfterResponse, CertificateAuthority, Framing, FullResponse, HttpReply};
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::support::{Lab, NOW, body, ca_file, config, far_deadline, server, toke
 
 fn lab() -> Lab {
     let lab = Lab::with_limits(|l| l.cache = Duration::ZERO);
-    lab.keystone().know("the-token", body("nova"));
+    lab.keystone().add_token("the-token", body("nova"));
     lab
 }
 
@@ -24,16 +24,16 @@ async fn expect_unavailable(lab: &Lab) -> (KeystoneError, Duration) {
     let elapsed = start.elapsed();
     assert!(elapsed <= Duration::from_millis(5_001), "{elapsed:?}");
     match outcome {
-        Err(Refusal::Unavailable { reason, retry_after }) => (reason, retry_after),
+        Err(AuthError::Unavailable { reason, retry_after }) => (reason, retry_after),
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn whatever_keystone_does_there_is_an_answer_in_time() {
-    let hang = HttpReply::Later(Duration::from_secs(3600), Box::new(HttpReply::Drop));
+    let hang = HttpReply::Delayed(Duration::from_secs(3600), Box::new(HttpReply::Drop));
     let valid = FullResponse::json(200, &body("nova"));
-    let drip = FullResponse { pace: Some(Duration::from_millis(100)), ..valid.clone() };
+    let drip = FullResponse { byte_delay: Some(Duration::from_millis(100)), ..valid.clone() };
     let huge_length = FullResponse { body: vec![b' '; 1 << 20], ..valid.clone() };
     let huge_chunked = FullResponse { framing: Framing::Chunked, ..huge_length.clone() };
     let huge_head = valid.clone().with_header("X-Filler", &"x".repeat(100_000));
@@ -46,44 +46,44 @@ async fn whatever_keystone_does_there_is_an_answer_in_time() {
     };
     let replies = [
         ("hang", hang),
-        ("drip", HttpReply::Whole(drip)),
-        ("huge", HttpReply::Whole(huge_length)),
-        ("huge in chunks", HttpReply::Whole(huge_chunked)),
-        ("huge head", HttpReply::Whole(huge_head)),
+        ("drip", HttpReply::Full(drip)),
+        ("huge", HttpReply::Full(huge_length)),
+        ("huge in chunks", HttpReply::Full(huge_chunked)),
+        ("huge head", HttpReply::Full(huge_head)),
         ("endless", endless),
         ("endless head", endless_head),
         ("closed", HttpReply::Drop),
         ("not HTTP", HttpReply::Endless(b"SSH-2.0-x\r\n".to_vec(), b"x".to_vec())),
-        ("500", HttpReply::Whole(text(500, "{\"error\": {\"code\": 500}}"))),
-        ("502", HttpReply::Whole(text(502, "<html>"))),
-        ("503", HttpReply::Whole(text(503, ""))),
-        ("400", HttpReply::Whole(text(400, "{\"error\": {\"code\": 400}}"))),
-        ("404 of a proxy", HttpReply::Whole(text(404, "<html>"))),
-        ("404 with another code", HttpReply::Whole(text(404, "{\"error\": {\"code\": 500}}"))),
-        ("302", HttpReply::Whole(FullResponse::empty(302).with_header("Location", "https://192.0.2.99/v3"))),
-        ("204", HttpReply::Whole(FullResponse::empty(204))),
-        ("empty", HttpReply::Whole(text(200, ""))),
-        ("garbage", HttpReply::Whole(text(200, "garbage"))),
-        ("another document", HttpReply::Whole(text(200, "{\"version\": {\"id\": \"v3.14\"}}"))),
-        ("half", HttpReply::Whole(text(200, "{\"token\": {\"user\": {\"id\": \"u\""))),
-        ("deep", HttpReply::Whole(text(200, &"[".repeat(100_000)))),
-        ("null", HttpReply::Whole(FullResponse::json(200, &json!({"token": null})))),
+        ("500", HttpReply::Full(text(500, "{\"error\": {\"code\": 500}}"))),
+        ("502", HttpReply::Full(text(502, "<html>"))),
+        ("503", HttpReply::Full(text(503, ""))),
+        ("400", HttpReply::Full(text(400, "{\"error\": {\"code\": 400}}"))),
+        ("404 of a proxy", HttpReply::Full(text(404, "<html>"))),
+        ("404 with another code", HttpReply::Full(text(404, "{\"error\": {\"code\": 500}}"))),
+        ("302", HttpReply::Full(FullResponse::empty(302).with_header("Location", "https://192.0.2.99/v3"))),
+        ("204", HttpReply::Full(FullResponse::empty(204))),
+        ("empty", HttpReply::Full(text(200, ""))),
+        ("garbage", HttpReply::Full(text(200, "garbage"))),
+        ("another document", HttpReply::Full(text(200, "{\"version\": {\"id\": \"v3.14\"}}"))),
+        ("half", HttpReply::Full(text(200, "{\"token\": {\"user\": {\"id\": \"u\""))),
+        ("deep", HttpReply::Full(text(200, &"[".repeat(100_000)))),
+        ("null", HttpReply::Full(FullResponse::json(200, &json!({"token": null})))),
     ];
     let lab = lab();
     for (name, reply) in replies {
         for call in [KeystoneCall::LogIn, KeystoneCall::Validate] {
-            lab.keystone().forget_own();
+            lab.keystone().revoke_service_tokens();
             // Let the service's own token expire, so that the next validation starts with a login.
             advance(Duration::from_secs(3601)).await;
-            lab.keystone().set_instead(call, Some(reply.clone()));
+            lab.keystone().override_reply(call, Some(reply.clone()));
             if call == KeystoneCall::LogIn && name == "400" {
-                assert!(matches!(lab.validate("the-token").await, Err(Refusal::OwnCredentials { .. })));
+                assert!(matches!(lab.validate("the-token").await, Err(AuthError::OwnCredentials { .. })));
                 advance(Duration::from_secs(30)).await;
             } else {
                 let (_, retry_after) = expect_unavailable(&lab).await;
                 assert_eq!(retry_after, Duration::from_secs(5), "{name}");
             }
-            lab.keystone().set_instead(call, None);
+            lab.keystone().override_reply(call, None);
             assert_eq!(
                 lab.validate("the-token").await.unwrap().user_name,
                 "nova",
@@ -96,30 +96,30 @@ async fn whatever_keystone_does_there_is_an_answer_in_time() {
 #[tokio::test(start_paused = true)]
 async fn the_caller_may_want_it_sooner() {
     let lab = lab();
-    let hang = HttpReply::Later(Duration::from_secs(3600), Box::new(HttpReply::Drop));
-    lab.keystone().set_instead(KeystoneCall::Validate, Some(hang));
+    let hang = HttpReply::Delayed(Duration::from_secs(3600), Box::new(HttpReply::Drop));
+    lab.keystone().override_reply(KeystoneCall::Validate, Some(hang));
     let token = token("the-token");
     let request = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
     let start = Instant::now();
     let deadline = start + Duration::from_secs(2);
     let outcome = lab.validator.validate(&request, NOW, deadline).await;
-    assert!(matches!(outcome, Err(Refusal::Unavailable { reason: KeystoneError::Deadline, .. })));
+    assert!(matches!(outcome, Err(AuthError::Unavailable { reason: KeystoneError::Deadline, .. })));
     assert_eq!(start.elapsed().as_secs(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn user_and_service_token_together_are_decided_in_time() {
     let lab = lab();
-    lab.keystone().know("service", body("nova"));
-    let slow = HttpReply::Later(
+    lab.keystone().add_token("service", body("nova"));
+    let slow = HttpReply::Delayed(
         Duration::from_secs(3),
-        Box::new(HttpReply::Whole(FullResponse::json(200, &body("nova")))),
+        Box::new(HttpReply::Full(FullResponse::json(200, &body("nova")))),
     );
-    lab.keystone().set_instead(KeystoneCall::Validate, Some(slow));
+    lab.keystone().override_reply(KeystoneCall::Validate, Some(slow));
     let start = Instant::now();
     let outcome = lab.validate_with_service("the-token", "service").await;
     assert!(
-        matches!(outcome, Err(Refusal::Unavailable { reason: KeystoneError::Deadline, .. })),
+        matches!(outcome, Err(AuthError::Unavailable { reason: KeystoneError::Deadline, .. })),
         "{outcome:?}"
     );
     assert_eq!(start.elapsed().as_secs(), 5);
@@ -137,7 +137,7 @@ async fn keystone_may_say_when_to_come_again_within_reason() {
         (503, "Fri, 31 Dec 2027 23:59:59 GMT", 5),
     ] {
         let answer = FullResponse::empty(status).with_header("Retry-After", header);
-        lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(answer)));
+        lab.keystone().override_reply(KeystoneCall::Validate, Some(HttpReply::Full(answer)));
         let (reason, retry_after) = expect_unavailable(&lab).await;
         assert!(matches!(reason, KeystoneError::Status { status: actual, .. } if actual == status));
         assert_eq!(retry_after, Duration::from_secs(expected_secs), "{header}");
@@ -172,17 +172,17 @@ async fn a_host_that_swallows_everything_is_given_up_in_time() {
 async fn a_connection_that_was_closed_meanwhile_is_not_noticed_by_the_caller() {
     let lab = lab();
     assert!(lab.validate("the-token").await.is_ok());
-    let last = FullResponse { after: AfterResponse::Vanish, ..FullResponse::json(200, &body("nova")) };
-    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Whole(last)));
+    let last = FullResponse { after: AfterResponse::CloseSilently, ..FullResponse::json(200, &body("nova")) };
+    lab.keystone().override_reply(KeystoneCall::Validate, Some(HttpReply::Full(last)));
     for _ in 0..3 {
         assert!(lab.validate("the-token").await.is_ok());
     }
     assert_eq!(lab.connections(), 3, "one for the log-in and two answers, then one for each");
     // If the connection closes during a request, the request is retried exactly once on a new connection.
-    lab.keystone().set_instead(KeystoneCall::Validate, None);
+    lab.keystone().override_reply(KeystoneCall::Validate, None);
     assert!(lab.validate("the-token").await.is_ok());
     let requests_before = lab.request_counts().0;
-    lab.keystone().set_instead(KeystoneCall::Validate, Some(HttpReply::Drop));
+    lab.keystone().override_reply(KeystoneCall::Validate, Some(HttpReply::Drop));
     assert!(matches!(expect_unavailable(&lab).await.0, KeystoneError::Broken(_)));
     assert_eq!(lab.request_counts().0, requests_before + 2);
 }
@@ -205,7 +205,7 @@ async fn the_certificate_must_be_one_of_the_operators() {
     let server = server(IpAddr::V4(Ipv4Addr::LOCALHOST));
     let listening = server.listen((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
     let url = format!("https://{}/v3", listening.address());
-    server.service().know("the-token", body("nova"));
+    server.handler().add_token("the-token", body("nova"));
     let token = token("the-token");
     let request = AuthRequest { token: &token, service_token: None, method: "GET", path: "/v1/nodes" };
 
@@ -216,11 +216,11 @@ async fn the_certificate_must_be_one_of_the_operators() {
     let requests = server.stats().requests();
     let other = CertificateAuthority::new("Another authority").unwrap();
     let mut wrong = config(&url);
-    wrong.trust = Trust::OnlyFile(ca_file(other.pem()));
+    wrong.trust = Trust::CaFile(ca_file(other.pem()));
     let refused = Validator::new(wrong).unwrap().validate(&request, NOW, far_deadline()).await.unwrap_err();
-    assert!(matches!(refused, Refusal::Unavailable { reason: KeystoneError::Tls(_), .. }), "{refused:?}");
+    assert!(matches!(refused, AuthError::Unavailable { reason: KeystoneError::Tls(_), .. }), "{refused:?}");
     assert!(refused.to_string().contains("CA file"), "{refused}");
     assert_eq!(server.stats().requests(), requests);
     assert_eq!(good.validate(&request, NOW, far_deadline()).await.unwrap().user_name, "nova");
-    assert_eq!(Refusal::Invalid(InvalidToken::Unknown).retry_after(), None);
+    assert_eq!(AuthError::Invalid(InvalidToken::Unknown).retry_after(), None);
 }

@@ -37,8 +37,7 @@ impl ReceivedRequest {
 #[derive(Debug, Clone)]
 pub enum HttpReply {
     /// Sends an answer.
-    // RENAME Full
-    Whole(FullResponse),
+    Full(FullResponse),
     /// Sends the first buffer once, then repeats the second until the client disconnects.
     Endless(Vec<u8>, Vec<u8>),
     /// Sends raw bytes and closes the connection.
@@ -46,8 +45,7 @@ pub enum HttpReply {
     /// Closes the connection without an answer.
     Drop,
     /// Waits, then sends the inner reply.
-    // RENAME Delayed
-    Later(Duration, Box<HttpReply>),
+    Delayed(Duration, Box<HttpReply>),
 }
 
 /// A complete answer.
@@ -62,8 +60,7 @@ pub struct FullResponse {
     /// The framing of the body.
     pub framing: Framing,
     /// If set, the body is sent one byte at a time, with this delay between bytes.
-    // RENAME byte_delay
-    pub pace: Option<Duration>,
+    pub byte_delay: Option<Duration>,
     /// What happens to the connection afterwards.
     pub after: AfterResponse,
 }
@@ -83,24 +80,22 @@ pub enum Framing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AfterResponse {
     /// The connection stays open.
-    // RENAME KeepAlive
-    Keep,
+    KeepAlive,
     /// The connection is closed, with a `Connection: close` header.
     Close,
     /// The connection is closed without notice.
-    // RENAME CloseSilently
-    Vanish,
+    CloseSilently,
 }
 
 impl HttpReply {
     /// Creates a reply that sends a complete JSON response.
     pub(crate) fn json(status: u16, body: &Value) -> Self {
-        Self::Whole(FullResponse::json(status, body))
+        Self::Full(FullResponse::json(status, body))
     }
 
     /// Creates a reply that redirects the client to `location`.
     pub(crate) fn redirect(status: u16, location: &str) -> Self {
-        Self::Whole(FullResponse::empty(status).with_header("Location", location))
+        Self::Full(FullResponse::empty(status).with_header("Location", location))
     }
 }
 
@@ -113,8 +108,8 @@ impl FullResponse {
             headers: Vec::new(),
             body: Vec::new(),
             framing: Framing::Length,
-            pace: None,
-            after: AfterResponse::Keep,
+            byte_delay: None,
+            after: AfterResponse::KeepAlive,
         }
     }
 
@@ -194,7 +189,7 @@ pub(crate) async fn write_reply<S: AsyncWrite + Unpin>(
     on_written: &mut (dyn FnMut(usize) + Send),
 ) -> io::Result<bool> {
     match reply {
-        HttpReply::Later(delay, reply) => {
+        HttpReply::Delayed(delay, reply) => {
             sleep(*delay).await;
             Box::pin(write_reply(stream, reply, on_written)).await
         }
@@ -212,7 +207,7 @@ pub(crate) async fn write_reply<S: AsyncWrite + Unpin>(
                 on_written(repeated.len());
             }
         }
-        HttpReply::Whole(response) => write_response(stream, response, on_written).await,
+        HttpReply::Full(response) => write_response(stream, response, on_written).await,
     }
 }
 
@@ -241,13 +236,13 @@ async fn write_response<S: AsyncWrite + Unpin>(
 
     let payload = frame_body(response);
     let mut wire = head.into_bytes();
-    if response.pace.is_none() {
+    if response.byte_delay.is_none() {
         wire.extend_from_slice(&payload);
     }
     stream.write_all(&wire).await?;
     stream.flush().await?;
     on_written(wire.len());
-    if let Some(pace) = response.pace {
+    if let Some(pace) = response.byte_delay {
         for byte in payload {
             sleep(pace).await;
             stream.write_all(&[byte]).await?;
@@ -255,7 +250,7 @@ async fn write_response<S: AsyncWrite + Unpin>(
             on_written(1);
         }
     }
-    Ok(response.after == AfterResponse::Keep && response.framing != Framing::Http10)
+    Ok(response.after == AfterResponse::KeepAlive && response.framing != Framing::Http10)
 }
 
 fn frame_body(response: &FullResponse) -> Vec<u8> {

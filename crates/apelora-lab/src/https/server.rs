@@ -54,8 +54,7 @@ impl Stats {
 
     /// The number of plaintext bytes written. Some may still be buffered.
     #[must_use]
-    // RENAME bytes_written
-    pub fn written(&self) -> u64 {
+    pub fn bytes_written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
 }
@@ -75,8 +74,7 @@ impl<S: Handler> HttpsServer<S> {
     }
 
     /// The handler.
-    // RENAME handler
-    pub fn service(&self) -> &S {
+    pub fn handler(&self) -> &S {
         &self.handler
     }
 

@@ -166,8 +166,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if `member` is unknown.
-    // RENAME request
-    pub async fn ask(
+    pub async fn request(
         &self,
         member: &str,
         method: &str,

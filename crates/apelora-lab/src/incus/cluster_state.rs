@@ -159,7 +159,7 @@ impl ClusterState {
     }
 
     pub(super) fn record_event(&mut self, at: UnixNanos, kind: EventKind) {
-        self.events.push(ClusterEvent { at: self.clock.instant(at), what: kind });
+        self.events.push(ClusterEvent { at: self.clock.instant(at), kind });
     }
 
     /// The name of a member.
@@ -339,7 +339,7 @@ impl ClusterState {
         position: usize,
         host: usize,
     ) -> Result<(), String> {
-        let locking = self.plan.lease;
+        let locking = self.plan.volume_locking;
         let Some(instance) = self.instances.get(position) else {
             return Err("Instance not found".to_owned());
         };

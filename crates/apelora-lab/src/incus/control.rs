@@ -62,7 +62,7 @@ impl Cluster {
     pub fn restore_power(&self, member: &str) -> Result<(), ClusterError> {
         let switch = self.switch(member)?;
         switch.set_mains(Instant::now(), true);
-        switch.on(Instant::now());
+        switch.power_on(Instant::now());
         drop(self.shared.lock_current());
         Ok(())
     }
@@ -126,14 +126,12 @@ impl Cluster {
     ///
     /// This imitates real Incus: when one instance hangs, Incus lists all instances of that member with an
     /// unknown state.
-    // RENAME hide_instance_states
-    pub fn set_mute(&self, member: &str, hides_instance_state: bool) -> Result<(), ClusterError> {
+    pub fn hide_instance_states(&self, member: &str, hides_instance_state: bool) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| machine.hides_instance_state = hides_instance_state)
     }
 
     /// Sets whether the first answers after an election show healthy members as Offline.
-    // RENAME set_false_offline
-    pub fn set_false_pictures(&self, enabled: bool) {
+    pub fn set_false_offline(&self, enabled: bool) {
         self.shared.lock_current().0.database.false_offline = enabled;
     }
 
@@ -144,12 +142,11 @@ impl Cluster {
 
     /// Sets how the shared storage protects its volumes.
     pub fn set_volume_locking(&self, lease: VolumeLocking) {
-        self.shared.lock_current().0.plan.lease = lease;
+        self.shared.lock_current().0.plan.volume_locking = lease;
     }
 
     /// Sets how long a machine takes to boot.
-    // RENAME set_boot_time
-    pub fn set_boot_time_of(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
+    pub fn set_boot_time(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| machine.boot_time = nanos(time))
     }
 
@@ -198,8 +195,7 @@ impl Cluster {
     /// Returns the machines on which an instance is actually running. The list is empty for an unknown
     /// instance.
     #[must_use]
-    // RENAME running_on
-    pub fn running(&self, project: &str, instance: &str) -> Vec<String> {
+    pub fn running_on(&self, project: &str, instance: &str) -> Vec<String> {
         let (state, _) = self.shared.lock_current();
         let found = state.instance(&InstanceName::new(project, instance));
         let hosts = found.map(|instance| instance.runs_on.clone()).unwrap_or_default();
@@ -231,7 +227,7 @@ impl Cluster {
     #[must_use]
     pub fn ran_twice(&self) -> Vec<ClusterEvent> {
         let mut all = self.events();
-        all.retain(|event| matches!(event.what, EventKind::RanTwice { .. }));
+        all.retain(|event| matches!(event.kind, EventKind::RanTwice { .. }));
         all
     }
 }

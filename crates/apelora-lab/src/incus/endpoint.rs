@@ -192,7 +192,7 @@ impl MemberEndpoint {
                     continue;
                 }
             };
-            if !write_reply(&mut stream, &HttpReply::Whole(response), &mut |_| {}).await? {
+            if !write_reply(&mut stream, &HttpReply::Full(response), &mut |_| {}).await? {
                 break;
             }
         }

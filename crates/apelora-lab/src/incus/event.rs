@@ -10,8 +10,7 @@ pub struct ClusterEvent {
     /// When it happened, by tokio's clock.
     pub at: Instant,
     /// The event.
-    // RENAME kind
-    pub what: EventKind,
+    pub kind: EventKind,
 }
 
 /// The type of an event. `Display` formats it as a sentence.

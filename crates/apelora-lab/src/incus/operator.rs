@@ -19,7 +19,7 @@ impl Cluster {
     /// Fails if the cluster refuses a step. Earlier steps are not undone.
     pub async fn move_instance(&self, project: &str, instance: &str, to: &str) -> Result<(), ClusterError> {
         let from = self.location(project, instance).unwrap_or_default();
-        let runs = self.is_known_up(&from) && self.running(project, instance).contains(&from);
+        let runs = self.is_known_up(&from) && self.running_on(project, instance).contains(&from);
         if runs {
             self.stop_instance(project, instance).await?;
         }
@@ -78,7 +78,7 @@ impl Cluster {
         let refused = |reason: &str| ClusterError::Refused(reason.to_owned());
         let leader = self.leader().ok_or_else(|| refused("no member leads its database"))?;
         let (_, answer) =
-            self.ask(&leader, method, path, body).await?.ok_or_else(|| refused("its leader hung up"))?;
+            self.request(&leader, method, path, body).await?.ok_or_else(|| refused("its leader hung up"))?;
         if answer["type"] == "error" {
             return Err(refused(answer["error"].as_str().unwrap_or_default()));
         }

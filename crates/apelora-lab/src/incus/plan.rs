@@ -23,8 +23,7 @@ pub struct ClusterPlan {
     /// The time between powering a machine on and its Incus API becoming available.
     pub boot_time: Duration,
     /// How the shared storage protects its volumes.
-    // RENAME volume_locking
-    pub lease: VolumeLocking,
+    pub volume_locking: VolumeLocking,
     /// The wall-clock time at the start, since the Unix epoch.
     pub wall_clock: Duration,
     /// The folder for Unix sockets named `MEMBER.socket`. The folder must exist.
@@ -51,7 +50,7 @@ impl ClusterPlan {
             pools: vec![PoolPlan::new("local", "dir"), PoolPlan::new("shared", "lvmcluster")],
             instances: Vec::new(),
             boot_time: Duration::from_secs(20),
-            lease: VolumeLocking::Exclusive(Duration::ZERO),
+            volume_locking: VolumeLocking::Exclusive(Duration::ZERO),
             // 2026-11-30T00:00:00Z
             wall_clock: Duration::from_secs(1_795_996_800),
             sockets: None,

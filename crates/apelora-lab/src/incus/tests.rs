@@ -56,7 +56,7 @@ fn new_state(lease: VolumeLocking) -> ClusterState {
     let mut plan = ClusterPlan::new(&MEMBERS);
     plan.offline_threshold = Duration::from_secs(11);
     plan.boot_time = Duration::from_secs(3);
-    plan.lease = lease;
+    plan.volume_locking = lease;
     plan.instances = INSTANCES
         .iter()
         .zip(MEMBERS)
@@ -94,9 +94,9 @@ fn perform(state: &mut ClusterState, action: &RandomAction) {
         RandomAction::Cut(machine, enabled) => state.set_cut(now, machine, enabled),
         RandomAction::Daemon(machine, enabled) => state.set_daemon(now, machine, enabled),
         RandomAction::Off(machine, after) => {
-            state.machines[machine].switch.off(Instant::now(), Duration::from_secs(after));
+            state.machines[machine].switch.power_off(Instant::now(), Duration::from_secs(after));
         }
-        RandomAction::On(machine) => state.machines[machine].switch.on(Instant::now()),
+        RandomAction::On(machine) => state.machines[machine].switch.power_on(Instant::now()),
         RandomAction::Reset(machine) if state.machines[machine].os == Os::Crashed => {
             state.reset(now, machine);
         }
@@ -135,7 +135,7 @@ fn check_invariants(state: &ClusterState, exclusive: bool) {
         assert!(state.machines[leader].is_connected(), "a leader that nobody reaches");
     }
     if exclusive {
-        assert!(!state.events.iter().any(|event| matches!(event.what, EventKind::RanTwice { .. })));
+        assert!(!state.events.iter().any(|event| matches!(event.kind, EventKind::RanTwice { .. })));
     }
 }
 
@@ -162,7 +162,7 @@ async fn run_actions(
     }
     advance(Duration::from_secs(60)).await;
     state.process_due_events();
-    state.events.into_iter().map(|event| (event.at - started, event.what)).collect()
+    state.events.into_iter().map(|event| (event.at - started, event.kind)).collect()
 }
 
 proptest! {

@@ -125,8 +125,7 @@ pub enum IpmiFault {
     /// Accepts power-offs but does not carry them out.
     Ignores,
     /// Carries out power-offs but does not answer.
-    // RENAME LosesAnswer
-    Hangs,
+    LosesAnswer,
     /// Reports the given system GUID (in RFC 4122 byte order).
     Impostor([u8; 16]),
     /// Reports no system GUID.
@@ -251,8 +250,8 @@ impl IpmiBmc {
     pub fn set_power(&self, power: IpmiPower) {
         let state = self.lock();
         match power {
-            IpmiPower::On => state.switch.on(Instant::now()),
-            IpmiPower::Off => state.switch.off(Instant::now(), Duration::ZERO),
+            IpmiPower::On => state.switch.power_on(Instant::now()),
+            IpmiPower::Off => state.switch.power_off(Instant::now(), Duration::ZERO),
         }
     }
 
@@ -267,8 +266,7 @@ impl IpmiBmc {
     }
 
     /// The number of requested power-offs, whether they were carried out or not.
-    // RENAME power_off_requests
-    pub fn power_offs_asked(&self) -> u32 {
+    pub fn power_off_requests(&self) -> u32 {
         self.lock().power_off_requests
     }
 

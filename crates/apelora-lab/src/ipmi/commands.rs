@@ -55,7 +55,7 @@ pub(super) fn execute(
         (0x00, 0x02, [_]) if !operator => completion_only(INSUFFICIENT_PRIVILEGE),
         (0x00, 0x02, [0]) => power_off(state, now),
         (0x00, 0x02, [1]) => {
-            state.switch.on(now);
+            state.switch.power_on(now);
             completion_only(SUCCESS)
         }
         (0x00, 0x02, [_]) => completion_only(INVALID_FIELD),
@@ -107,9 +107,9 @@ fn power_off(state: &mut IpmiState, now: Instant) -> CommandOutcome {
     state.power_offs += 1;
     let extra_delay =
         if let Some(IpmiFault::Early(extra_delay)) = state.fault { extra_delay } else { Duration::ZERO };
-    state.switch.off(now, state.delay + extra_delay);
+    state.switch.power_off(now, state.delay + extra_delay);
     match state.fault {
-        Some(IpmiFault::Hangs) => CommandOutcome { answer: None, closes_session: false },
+        Some(IpmiFault::LosesAnswer) => CommandOutcome { answer: None, closes_session: false },
         _ => completion_only(SUCCESS),
     }
 }

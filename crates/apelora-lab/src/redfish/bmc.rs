@@ -63,15 +63,13 @@ pub enum RedfishFault {
     /// Carries out a reset and answers with a Redfish task.
     Tasks,
     /// Carries out a reset and closes the connection without an answer.
-    // RENAME LosesAnswer
-    Hangs,
+    LosesAnswer,
     /// Reports the given URL as the target of every system's reset action.
     Target(String),
     /// Reports the given UUID for each system.
     Impostor(String),
     /// Accepts no connections, and closes existing ones without an announcement.
-    // RENAME Unreachable
-    Gone,
+    Unreachable,
     /// Becomes unresponsive for the given duration after each reset request.
     Restarts(Duration),
 }
@@ -164,8 +162,8 @@ impl RedfishBmc {
         let now = Instant::now();
         if let Some(system) = self.lock().systems.get(index) {
             match power {
-                RedfishPower::On => system.switch.on(now),
-                RedfishPower::Off => system.switch.off(now, Duration::ZERO),
+                RedfishPower::On => system.switch.power_on(now),
+                RedfishPower::Off => system.switch.power_off(now, Duration::ZERO),
             }
         }
     }
@@ -243,7 +241,7 @@ impl RedfishBmc {
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         state.resets += 1;
         let before = system.power(now);
-        let accepted = || HttpReply::Whole(self.recorded_answer(before));
+        let accepted = || HttpReply::Full(self.recorded_answer(before));
         match (&fault, body["ResetType"].as_str()) {
             (Some(RedfishFault::Rejects(status)), _) => {
                 return HttpReply::json(*status, &error("Base.1.0.GeneralError"));
@@ -261,25 +259,25 @@ impl RedfishBmc {
                 } else {
                     Duration::ZERO
                 };
-                system.switch.off(now, delay + extra_delay);
+                system.switch.power_off(now, delay + extra_delay);
                 state.power_offs += 1;
             }
-            (_, Some("On")) => system.switch.on(now),
+            (_, Some("On")) => system.switch.power_on(now),
             _ => {
                 return HttpReply::json(400, &error("Base.1.0.ActionParameterNotSupported"));
             }
         }
         match fault {
-            Some(RedfishFault::Hangs) => HttpReply::Drop,
+            Some(RedfishFault::LosesAnswer) => HttpReply::Drop,
             Some(RedfishFault::Tasks) => {
                 let task = json!({ "@odata.id": "/redfish/v1/TaskService/Tasks/1", "TaskState": "Running" });
                 let monitor = "/redfish/v1/TaskService/Monitors/1";
-                HttpReply::Whole(FullResponse::json(202, &task).with_header("Location", monitor))
+                HttpReply::Full(FullResponse::json(202, &task).with_header("Location", monitor))
             }
             Some(RedfishFault::Restarts(time)) => {
                 state.restarting_until = Some(now + time);
-                HttpReply::Whole(FullResponse {
-                    after: AfterResponse::Vanish,
+                HttpReply::Full(FullResponse {
+                    after: AfterResponse::CloseSilently,
                     ..self.recorded_answer(before)
                 })
             }
@@ -325,12 +323,12 @@ impl Handler for RedfishBmc {
             }
             ("GET", Some(RedfishFault::Redirect(to))) => HttpReply::redirect(302, &to),
             ("GET", Some(RedfishFault::Slow(wait))) => {
-                HttpReply::Later(wait, Box::new(HttpReply::Whole(self.read(&state, path))))
+                HttpReply::Delayed(wait, Box::new(HttpReply::Full(self.read(&state, path))))
             }
             ("GET", Some(RedfishFault::Drip(pace))) => {
-                HttpReply::Whole(FullResponse { pace: Some(pace), ..self.read(&state, path) })
+                HttpReply::Full(FullResponse { byte_delay: Some(pace), ..self.read(&state, path) })
             }
-            ("GET", _) => HttpReply::Whole(self.read(&state, path)),
+            ("GET", _) => HttpReply::Full(self.read(&state, path)),
             ("POST", _) => self.reset(&mut state, request),
             _ => HttpReply::json(405, &error("Base.1.0.GeneralError")),
         }
@@ -339,7 +337,7 @@ impl Handler for RedfishBmc {
     fn accepts(&self) -> bool {
         let state = self.lock();
         let is_restarting = state.restarting_until.is_some_and(|until| Instant::now() < until);
-        !is_restarting && !state.unpowered && state.fault != Some(RedfishFault::Gone)
+        !is_restarting && !state.unpowered && state.fault != Some(RedfishFault::Unreachable)
     }
 }
 

@@ -60,15 +60,14 @@ impl Personality {
             .iter()
             .find(|(key, _)| *key == name)
             .ok_or_else(|| PersonalityError::Unknown(name.to_owned()))?;
-        Self::read(text)
+        Self::parse(text)
     }
 
     /// Parses a recording in the format of `tests/data/redfish/vendors`.
     ///
     /// # Errors
     /// Fails if the text is not JSON, or has no system with a path.
-    // RENAME parse
-    pub fn read(text: &str) -> Result<Self, PersonalityError> {
+    pub fn parse(text: &str) -> Result<Self, PersonalityError> {
         let recording: Value =
             serde_json::from_str(text).map_err(|error| PersonalityError::Recording(error.to_string()))?;
         let mut systems = Vec::new();

@@ -67,37 +67,36 @@ pub(super) enum BmcBackend {
 
 impl MemberBmc {
     /// Sets or clears a fault.
-    // RENAME set_fault
-    pub fn set_trouble(&self, fault: Option<&BmcFault>) {
+    pub fn set_fault(&self, fault: Option<&BmcFault>) {
         match &self.backend {
-            BmcBackend::Redfish(server) => server.service().set_fault(fault.map(redfish_fault)),
+            BmcBackend::Redfish(server) => server.handler().set_fault(fault.map(redfish_fault)),
             BmcBackend::Ipmi(bmc) => bmc.set_fault(fault.map(ipmi_fault)),
-            BmcBackend::Maas(server) => server.service().set_fault(fault.map(maas_fault)),
+            BmcBackend::Maas(server) => server.handler().set_fault(fault.map(maas_fault)),
         }
     }
 
     /// Sets how long a power-off takes.
     pub fn set_delay(&self, delay: Duration) {
         match &self.backend {
-            BmcBackend::Redfish(server) => server.service().set_delay(delay),
+            BmcBackend::Redfish(server) => server.handler().set_delay(delay),
             BmcBackend::Ipmi(bmc) => bmc.set_delay(delay),
-            BmcBackend::Maas(server) => server.service().set_delay(delay),
+            BmcBackend::Maas(server) => server.handler().set_delay(delay),
         }
     }
 
     pub(super) fn wire(&self, switch: Arc<Switch>) {
         match &self.backend {
-            BmcBackend::Redfish(server) => server.service().wire(0, switch),
+            BmcBackend::Redfish(server) => server.handler().wire(0, switch),
             BmcBackend::Ipmi(bmc) => bmc.wire(switch),
-            BmcBackend::Maas(server) => server.service().wire(&switch),
+            BmcBackend::Maas(server) => server.handler().wire(&switch),
         }
     }
 
     pub(super) fn set_unpowered(&self, unpowered: bool) {
         match &self.backend {
-            BmcBackend::Redfish(server) => server.service().set_unpowered(unpowered),
+            BmcBackend::Redfish(server) => server.handler().set_unpowered(unpowered),
             BmcBackend::Ipmi(bmc) => bmc.set_unpowered(unpowered),
-            BmcBackend::Maas(server) => server.service().set_unpowered(unpowered),
+            BmcBackend::Maas(server) => server.handler().set_unpowered(unpowered),
         }
     }
 
@@ -107,20 +106,19 @@ impl MemberBmc {
     #[must_use]
     pub fn power_offs(&self) -> u32 {
         match &self.backend {
-            BmcBackend::Redfish(server) => server.service().power_offs(),
+            BmcBackend::Redfish(server) => server.handler().power_offs(),
             BmcBackend::Ipmi(bmc) => bmc.power_offs(),
-            BmcBackend::Maas(server) => server.service().power_offs(),
+            BmcBackend::Maas(server) => server.handler().power_offs(),
         }
     }
 
     /// The number of received power-offs, whether they were carried out or not.
     #[must_use]
-    // RENAME power_off_requests
-    pub fn power_offs_asked(&self) -> u32 {
+    pub fn power_off_requests(&self) -> u32 {
         match &self.backend {
-            BmcBackend::Redfish(server) => server.service().resets(),
-            BmcBackend::Ipmi(bmc) => bmc.power_offs_asked(),
-            BmcBackend::Maas(server) => server.service().power_offs_asked(),
+            BmcBackend::Redfish(server) => server.handler().resets(),
+            BmcBackend::Ipmi(bmc) => bmc.power_off_requests(),
+            BmcBackend::Maas(server) => server.handler().power_off_requests(),
         }
     }
 
@@ -150,7 +148,7 @@ impl MemberBmc {
     #[must_use]
     pub fn redfish(&self) -> Option<&redfish::RedfishBmc> {
         match &self.backend {
-            BmcBackend::Redfish(server) => Some(server.service()),
+            BmcBackend::Redfish(server) => Some(server.handler()),
             BmcBackend::Ipmi(..) | BmcBackend::Maas(..) => None,
         }
     }
@@ -159,7 +157,7 @@ impl MemberBmc {
 fn redfish_fault(fault: &BmcFault) -> redfish::RedfishFault {
     use redfish::{RedfishFault, RedfishPower};
     match fault {
-        BmcFault::Unreachable => RedfishFault::Gone,
+        BmcFault::Unreachable => RedfishFault::Unreachable,
         BmcFault::Slow(wait) => RedfishFault::Slow(*wait),
         BmcFault::Reads(true) => RedfishFault::Lying(RedfishPower::On),
         BmcFault::Reads(false) => RedfishFault::Lying(RedfishPower::Off),
@@ -170,7 +168,7 @@ fn redfish_fault(fault: &BmcFault) -> redfish::RedfishFault {
         BmcFault::Refuses(status, message) => RedfishFault::Refuses(*status, message.clone()),
         BmcFault::RefusesWhenOff => RedfishFault::RefusesWhenOff,
         BmcFault::Ignores => RedfishFault::Ignores,
-        BmcFault::LosesAnswer => RedfishFault::Hangs,
+        BmcFault::LosesAnswer => RedfishFault::LosesAnswer,
         BmcFault::Impostor(uuid) => RedfishFault::Impostor(uuid_text(*uuid)),
     }
 }
@@ -188,7 +186,7 @@ fn ipmi_fault(fault: &BmcFault) -> ipmi::IpmiFault {
         BmcFault::Rejects | BmcFault::Refuses(..) => IpmiFault::Rejects(NOT_IN_PRESENT_STATE),
         BmcFault::RefusesWhenOff => IpmiFault::RejectsWhenOff(NOT_IN_PRESENT_STATE),
         BmcFault::Ignores => IpmiFault::Ignores,
-        BmcFault::LosesAnswer => IpmiFault::Hangs,
+        BmcFault::LosesAnswer => IpmiFault::LosesAnswer,
         BmcFault::Impostor(uuid) => IpmiFault::Impostor(*uuid),
     }
 }
@@ -197,7 +195,7 @@ fn maas_fault(fault: &BmcFault) -> maas::MaasFault {
     use maas::MaasFault;
     let state = |on: bool| if on { "on" } else { "off" }.to_owned();
     match fault {
-        BmcFault::Unreachable => MaasFault::Gone,
+        BmcFault::Unreachable => MaasFault::Unreachable,
         BmcFault::Slow(wait) => MaasFault::Slow(*wait),
         BmcFault::Reads(on) => MaasFault::Says(state(*on)),
         BmcFault::ReadsOffFor(time) => MaasFault::SaysUntil(state(false), Instant::now() + *time),

@@ -115,8 +115,7 @@ impl SitePlan {
 
     /// Sets the same kind of BMC for all members.
     #[must_use]
-    // RENAME with_bmc_kind
-    pub fn all_with(mut self, bmc: BmcKind) -> Self {
+    pub fn with_bmc_kind(mut self, bmc: BmcKind) -> Self {
         for member in &mut self.members {
             member.bmc = bmc;
         }

@@ -77,7 +77,7 @@ impl Site {
         let cluster = Cluster::start(plan.cluster).await?;
         for member in &plan.members {
             if let Some(time) = member.boot_time {
-                cluster.set_boot_time_of(&member.name, time)?;
+                cluster.set_boot_time(&member.name, time)?;
             }
         }
 
@@ -138,7 +138,7 @@ impl Site {
                     let key = key.join(":");
                     let system = hex(&derive(seed, "system", name)[..3]);
                     let maas = Maas::new(&key);
-                    maas.add(&system, &uuid_text(uuid), switch);
+                    maas.add_machine(&system, &uuid_text(uuid), switch);
                     secrets.insert(secret.clone(), key);
                     let plan = CertificatePlan::for_address(address);
                     let server = HttpsServer::new(maas, authority.issue(&plan)?.server(TlsVersion::V13)?);
@@ -264,7 +264,7 @@ impl Site {
     pub fn heal(&self, member: &str) -> Result<(), SiteError> {
         let bmc = self.bmc(member)?;
         bmc.set_unpowered(false);
-        bmc.set_trouble(None);
+        bmc.set_fault(None);
         Ok(self.cluster.heal(member)?)
     }
 

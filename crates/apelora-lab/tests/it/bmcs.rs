@@ -58,7 +58,7 @@ async fn switch_off(site: &Site, member: &str) -> bool {
 }
 
 fn set_fault(site: &Site, member: &str, fault: &BmcFault) {
-    site.bmc(member).unwrap().set_trouble(Some(fault));
+    site.bmc(member).unwrap().set_fault(Some(fault));
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn an_early_bmc_reads_off_while_the_server_still_runs() {
 async fn a_bmc_switches_on_again_or_switches_another_server() {
     let folder = tempfile::tempdir().unwrap();
     let site = site(&folder).await;
-    site.cluster().switch("r").unwrap().set_restore(Some(Duration::from_secs(1)));
+    site.cluster().switch("r").unwrap().set_restore_delay(Some(Duration::from_secs(1)));
     assert!(switch_off(&site, "r").await);
     assert!(!site.cluster().has_power("r").unwrap());
     sleep(Duration::from_secs(1)).await;
@@ -134,7 +134,7 @@ async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     let info = &body["error"]["@Message.ExtendedInfo"][0];
     assert_eq!((status, info["Message"].as_str()), (409, Some("Server is already powered OFF.")));
     // The response is the same without the fault, because the recorded vendor BMC behaves this way too.
-    site.bmc("r").unwrap().set_trouble(None);
+    site.bmc("r").unwrap().set_fault(None);
     assert_eq!(force_off(&site, "r"), (409, body));
     set_fault(&site, "r", &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));
     let (status, body) = force_off(&site, "r");
@@ -157,7 +157,7 @@ fn force_off(site: &Site, member: &str) -> (u16, Value) {
         body: br#"{"ResetType": "ForceOff"}"#.to_vec(),
         connection: 0,
     });
-    let HttpReply::Whole(response) = reply else { panic!("no whole answer") };
+    let HttpReply::Full(response) = reply else { panic!("no whole answer") };
     (response.status, serde_json::from_slice(&response.body).unwrap())
 }
 

@@ -30,21 +30,21 @@ async fn a_cut_member_runs_its_instances_on_and_its_leases_keep_them_from_a_seco
     move_to(&cluster, "m1", "s3", "m1").await.unwrap();
     assert_eq!(cluster.location("default", "s3").as_deref(), Some("m1"));
     assert_locked(start(&cluster, "m1", "s3").await);
-    assert_eq!(cluster.running("default", "s3"), ["m3"]);
+    assert_eq!(cluster.running_on("default", "s3"), ["m3"]);
     // After the member reconnects, the instance keeps running there, invisible to the API.
     cluster.heal("m3").unwrap();
     sleep_secs(20.0).await;
-    assert_eq!(cluster.running("default", "s3"), ["m3"]);
+    assert_eq!(cluster.running_on("default", "s3"), ["m3"]);
     let (_, body) = get(&cluster, "m1", "/1.0/instances/s3").await;
     assert_eq!(body["metadata"]["status"], "Stopped");
     assert_locked(start(&cluster, "m1", "s3").await);
     // Cutting the power stops the instance and frees its lease.
     cluster.lose_power("m3").unwrap();
-    assert!(cluster.running("default", "s3").is_empty());
+    assert!(cluster.running_on("default", "s3").is_empty());
     start(&cluster, "m1", "s3").await.unwrap();
-    assert_eq!(cluster.running("default", "s3"), ["m1"]);
+    assert_eq!(cluster.running_on("default", "s3"), ["m1"]);
     assert!(cluster.ran_twice().is_empty());
-    let locks = cluster.events().iter().filter(|h| matches!(h.what, EventKind::Locked { .. })).count();
+    let locks = cluster.events().iter().filter(|h| matches!(h.kind, EventKind::Locked { .. })).count();
     assert_eq!(locks, 2);
 }
 
@@ -59,10 +59,10 @@ async fn without_exclusive_leases_a_second_start_is_recorded_as_what_it_is() {
         start(&cluster, "m1", "s3").await.unwrap();
         let twice = cluster.ran_twice();
         let [one] = twice.as_slice() else { panic!("{twice:?}") };
-        assert_eq!(one.what.to_string(), "default/s3 RUNS TWICE: on m1 and on m3.");
+        assert_eq!(one.kind.to_string(), "default/s3 RUNS TWICE: on m1 and on m3.");
         cluster.heal("m3").unwrap();
         sleep_secs(30.0).await;
-        assert_eq!(cluster.running("default", "s3"), ["m1", "m3"]);
+        assert_eq!(cluster.running_on("default", "s3"), ["m1", "m3"]);
         assert_eq!(cluster.ran_twice().len(), 1);
     }
 }
@@ -72,7 +72,7 @@ async fn a_lease_outlives_the_power_for_as_long_as_it_is_told_and_no_other_failu
     for hang in [true, false] {
         let cluster = with_lease(VolumeLocking::Exclusive(Duration::from_secs(40))).await;
         if hang { cluster.hang("m3") } else { cluster.crash("m3") }.unwrap();
-        assert_eq!(cluster.running("default", "s3").is_empty(), !hang);
+        assert_eq!(cluster.running_on("default", "s3").is_empty(), !hang);
         wait_offline(&cluster, "m1", "m3").await;
         move_to(&cluster, "m1", "s3", "m1").await.unwrap();
         sleep_secs(600.0).await;
@@ -82,7 +82,7 @@ async fn a_lease_outlives_the_power_for_as_long_as_it_is_told_and_no_other_failu
         assert_locked(start(&cluster, "m1", "s3").await);
         sleep_secs(1.0).await;
         start(&cluster, "m1", "s3").await.unwrap();
-        assert_eq!(cluster.running("default", "s3"), ["m1"]);
+        assert_eq!(cluster.running_on("default", "s3"), ["m1"]);
     }
 }
 
@@ -110,9 +110,9 @@ async fn a_member_that_boots_starts_what_incus_starts() {
     assert!(cluster.has_power("m3").unwrap() && !cluster.is_alive("m3").unwrap());
     sleep_secs(0.2).await;
     assert!(cluster.is_alive("m3").unwrap());
-    assert!(cluster.running("default", "ran").is_empty());
+    assert!(cluster.running_on("default", "ran").is_empty());
     sleep_secs(1.0).await;
-    let where_it_runs = |name: &str| cluster.running("default", name);
+    let where_it_runs = |name: &str| cluster.running_on("default", name);
     for runs in ["ran", "always", "local"] {
         assert_eq!(where_it_runs(runs), ["m3"], "{runs}");
     }
@@ -138,7 +138,7 @@ async fn an_evacuated_member_looks_evacuated_for_ever_and_starts_nothing() {
     assert_eq!((code, &body["error"]), (500, &json!("Server isn't ready yet")));
     cluster.heal("m3").unwrap();
     sleep_secs(20.0).await;
-    assert!(cluster.running("default", "s3").is_empty());
+    assert!(cluster.running_on("default", "s3").is_empty());
     cluster.set_status("m3", Some("Restoring")).unwrap();
     assert_eq!(status(&cluster, "m1", "m3").await, "Restoring");
     cluster.set_status("m3", Some("Blocked")).unwrap();
@@ -236,7 +236,7 @@ async fn moves_are_refused_as_incus_refuses_them() {
     let operation =
         start_operation(&cluster, "m1", "PUT", path, &json!({"action": "start", "timeout": -1})).await;
     wait(&cluster, "m1", &operation).await.unwrap();
-    assert_eq!(cluster.running("shop", "db-1"), ["m2"]);
+    assert_eq!(cluster.running_on("shop", "db-1"), ["m2"]);
     let operation =
         start_operation(&cluster, "m1", "PUT", path, &json!({"action": "start", "timeout": -1})).await;
     let (_, text) = wait(&cluster, "m1", &operation).await.unwrap_err();
@@ -244,7 +244,7 @@ async fn moves_are_refused_as_incus_refuses_them() {
     let operation =
         start_operation(&cluster, "m1", "PUT", path, &json!({"action": "stop", "timeout": -1})).await;
     wait(&cluster, "m1", &operation).await.unwrap();
-    assert!(cluster.running("shop", "db-1").is_empty());
+    assert!(cluster.running_on("shop", "db-1").is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -257,21 +257,21 @@ async fn the_api_of_a_member_can_be_broken_by_itself() {
     assert_eq!(get(&cluster, "m1", "/1.0").await, (502, json!(null)));
     cluster.set_api_fault("m1", Some(ApiFault::Silent)).unwrap();
     let minutes = Duration::from_secs(600);
-    assert!(timeout(minutes, cluster.ask("m1", "GET", "/1.0", None)).await.is_err());
+    assert!(timeout(minutes, cluster.request("m1", "GET", "/1.0", None)).await.is_err());
     // The other members do not notice the fault.
     assert_eq!(status(&cluster, "m2", "m1").await, "Online");
     cluster.set_api_fault("m1", None).unwrap();
     assert_eq!(get(&cluster, "m1", "/1.0").await.0, 200);
 
     cluster.crash("m2").unwrap();
-    assert!(timeout(minutes, cluster.ask("m2", "GET", "/1.0", None)).await.is_err());
+    assert!(timeout(minutes, cluster.request("m2", "GET", "/1.0", None)).await.is_err());
     cluster.kill_daemon("m3").unwrap();
-    assert_eq!(cluster.ask("m3", "GET", "/1.0", None).await.unwrap(), None);
+    assert_eq!(cluster.request("m3", "GET", "/1.0", None).await.unwrap(), None);
     // The member's instances keep running.
-    assert_eq!(cluster.running("default", "s3"), ["m3"]);
+    assert_eq!(cluster.running_on("default", "s3"), ["m3"]);
     cluster.heal("m3").unwrap();
     sleep_secs(2.0).await;
-    assert_eq!(cluster.running("default", "s3"), ["m3"]);
+    assert_eq!(cluster.running_on("default", "s3"), ["m3"]);
     assert!(cluster.ran_twice().is_empty());
 }
 
@@ -283,7 +283,7 @@ async fn what_is_asked_while_a_machine_stands_still_is_answered_when_it_runs_on_
         sleep_secs(100.0).await;
         cluster.heal("m3").unwrap();
     };
-    let (answer, ()) = tokio::join!(cluster.ask("m3", "GET", "/1.0", None), thaw);
+    let (answer, ()) = tokio::join!(cluster.request("m3", "GET", "/1.0", None), thaw);
     assert_eq!(answer.unwrap().unwrap().0, 200);
 
     cluster.cut("m3").unwrap();
@@ -292,7 +292,7 @@ async fn what_is_asked_while_a_machine_stands_still_is_answered_when_it_runs_on_
         cluster.lose_power("m3").unwrap();
         cluster.heal("m3").unwrap();
     };
-    let (answer, ()) = tokio::join!(cluster.ask("m3", "GET", MEMBERS, None), reboot);
+    let (answer, ()) = tokio::join!(cluster.request("m3", "GET", MEMBERS, None), reboot);
     assert_eq!(answer.unwrap(), None);
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_incus::{
-    Client, HealingSetting, IncusError, OperationId, OperationOutcome, Pool, Problem, Refusal, endpoint,
+    Client, HealingSetting, IncusError, OperationId, OperationOutcome, Pool, Problem, RefusalKind, endpoint,
 };
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{Cluster, InstancePlan, VolumeLocking};
@@ -43,7 +43,7 @@ fn client(cluster: &Arc<Cluster>, member: &str, client_cert: &TlsIdentity) -> Cl
     let identity =
         ClientIdentity::from_pem(client_cert.pem().as_bytes(), client_cert.key_pem().as_bytes()).unwrap();
     let dial = Arc::new(Pipe(Arc::clone(cluster), member.to_owned()));
-    Client::through(dial, endpoint("https://m1.example:8443").unwrap(), trust, Some(Arc::new(identity)))
+    Client::with_dialer(dial, endpoint("https://m1.example:8443").unwrap(), trust, Some(Arc::new(identity)))
 }
 
 async fn status(client: &Client, member: &str) -> Result<String, IncusError> {
@@ -64,7 +64,7 @@ async fn wait_for_outcome(client: &Client, operation: Result<OperationId, IncusE
 #[tokio::test(start_paused = true)]
 async fn a_recovery_as_the_product_does_it() {
     let mut plan = recorded_plan();
-    plan.lease = VolumeLocking::Exclusive(Duration::from_secs(20));
+    plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(20));
     plan.instances.push(InstancePlan::new("shop", "db-1", "m3").with_local_device().memory(512));
     plan.instances.push(InstancePlan::new("default", "saved", "m3").with_backup());
     let cluster = Arc::new(Cluster::start(plan).await.unwrap());
@@ -76,8 +76,8 @@ async fn a_recovery_as_the_product_does_it() {
     assert_eq!((view.server.name.as_str(), view.server.offline_threshold), ("m2", Some(11)));
     assert_eq!(view.server.healing, HealingSetting::Off);
     assert!(view.members.iter().all(|member| member.status == "Online" && member.database));
-    assert_eq!(view.members.iter().filter(|member| member.leads()).count(), 1);
-    let all = first.instances_in_full(within(5)).await.unwrap();
+    assert_eq!(view.members.iter().filter(|member| member.is_database_leader()).count(), 1);
+    let all = first.instances_with_backups(within(5)).await.unwrap();
     let find = |name: &str| all.iter().find(|instance| instance.name == name).unwrap();
     assert_eq!((find("saved").has_backups, find("s3").has_backups), (Some(true), Some(false)));
     assert_eq!(find("db-1").config.as_ref().unwrap().memory.as_deref(), Some("512MiB"));
@@ -112,7 +112,7 @@ async fn a_recovery_as_the_product_does_it() {
         }
     }
     assert!(refusals > 0, "the lease has not held");
-    assert_eq!(cluster.running("default", "s3"), ["m1"]);
+    assert_eq!(cluster.running_on("default", "s3"), ["m1"]);
     let local = wait_for_outcome(&first, first.move_instance("default", "d3", "m1", within(15)).await).await;
     assert!(matches!(local, OperationOutcome::Failed { code: 404, .. }), "{local:?}");
     assert_eq!(
@@ -150,10 +150,10 @@ async fn what_a_certificate_may_not_see_is_told() {
         Problem::Refused { kind, .. } => kind,
         other => panic!("{other:?}"),
     };
-    assert_eq!(kind(client.members(within(5)).await.unwrap_err()), Refusal::Untrusted);
+    assert_eq!(kind(client.members(within(5)).await.unwrap_err()), RefusalKind::Untrusted);
     cluster.trust(client_identity.der(), Some(&["shop"]));
     assert_eq!(client.server(within(5)).await.unwrap().healing, HealingSetting::Hidden);
-    assert_eq!(kind(client.pools(within(5)).await.unwrap_err()), Refusal::Restricted);
+    assert_eq!(kind(client.pools(within(5)).await.unwrap_err()), RefusalKind::Restricted);
     assert!(client.instances(within(5)).await.unwrap().is_empty());
 }
 

@@ -52,7 +52,7 @@ async fn resources_tell_each_member_s_uuid_and_follow_the_rules_of_a_forwarded_c
 #[tokio::test(start_paused = true)]
 async fn the_uptime_begins_anew_with_each_boot_and_only_then() {
     let cluster = recorded_cluster().await;
-    cluster.set_boot_time_of("m3", Duration::from_secs(30)).unwrap();
+    cluster.set_boot_time("m3", Duration::from_secs(30)).unwrap();
     let before = uptime(&cluster, "m3").await;
     cluster.hang("m3").unwrap();
     sleep_secs(5.0).await;
@@ -77,7 +77,7 @@ fn heartbeat(message: &str) -> &str {
 async fn the_last_heartbeat_stays_the_same_while_a_member_is_away() {
     let members = ["m1", "m2", "m3", "m4", "m5"].map(str::to_owned).into();
     let cluster = Cluster::start(ClusterPlan { members, ..recorded_plan() }).await.unwrap();
-    cluster.set_false_pictures(true);
+    cluster.set_false_offline(true);
     sleep_secs(7.0).await;
     cluster.cut("m3").unwrap();
     wait_offline(&cluster, "m1", "m3").await;
@@ -116,15 +116,15 @@ async fn newer_versions_tell_the_last_heartbeat_in_whole_seconds() {
 async fn an_operator_moves_starts_and_makes_instances_by_the_cluster_s_rules() {
     let cluster = recorded_cluster().await;
     cluster.move_instance("default", "s1", "m2").await.unwrap();
-    assert_eq!(cluster.running("default", "s1"), ["m2"]);
+    assert_eq!(cluster.running_on("default", "s1"), ["m2"]);
     cluster.stop_instance("default", "s1").await.unwrap();
     cluster.move_instance("default", "s1", "m1").await.unwrap();
-    assert!(cluster.running("default", "s1").is_empty());
+    assert!(cluster.running_on("default", "s1").is_empty());
     cluster.start_instance("default", "s1").await.unwrap();
-    assert_eq!(cluster.running("default", "s1"), ["m1"]);
+    assert_eq!(cluster.running_on("default", "s1"), ["m1"]);
     let new = InstancePlan::new("default", "new", "m3");
     cluster.create_instance(&new).unwrap();
-    assert_eq!(cluster.running("default", "new"), ["m3"]);
+    assert_eq!(cluster.running_on("default", "new"), ["m3"]);
     assert!(matches!(cluster.create_instance(&new), Err(ClusterError::DuplicateName(_))));
 
     // An instance on an unreachable member is moved only in the database. Its storage lease prevents a second
@@ -139,7 +139,7 @@ async fn an_operator_moves_starts_and_makes_instances_by_the_cluster_s_rules() {
     assert_eq!(error.to_string(), "the cluster refuses: Target cluster member is offline");
     cluster.set_volume_locking(VolumeLocking::Shared);
     cluster.start_instance("default", "new").await.unwrap();
-    assert_eq!(cluster.running("default", "new"), ["m2", "m3"]);
+    assert_eq!(cluster.running_on("default", "new"), ["m2", "m3"]);
     assert_eq!(cluster.ran_twice().len(), 1);
 }
 

@@ -49,7 +49,7 @@ async fn a_voter_that_is_offline_is_replaced_so_that_a_second_one_can_go() {
     wait_offline(&cluster, "s1", "s2").await;
     let lost = statuses(&cluster, "s4").await.iter().filter(|(_, status)| status == "Offline").count();
     assert_eq!(lost, 2);
-    assert!(!cluster.events().iter().any(|event| event.what == EventKind::QuorumLost));
+    assert!(!cluster.events().iter().any(|event| event.kind == EventKind::QuorumLost));
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,7 +65,7 @@ async fn two_voters_at_once_take_the_quorum_with_them_and_nobody_is_listed() {
         assert_eq!((code, &body["metadata"]["environment"]["server_name"]), (200, &json!(via)));
     }
     assert_eq!(cluster.leader(), None);
-    assert_eq!(cluster.running("default", "web"), ["s2"]);
+    assert_eq!(cluster.running_on("default", "web"), ["s2"]);
     cluster.heal("s2").unwrap();
     sleep_secs(8.0).await;
     assert_eq!(status(&cluster, "s4", "s2").await, "Online");
@@ -82,8 +82,8 @@ async fn a_member_that_boots_alone_waits_for_the_database_before_it_starts_anyth
     cluster.heal("s2").unwrap();
     sleep_secs(60.0).await;
     assert!(cluster.is_alive("s2").unwrap());
-    assert!(cluster.running("default", "web").is_empty());
+    assert!(cluster.running_on("default", "web").is_empty());
     cluster.heal("s1").unwrap();
     sleep_secs(5.0).await;
-    assert_eq!(cluster.running("default", "web"), ["s2"]);
+    assert_eq!(cluster.running_on("default", "web"), ["s2"]);
 }

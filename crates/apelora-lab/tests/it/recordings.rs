@@ -54,7 +54,7 @@ async fn cut_m3() -> Cluster {
 /// Recreates the cluster used for the evacuation and split-brain recordings.
 async fn second_half(lease: VolumeLocking) -> Cluster {
     let mut plan = recorded_plan();
-    plan.lease = lease;
+    plan.volume_locking = lease;
     plan.instances = vec![
         InstancePlan::new("default", "d3", "m3").on_pool("local"),
         InstancePlan::new("default", "s1", "m1"),
@@ -185,7 +185,7 @@ async fn scenario(name: &str) -> Option<Scenario> {
             move_to(&cluster, "m1", "s3", "m1").await.unwrap();
             start(&cluster, "m1", "s3").await.unwrap();
             // The instance now runs twice, which no API response reveals.
-            assert_eq!(cluster.running("default", "s3"), ["m1", "m3"]);
+            assert_eq!(cluster.running_on("default", "s3"), ["m1", "m3"]);
             assert_eq!(cluster.ran_twice().len(), 1);
             cluster.into()
         }
@@ -282,5 +282,5 @@ async fn contract_incus_operations_are_forgotten() {
     cluster.crash("m1").unwrap();
     let (status, body) = get(&cluster, "m2", &format!("{operation}/wait?timeout=30")).await;
     assert_eq!((status, &body["error"]), (404, &json!("Operation not found")));
-    assert!(cluster.running("default", "s3").is_empty());
+    assert!(cluster.running_on("default", "s3").is_empty());
 }

@@ -23,7 +23,7 @@ pub(crate) fn deadline() -> Instant {
 }
 
 fn plan(folder: &Path, kind: BmcKind) -> SitePlan {
-    let mut plan = SitePlan::new(&["s1", "s2", "s3"], folder).all_with(kind).with_instances(&[
+    let mut plan = SitePlan::new(&["s1", "s2", "s3"], folder).with_bmc_kind(kind).with_instances(&[
         InstancePlan::new("default", "web", "s1"),
         InstancePlan::new("default", "db", "s3"),
         InstancePlan::new("default", "disk", "s3").on_pool("local"),
@@ -47,7 +47,7 @@ pub(crate) async fn open_redfish(site: &Site, member: &str) -> Result<apelora_re
     let entry = entry(site, member);
     let target = apelora_redfish::Target {
         endpoint: Endpoint::https(&text(&entry["address"])).unwrap(),
-        trust: Trust::OnlyFile(text(&entry["ca_file"]).into()),
+        trust: Trust::CaFile(text(&entry["ca_file"]).into()),
         user: text(&entry["user"]),
         system: SystemChoice::Path(SystemPath::parse(&text(&entry["system"])).unwrap()),
     };
@@ -98,12 +98,12 @@ pub(crate) async fn read_ipmi_power(
 async fn check_recovery_after_power_off(site: &Site) {
     assert!(!site.cluster().has_power("s3").unwrap() && !site.cluster().is_alive("s3").unwrap());
     assert!(
-        site.cluster().running("default", "db").is_empty()
-            && site.cluster().running("default", "disk").is_empty()
+        site.cluster().running_on("default", "db").is_empty()
+            && site.cluster().running_on("default", "disk").is_empty()
     );
-    assert_eq!(site.cluster().running("default", "web"), ["s1"]);
+    assert_eq!(site.cluster().running_on("default", "web"), ["s1"]);
     let bmc = site.bmc("s3").unwrap();
-    assert_eq!((bmc.power_offs(), bmc.power_offs_asked(), site.power_offs()), (1, 1, 1));
+    assert_eq!((bmc.power_offs(), bmc.power_off_requests(), site.power_offs()), (1, 1, 1));
     assert!(bmc.requests() > 0);
 
     // No socket I/O follows, so it is safe to pause the clock.
@@ -112,14 +112,14 @@ async fn check_recovery_after_power_off(site: &Site) {
     wait_offline(cluster, "s1", "s3").await;
     crate::support::move_to(cluster, "s1", "db", "s2").await.unwrap();
     crate::support::start(cluster, "s1", "db").await.unwrap();
-    assert_eq!(site.cluster().running("default", "db"), ["s2"]);
+    assert_eq!(site.cluster().running_on("default", "db"), ["s2"]);
     site.heal("s3").unwrap();
     sleep_secs(3.5).await;
     assert!(site.cluster().is_alive("s3").unwrap());
-    assert_eq!(site.cluster().running("default", "disk"), ["s3"]);
-    assert_eq!(site.cluster().running("default", "db"), ["s2"]);
+    assert_eq!(site.cluster().running_on("default", "disk"), ["s3"]);
+    assert_eq!(site.cluster().running_on("default", "db"), ["s2"]);
     assert!(site.cluster().ran_twice().is_empty());
-    let messages: Vec<String> = site.cluster().events().iter().map(|event| event.what.to_string()).collect();
+    let messages: Vec<String> = site.cluster().events().iter().map(|event| event.kind.to_string()).collect();
     assert!(messages.contains(&"s3 has lost its power.".to_owned()), "{messages:#?}");
     assert!(messages.contains(&"default/db no longer runs on s3.".to_owned()), "{messages:#?}");
 }
@@ -129,7 +129,7 @@ async fn a_power_off_through_redfish_ends_what_runs_on_the_machine() {
     let folder = tempfile::tempdir().unwrap();
     let site = Site::start(plan(folder.path(), BmcKind::Redfish)).await.unwrap();
     site.cluster().cut("s3").unwrap();
-    assert_eq!(site.cluster().running("default", "db"), ["s3"]);
+    assert_eq!(site.cluster().running_on("default", "db"), ["s3"]);
     let mut conversation = open_redfish(&site, "s3").await.unwrap();
     let read = conversation.read(deadline()).await.unwrap();
     assert_eq!(read.power, PowerState::On);
@@ -145,7 +145,7 @@ async fn a_power_off_through_ipmi_ends_what_runs_on_the_machine() {
     let folder = tempfile::tempdir().unwrap();
     let site = Site::start(plan(folder.path(), BmcKind::Ipmi)).await.unwrap();
     site.cluster().hang("s3").unwrap();
-    assert_eq!(site.cluster().running("default", "db"), ["s3"]);
+    assert_eq!(site.cluster().running_on("default", "db"), ["s3"]);
     let mut conversation = open_ipmi(&site, "s3").await.unwrap();
     assert_eq!(read_ipmi_power(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::Power::On);
     assert_accepted(&conversation.force_off(deadline(), deadline()).await);
@@ -172,15 +172,15 @@ async fn a_switch_off_that_takes_time_leaves_the_machine_running_until_then() {
         assert_eq!(site.power_offs(), 1);
         pause();
         advance(Duration::from_secs(3500)).await;
-        assert_eq!(site.cluster().running("default", "db"), ["s3"], "{kind:?}");
+        assert_eq!(site.cluster().running_on("default", "db"), ["s3"], "{kind:?}");
         advance(Duration::from_secs(200)).await;
-        assert!(site.cluster().running("default", "db").is_empty(), "{kind:?}");
+        assert!(site.cluster().running_on("default", "db").is_empty(), "{kind:?}");
         // The event carries the time at which it was due, not the time at which it was observed.
         let off = site
             .cluster()
             .events()
             .iter()
-            .find(|h| h.what.to_string() == "s3 has lost its power.")
+            .find(|h| h.kind.to_string() == "s3 has lost its power.")
             .unwrap()
             .at;
         assert!(Instant::now() - off > Duration::from_secs(95), "{kind:?}");
@@ -224,7 +224,7 @@ async fn troubles_are_the_same_for_both_kinds() {
     let other = [7; 16];
     for fault in [BmcFault::Reads(false), BmcFault::Impostor(other), BmcFault::Rejects, BmcFault::Ignores] {
         for member in ["r", "i"] {
-            site.bmc(member).unwrap().set_trouble(Some(&fault));
+            site.bmc(member).unwrap().set_fault(Some(&fault));
         }
         let (mut r, mut i) = (open_redfish(&site, "r").await.unwrap(), open_ipmi(&site, "i").await.unwrap());
         let (reading, power) = (r.read(deadline()).await.unwrap(), read_ipmi_power(&site, "i", &mut i).await);
@@ -248,7 +248,7 @@ async fn troubles_are_the_same_for_both_kinds() {
     for member in ["r", "i"] {
         assert!(site.cluster().has_power(member).unwrap(), "{member}");
         let bmc = site.bmc(member).unwrap();
-        assert_eq!((bmc.power_offs(), bmc.power_offs_asked()), (0, 2), "{member}");
+        assert_eq!((bmc.power_offs(), bmc.power_off_requests()), (0, 2), "{member}");
     }
 }
 

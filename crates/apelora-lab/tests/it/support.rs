@@ -41,7 +41,7 @@ pub(crate) async fn recorded_cluster() -> Cluster {
 
 /// Like [`recorded`], but with the given storage lease behaviour.
 pub(crate) async fn with_lease(lease: VolumeLocking) -> Cluster {
-    Cluster::start(ClusterPlan { lease, ..recorded_plan() }).await.unwrap()
+    Cluster::start(ClusterPlan { volume_locking: lease, ..recorded_plan() }).await.unwrap()
 }
 
 pub(crate) async fn sleep_secs(seconds: f64) {
@@ -57,7 +57,7 @@ pub(crate) async fn timed_request(
     body: Option<&Value>,
 ) -> (u16, Value, Duration) {
     let started = Instant::now();
-    let (status, body) = cluster.ask(member, method, path, body).await.unwrap().expect("an answer");
+    let (status, body) = cluster.request(member, method, path, body).await.unwrap().expect("an answer");
     (status, body, started.elapsed())
 }
 

@@ -70,7 +70,7 @@ async fn contract_incus_timelines() {
     }
 
     let cluster = recorded_cluster().await;
-    cluster.set_false_pictures(true);
+    cluster.set_false_offline(true);
     let expected = recorded_snapshots("timeline-kill-leader");
     // Fail late in the heartbeat interval, so that the old leader's heartbeat has expired when its successor
     // answers.
@@ -114,7 +114,7 @@ async fn contract_incus_timelines() {
 async fn two_dead_and_one_back() {
     let expected = recorded_snapshots("timeline-two-dead-and-one-back");
     let cluster = recorded_cluster().await;
-    cluster.set_false_pictures(true);
+    cluster.set_false_offline(true);
     // In the recording, m2 was the leader.
     cluster.crash("m1").unwrap();
     sleep_secs(12.0).await;

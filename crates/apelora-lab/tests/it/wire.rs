@@ -258,7 +258,7 @@ async fn dead_machines_are_silent_and_dead_daemons_refuse() {
         );
     }
     // Local callers can still reach the disconnected member.
-    assert!(cluster.ask("m3", "GET", "/1.0", None).await.unwrap().is_some());
+    assert!(cluster.request("m3", "GET", "/1.0", None).await.unwrap().is_some());
     for member in ["m1", "m2", "m3"] {
         cluster.heal(member).unwrap();
     }

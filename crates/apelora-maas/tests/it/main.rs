@@ -48,8 +48,8 @@ impl Lab {
         let ca_file = folder.path().join("ca.pem");
         std::fs::write(&ca_file, authority.pem()).unwrap();
         let (maas, power) = (Maas::new(KEY), Arc::new(Switch::new(true)));
-        maas.add(OTHER_SYSTEM, "61a39523-78f2-11e5-9862-e6402cfc3223", Arc::new(Switch::new(true)));
-        maas.add(SYSTEM, UUID, Arc::clone(&power));
+        maas.add_machine(OTHER_SYSTEM, "61a39523-78f2-11e5-9862-e6402cfc3223", Arc::new(Switch::new(true)));
+        maas.add_machine(SYSTEM, UUID, Arc::clone(&power));
         let server = HttpsServer::new(maas, authority.issue(plan).unwrap().server(TlsVersion::V13).unwrap());
         let listening = server.listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let endpoint = Endpoint::https(&listening.address().to_string()).unwrap();
@@ -58,7 +58,7 @@ impl Lab {
     }
 
     fn maas(&self) -> &Maas {
-        self.server.service()
+        self.server.handler()
     }
 
     async fn open(&self) -> Result<Conversation, MaasError> {

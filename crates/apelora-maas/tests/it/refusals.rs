@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{KEY, Lab, SYSTEM, Target, soon};
 
 fn respond_with(answer: FullResponse) -> MaasFault {
-    MaasFault::Instead(HttpReply::Whole(answer))
+    MaasFault::FixedReply(HttpReply::Full(answer))
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
         ("node_type", Value::Null, "not the expected JSON"),
     ] {
         client.identity(soon()).await.unwrap();
-        lab.maas().set(SYSTEM, field, value.clone());
+        lab.maas().set_field(SYSTEM, field, value.clone());
         let refused = client.identity(soon()).await.unwrap_err();
         assert!(
             refused.to_string().contains(output) && !refused.is_transient(),
@@ -64,13 +64,13 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
             "node_type" => json!(0),
             _ => json!(SYSTEM),
         };
-        lab.maas().set(SYSTEM, field, usual);
+        lab.maas().set_field(SYSTEM, field, usual);
     }
     // Any user may switch off a machine that has no owner.
-    lab.maas().set(SYSTEM, "owner", Value::Null);
+    lab.maas().set_field(SYSTEM, "owner", Value::Null);
     client.identity(soon()).await.unwrap();
     for missing in [Value::Null, json!("")] {
-        lab.maas().set(SYSTEM, "hardware_uuid", missing);
+        lab.maas().set_field(SYSTEM, "hardware_uuid", missing);
         assert_eq!(client.identity(soon()).await.unwrap(), None);
     }
     lab.maas().set_fault(Some(MaasFault::Neighbour));
@@ -104,18 +104,26 @@ async fn only_on_and_off_are_power_states() {
 async fn a_maas_in_trouble() {
     let lab = Lab::new().await;
     let endless =
-        |first: &[u8]| MaasFault::Instead(HttpReply::Endless(first.to_vec(), vec![b'['; 16 * 1024]));
+        |first: &[u8]| MaasFault::FixedReply(HttpReply::Endless(first.to_vec(), vec![b'['; 16 * 1024]));
     let no_rack = "No rack controllers can access the BMC of node server1";
     for (fault, output, passing) in [
-        (MaasFault::Cut(503, no_rack.to_owned()), "HTTP 503 (No rack controllers can access", true),
-        (MaasFault::Cut(504, "<html>".to_owned()), "HTTP 504: no rack controller reaches the BMC", true),
         (
-            MaasFault::Cut(500, "exit status 1".to_owned()),
+            MaasFault::BmcUnreachable(503, no_rack.to_owned()),
+            "HTTP 503 (No rack controllers can access",
+            true,
+        ),
+        (
+            MaasFault::BmcUnreachable(504, "<html>".to_owned()),
+            "HTTP 504: no rack controller reaches the BMC",
+            true,
+        ),
+        (
+            MaasFault::BmcUnreachable(500, "exit status 1".to_owned()),
             "HTTP 500 (exit status 1): it could not ask the BMC",
             true,
         ),
-        (MaasFault::Cut(409, String::new()), "HTTP 409: it is busy", true),
-        (MaasFault::Cut(403, String::new()), "HTTP 403", false),
+        (MaasFault::BmcUnreachable(409, String::new()), "HTTP 409: it is busy", true),
+        (MaasFault::BmcUnreachable(403, String::new()), "HTTP 403", false),
         (
             respond_with(FullResponse::empty(302).with_header("Location", "https://127.0.0.1/")),
             "never followed",
@@ -123,9 +131,9 @@ async fn a_maas_in_trouble() {
         ),
         (endless(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"), "larger than 65536 bytes", false),
         (endless(b"HTTP/1.1 200 OK\r\nX: "), "head is larger than", false),
-        (MaasFault::Instead(HttpReply::Drop), "may have failed together with the server", true),
+        (MaasFault::FixedReply(HttpReply::Drop), "may have failed together with the server", true),
         (
-            MaasFault::Instead(HttpReply::Raw(
+            MaasFault::FixedReply(HttpReply::Raw(
                 b"HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n{\"state\": \"off\"".to_vec(),
             )),
             "no complete answer",
@@ -168,7 +176,7 @@ async fn the_key_goes_to_a_maas_only() {
 #[tokio::test]
 async fn a_bad_certificate_is_refused_before_a_request() {
     let valid = CertificatePlan::for_address([127, 0, 0, 1].into());
-    let expired = Lab::with(&CertificatePlan { life: Validity::Expired, ..valid }).await;
+    let expired = Lab::with(&CertificatePlan { validity: Validity::Expired, ..valid }).await;
     let renamed = Lab::with(&CertificatePlan::for_address([127, 0, 0, 2].into())).await;
     let mut unknown = Lab::new().await;
     unknown.target.ca_file = expired.target.ca_file.clone();

@@ -34,9 +34,9 @@ async fn the_stored_power_state_is_never_used() {
     let lab = Lab::new().await;
     let mut client = lab.open().await.unwrap();
     for (stored, on, expected) in [("off", true, Power::On), ("on", false, Power::Off)] {
-        lab.maas().set(SYSTEM, "power_state", stored.into());
+        lab.maas().set_field(SYSTEM, "power_state", stored.into());
         if !on {
-            lab.power.off(Instant::now(), Duration::ZERO);
+            lab.power.power_off(Instant::now(), Duration::ZERO);
         }
         client.identity(soon()).await.unwrap();
         assert_eq!(client.power(soon()).await.unwrap().0, expected);
@@ -56,7 +56,7 @@ async fn a_power_off_needs_a_new_reading_and_the_callers_word() {
     // The first call consumed the reading, so a second power-off is refused.
     let again = client.power_off(RECORD, &mut || true, soon()).await;
     assert!(matches!(again, SendReport::NotSent(NotSent::NotRead)), "{again}");
-    assert_eq!(lab.maas().power_offs_asked(), 0);
+    assert_eq!(lab.maas().power_off_requests(), 0);
 }
 
 /// If MAAS or a proxy closes an idle connection, the client reconnects and retries with a new nonce.
@@ -66,18 +66,18 @@ async fn a_closed_connection_is_replaced() {
     let mut client = lab.open().await.unwrap();
     let machine = serde_json::json!({"system_id": SYSTEM, "hardware_uuid": UUID, "power_type": "ipmi", "node_type": 0,
         "locked": false, "owner": null});
-    let last = FullResponse { after: AfterResponse::Vanish, ..FullResponse::json(200, &machine) };
-    lab.maas().set_fault(Some(MaasFault::Instead(HttpReply::Whole(last))));
+    let last = FullResponse { after: AfterResponse::CloseSilently, ..FullResponse::json(200, &machine) };
+    lab.maas().set_fault(Some(MaasFault::FixedReply(HttpReply::Full(last))));
     client.identity(soon()).await.unwrap();
     lab.maas().set_fault(None);
     let sent = client.power_off(RECORD, &mut || true, soon()).await;
     assert!(matches!(sent, SendReport::MaybeSent(PowerOffAnswer::Accepted)), "{sent}");
-    assert_eq!((lab.server.stats().connections(), lab.maas().power_offs_asked()), (2, 1));
+    assert_eq!((lab.server.stats().connections(), lab.maas().power_off_requests()), (2, 1));
 }
 
 #[tokio::test]
 async fn every_answer_to_a_power_off() {
-    let raw = |text: &str| MaasFault::Instead(HttpReply::Raw(text.as_bytes().to_vec()));
+    let raw = |text: &str| MaasFault::FixedReply(HttpReply::Raw(text.as_bytes().to_vec()));
     for (fault, output, off) in [
         (MaasFault::LosesAnswer, "MAAS did not answer: the request may have been sent", true),
         (MaasFault::Hangs, "MAAS did not answer: the deadline passed", true),
@@ -92,12 +92,12 @@ async fn every_answer_to_a_power_off() {
         (MaasFault::Refuses(503, "for tokensecret0123456789abcdefghijk".into()), "left out", false),
         (MaasFault::Refuses(504, "<html>Gateway Time-out</html>".into()), "HTTP 504", false),
         (
-            MaasFault::Instead(HttpReply::Whole(FullResponse::json(200, &serde_json::Value::Null))),
+            MaasFault::FixedReply(HttpReply::Full(FullResponse::json(200, &serde_json::Value::Null))),
             "it did nothing",
             false,
         ),
         (
-            MaasFault::Instead(HttpReply::Whole(FullResponse::empty(301).with_header("Location", "/"))),
+            MaasFault::FixedReply(HttpReply::Full(FullResponse::empty(301).with_header("Location", "/"))),
             "HTTP 301",
             false,
         ),

@@ -83,7 +83,7 @@ fn types_that_cannot_be_asserted() {
     }
     assert_eq!(
         node.change(&add("operator_hold"), &authority(None, "z", "zz")).unwrap_err(),
-        Denial::NoStanding
+        Denial::NoAuthority
     );
 }
 

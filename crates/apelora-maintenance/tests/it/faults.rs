@@ -124,18 +124,18 @@ fn a_fault_of_ironic_s_conductor_is_a_fault_entry_and_heals() {
     let plan = node.change(&Operation::Reconcile, &operator()).unwrap();
     assert_eq!((node.types(), node.locked.node.maintenance), (vec!["operator_hold"], true), "the hold stays");
     assert_eq!(plan.fault(), None);
-    let repair = plan.repair().unwrap();
+    let repair = plan.repair_summary().unwrap();
     assert!(repair.ends_with(": fault entry ended, flag set again for operator_hold"), "{repair}");
     assert_eq!(plan.audit()[0].summary, repair);
     let later = plan.clone().with_unrecorded_count(7);
     assert_eq!(
-        later.repair().unwrap(),
+        later.repair_summary().unwrap(),
         format!("{repair}; 7 earlier repairs like this one were not recorded")
     );
     assert_eq!(later.audit()[0].evidence["repairs_without_row"], 7);
     let quiet = plan.clone().without_records();
     assert!(quiet.audit().is_empty() && quiet.history().is_empty());
-    assert_eq!((quiet.delete(), quiet.flag()), (plan.delete(), true), "it repairs the same");
+    assert_eq!((quiet.deletions(), quiet.flag()), (plan.deletions(), true), "it repairs the same");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests power locks: only operators may assert them, and releasing another user's lock requires a note.
 
 use apelora_maintenance::{
-    AuditAction, Authority, Denial, NOTE_MAX_BYTES, Operation, Outcome, Scope, TextProblem,
+    Authority, Denial, MaintenanceAction, NOTE_MAX_BYTES, Operation, Outcome, Scope, TextProblem,
 };
 use time::macros::datetime;
 use uuid::Uuid;
@@ -92,7 +92,7 @@ fn another_operator_needs_a_note_and_is_told_whose_it_is() {
     );
     assert!(audit.summary.ends_with(expected), "{}", audit.summary);
     assert_eq!(audit.evidence["note"], "op-1 called: the cover is closed");
-    assert_eq!((audit.action, audit.actor.user.as_str()), (AuditAction::Released, "op-2"));
+    assert_eq!((audit.action, audit.actor.user.as_str()), (MaintenanceAction::Released, "op-2"));
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn whoever_has_it_changes_its_end_without_a_gap() {
     let plan = node.change(&lock("new disk, and a fan", "2026-06-10T16:00:00+02:00"), &operator()).unwrap();
     let Outcome::Amended(now) = plan.outcome() else { panic!("{plan:?}") };
     assert_eq!((now.uuid, now.asserted_at), (entry, first.asserted_at));
-    assert_eq!(now.until(), Some(datetime!(2026-06-10 14:00:00)));
+    assert_eq!(now.planned_end(), Some(datetime!(2026-06-10 14:00:00)));
     assert_eq!(plan.audit()[0].evidence["before"]["reason"], "new disk");
     // Omitted values are kept, and null removes a key.
     let evacuated = Operation::Add {
@@ -156,11 +156,11 @@ fn an_end_that_is_no_time_is_refused() {
             extra: Some(extra.into()),
         };
         let refused = node.change(&add("power_lock"), &operator()).unwrap_err();
-        assert_eq!(refused, Denial::BadText { field: "extra.until", problem: TextProblem::NoTime });
+        assert_eq!(refused, Denial::BadText { field: "extra.until", problem: TextProblem::InvalidTime });
         // For other entry types, `extra` is not interpreted.
         node.change(&add("operator_hold"), &operator()).unwrap();
         node.change(&Operation::ReleaseAll, &operator()).unwrap();
     }
     node.change(&add("power_lock"), &operator()).unwrap();
-    assert_eq!(node.locked.entries[0].until(), None);
+    assert_eq!(node.locked.entries[0].planned_end(), None);
 }

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use apelora_maintenance::{
-    Authority, BlockerReason, Denial, Entry, FaultKind, LockedNode, Operation, Plan, Scope, registry,
-    synthesise,
+    Authority, BlockerReason, Denial, Entry, FaultKind, LockedNode, Operation, Plan, Scope, combined_reason,
+    registry,
 };
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -140,7 +140,7 @@ fn assert_valid_plan(
         !after.entries.is_empty(),
         "the flag is true exactly while an entry exists"
     );
-    assert_eq!(after.node.maintenance_reason, synthesise(&after.entries));
+    assert_eq!(after.node.maintenance_reason, combined_reason(&after.entries));
     assert!(after.entries.iter().all(|e| e.entry_type != registry::POWER_LOCK || e.locks_power()));
     for reserved in [registry::LEGACY, registry::FAULT] {
         assert!(after.entries.iter().filter(|e| e.entry_type == reserved).count() <= 1);
@@ -166,7 +166,7 @@ fn assert_valid_plan(
                     !entry.locks_power() || entry.asserted_by == actor.user || has_note,
                     "{operation:?} {actor:?}"
                 );
-                assert!(policy && actor.floor(entry).is_ok(), "{entry:?} ended by {actor:?}");
+                assert!(policy && actor.check_floor(entry).is_ok(), "{entry:?} ended by {actor:?}");
                 assert!(matches!(
                     operation,
                     Operation::Release { .. } | Operation::ReleaseAll | Operation::DeleteNode
@@ -205,14 +205,14 @@ fn assert_valid_denial(before: &LockedNode, denial: &Denial, actor: &Authority, 
                     BlockerReason::Policy => assert!(!policy),
                     BlockerReason::LockedBy(user, _) => {
                         assert!(entry.locks_power() && user == &entry.asserted_by);
-                        assert!(actor.floor(entry).is_ok());
+                        assert!(actor.check_floor(entry).is_ok());
                     }
-                    _ => assert!(actor.floor(entry).is_err()),
+                    _ => assert!(actor.check_floor(entry).is_err()),
                 }
             }
         }
         Denial::Duplicate { existing } => assert!(before.entries.contains(existing)),
-        Denial::NoStanding => assert_eq!(actor.scope, None),
+        Denial::NoAuthority => assert_eq!(actor.scope, None),
         Denial::SystemOnly(name) => {
             assert!(registry::locks_power(name) && actor.scope != Some(Scope::System));
         }

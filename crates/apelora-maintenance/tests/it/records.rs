@@ -1,6 +1,6 @@
 //! Tests the rows for history and audit trail.
 
-use apelora_maintenance::{AuditAction, Operation, Scope};
+use apelora_maintenance::{MaintenanceAction, Operation, Scope};
 use time::Duration;
 
 use crate::support::{Node, add, authority, lessee, operator, owner, set};
@@ -12,9 +12,9 @@ fn assert_change_and_release_each_leave_one_record_of_each_kind() {
     let amended = node.change(&set("two"), &operator()).unwrap();
     let released = node.change(&Operation::ReleaseAll, &operator()).unwrap();
     for (plan, action, words) in [
-        (asserted, AuditAction::Asserted, "Maintenance asserted: legacy (scope system, entry "),
-        (amended, AuditAction::Amended, "Maintenance reason changed: legacy (scope system, entry "),
-        (released, AuditAction::Released, "Maintenance released: legacy (scope system, entry "),
+        (asserted, MaintenanceAction::Asserted, "Maintenance asserted: legacy (scope system, entry "),
+        (amended, MaintenanceAction::Amended, "Maintenance reason changed: legacy (scope system, entry "),
+        (released, MaintenanceAction::Released, "Maintenance released: legacy (scope system, entry "),
     ] {
         let ([event], [audit]) = (plan.history(), plan.audit()) else { panic!("{plan:?}") };
         assert!(event.event.starts_with(words), "{}", event.event);

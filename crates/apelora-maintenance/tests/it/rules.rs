@@ -37,7 +37,7 @@ fn the_same_reason_again_is_no_change() {
     node.change(&set("x"), &operator()).unwrap();
     let plan = node.change(&set("x"), &operator()).unwrap();
     assert_eq!(plan.outcome(), &Outcome::Unchanged);
-    assert!(plan.history().is_empty() && plan.audit().is_empty() && plan.amend().is_empty());
+    assert!(plan.history().is_empty() && plan.audit().is_empty() && plan.amendments().is_empty());
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn release_all_is_all_or_nothing() {
     assert_eq!(blockers.iter().map(|b| b.uuid).collect::<Vec<_>>(), [before.entries[0].uuid]);
     assert_eq!(node.locked, before);
     let plan = node.change(&Operation::ReleaseAll, &operator()).unwrap();
-    assert_eq!((plan.delete().len(), plan.flag(), plan.reason()), (3, false, None));
+    assert_eq!((plan.deletions().len(), plan.flag(), plan.reason()), (3, false, None));
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn an_older_service_raised_the_flag() {
     node.locked.node.maintenance = true;
     node.locked.node.maintenance_reason = Some("by an older service".into());
     let plan = node.change(&Operation::Reconcile, &Authority::service(MIGRATION)).unwrap();
-    let [entry] = plan.insert() else { panic!("{plan:?}") };
+    let [entry] = plan.insertions() else { panic!("{plan:?}") };
     assert_eq!(
         (
             entry.entry_type.as_str(),
@@ -251,7 +251,7 @@ fn an_older_service_raised_the_flag() {
         ("legacy", Scope::System, "migration", "")
     );
     assert_eq!(plan.reason(), Some("by an older service"));
-    assert!(!node.change(&Operation::Reconcile, &operator()).unwrap().changes(&node.locked));
+    assert!(!node.change(&Operation::Reconcile, &operator()).unwrap().modifies(&node.locked));
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn every_operation_reconciles_first_and_its_own_entry_gets_the_id_of_the_request
     node.put_by_ironic(Some("Alice: keep out"));
     let plan = node.change(&add("operator_hold"), &operator()).unwrap();
     assert_eq!(node.types(), ["legacy", "operator_hold"]);
-    let [adopted, own] = plan.insert() else { panic!("{plan:?}") };
+    let [adopted, own] = plan.insertions() else { panic!("{plan:?}") };
     assert_eq!(plan.outcome(), &Outcome::Asserted(own.clone()));
     assert_eq!((own.uuid, own.entry_type.as_str()), (node.last_stamp().entry, "operator_hold"));
     assert_ne!(adopted.uuid, own.uuid);
@@ -309,7 +309,7 @@ fn the_same_put_through_ironic_again_changes_no_entry() {
         node.put_by_ironic(Some(reason));
         let plan = node.change(&Operation::Reconcile, &operator()).unwrap();
         assert_eq!(node.reason(), Some(format!("hardware_failure: why; legacy: {reason}").as_str()));
-        assert_eq!(plan.amend().len(), plan.audit().len().saturating_sub(plan.insert().len()));
+        assert_eq!(plan.amendments().len(), plan.audit().len().saturating_sub(plan.insertions().len()));
     }
     assert!(node.change(&Operation::Reconcile, &operator()).unwrap().audit().is_empty());
 }

@@ -70,13 +70,13 @@ impl Node {
     }
 
     pub fn apply(&mut self, plan: &Plan) {
-        self.rows.retain(|(_, e)| !plan.delete().contains(&e.uuid));
-        for change in plan.amend() {
+        self.rows.retain(|(_, e)| !plan.deletions().contains(&e.uuid));
+        for change in plan.amendments() {
             let (_, row) = self.rows.iter_mut().find(|(_, e)| e.uuid == change.uuid).unwrap();
             row.reason.clone_from(&change.reason);
             row.extra.clone_from(&change.extra);
         }
-        for entry in plan.insert() {
+        for entry in plan.insertions() {
             let key = |e: &Entry| (e.entry_type.clone(), e.scope, e.asserted_by_project.clone());
             assert!(self.rows.iter().all(|(_, e)| key(e) != key(entry) && e.uuid != entry.uuid), "{entry:?}");
             self.rows.push((self.next_row, entry.clone()));

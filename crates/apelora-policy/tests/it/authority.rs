@@ -66,10 +66,10 @@ fn contract_release_cases() {
         let caller = Authority {
             scope: rank.map(scope),
             user: "u".to_owned(),
-            project: creds.text("project_id").unwrap_or_default().to_owned(),
+            project: creds.get_str("project_id").unwrap_or_default().to_owned(),
         };
         let entry = entry(&case["entry"]);
-        let floor = match caller.floor(&entry) {
+        let floor = match caller.check_floor(&entry) {
             Ok(()) if entry.is_reserved() => "policy_only",
             Ok(()) => "allow",
             Err(FloorRefusal::Outranked(_)) => "deny_scope",

@@ -100,7 +100,7 @@ fn contract_policy_cases_as_files() {
             assert_eq!(form, recorded, "{case}");
         }
         let decision = rules.enforce(name, &creds, &target);
-        assert_eq!(decision.allowed, expected_result(&case) == "allow", "{case}: {}", decision.because);
+        assert_eq!(decision.allowed, expected_result(&case) == "allow", "{case}: {}", decision.reason);
     }
     println!("{ran} cases");
     assert!(ran > 500, "only {ran} cases");

@@ -17,20 +17,18 @@ fn a_decision_names_the_check_that_made_the_difference() {
     let own = PolicyTarget::node(&member, Some("p1"), None);
     let decision = rules.enforce(SET, &member, &own);
     assert!(decision.allowed);
-    let DecidedBy::Check { text, holds: true } = decision.because.decided_by() else {
-        panic!("{decision:?}")
-    };
+    let DecidedBy::Check { text, holds: true } = decision.reason.decided_by() else { panic!("{decision:?}") };
     assert_eq!(text, "project_id:%(node.owner)s");
     assert_eq!(
-        decision.because.to_string(),
+        decision.reason.to_string(),
         format!("rule '{SET}' (built-in default): the check 'project_id:%(node.owner)s' holds")
     );
     let foreign = PolicyTarget::node(&member, Some("p2"), None);
     assert!(!rules.enforce(SET, &member, &foreign).allowed);
     let constant = rules.enforce("show_password", &member, &own);
-    assert!(matches!((constant.allowed, constant.because.decided_by()), (false, DecidedBy::Constant)));
+    assert!(matches!((constant.allowed, constant.reason.decided_by()), (false, DecidedBy::Constant)));
     let unknown = rules.enforce("no:such:rule", &member, &own);
-    assert_eq!(unknown.because.to_string(), "rule 'no:such:rule' does not exist");
+    assert_eq!(unknown.reason.to_string(), "rule 'no:such:rule' does not exist");
     assert!(rules.authorize("no:such:rule", &member, &own).is_err());
 }
 
@@ -45,8 +43,8 @@ fn a_domain_token_is_refused_for_its_scope() {
     let rules = built_in();
     let decision = rules.enforce("baremetal:node:list", &caller, &PolicyTarget::caller(&caller));
     assert!(!decision.allowed);
-    assert!(matches!(decision.because.decided_by(), DecidedBy::Scope { token: TokenScope::Domain, .. }));
-    let message = decision.because.to_string();
+    assert!(matches!(decision.reason.decided_by(), DecidedBy::Scope { token: TokenScope::Domain, .. }));
+    let message = decision.reason.to_string();
     assert!(
         message.ends_with("it is for system or project scope, and the token has domain scope"),
         "{message}"
@@ -63,7 +61,7 @@ fn what_cannot_be_judged_is_refused_also_below_a_not() {
     for name in ["a", "b", "c"] {
         let decision = rules.enforce(name, &hostile, &target);
         assert!(!decision.allowed, "{name}");
-        assert!(matches!(decision.because.decided_by(), DecidedBy::Undecided { .. }), "{name}");
+        assert!(matches!(decision.reason.decided_by(), DecidedBy::Undecided { .. }), "{name}");
     }
 }
 
@@ -97,7 +95,7 @@ fn an_unknown_name_is_judged_by_the_default_rule_without_its_scope() {
     let admin = creds(&project_caller("p1", &["admin"]));
     let decision = rules.enforce("no:such:rule", &admin, &PolicyTarget::caller(&admin));
     assert!(decision.allowed);
-    let message = decision.because.to_string();
+    let message = decision.reason.to_string();
     assert!(
         message.starts_with("rule 'no:such:rule' does not exist, so 'default' (policy.yaml:1) counts"),
         "{message}"
@@ -138,7 +136,7 @@ fn services_of_the_trusted_project_count_only_while_elevated() {
     let rules = built_in();
     let identity = Identity { project_name: Some("service".to_owned()), ..project_caller("s", &["service"]) };
     for (elevated, expected) in [(None, false), (Some("service"), true), (Some("other"), false)] {
-        let creds = Creds::of(&identity, elevated);
+        let creds = Creds::from_identity(&identity, elevated);
         let target = PolicyTarget::node(&creds, Some("p1"), None);
         assert_eq!(rules.enforce(SET, &creds, &target).allowed, expected, "{elevated:?}");
     }

@@ -67,7 +67,7 @@ proptest! {
                 let decision = rules.enforce(name, &creds, &target);
                 let explanation = rules.explain(name, &creds, &target);
                 prop_assert_eq!(decision.allowed, explanation.allowed);
-                prop_assert_eq!(decision.because.to_string(), explanation.because);
+                prop_assert_eq!(decision.reason.to_string(), explanation.reason);
             }
         }
         // Evaluating the same texts as preloaded rules always produces an answer.

@@ -58,7 +58,7 @@ fn caller(row: &Value) -> Identity {
 /// Evaluates the rules for a recorded request. The result is 404, 403 or success.
 fn node_status(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
     let elevated = row["config"]["rbac_service_role_elevated_access"] == true;
-    let creds = Creds::of(&caller(row), elevated.then_some("service"));
+    let creds = Creds::from_identity(&caller(row), elevated.then_some("service"));
     let (owner, lessee) = match row["node"].as_str().unwrap() {
         "unowned" => (None, None),
         "owned" => (Some("OWNER"), None),
@@ -77,9 +77,9 @@ fn node_status(rules: &Rules, row: &Value, names: &[&str]) -> u16 {
 /// Evaluates the rules for a list request: the caller sees all nodes, its project's nodes, or none.
 fn list_status(rules: &Rules, row: &Value) -> u16 {
     let elevated = row["config"]["rbac_service_role_elevated_access"] == true;
-    let creds = Creds::of(&caller(row), elevated.then_some("service"));
+    let creds = Creds::from_identity(&caller(row), elevated.then_some("service"));
     let passes = |name| rules.enforce(name, &creds, &PolicyTarget::caller(&creds)).allowed;
-    let own = creds.text("project_id").is_some() && passes("baremetal:node:list");
+    let own = creds.get_str("project_id").is_some() && passes("baremetal:node:list");
     if passes("baremetal:node:list_all") || own { 200 } else { 403 }
 }
 

@@ -49,5 +49,5 @@ pub fn system_caller(roles: &[&str]) -> Identity {
 }
 
 pub fn creds(identity: &Identity) -> Creds {
-    Creds::of(identity, None)
+    Creds::from_identity(identity, None)
 }

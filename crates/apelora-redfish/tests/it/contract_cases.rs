@@ -54,8 +54,8 @@ async fn run(case: &Value, version: TlsVersion, ca: &Path) -> Result<(), String>
     let server = server(Script::from_case(case), version);
     let wire = Wire::to(&server);
     let ended = fence(&entry, wire, PASSWORD, Limits::PRODUCTION).await;
-    check_result(&ended, case, server.service())?;
-    for request in server.service().requests() {
+    check_result(&ended, case, server.handler())?;
+    for request in server.handler().requests() {
         let sent = |name: &str| request.header(name).unwrap_or("-").to_owned();
         let common = [
             sent("host"),

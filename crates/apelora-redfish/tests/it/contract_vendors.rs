@@ -76,7 +76,7 @@ impl Handler for Recording {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let systems = self.body["system"].as_array().unwrap();
         let is_requested = |system: &&Value| system["@odata.id"] == request.path.as_str();
-        HttpReply::Whole(match (request.method.as_str(), request.path.as_str()) {
+        HttpReply::Full(match (request.method.as_str(), request.path.as_str()) {
             ("POST", _) => self.reset.clone(),
             (_, "/redfish/v1/Systems") if self.body["systems"].is_object() => {
                 FullResponse::json(200, &self.body["systems"])
@@ -160,7 +160,7 @@ fn expected(name: &str, body: &Value) -> Vec<Expected> {
             .unwrap()
             .to_owned(),
         uuid: expected["uuid"].as_str().map(str::to_owned),
-        power: states.into_iter().find(|word| word.word() == expected["power"].as_str()).unwrap_or(Unknown),
+        power: states.into_iter().find(|word| word.as_str() == expected["power"].as_str()).unwrap_or(Unknown),
         reset: match expected["reset"].as_str().unwrap() {
             "offered" => Ok(()),
             "not offered" => Err(NotOffered),
@@ -218,12 +218,12 @@ async fn check_discovery(name: &str, body: &Value, id: &str, uuid: Option<&str>)
     let wanted = uuid.unwrap_or("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27").parse().unwrap();
     let listed = body["systems"]["Members"].as_array().map_or(0, Vec::len);
     let unreadable = listed > body["system"].as_array().unwrap().len();
-    match (open(&server, &target(SystemChoice::Carrying(wanted))).await, uuid) {
+    match (open(&server, &target(SystemChoice::ByUuid(wanted))).await, uuid) {
         (Err(RedfishError::Status { status: 404, .. }), _) => assert!(unreadable, "{name}"),
         (Ok(conversation), Some(_)) if !unreadable => {
             assert_eq!(conversation.system().as_str(), format!("/redfish/v1/Systems/{id}"), "{name}");
         }
-        (Err(RedfishError::NoneCarries { seen, .. }), None) => {
+        (Err(RedfishError::UuidNotFound { found: seen, .. }), None) => {
             assert!(seen.iter().any(|(path, uuid)| path.as_str().ends_with(id) && uuid.is_none()), "{name}");
         }
         (other, _) => panic!("{name} {id}: {other:?}"),
@@ -296,6 +296,6 @@ struct Refusing(u16, Value);
 
 impl Handler for Refusing {
     fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
-        HttpReply::Whole(FullResponse::json(self.0, &self.1))
+        HttpReply::Full(FullResponse::json(self.0, &self.1))
     }
 }

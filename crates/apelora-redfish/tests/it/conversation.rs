@@ -27,7 +27,7 @@ fn bmc(name: &str) -> Arc<HttpsServer<RedfishBmc>> {
 async fn each_personality_is_switched_off_and_read_back() {
     for name in Personality::names() {
         let server = bmc(name);
-        let bmc = server.service();
+        let bmc = server.handler();
         let mut conversation = open(&server, &target(path(&bmc.path(0).unwrap()))).await.unwrap();
         bmc.set_power(0, RedfishPower::On);
         bmc.set_delay(Duration::from_secs(3));
@@ -50,7 +50,7 @@ async fn each_personality_is_switched_off_and_read_back() {
 #[tokio::test]
 async fn a_reading_allows_one_send_and_only_the_latest_does() {
     let server = bmc("dell-idrac9-r750");
-    server.service().set_fault(Some(RedfishFault::Ignores));
+    server.handler().set_fault(Some(RedfishFault::Ignores));
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let old = conversation.read(soon()).await.unwrap();
     let latest = conversation.read(soon()).await.unwrap();
@@ -63,13 +63,13 @@ async fn a_reading_allows_one_send_and_only_the_latest_does() {
     let mut other = open(&server, &target(path(DELL))).await.unwrap();
     let foreign = other.read(soon()).await.unwrap();
     assert!(refused(conversation.force_off(&foreign, &mut || true, soon()).await));
-    assert!(!conversation.may_have_sent() && server.service().resets() == 0);
+    assert!(!conversation.may_have_sent() && server.handler().resets() == 0);
 
     assert!(refused(conversation.force_off(&latest, &mut || true, soon()).await));
     let latest = conversation.read(soon()).await.unwrap();
     assert!(conversation.force_off(&latest, &mut || true, soon()).await.may_have_been_sent());
     assert!(refused(conversation.force_off(&latest, &mut || true, soon()).await));
-    assert_eq!(server.service().resets(), 1);
+    assert_eq!(server.handler().resets(), 1);
 }
 
 #[tokio::test]
@@ -77,11 +77,11 @@ async fn a_failed_reading_takes_the_permission_of_the_one_before() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
-    server.service().set_fault(Some(RedfishFault::Redirect("/elsewhere".to_owned())));
+    server.handler().set_fault(Some(RedfishFault::Redirect("/elsewhere".to_owned())));
     conversation.read(soon()).await.unwrap_err();
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
     assert!(matches!(report, SendReport::NotSent(NotSent::NotFresh)), "{report:?}");
-    assert_eq!(server.service().resets(), 0);
+    assert_eq!(server.handler().resets(), 0);
 }
 
 #[tokio::test]
@@ -96,26 +96,26 @@ async fn the_caller_has_the_last_word() {
     };
     let report = conversation.force_off(&reported, &mut no, soon()).await;
     assert!(matches!(report, SendReport::NotSent(NotSent::Withdrawn)), "{report:?}");
-    assert_eq!((gate_calls, server.service().resets(), conversation.may_have_sent()), (1, 0, false));
+    assert_eq!((gate_calls, server.handler().resets(), conversation.may_have_sent()), (1, 0, false));
 }
 
 #[tokio::test]
 async fn a_system_that_reads_off_is_switched_off_all_the_same() {
     let server = bmc("dell-idrac9-r750");
-    server.service().set_power(0, RedfishPower::Off);
+    server.handler().set_power(0, RedfishPower::Off);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
     assert!(report.may_have_been_sent(), "{report:?}");
-    assert_eq!(server.service().resets(), 1);
+    assert_eq!(server.handler().resets(), 1);
 }
 
 /// When the BMC refuses a reset because the system is already off, the report quotes the BMC's error message.
 #[tokio::test]
 async fn a_refusal_is_told_with_the_bmc_s_own_words() {
     let server = bmc("dell-idrac9-r750");
-    server.service().set_power(0, RedfishPower::Off);
-    server.service().set_fault(Some(RedfishFault::Rejects(409)));
+    server.handler().set_power(0, RedfishPower::Off);
+    server.handler().set_fault(Some(RedfishFault::Rejects(409)));
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     let report = conversation.force_off(&reported, &mut || true, soon()).await;
@@ -145,7 +145,7 @@ struct FixedPowerState(Value);
 impl Handler for FixedPowerState {
     fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
         let target = format!("{DELL}/Actions/ComputerSystem.Reset");
-        HttpReply::Whole(FullResponse::json(
+        HttpReply::Full(FullResponse::json(
             200,
             &json!({"@odata.id": DELL, "PowerState": self.0, "Actions": {"#ComputerSystem.Reset": {"target": target}}}),
         ))
@@ -185,13 +185,15 @@ async fn giving_up_half_way_leaves_the_flag_up() {
 
 #[tokio::test(start_paused = true)]
 async fn no_answer_to_a_reset_is_maybe_sent() {
-    for (fault, label) in
-        [(RedfishFault::Hangs, "closed"), (RedfishFault::Bomb, "bomb"), (RedfishFault::HeaderBomb, "headers")]
-    {
+    for (fault, label) in [
+        (RedfishFault::LosesAnswer, "closed"),
+        (RedfishFault::Bomb, "bomb"),
+        (RedfishFault::HeaderBomb, "headers"),
+    ] {
         let server = bmc("dell-idrac9-r750");
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
-        server.service().set_fault(Some(fault));
+        server.handler().set_fault(Some(fault));
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         match (label, &report) {
             // The status arrived before the body exceeded the limit.
@@ -200,7 +202,7 @@ async fn no_answer_to_a_reset_is_maybe_sent() {
             _ => panic!("{label}: {report:?}"),
         }
         assert!(conversation.may_have_sent(), "{label}");
-        server.service().set_fault(None);
+        server.handler().set_fault(None);
         assert!(conversation.read(soon()).await.is_ok(), "{label}");
     }
 }
@@ -209,7 +211,7 @@ async fn no_answer_to_a_reset_is_maybe_sent() {
 async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
-    server.service().set_fault(Some(RedfishFault::Restarts(Duration::from_secs(60))));
+    server.handler().set_fault(Some(RedfishFault::Restarts(Duration::from_secs(60))));
     let reported = conversation.read(soon()).await.unwrap();
     assert!(conversation.force_off(&reported, &mut || true, soon()).await.may_have_been_sent());
     // The BMC is now restarting.
@@ -222,11 +224,11 @@ async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
 #[tokio::test]
 async fn several_systems_behind_one_bmc() {
     let server = bmc("cray-nc-two-nodes");
-    let bmc = server.service();
+    let bmc = server.handler();
     let (left, right) = ("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27", "7f9e2a10-88c4-4f5d-b3d6-51a0c2e4f788");
     bmc.set_uuid(0, left);
     bmc.set_uuid(1, &right.to_uppercase());
-    let choice = SystemChoice::Carrying(right.parse().unwrap());
+    let choice = SystemChoice::ByUuid(right.parse().unwrap());
     let mut conversation = open(&server, &target(choice)).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     assert_eq!(reported.uuid.text(), Some(right.to_uppercase().as_str()));
@@ -234,7 +236,7 @@ async fn several_systems_behind_one_bmc() {
     assert_eq!((bmc.power(0), bmc.power(1)), (Some(RedfishPower::On), Some(RedfishPower::Off)));
 
     bmc.set_uuid(0, right);
-    let error = open(&server, &target(SystemChoice::Carrying(right.parse().unwrap()))).await.unwrap_err();
+    let error = open(&server, &target(SystemChoice::ByUuid(right.parse().unwrap()))).await.unwrap_err();
     assert_eq!(error.reason(), "uuid_ambiguous");
 }
 
@@ -244,7 +246,7 @@ pub(crate) struct Closing(pub(crate) RedfishBmc, pub(crate) AfterResponse);
 impl Handler for Closing {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         match self.0.answer(request) {
-            HttpReply::Whole(whole) => HttpReply::Whole(FullResponse { after: self.1, ..whole }),
+            HttpReply::Full(whole) => HttpReply::Full(FullResponse { after: self.1, ..whole }),
             other => other,
         }
     }
@@ -252,7 +254,7 @@ impl Handler for Closing {
 
 #[tokio::test]
 async fn a_bmc_that_closes_each_connection_works() {
-    for after in [AfterResponse::Close, AfterResponse::Vanish] {
+    for after in [AfterResponse::Close, AfterResponse::CloseSilently] {
         let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
         let server = server(Closing(bmc, after), TlsVersion::V12);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
@@ -260,7 +262,7 @@ async fn a_bmc_that_closes_each_connection_works() {
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         assert!(report.may_have_been_sent(), "{after:?}: {report:?}");
         assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off, "{after:?}");
-        assert_eq!(server.service().0.resets(), 1, "{after:?}");
+        assert_eq!(server.handler().0.resets(), 1, "{after:?}");
         assert_eq!(conversation.traffic().connections, 3, "{after:?}");
     }
 }
@@ -282,7 +284,7 @@ struct Always(u16);
 
 impl Handler for Always {
     fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
-        HttpReply::Whole(FullResponse::empty(self.0))
+        HttpReply::Full(FullResponse::empty(self.0))
     }
 }
 
@@ -301,7 +303,7 @@ async fn a_refused_account_ends_the_reading_at_once() {
 async fn a_slow_bmc_is_waited_for_until_the_deadline() {
     let server = bmc("dell-idrac9-r750");
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
-    server.service().set_fault(Some(RedfishFault::Slow(Duration::from_secs(9))));
+    server.handler().set_fault(Some(RedfishFault::Slow(Duration::from_secs(9))));
     assert!(conversation.read(within(Duration::from_secs(10))).await.is_ok());
     let error = conversation.read(within(Duration::from_secs(8))).await.unwrap_err();
     assert!(error.reason() == "deadline" && error.is_transient(), "{error}");

@@ -67,7 +67,7 @@ impl Emulated<'_> {
     fn target(&self, system: SystemChoice) -> Target {
         Target {
             endpoint: Endpoint::https(self.entry()["address"].as_str().unwrap()).unwrap(),
-            trust: Trust::OnlyFile(self.lab.0["ca"].as_str().unwrap().into()),
+            trust: Trust::CaFile(self.lab.0["ca"].as_str().unwrap().into()),
             user: self.lab.0["user"].as_str().unwrap().to_owned(),
             system,
         }
@@ -232,14 +232,14 @@ async fn bad_certificates_are_refused() {
         let bmc = lab.bmc(name);
         let mut target = bmc.at(0);
         if name == "bad-vendorself" {
-            target.trust = Trust::OnlyFile(Path::new(lab.0["pki"].as_str().unwrap()).join("vendorself.pem"));
+            target.trust = Trust::CaFile(Path::new(lab.0["pki"].as_str().unwrap()).join("vendorself.pem"));
         }
         let error = Conversation::open(&target, &lab.password(), soon()).await.expect_err(name);
         assert!(error.to_string().contains(defect) && !error.is_transient(), "{name}: {error}");
         println!("{name}: {error}");
     }
     let own = lab.bmc("bad-selfsigned");
-    let trust = Trust::OnlyFile(Path::new(lab.0["pki"].as_str().unwrap()).join("selfsigned.pem"));
+    let trust = Trust::CaFile(Path::new(lab.0["pki"].as_str().unwrap()).join("selfsigned.pem"));
     let trusted = Target { trust, ..own.at(0) };
     assert!(Conversation::open(&trusted, &lab.password(), soon()).await.is_ok());
 }

@@ -29,7 +29,7 @@ fn cases() -> Vec<Case> {
         (Some(RedfishFault::Redirect(elsewhere())), Refused, "redirect", 0),
         (Some(RedfishFault::Target(elsewhere())), Refused, "target_foreign", 0),
         (Some(RedfishFault::Impostor(neighbour())), Refused, "uuid_mismatch", 0),
-        (Some(RedfishFault::Gone), Refused, "bmc_unreachable", 0),
+        (Some(RedfishFault::Unreachable), Refused, "bmc_unreachable", 0),
         (Some(RedfishFault::Lying(RedfishPower::On)), Failed, "never_off", 1),
         // The BMC always reports Off. `ForceOff` is sent anyway.
         (Some(RedfishFault::Lying(RedfishPower::Off)), Success, "already_off", 1),
@@ -40,7 +40,7 @@ fn cases() -> Vec<Case> {
         (Some(RedfishFault::Rejects(307)), Failed, "redirect", 1),
         (Some(RedfishFault::Ignores), Failed, "never_off", 1),
         (Some(RedfishFault::Tasks), Success, "powered_off", 1),
-        (Some(RedfishFault::Hangs), Success, "powered_off", 1),
+        (Some(RedfishFault::LosesAnswer), Success, "powered_off", 1),
         (Some(RedfishFault::Restarts(seconds(20))), Success, "powered_off", 1),
         (Some(RedfishFault::Restarts(seconds(90))), Failed, "readback_timeout", 1),
     ]
@@ -54,9 +54,9 @@ async fn each_fault_has_its_outcome() {
             RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD),
             TlsVersion::V13,
         );
-        let bmc = server.service();
+        let bmc = server.handler();
         bmc.set_fault(fault.clone());
-        bmc.set_delay(if fault == Some(RedfishFault::Hangs) {
+        bmc.set_delay(if fault == Some(RedfishFault::LosesAnswer) {
             Duration::ZERO
         } else {
             Duration::from_secs(3)

@@ -99,7 +99,7 @@ async fn bombs_are_cut_off() {
         let began = Instant::now();
         let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
         let error = conversation.read(soon()).await.unwrap_err();
-        let (accepted, written) = (conversation.traffic().received, server.stats().written());
+        let (accepted, written) = (conversation.traffic().received, server.stats().bytes_written());
         println!("{name}: {} after {accepted} bytes", error.reason());
         assert_eq!(error.reason(), reason, "{name}: {error}");
         assert!(accepted <= BUDGET + 64 * 1024, "{name}: {accepted} bytes accepted");
@@ -177,7 +177,7 @@ fn at_dell() -> apelora_redfish::Target {
 async fn a_byte_a_second_ends_at_the_deadline() {
     let slow = Duration::from_secs(1);
     let server = server(dell(), TlsVersion::V12);
-    server.service().set_fault(Some(RedfishFault::Drip(slow)));
+    server.handler().set_fault(Some(RedfishFault::Drip(slow)));
     let mut conversation = open(&server, &at_dell()).await.unwrap();
     let began = Instant::now();
     let error = conversation.read(within(Duration::from_secs(10))).await.unwrap_err();
@@ -263,7 +263,7 @@ async fn redirects_elsewhere_are_not_followed() {
         "\t",
     ] {
         let server = server(dell(), TlsVersion::V13);
-        server.service().set_fault(Some(RedfishFault::Redirect(to.to_owned())));
+        server.handler().set_fault(Some(RedfishFault::Redirect(to.to_owned())));
         let wire = Wire::to(&server);
         let dial = Arc::clone(&wire) as Arc<dyn Dial>;
         let mut conversation =
@@ -280,7 +280,7 @@ struct RedirectLoop;
 impl Handler for RedirectLoop {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
         let to = request.path.strip_suffix('/').map_or_else(|| format!("{}/", request.path), str::to_owned);
-        HttpReply::Whole(FullResponse::empty(308).with_header("Location", &to))
+        HttpReply::Full(FullResponse::empty(308).with_header("Location", &to))
     }
 }
 
@@ -304,13 +304,13 @@ async fn a_reset_target_elsewhere_is_never_used() {
         "",
     ] {
         let server = server(dell(), TlsVersion::V13);
-        server.service().set_fault(Some(RedfishFault::Target(to.to_owned())));
+        server.handler().set_fault(Some(RedfishFault::Target(to.to_owned())));
         let mut conversation = open(&server, &at_dell()).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         let SendReport::NotSent(error) = report else { panic!("{to}: {report:?}") };
         assert!(matches!(error, NotSent::NoReset(_)) && error.reason() == "target_foreign", "{to}: {error}");
-        assert_eq!((server.service().resets(), server.stats().requests()), (0, 1), "{to}");
+        assert_eq!((server.handler().resets(), server.stats().requests()), (0, 1), "{to}");
     }
 }
 
@@ -321,7 +321,7 @@ async fn an_identity_that_changes_is_reported_as_it_is() {
     let before = conversation.read(soon()).await.unwrap();
     assert_eq!(before.uuid.text(), Some("4c4c4544-0053-3410-8032-c6c04f363838"));
     let impostor = "7f9e2a10-88c4-4f5d-b3d6-51a0c2e4f788";
-    server.service().set_fault(Some(RedfishFault::Impostor(impostor.to_owned())));
+    server.handler().set_fault(Some(RedfishFault::Impostor(impostor.to_owned())));
     let after = conversation.read(soon()).await.unwrap();
     assert_eq!(after.uuid.text(), Some(impostor));
 }
@@ -335,7 +335,7 @@ impl Handler for Gzip {
         // A gzip header (RFC 1952) and one deflate block. The decompressed content does not matter.
         let mut body = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03".to_vec();
         body.resize(64 << 10, 0);
-        HttpReply::Whole(
+        HttpReply::Full(
             FullResponse { body, ..FullResponse::empty(200) }.with_header("Content-Encoding", "gzip"),
         )
     }

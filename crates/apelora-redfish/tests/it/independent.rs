@@ -9,7 +9,7 @@ use apelora_lab::redfish::{
     CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle, Personality,
     ReceivedRequest, RedfishBmc, RedfishFault, RedfishPower, TlsVersion,
 };
-use apelora_redfish::{Conversation, Endpoint, shown_certificate};
+use apelora_redfish::{Conversation, Endpoint, fetch_certificate};
 use serde_json::json;
 
 use crate::contract_vendors::replay;
@@ -54,7 +54,7 @@ async fn each_personality_is_a_redfish_service() {
     let ca = ca_file(authority().pem());
     for name in Personality::names() {
         let (server, listening) = listening(bmc(name)).await;
-        let bmc = server.service();
+        let bmc = server.handler();
         bmc.set_power(0, RedfishPower::On);
         let system = bmc.path(0).unwrap();
         let status = fence_redfish(listening.address(), system.clone(), "status", ca.clone()).await;
@@ -70,7 +70,7 @@ struct Liar;
 
 impl Handler for Liar {
     fn answer(&self, _request: &ReceivedRequest) -> HttpReply {
-        HttpReply::Whole(FullResponse::json(200, &json!({"PowerState": "Off"})))
+        HttpReply::Full(FullResponse::json(200, &json!({"PowerState": "Off"})))
     }
 }
 
@@ -81,8 +81,8 @@ impl Handler for Liar {
 async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     let ca = ca_file(authority().pem());
     let ((mapped, here), (liar, there)) = (listening(bmc("lenovo-xcc-sr670v2")).await, listening(Liar).await);
-    let system = mapped.service().path(0).unwrap();
-    mapped.service().set_fault(Some(RedfishFault::Redirect(format!("https://{}{system}", there.address()))));
+    let system = mapped.handler().path(0).unwrap();
+    mapped.handler().set_fault(Some(RedfishFault::Redirect(format!("https://{}{system}", there.address()))));
 
     let status = fence_redfish(here.address(), system.clone(), "status", ca).await;
     assert!(String::from_utf8_lossy(&status.stdout).contains("Status: OFF"), "{status:?}");
@@ -93,7 +93,7 @@ async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     let mut conversation = Conversation::open(&target, &PASSWORD.into(), soon()).await.unwrap();
     assert_eq!(conversation.read(soon()).await.unwrap_err().reason(), "redirect");
     assert_eq!(liar.stats().connections(), 1);
-    assert_eq!(mapped.service().power(0), Some(RedfishPower::On));
+    assert_eq!(mapped.handler().power(0), Some(RedfishPower::On));
 }
 
 /// A recording made by `scripts/record-bmc` can be replayed and contains no private data.
@@ -104,10 +104,10 @@ async fn a_bmc_is_recorded_anonymised_and_replayed() {
     let uuid = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27";
     for name in Personality::names() {
         let (server, listening) = listening(bmc(name)).await;
-        server.service().set_uuid(0, uuid);
+        server.handler().set_uuid(0, uuid);
         let (map, ca) = (folder.join(format!("record-{name}.json")), ca_file(authority().pem()));
         let endpoint = Endpoint::https(&listening.address().to_string()).unwrap();
-        let pin = shown_certificate(&endpoint, soon()).await.unwrap().fingerprint();
+        let pin = fetch_certificate(&endpoint, soon()).await.unwrap().fingerprint();
         for trust in [json!({"ca_file": ca}), json!({"certificate_sha256": pin})] {
             let mut entry = json!({"provider": "redfish", "address": listening.address().to_string(), "user": USER,
                 "secret": "APELORA_BMC_SECRET_S1", "uuid": uuid});
@@ -123,7 +123,7 @@ async fn a_bmc_is_recorded_anonymised_and_replayed() {
             let body = serde_json::from_str(&text).unwrap();
             assert!(replay(name, &body).await > 0);
         }
-        assert_eq!(server.service().resets(), 0);
+        assert_eq!(server.handler().resets(), 0);
 
         // The script sends no request if the BMC's certificate does not match the pin.
         let other = format!(r#""certificate_sha256":"{}""#, "00".repeat(32));

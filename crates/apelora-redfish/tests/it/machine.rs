@@ -14,15 +14,15 @@ use apelora_fencing::map::{Access, BmcMap, MapState};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::HolderId;
 use apelora_fencing::proof::{self, SendAnswer, SendPermit};
-use apelora_fencing::supervisor::{Leadership, Settings};
+use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::write::FinalRecord;
 use apelora_fencing::{
     BootTime, Effect, Event, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket, Write,
 };
 use apelora_redfish::{
-    Conversation, Dial, Endpoint, RedfishError, Reported, ReportedUuid, ResetAnswer, SendReport,
-    SystemChoice, SystemPath, Target, Trust,
+    Conversation, Dial, Endpoint, RedfishError, ReportedUuid, ResetAnswer, SendReport, SystemChoice,
+    SystemPath, SystemReading, Target, Trust,
 };
 use secrecy::SecretString;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ pub(crate) enum FenceResult {
 
 /// The open conversation, if any, and its latest reading. They are shared with the task that talks to the
 /// BMC.
-type SharedConversation = Arc<Mutex<Option<(Conversation, Option<Reported>)>>>;
+type SharedConversation = Arc<Mutex<Option<(Conversation, Option<SystemReading>)>>>;
 
 struct Shell {
     machine: Supervisor,
@@ -77,7 +77,7 @@ pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, li
     let epoch = store.campaign(Duration::ZERO, holder).unwrap();
     let deadline = BootTime::default() + limits.lease_ttl;
     let leadership = Leadership { epoch, holder, deadline };
-    let settings = Settings {
+    let settings = SupervisorSettings {
         own_host: None,
         single_view: false,
         verified_only: false,
@@ -158,8 +158,8 @@ impl Shell {
     fn handle(&mut self, event: Event) {
         let deadline = self.renew();
         let now = self.now();
-        let mut effects = self.machine.on(now, Event::Renewed(deadline));
-        effects.extend(self.machine.on(now, event));
+        let mut effects = self.machine.handle_event(now, Event::Renewed(deadline));
+        effects.extend(self.machine.handle_event(now, event));
         for effect in effects {
             self.execute(effect);
         }
@@ -210,13 +210,13 @@ impl Shell {
         let view = |responder: &str| {
             let members = [(VICTIM, victim), ("s2", "Online"), ("s3", "Online")];
             let listed =
-                members.map(|(name, code)| ListedMember::new(name.into(), ListedStatus::from_word(code)));
+                members.map(|(name, code)| ListedMember::new(name.into(), ListedStatus::from_name(code)));
             ClusterView::new(self.now(), responder.into(), Some("s2".into()), listed.into()).unwrap()
         };
         Pass {
             ticket,
             view: Ok(view("s2")),
-            second: SecondView::Seen(view("s3")),
+            second: SecondView::Available(view("s3")),
             healing: Healing::Off,
             cluster: None,
             reports: BTreeMap::new(),
@@ -287,13 +287,11 @@ fn redfish(mapped: &Mapped) -> Target {
     };
     Target {
         endpoint: Endpoint::https(&address.to_string()).unwrap(),
-        trust: ca_file.as_ref().map_or(Trust::SystemRoots, |file| Trust::OnlyFile(file.into())),
+        trust: ca_file.as_ref().map_or(Trust::SystemRoots, |file| Trust::CaFile(file.into())),
         user: user.clone(),
         system: match system {
             Some(path) => SystemChoice::Path(SystemPath::parse(path).unwrap()),
-            None => {
-                SystemChoice::Carrying(mapped.entry.identity.uuid().unwrap().to_string().parse().unwrap())
-            }
+            None => SystemChoice::ByUuid(mapped.entry.identity.uuid().unwrap().to_string().parse().unwrap()),
         },
     }
 }
@@ -306,13 +304,13 @@ fn bmc_error(error: &RedfishError) -> BmcError {
     BmcError { reason: reason(error.reason()), transient: error.is_transient(), detail: error.to_string() }
 }
 
-fn report(reported: &Reported) -> proof::Reported {
+fn report(reported: &SystemReading) -> proof::Reported {
     let identity = match &reported.uuid {
         ReportedUuid::Missing => RawIdentity::Missing,
         ReportedUuid::Malformed => RawIdentity::Text("malformed".to_owned()),
         ReportedUuid::Text(text) => RawIdentity::Text(text.clone()),
     };
-    let power = proof::PowerState::from_redfish(reported.power.word());
+    let power = proof::PowerState::from_redfish(reported.power.as_str());
     proof::Reported { identity, power, detail: String::new() }
 }
 

@@ -58,7 +58,7 @@ impl Handler for Script {
             }
             let vanishes = state.next_breaks_the_connection();
             let reply = reply(&step, vanishes);
-            if request.method == "GET" && matches!(reply, HttpReply::Whole(_)) {
+            if request.method == "GET" && matches!(reply, HttpReply::Full(_)) {
                 state.last.insert(request_line, reply.clone());
             }
             reply
@@ -66,7 +66,7 @@ impl Handler for Script {
             last.clone()
         } else {
             state.unexpected.push(request_line);
-            HttpReply::Whole(FullResponse::empty(500))
+            HttpReply::Full(FullResponse::empty(500))
         }
     }
 
@@ -127,12 +127,12 @@ fn reply(step: &Value, vanishes: bool) -> HttpReply {
     if !headers.iter().any(|(name, _)| name == "Content-Type") {
         headers.push(("Content-Type".to_owned(), "application/json".to_owned()));
     }
-    HttpReply::Whole(FullResponse {
+    HttpReply::Full(FullResponse {
         status: u16::try_from(step["status"].as_u64().unwrap()).unwrap(),
         headers,
         body,
         framing,
-        pace: step["drip_ms"].as_u64().map(Duration::from_millis),
-        after: if vanishes { AfterResponse::Vanish } else { AfterResponse::Keep },
+        byte_delay: step["drip_ms"].as_u64().map(Duration::from_millis),
+        after: if vanishes { AfterResponse::CloseSilently } else { AfterResponse::KeepAlive },
     })
 }

@@ -40,10 +40,10 @@ impl Handler for Echo {
         let error = json!({"error": {"code": sent, "message": sent, "@Message.ExtendedInfo": [
             {"MessageId": ENCODED, "Message": sent, "MessageArgs": [sent, PASSWORD]}]}});
         if request.method == "POST" {
-            return HttpReply::Whole(FullResponse::json(self.reset, &error).with_header("Location", sent));
+            return HttpReply::Full(FullResponse::json(self.reset, &error).with_header("Location", sent));
         }
         if self.status != 200 {
-            return HttpReply::Whole(FullResponse::json(self.status, &error).with_header("Location", sent));
+            return HttpReply::Full(FullResponse::json(self.status, &error).with_header("Location", sent));
         }
         let target = format!("{SYSTEM}/Actions/ComputerSystem.Reset");
         let mut body = json!({"@odata.id": SYSTEM, "UUID": "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27", "PowerState": "On",
@@ -56,13 +56,13 @@ impl Handler for Echo {
             Place::Type => body["UUID"] = json!([sent]),
             Place::Location | Place::Nowhere => {}
             Place::Body => {
-                return HttpReply::Whole(FullResponse {
+                return HttpReply::Full(FullResponse {
                     body: sent.as_bytes().to_vec(),
                     ..FullResponse::empty(200)
                 });
             }
         }
-        HttpReply::Whole(FullResponse::json(200, &body).with_header("Location", ENCODED))
+        HttpReply::Full(FullResponse::json(200, &body).with_header("Location", ENCODED))
     }
 }
 

@@ -95,9 +95,9 @@ impl<S: Handler> Dial for Wire<S> {
     fn dial<'a>(&'a self, to: &'a Endpoint, _by: Instant) -> Dialing<'a> {
         Box::pin(async move {
             self.dials.fetch_add(1, Ordering::Relaxed);
-            if !self.server.service().accepts() {
+            if !self.server.handler().accepts() {
                 let error = io::ErrorKind::ConnectionRefused.into();
-                return Err(apelora_http::Cause::Connect { to: to.to_string(), why: error });
+                return Err(apelora_http::Cause::Connect { to: to.to_string(), error });
             }
             let (ours, theirs) = duplex(16 * 1024);
             let server = Arc::clone(&self.server);
@@ -148,7 +148,7 @@ pub(crate) fn path(text: &str) -> SystemChoice {
 pub(crate) fn target(system: SystemChoice) -> Target {
     Target {
         endpoint: Endpoint::https(&ADDRESS.to_string()).unwrap(),
-        trust: Trust::OnlyFile(ca_file(authority().pem())),
+        trust: Trust::CaFile(ca_file(authority().pem())),
         user: USER.to_owned(),
         system,
     }

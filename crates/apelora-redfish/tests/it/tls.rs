@@ -65,19 +65,19 @@ async fn bad_certificates_are_refused_before_credentials_leave() {
     let plain = CertificatePlan { addresses: Vec::new(), ..good() };
     let other = CertificateAuthority::new("Some other authority").unwrap();
     let factory = TlsIdentity::self_signed(&CertificatePlan { is_authority: true, ..good() }).unwrap();
-    let trusting = |pem: &str| Target { trust: Trust::OnlyFile(ca_file(pem)), ..at_system() };
+    let trusting = |pem: &str| Target { trust: Trust::CaFile(ca_file(pem)), ..at_system() };
     let factory_trusted = trusting(factory.pem());
 
     let cases: Vec<(&str, TlsIdentity, Target, &str)> = vec![
         (
             "expired",
-            issued(&CertificatePlan { life: Validity::Expired, ..good() }),
+            issued(&CertificatePlan { validity: Validity::Expired, ..good() }),
             at_system(),
             "expired on",
         ),
         (
             "not yet valid",
-            issued(&CertificatePlan { life: Validity::NotYet, ..good() }),
+            issued(&CertificatePlan { validity: Validity::NotYetValid, ..good() }),
             at_system(),
             "not valid before",
         ),
@@ -150,7 +150,7 @@ async fn bad_certificates_are_refused_before_credentials_leave() {
 #[tokio::test]
 async fn good_certificates_are_believed() {
     let own = TlsIdentity::self_signed(&good()).unwrap();
-    let trusted = Target { trust: Trust::OnlyFile(ca_file(own.pem())), ..at_system() };
+    let trusted = Target { trust: Trust::CaFile(ca_file(own.pem())), ..at_system() };
     for version in [TlsVersion::V12, TlsVersion::V13] {
         for (identity, target) in [(&issued(&good()), &at_system()), (&own, &trusted)] {
             let (result, wire) = attempt(identity, target, version).await;
@@ -179,7 +179,7 @@ async fn a_name_is_checked_as_a_name() {
 
 #[tokio::test]
 async fn refusals_name_the_remedy() {
-    let expired = issued(&CertificatePlan { life: Validity::Expired, ..good() });
+    let expired = issued(&CertificatePlan { validity: Validity::Expired, ..good() });
     let (result, _) = attempt(&expired, &at_system(), TlsVersion::V13).await;
     let message = result.unwrap_err().to_string();
     assert!(
@@ -208,7 +208,7 @@ async fn a_ca_file_that_cannot_be_used_is_a_refusal_and_nobody_is_dialled() {
         ("a broken frame", ca_file("-----BEGIN CERTIFICATE-----\nAAAA\n")),
         ("too large", ca_file(&"x".repeat(2 << 20))),
     ] {
-        let target = Target { trust: Trust::OnlyFile(file), ..at_system() };
+        let target = Target { trust: Trust::CaFile(file), ..at_system() };
         let (result, wire) = attempt(&identity, &target, TlsVersion::V13).await;
         let error = result.expect_err(name);
         assert!(error.to_string().contains("file of trusted certificates"), "{name}: {error}");
@@ -223,7 +223,7 @@ async fn a_renewed_authority_needs_no_restart() {
     let (result, _) = attempt(&renewed.issue(&good()).unwrap(), &target, TlsVersion::V13).await;
     assert_eq!(result.unwrap_err().reason(), "tls_issuer");
     let both = format!("{}{}", authority().pem(), renewed.pem());
-    let Trust::OnlyFile(file) = &target.trust else { panic!() };
+    let Trust::CaFile(file) = &target.trust else { panic!() };
     std::fs::write(file, both).unwrap();
     let (result, _) = attempt(&renewed.issue(&good()).unwrap(), &target, TlsVersion::V13).await;
     result.unwrap();
@@ -265,7 +265,7 @@ async fn a_peer_that_changes_during_a_conversation_is_sent_nothing() {
     }
     assert_eq!(conversation.read(soon()).await.unwrap_err().reason(), "tls_failed");
     assert!(!conversation.may_have_sent());
-    assert_eq!((second.dials(), two.stats().requests(), two.service().resets()), (2, 0, 0));
+    assert_eq!((second.dials(), two.stats().requests(), two.handler().resets()), (2, 0, 0));
     assert!(
         second.application_data().into_iter().all(|length| length < 10 * ALERT),
         "no request was written"
@@ -307,7 +307,7 @@ async fn a_peer_without_usable_tls_is_told_apart() {
 
 /// A target that pins the given certificates.
 fn pinning(pins: &[&TlsIdentity]) -> Target {
-    let pins = pins.iter().map(|identity| CertificateSummary::of(identity.der()).sha256).collect();
+    let pins = pins.iter().map(|identity| CertificateSummary::from_der(identity.der()).sha256).collect();
     Target { trust: Trust::PinnedLeaf(pins), ..at_system() }
 }
 
@@ -323,11 +323,15 @@ fn factory_certificates() -> Vec<(&'static str, TlsIdentity)> {
         ("Supermicro", self_signed(CertificatePlan { is_authority: true, ..elsewhere() })),
         (
             "BlueField",
-            self_signed(CertificatePlan { life: Validity::NoClock, is_authority: true, ..named("dpu-bmc") }),
+            self_signed(CertificatePlan {
+                validity: Validity::NoClock,
+                is_authority: true,
+                ..named("dpu-bmc")
+            }),
         ),
         ("iLO", unknown.issue(&named("ILOCZ12345678")).unwrap()),
         ("Lenovo", self_signed(named("XCC-7D76-J1234567"))),
-        ("expired", self_signed(CertificatePlan { life: Validity::Expired, ..elsewhere() })),
+        ("expired", self_signed(CertificatePlan { validity: Validity::Expired, ..elsewhere() })),
     ]
 }
 
@@ -339,7 +343,7 @@ async fn a_pinned_factory_certificate_is_believed_and_no_other() {
             for pins in [&[&factory][..], &[&other, &factory]] {
                 attempt(&factory, &pinning(pins), version).await.0.expect(maker);
             }
-            let thief = factory.with_another_key().unwrap();
+            let thief = factory.with_wrong_key().unwrap();
             for (presented, target, reason) in [
                 (&factory, pinning(&[&other]), "tls_pin"),
                 (&thief, pinning(&[&factory]), "tls_failed"),
@@ -371,7 +375,7 @@ async fn only_the_servers_own_certificate_counts() {
 #[tokio::test]
 async fn a_factory_key_that_many_devices_share_is_refused() {
     let shared = TlsIdentity::with_shared_key(&good()).unwrap();
-    let trusted = Target { trust: Trust::OnlyFile(ca_file(shared.pem())), ..at_system() };
+    let trusted = Target { trust: Trust::CaFile(ca_file(shared.pem())), ..at_system() };
     for target in [pinning(&[&shared]), trusted] {
         let (result, wire) = attempt(&shared, &target, TlsVersion::V13).await;
         let error = result.unwrap_err();
@@ -397,8 +401,8 @@ async fn the_certificate_is_shown_without_sending_anything() {
         assert_eq!(server.stats().requests(), 0);
         presented
     };
-    assert_eq!(fetch(&factory).await.unwrap(), CertificateSummary::of(factory.der()));
-    let thief = fetch(&factory.with_another_key().unwrap()).await.unwrap_err();
+    assert_eq!(fetch(&factory).await.unwrap(), CertificateSummary::from_der(factory.der()));
+    let thief = fetch(&factory.with_wrong_key().unwrap()).await.unwrap_err();
     assert!(!thief.may_have_been_sent(), "{thief}");
     let shared = fetch(&TlsIdentity::with_shared_key(&good()).unwrap()).await.unwrap_err();
     assert!(shared.to_string().contains("is publicly known"), "{shared}");

@@ -38,7 +38,7 @@ async fn contract_sanlock_recordings() {
     for recording in RECORDINGS {
         let commands: Value = file(&format!("{recording}.commands.json"));
         for run in runs(&commands) {
-            let answers = Answers::of(&commands, &run);
+            let answers = Answers::from_run(&commands, &run);
             let peer = Peer::start(move |command, _| Act::Say(answers.get(command)));
             let reading = Daemon::new(peer.socket()).read(Instant::now() + Duration::from_secs(10)).await;
             let reading = reading.unwrap_or_else(|e| panic!("{recording} {run}: {e}"));

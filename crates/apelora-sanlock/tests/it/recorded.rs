@@ -37,8 +37,7 @@ fn named_folder() -> Option<PathBuf> {
 pub(crate) struct Answers(BTreeMap<u32, Vec<u8>>);
 
 impl Answers {
-    // RENAME from_run
-    pub(crate) fn of(commands: &Value, run: &str) -> Self {
+    pub(crate) fn from_run(commands: &Value, run: &str) -> Self {
         let output =
             |subcommand: &str| commands[format!("{run}-{subcommand}")]["stdout"].as_str().unwrap().to_owned();
         let (spaces, hosts) = gets(&output("gets"));

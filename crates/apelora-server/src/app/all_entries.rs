@@ -1,7 +1,7 @@
 //! Lists the maintenance entries of all nodes, for example to find entries left behind by a former owner.
 
 use apelora_maintenance::NodeFacts;
-use apelora_store::{EntryNode, EntryQuery, PlacedEntry, StoreError};
+use apelora_store::{EntryNode, EntryQuery, EntryWithNode, StoreError};
 
 use super::maintenance::{RedactedEntry, redact_entry};
 use super::{App, store_error};
@@ -15,14 +15,14 @@ const REFILL_LIMIT: u32 = 1_000;
 /// A page of entries, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct EntryPage {
-    pub(crate) entries: Vec<EntryWithNode>,
+    pub(crate) entries: Vec<VisibleEntry>,
     /// Whether there may be further entries.
     pub(crate) has_more: bool,
 }
 
 /// An entry with its node.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct EntryWithNode {
+pub(crate) struct VisibleEntry {
     pub(crate) node: EntryNode,
     pub(crate) redacted: RedactedEntry,
     /// Whether the entry's project is neither owner nor lessee of the node any more.
@@ -78,8 +78,8 @@ impl App {
 }
 
 /// Redacts an entry for the caller. Returns `None` if the caller may not see the entry at all.
-fn redact_if_visible(caller: &Caller, placed: PlacedEntry) -> Option<EntryWithNode> {
-    let PlacedEntry { node, entry } = placed;
+fn redact_if_visible(caller: &Caller, placed: EntryWithNode) -> Option<VisibleEntry> {
+    let EntryWithNode { node, entry } = placed;
     let facts = NodeFacts {
         uuid: node.uuid.clone(),
         owner: node.owner.clone(),
@@ -89,8 +89,8 @@ fn redact_if_visible(caller: &Caller, placed: PlacedEntry) -> Option<EntryWithNo
     RequiredRules::All(&[authorise::NODE_GET, authorise::ENTRY_GET]).check(caller, &facts).ok()?;
     let stale = entry.is_stale(node.owner.as_deref(), node.lessee.as_deref());
     let authority = authorise::authority(caller, &facts);
-    let releasable = authority.floor(&entry).is_ok()
+    let releasable = authority.check_floor(&entry).is_ok()
         && authorise::may_release(caller, &facts, &entry, authorise::MAINTENANCE_CLEAR);
     let redacted = redact_entry(entry, &authority);
-    Some(EntryWithNode { node, redacted, stale, releasable })
+    Some(VisibleEntry { node, redacted, stale, releasable })
 }

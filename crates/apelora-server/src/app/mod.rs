@@ -15,7 +15,7 @@ use apelora_store::{
 };
 use tracing::error;
 
-pub(crate) use all_entries::EntryWithNode;
+pub(crate) use all_entries::VisibleEntry;
 pub(crate) use history::RedactedRecord;
 pub(crate) use maintenance::{NodeEntries, PermittedChanges, RedactedEntry};
 
@@ -159,7 +159,9 @@ impl App {
             Ok(changed) => Ok(changed),
             Err(ChangeError::NotFound) => Err(ApiError::node_not_found(ident)),
             Err(ChangeError::Refused(refusal)) => Err(refusal),
-            Err(ChangeError::Reserved { by }) => Err(ApiError::Reserved { uuid: uuid.to_owned(), host: by }),
+            Err(ChangeError::Reserved { host: by }) => {
+                Err(ApiError::Reserved { uuid: uuid.to_owned(), host: by })
+            }
             Err(other) => Err(change_error(other, uuid)),
         }
     }

@@ -3,7 +3,7 @@
 //! Keystone alone decides who sent an `X-Auth-Token`. Identity headers from clients are never read, and a service token
 //! adds neither roles nor scope. Source: tests/data/policy/README.md section 5.
 
-use apelora_keystone::{AuthRequest, Credentials, Identity, Refusal, Token, Validator};
+use apelora_keystone::{AuthError, AuthRequest, Credentials, Identity, Token, Validator};
 use http::header::HeaderName;
 use http::{HeaderMap, request};
 use time::OffsetDateTime;
@@ -53,7 +53,7 @@ impl TokenAuth {
     }
 
     /// Gets a token for a person. `None` if Keystone refuses the login.
-    pub(crate) async fn log_in_as(&self, account: &Credentials) -> Result<Option<Token>, Refusal> {
+    pub(crate) async fn log_in_as(&self, account: &Credentials) -> Result<Option<Token>, AuthError> {
         self.validator.log_in_as(account, deadline()).await
     }
 
@@ -76,13 +76,13 @@ impl TokenAuth {
         let unauthorized = || (AuthFailure::InvalidCredentials, self.token_required());
         let header_name = if parts.headers.contains_key(TOKEN) { TOKEN } else { STORAGE_TOKEN };
         let token = single_header(&parts.headers, &header_name).ok_or_else(unauthorized)?;
-        let token = Token::read(token).map_err(|_| unauthorized())?;
+        let token = Token::parse(token).map_err(|_| unauthorized())?;
         // An empty service token counts as missing.
         let service_token = if parts.headers.get_all(SERVICE_TOKEN).iter().all(http::HeaderValue::is_empty) {
             None
         } else {
             let value = single_header(&parts.headers, &SERVICE_TOKEN).ok_or_else(unauthorized)?;
-            Some(Token::read(value).map_err(|_| unauthorized())?)
+            Some(Token::parse(value).map_err(|_| unauthorized())?)
         };
         // Use the path that the router sees. Otherwise percent-encoding could bypass the access rules of an
         // application credential.
@@ -94,8 +94,8 @@ impl TokenAuth {
             path: &path,
         };
         self.validator.validate(&auth_request, now, deadline()).await.map_err(|error| match &error {
-            Refusal::Invalid(_) => unauthorized(),
-            Refusal::Unavailable { .. } | Refusal::OwnCredentials { .. } => {
+            AuthError::Invalid(_) => unauthorized(),
+            AuthError::Unavailable { .. } | AuthError::OwnCredentials { .. } => {
                 let seconds = error.retry_after().map_or(1, |after| after.as_secs().max(1));
                 let retry_after = u16::try_from(seconds).unwrap_or(u16::MAX);
                 (AuthFailure::Undecided(error.code()), ApiError::KeystoneUnavailable { retry_after })

@@ -60,7 +60,7 @@ impl Caller {
             name: identity.user_id.clone().unwrap_or_default(),
             project: identity.project_id.clone().unwrap_or_default(),
             kind,
-            creds: Creds::of(identity, authority_settings.elevated_service_project.as_deref()),
+            creds: Creds::from_identity(identity, authority_settings.elevated_service_project.as_deref()),
             rules: policy.rules(),
             authority_settings,
         }

@@ -1,6 +1,6 @@
 //! Handlers for a node's history. Source: tests/data/ironic/README.md section 5.
 
-use apelora_maintenance::json::iso;
+use apelora_maintenance::json::format_iso;
 use apelora_store::HistoryColumn;
 use serde_json::{Value, json};
 
@@ -63,7 +63,7 @@ pub(super) async fn show(call: &RoutedRequest<'_>) -> Result<Success, ApiError> 
 /// Converts a record to JSON, with the fields in Ironic's order.
 fn record_json(call: &RoutedRequest<'_>, node_uuid: &str, redacted: &RedactedRecord, detail: bool) -> Value {
     let record = redacted.record();
-    let created_at = record.created_at.map(iso);
+    let created_at = record.created_at.map(format_iso);
     let mut object = json!({"uuid": record.uuid, "created_at": created_at, "severity": record.severity});
     if detail {
         object["event_type"] = json!(record.event_type);

@@ -119,7 +119,7 @@ pub(crate) fn entry_to_response(base: &str, node_uuid: &str, redacted: RedactedE
         scope: OpenEnum::Known(entry.scope),
         asserted_by: asserter(entry.asserted_by),
         asserted_by_project: asserter(entry.asserted_by_project),
-        asserted_at: json::iso(entry.asserted_at),
+        asserted_at: json::format_iso(entry.asserted_at),
         extra: entry.extra.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default(),
         links,
     }

@@ -1,7 +1,7 @@
 //! The audit trail: `GET /apelora/v1/audit`.
 
 use apelora_api::{AuditRow, AuditTrail};
-use apelora_maintenance::json::{self, iso};
+use apelora_maintenance::json::{self, format_iso};
 use apelora_store::{AuditQuery, AuditRecord};
 use axum::response::{IntoResponse as _, Response};
 use http::HeaderValue;
@@ -42,7 +42,7 @@ fn to_response(row: AuditRecord) -> AuditRow {
     AuditRow {
         seq: row.seq,
         uuid: row.uuid,
-        at: iso(row.at),
+        at: format_iso(row.at),
         user: row.user,
         project: row.project,
         scope: row.scope,
@@ -147,7 +147,7 @@ fn query(args: &Args) -> Result<AuditQuery, ApiError> {
 fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> {
     let Some(text) = args.text(name)? else { return Ok(None) };
     // An unencoded plus sign arrives as a space.
-    let parsed = json::read_iso(&text.trim().replace(' ', "+"));
+    let parsed = json::parse_iso(&text.trim().replace(' ', "+"));
     parsed.map(Some).ok_or_else(|| type_error("an ISO 8601 time", name, &text.into()))
 }
 

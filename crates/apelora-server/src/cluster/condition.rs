@@ -4,7 +4,7 @@ use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::name::MemberName;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::time::in_words;
+use apelora_fencing::time::format_duration;
 
 use super::snapshot::ClusterSnapshot;
 
@@ -12,7 +12,7 @@ use super::snapshot::ClusterSnapshot;
 pub(super) fn for_member(snapshot: &ClusterSnapshot, name: &MemberName) -> Condition {
     let verdict = snapshot.verdict(name);
     let last = verdict.and_then(|verdict| verdict.condition.as_ref());
-    let proof = snapshot.stored_member(name).and_then(|stored| stored.row.standing_proof());
+    let proof = snapshot.stored_member(name).and_then(|stored| stored.row.valid_proof());
     if let Some(proof) = proof.filter(|proof| proof.kind == ProofKind::Person)
         && !last.is_some_and(|last| is_off(last.state))
     {
@@ -23,7 +23,7 @@ pub(super) fn for_member(snapshot: &ClusterSnapshot, name: &MemberName) -> Condi
     }
     match (verdict, last) {
         (_, Some(last)) => last.clone(),
-        (Some(verdict), None) => Condition::of_verdict(&verdict.sentence),
+        (Some(verdict), None) => Condition::from_verdict(&verdict.sentence),
         (None, None) => Condition::removed(),
     }
 }
@@ -47,5 +47,5 @@ pub(super) fn evidence_of_running(snapshot: &ClusterSnapshot, name: &MemberName)
     let reading = verdict.power.as_ref()?;
     let power = PowerState::from_redfish(Some(&reading.state));
     let age = snapshot.current_age(reading.age_ms)?;
-    power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), in_words(age)))
+    power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), format_duration(age)))
 }

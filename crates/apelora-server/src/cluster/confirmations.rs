@@ -8,7 +8,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::name::{Incarnation, MemberName};
 use apelora_fencing::record::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts};
-use apelora_store::{ConfirmError, OffConfirmation};
+use apelora_store::{OffConfirmation, OperatorWriteError};
 use axum::extract::Path;
 use http::StatusCode;
 use serde_json::{Map, Value};
@@ -60,15 +60,15 @@ pub(super) async fn confirm_off(
         return Err(refusal);
     }
     let confirmation =
-        OffConfirmation { member, shown: incarnation, reason, although_it_reads_on, by: authority(&call) };
+        OffConfirmation { member, incarnation, reason, although_it_reads_on, actor: authority(&call) };
     let confirmed = match call.app.store().confirm_off(&confirmation, &call.app.stamp()).await {
         Ok(confirmed) => confirmed,
-        Err(ConfirmError::Refused(code)) => {
+        Err(OperatorWriteError::Refused(code)) => {
             return Err(conflict_error(&confirmation.member, incarnation, code));
         }
         Err(other) => return Err(database_error(&other, &confirmation.member)),
     };
-    info!(member = ?confirmation.member.as_str(), incarnation = incarnation.0, user = ?confirmation.by.user, "a person confirmed a member off");
+    info!(member = ?confirmation.member.as_str(), incarnation = incarnation.0, user = ?confirmation.actor.user, "a person confirmed a member off");
     let warnings: Vec<String> = confirmed.warnings.iter().map(ToString::to_string).collect();
     for warning in &warnings {
         warn!(member = ?confirmation.member.as_str(), ?warning, "confirmed off");
@@ -143,9 +143,14 @@ pub(super) async fn trust(call: AllowedRequest, Path(name): Path<String>) -> Res
     let reason = parse_reason(&parse_body(&call, &["reason"])?)?;
     let (_, member) = members::find(&call.app, &name).await?;
     let operator = authority(&call);
-    let was_distrusted = match call.app.store().trust(&member, &operator, &reason, &call.app.stamp()).await {
+    let was_distrusted = match call
+        .app
+        .store()
+        .trust_bmc(&member, &operator, &reason, &call.app.stamp())
+        .await
+    {
         Ok(was_distrusted) => was_distrusted,
-        Err(ConfirmError::Refused(code)) => {
+        Err(OperatorWriteError::Refused(code)) => {
             return Err(ApiError::conflict(format!(
                 "{}: Member {member} stays distrusted: its BMC said Off when it was last read, while the cluster saw the \
                  member Online. Correct cables, address or UUID, wait until the worker has read the BMC again (at most 15 \
@@ -235,13 +240,13 @@ fn conflict_error(member: &MemberName, incarnation: Incarnation, code: ReasonCod
     ApiError::conflict(format!("{}: {sentence}", code.as_str()))
 }
 
-fn database_error(failure: &ConfirmError, member: &MemberName) -> ApiError {
+fn database_error(failure: &OperatorWriteError, member: &MemberName) -> ApiError {
     match failure {
-        ConfirmError::Unavailable(cause) => {
+        OperatorWriteError::Unavailable(cause) => {
             error!(?cause, "the database is not available");
             ApiError::unavailable(failure.to_string(), RETRY_AFTER)
         }
-        ConfirmError::Unknown(cause) => {
+        OperatorWriteError::Unknown(cause) => {
             error!(?cause, member = ?member.as_str(), "the database did not answer the commit of a confirmation");
             ApiError::resource(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -251,10 +256,10 @@ fn database_error(failure: &ConfirmError, member: &MemberName) -> ApiError {
                 ),
             )
         }
-        ConfirmError::Failed(cause) => {
+        OperatorWriteError::Failed(cause) => {
             error!(?cause, "the database could not make a change");
             ApiError::internal()
         }
-        ConfirmError::Refused(_) => ApiError::internal(),
+        OperatorWriteError::Refused(_) => ApiError::internal(),
     }
 }

@@ -2,7 +2,7 @@
 
 use apelora_api::{Evidence, FenceRecord, FenceRecords, OpenEnum, Reason};
 use apelora_fencing::name::RecordId;
-use apelora_maintenance::json::iso;
+use apelora_maintenance::json::format_iso;
 use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
 use axum::extract::Path;
 use uuid::Uuid;
@@ -17,7 +17,7 @@ const RECORDS: &str = "/apelora/v1/fence/records";
 
 /// Converts a fence record for the response. `evidence` is `None` in lists.
 pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> FenceRecord {
-    let (epoch, holder) = row.made_by;
+    let (epoch, holder) = row.created_by;
     FenceRecord {
         seq: row.seq,
         id: row.id.0.to_string(),
@@ -35,17 +35,17 @@ pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> Fence
         members_offline: row.members_offline,
         lease_remaining_secs: secs(row.lease_remaining),
         responder: row.responder.to_string(),
-        second: row.second.map(|member| member.to_string()),
-        last_online_at: row.last_online_at.map(iso),
-        last_power_off_at: row.last_power_off_at.map(iso),
+        second: row.second_responder.map(|member| member.to_string()),
+        last_online_at: row.last_online_at.map(format_iso),
+        last_power_off_at: row.last_power_off_at.map(format_iso),
         epoch: epoch.0,
         holder: holder.0.to_string(),
         adopted_epoch: row.adopted_by.map(|(epoch, _)| epoch.0),
-        intent_at: iso(row.intent_at),
-        permit_at: row.permit_at.map(iso),
-        adopted_at: row.adopted_at.map(iso),
-        first_off_at: row.first_off_at.map(iso),
-        final_at: row.final_at.map(iso),
+        intent_at: format_iso(row.intent_at),
+        permit_at: row.permit_at.map(format_iso),
+        adopted_at: row.adopted_at.map(format_iso),
+        first_off_at: row.first_off_at.map(format_iso),
+        final_at: row.final_at.map(format_iso),
         off_readings: row.readings.0,
         other_readings: row.readings.1,
         evidence: evidence.map(|rows| rows.into_iter().map(evidence_to_response).collect()),
@@ -54,7 +54,7 @@ pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> Fence
 
 fn evidence_to_response(row: EvidenceRow) -> Evidence {
     Evidence {
-        at: iso(row.at),
+        at: format_iso(row.at),
         offset_secs: secs(row.offset),
         kind: row.kind,
         reason: Some(Reason::from(row.outcome.as_str())).filter(|reason| reason.sentence.is_some()),

@@ -1,13 +1,13 @@
 //! Handlers that list the entries of all nodes, and that check whether a caller may release a node's entries.
 
-use apelora_api::{MaintainedNode, PlacedMaintenanceEntries, PlacedMaintenanceEntry};
+use apelora_api::{MaintainedNode, NodeEntry, NodeEntryPage};
 use apelora_store::EntryNode;
 use axum::extract::Path;
 use http::StatusCode;
 
 use super::extractors::{AllowedRequest, Json};
 use crate::Microversion;
-use crate::app::{EntryWithNode, RequestContext};
+use crate::app::{RequestContext, VisibleEntry};
 use crate::args::PAGE_MAX;
 use crate::authorise;
 use crate::baremetal::entry_to_response;
@@ -27,9 +27,9 @@ const ENTRIES: &str = "/apelora/v1/maintenance";
         ("limit" = Option<String>, Query, description = "Entries on a page, 1 to 1000"),
         ("marker" = Option<String>, Query, description = "The uuid of the last entry of the page before"),
     ),
-    responses((status = 200, description = "A page of entries", body = PlacedMaintenanceEntries))
+    responses((status = 200, description = "A page of entries", body = NodeEntryPage))
 )]
-pub(super) async fn list(call: AllowedRequest) -> Result<Json<PlacedMaintenanceEntries>, ApiError> {
+pub(super) async fn list(call: AllowedRequest) -> Result<Json<NodeEntryPage>, ApiError> {
     let args = call.request.query();
     args.deny_unknown(&["limit", "marker", "stale"])?;
     let stale = args.bool("stale")?.unwrap_or(false);
@@ -42,7 +42,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<PlacedMaintenanceE
         format!("{}{ENTRIES}?{stale}limit={limit}&marker={}", call.base, last.redacted.entry.uuid)
     });
     let maintenance = page.entries.into_iter().map(|placed| to_response(&call.base, placed)).collect();
-    Ok(Json(PlacedMaintenanceEntries { maintenance, next }))
+    Ok(Json(NodeEntryPage { maintenance, next }))
 }
 
 /// Checks whether the caller may release all maintenance entries of a node.
@@ -65,9 +65,9 @@ pub(super) async fn check_release(
     Ok(Success::empty(StatusCode::NO_CONTENT))
 }
 
-fn to_response(base: &str, placed: EntryWithNode) -> PlacedMaintenanceEntry {
-    let EntryWithNode { node, redacted, stale, releasable } = placed;
+fn to_response(base: &str, placed: VisibleEntry) -> NodeEntry {
+    let VisibleEntry { node, redacted, stale, releasable } = placed;
     let entry = entry_to_response(base, &node.uuid, redacted);
     let EntryNode { uuid, name, owner, lessee } = node;
-    PlacedMaintenanceEntry { node: MaintainedNode { uuid, name, owner, lessee }, entry, stale, releasable }
+    NodeEntry { node: MaintainedNode { uuid, name, owner, lessee }, entry, stale, releasable }
 }

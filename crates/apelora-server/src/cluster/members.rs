@@ -3,15 +3,15 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apelora_api::{
-    BmcMap, Check, Explanation, Guard, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
+    BmcMap, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
     MemberVerdict, Members, OpenEnum, OpenFenceRecord, Power, PowerLock, Proof, Reason, Recovery,
     StoredProof, VoidReason,
 };
 use apelora_fencing::name::MemberName;
 use apelora_fencing::status::MemberStatus;
-use apelora_maintenance::json::iso;
+use apelora_maintenance::json::format_iso;
 use apelora_store::{
-    PlacedEntry, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery,
+    EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery,
     VoidReason as StoredVoidReason,
 };
 use axum::extract::Path;
@@ -125,12 +125,12 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         incarnation: row.incarnation.0,
         online: row.online,
         last_online_secs: row.last_online.map(secs),
-        fenced: row.is_fenced(),
+        fenced: row.is_proven_off(),
         proof: row.proof.as_ref().map(|proof| Proof {
             kind: OpenEnum::Known(proof.kind),
             incarnation: proof.incarnation.0,
             age_secs: secs(proof.age),
-            stands: row.is_fenced(),
+            stands: row.is_proven_off(),
             recovery_started: proof.recovery_started,
         }),
         in_progress: snapshot
@@ -140,7 +140,7 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         check: check(snapshot, verdict),
         power: power(snapshot, verdict),
         distrusted: row.distrusted,
-        held: row.held,
+        held: row.power_locked,
         power_locks: snapshot.power_locks(name).iter().map(|lock| power_lock(snapshot, lock)).collect(),
         node_uuid: node_uuid(snapshot, name),
         instances: counts(verdict),
@@ -151,15 +151,15 @@ fn node_uuid(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<String> {
     Some(snapshot.node(name)?.node.as_ref()?.uuid.clone())
 }
 
-fn power_lock(snapshot: &ClusterSnapshot, lock: &PlacedEntry) -> PowerLock {
-    let PlacedEntry { node, entry } = lock;
+fn power_lock(snapshot: &ClusterSnapshot, lock: &EntryWithNode) -> PowerLock {
+    let EntryWithNode { node, entry } = lock;
     PowerLock {
         entry_uuid: entry.uuid.to_string(),
         node_uuid: node.uuid.clone(),
         reason: entry.reason.clone(),
         asserted_by: entry.asserted_by.clone(),
-        asserted_at: iso(entry.asserted_at),
-        until: entry.until().map(iso),
+        asserted_at: format_iso(entry.asserted_at),
+        until: entry.planned_end().map(format_iso),
         overdue: snapshot.is_overdue(lock),
         evacuated: entry.has_evacuated(),
     }
@@ -212,8 +212,8 @@ fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberV
     })
 }
 
-fn guards(snapshot: &ClusterSnapshot, name: &MemberName) -> Vec<Guard> {
-    snapshot.verdict(name).iter().flat_map(|verdict| verdict.guards.iter().map(Guard::from)).collect()
+fn guards(snapshot: &ClusterSnapshot, name: &MemberName) -> Vec<GuardOutcome> {
+    snapshot.verdict(name).iter().flat_map(|verdict| verdict.guards.iter().map(GuardOutcome::from)).collect()
 }
 
 async fn member_detail(
@@ -239,7 +239,7 @@ async fn member_detail(
         member: member(snapshot, name),
         node_uuid: node_uuid(snapshot, name),
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),
-        named_node_uuid: snapshot.node(name).and_then(|node| node.named_uuid.clone()),
+        named_node_uuid: snapshot.node(name).and_then(|node| node.mapped_uuid.clone()),
         mapped: snapshot.map_entry(name).map(MapEntry::from),
         guards: guards(snapshot, name),
         proofs: proofs.iter().map(proof).collect(),
@@ -253,7 +253,7 @@ fn proof(row: &ProofDetails) -> StoredProof {
         id: row.id.to_string(),
         kind: OpenEnum::Known(row.kind),
         incarnation: row.incarnation.0,
-        at: iso(row.at),
+        at: format_iso(row.at),
         age_secs: secs(row.age),
         record: row.record.map(|record| record.0.to_string()),
         evidence: serde_json::from_str::<Value>(&row.evidence).ok(),

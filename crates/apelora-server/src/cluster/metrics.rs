@@ -57,7 +57,7 @@ const MEMBER_GAUGES: [MemberGauge; 7] = [
 ];
 
 fn is_fenced(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
-    snapshot.stored_member(name).is_some_and(|stored| stored.row.is_fenced())
+    snapshot.stored_member(name).is_some_and(|stored| stored.row.is_proven_off())
 }
 
 /// Whether the member is Offline but not proven off.

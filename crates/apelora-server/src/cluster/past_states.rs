@@ -26,8 +26,8 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<PastStates>, ApiEr
     let to_response = |past: apelora_store::PastState| PastState {
         member: past.member.to_string(),
         state: past.state,
-        began_secs: past.began.as_secs_f64(),
-        ended_secs: past.ended.map(|ended| ended.as_secs_f64()),
+        began_secs: past.started_ago.as_secs_f64(),
+        ended_secs: past.ended_ago.map(|ended| ended.as_secs_f64()),
     };
     Ok(Json(PastStates { states: states.into_iter().map(to_response).collect() }))
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 use apelora_api::{Leader, LeaderState, OpenEnum};
 use apelora_fencing::name::MemberName;
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
-use apelora_fencing::time::in_words;
+use apelora_fencing::time::format_duration;
 use apelora_store::{
-    FenceRecord, LeaseState, MemberDetails, MemberNode, PlacedEntry, RecordQuery, StatusRow,
+    EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow,
 };
 use serde_json::Value;
 use time::PrimitiveDateTime;
@@ -60,7 +60,7 @@ impl App {
         let stored = store.stored_members().await.map_err(store_error)?;
         let nodes = store.member_nodes().await.map_err(store_error)?;
         let has_end =
-            nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.until().is_some());
+            nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
         let now = has_end.then(|| self.now());
         let has_majority = self.has_majority();
         Ok(ClusterSnapshot { now, nodes, has_majority, ..ClusterSnapshot::new(stored, open, lease, row) })
@@ -75,11 +75,12 @@ impl ClusterSnapshot {
         row: Option<StatusRow>,
     ) -> Self {
         let stored = stored.into_iter().map(|item| (item.member.clone(), item)).collect();
-        let (report, parse_error) = match row.as_ref().map(|row| serde_json::from_str::<Report>(&row.text)) {
-            None => (None, None),
-            Some(Ok(report)) => (Some(report), None),
-            Some(Err(error)) => (None, Some(error.to_string())),
-        };
+        let (report, parse_error) =
+            match row.as_ref().map(|row| serde_json::from_str::<Report>(&row.document)) {
+                None => (None, None),
+                Some(Ok(report)) => (Some(report), None),
+                Some(Err(error)) => (None, Some(error.to_string())),
+            };
         Self {
             now: None,
             stored,
@@ -151,13 +152,13 @@ impl ClusterSnapshot {
     }
 
     /// Returns the power locks that keep the member on.
-    pub(super) fn power_locks(&self, member: &MemberName) -> &[PlacedEntry] {
+    pub(super) fn power_locks(&self, member: &MemberName) -> &[EntryWithNode] {
         self.node(member).map(|node| node.power_locks.as_slice()).unwrap_or_default()
     }
 
     /// Whether a power lock is past its planned end.
-    pub(super) fn is_overdue(&self, lock: &PlacedEntry) -> bool {
-        lock.entry.until().zip(self.now).is_some_and(|(until, now)| until < now)
+    pub(super) fn is_overdue(&self, lock: &EntryWithNode) -> bool {
+        lock.entry.planned_end().zip(self.now).is_some_and(|(until, now)| until < now)
     }
 
     /// Returns the member's power-off in progress.
@@ -267,7 +268,7 @@ pub(super) fn secs(duration: Duration) -> f64 {
 
 /// Formats an age.
 fn ago(age: Duration) -> String {
-    format!("{} ago", in_words(age))
+    format!("{} ago", format_duration(age))
 }
 
 #[cfg(test)]
@@ -298,7 +299,7 @@ mod tests {
             epoch: Epoch(3),
             expires_in: has_leader.then_some(Duration::from_secs(20)),
         };
-        let row = StatusRow { age, holder: HOLDER, epoch: Epoch(report_epoch), text: text.to_string() };
+        let row = StatusRow { age, holder: HOLDER, epoch: Epoch(report_epoch), document: text.to_string() };
         ClusterSnapshot::new(Vec::new(), None, lease, Some(row))
     }
 

@@ -160,7 +160,7 @@ fn write_cell(
             Some(state) => write_text(out, state),
             None => out.extend_from_slice(b"null"),
         },
-        (FieldFormat::Time, Cell::Time(at)) => write_text(out, &json::iso(*at)),
+        (FieldFormat::Time, Cell::Time(at)) => write_text(out, &json::format_iso(*at)),
         (_, Cell::Text(text)) => write_text(out, text),
         _ => out.extend_from_slice(b"null"),
     }

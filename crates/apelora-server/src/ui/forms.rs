@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, PlacedMaintenanceEntries};
+use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, NodeEntryPage};
 use apelora_fencing::record::RecordStatus;
 use apelora_maintenance::{json as maintenance_json, registry};
 use apelora_pages::{FlashMessage, Form, FormAction};
@@ -55,7 +55,7 @@ pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.submitted_form();
     let result = release_selected(&page, &form).await;
     if matches!(result, Ok(None)) {
-        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Release.word())));
+        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Release.as_str())));
     }
     respond(page, form, result, pages::release).await
 }
@@ -65,7 +65,7 @@ pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.submitted_form();
     let result = hold_selected(&page, &form).await;
     if matches!(result, Ok(None)) {
-        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Add.word())));
+        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Add.as_str())));
     }
     respond(page, form, result, pages::add_holds).await
 }
@@ -83,7 +83,7 @@ where
 {
     match result {
         Ok(None) => {
-            let done = form.action().map(FormAction::word).unwrap_or_default();
+            let done = form.action().map(FormAction::as_str).unwrap_or_default();
             Ok(Success::see_other(&format!("{}?done={done}", page.path())))
         }
         Ok(Some(notice)) => {
@@ -193,8 +193,8 @@ async fn release_selected(page: &PageRequest, form: &Form) -> FormResult {
     if form.action() != Some(FormAction::Release) {
         return Err(unknown_action());
     }
-    let entries: PlacedMaintenanceEntries = page.holds().await?;
-    let selected = apelora_pages::chosen(&entries, page.query());
+    let entries: NodeEntryPage = page.holds().await?;
+    let selected = apelora_pages::selected_holds(&entries, page.query());
     let mut errors = Vec::new();
     for placed in &selected {
         let (node, entry) = (&placed.node, &placed.entry);
@@ -264,7 +264,7 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
     if let Ok(hours) = form.get("hours").parse::<i64>() {
         let until = page.now()
             + Duration::from_secs(3_600) * u32::try_from(hours.clamp(1, WORK_HOURS_MAX)).unwrap_or(1);
-        extra.insert("until".to_owned(), maintenance_json::iso(until).into());
+        extra.insert("until".to_owned(), maintenance_json::format_iso(until).into());
     }
     let before: MemberDetail = page.get(member_path).await?;
     let name = &before.member.name;
@@ -297,7 +297,7 @@ async fn end_work(page: &PageRequest, form: &Form, member_path: &str) -> Result<
     let hold = form.get("hold");
     let lock = member.power_locks.iter().find(|lock| lock.entry_uuid == hold);
     let lock = lock.ok_or_else(|| ApiError::not_found("This work has ended already."))?;
-    if apelora_pages::falls_without_lock(&member) && form.get("switch_off").is_empty() {
+    if apelora_pages::is_switched_off_on_release(&member) && form.get("switch_off").is_empty() {
         return Err(ApiError::conflict(format!(
             "{} does not answer. Without its lock it is switched off at once, even while it boots. Wait until it runs, \
              or tick the box.",

@@ -54,13 +54,13 @@ fn session_token(headers: &HeaderMap) -> Option<Token> {
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| cookie.split_once('='));
     let (_, token) = pairs.find(|(name, _)| name.trim() == SESSION_COOKIE)?;
-    Token::read(token.as_bytes()).ok()
+    Token::parse(token.as_bytes()).ok()
 }
 
 /// Renders the login page. `next` is the URL to open after a successful login.
 pub(super) fn page(api: &Api, status: StatusCode, problem: &str, next: &str, typed: &Form) -> Response {
     let viewer = Viewer::new("", Vec::new(), api.app.now());
-    let page = apelora_pages::login(&viewer, &LoginForm { problem, next, typed });
+    let page = apelora_pages::login(&viewer, &LoginForm { error: problem, next, submitted: typed });
     (status, Html(page)).into_response()
 }
 

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use apelora_api::{
-    AuditTrail, MaintenanceEntries, MemberDetail, Members, PastStates, PlacedMaintenanceEntries,
-};
+use apelora_api::{AuditTrail, MaintenanceEntries, MemberDetail, Members, NodeEntryPage, PastStates};
 use apelora_maintenance::{NodeFacts, Scope, registry};
 use apelora_pages::{
-    AuditFilter, FlashMessage, Form, FormAction, HoldChanges, HoldFilter, Node, NodeFilter, NodeList,
-    Section, ServerChanges, Viewer,
+    AuditFilter, FlashMessage, Form, FormAction, HoldFilter, HoldPermissions, Node, NodeFilter, NodeList,
+    Section, ServerPermissions, Viewer,
 };
 use axum::Router;
 use axum::extract::{FromRequestParts, Request};
@@ -106,7 +104,7 @@ impl FromRequestParts<Pages> for PageRequest {
         let request: Arc<AuthenticatedRequest> =
             parts.extensions.get().cloned().ok_or_else(ApiError::internal)?;
         let query = Form::parse(request.request.uri.query().unwrap_or_default().as_bytes());
-        let notice = FormAction::parse(query.get("done")).map(FlashMessage::done);
+        let notice = FormAction::parse(query.get("done")).map(FlashMessage::success);
         Ok(Self { pages: pages.clone(), request, notice, form: Form::default() })
     }
 }
@@ -138,12 +136,12 @@ impl PageRequest {
     }
 
     /// Returns the holds that the user may see, oldest first. The list may be truncated.
-    pub(super) async fn holds(&self) -> Result<PlacedMaintenanceEntries, ApiError> {
-        let mut entries: PlacedMaintenanceEntries = self.get(HOLDS_URL).await?;
+    pub(super) async fn holds(&self) -> Result<NodeEntryPage, ApiError> {
+        let mut entries: NodeEntryPage = self.get(HOLDS_URL).await?;
         for _ in 1..HOLD_REQUESTS_MAX {
             let Some(last) = entries.maintenance.last().filter(|_| entries.next.is_some()) else { break };
             let newer = self.get(&format!("{HOLDS_URL}?marker={}", last.entry.uuid)).await;
-            let newer: PlacedMaintenanceEntries = match newer {
+            let newer: NodeEntryPage = match newer {
                 Ok(newer) => newer,
                 // The hold that serves as the marker has been released in the meantime.
                 Err(error) if error.status() == StatusCode::BAD_REQUEST => break,
@@ -156,17 +154,17 @@ impl PageRequest {
     }
 
     /// Returns which hold types the user may add to the node, and which holds they may release.
-    async fn hold_changes(&self, node_uuid: &str) -> Result<HoldChanges, ApiError> {
+    async fn hold_changes(&self, node_uuid: &str) -> Result<HoldPermissions, ApiError> {
         let permitted = self.pages.app.permitted_changes(&self.request.caller, node_uuid).await?;
         let PermittedChanges { add, release } = permitted;
-        Ok(HoldChanges { add, release: release.iter().map(ToString::to_string).collect() })
+        Ok(HoldPermissions { add, release: release.iter().map(ToString::to_string).collect() })
     }
 
     /// Returns the nodes listed in the page's URL, percent-encoded for use in a path.
     pub(super) fn selected_nodes(&self) -> Vec<String> {
         let query = Form::parse(self.query().as_bytes());
         let encoded = |node| utf8_percent_encode(node, NON_ALPHANUMERIC).to_string();
-        query.all("node").take(SELECTED_NODES_MAX).map(encoded).collect()
+        query.get_all("node").take(SELECTED_NODES_MAX).map(encoded).collect()
     }
 
     pub(super) fn now(&self) -> PrimitiveDateTime {
@@ -214,7 +212,7 @@ impl PageRequest {
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let viewer = page.viewer();
     if let Some(first) = viewer.sections.first().filter(|first| **first != Section::Servers) {
-        return Ok(Success::see_other(first.address()));
+        return Ok(Success::see_other(first.url()));
     }
     let members: Members = page.get("/apelora/v1/members").await?;
     let mut failures = Vec::new();
@@ -242,13 +240,13 @@ pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
     let name = utf8_percent_encode(&detail.member.name, NON_ALPHANUMERIC);
     let past: PastStates = page.get(&format!("{STATES_URL}?member={name}")).await?;
     let is_allowed = |rule| authorise(&page.request.caller, rule, None).is_ok();
-    let changes = ServerChanges {
+    let changes = ServerPermissions {
         confirm_off: is_allowed(authorise::MEMBER_CONFIRM_OFF),
         trust: is_allowed(authorise::MEMBER_TRUST),
         end_boot: is_allowed(authorise::MEMBER_END_BOOT),
         holds: match &detail.member.node_uuid {
             Some(node) => page.hold_changes(node).await?,
-            None => HoldChanges::default(),
+            None => HoldPermissions::default(),
         },
     };
     Ok(Success::html(apelora_pages::server(&page.viewer(), &detail, &past.states, &changes)))
@@ -269,9 +267,9 @@ async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
     let filter = NodeFilter::parse(page.query());
     let (mut found, mut marker) = (Vec::new(), filter.marker.clone());
     for _ in 0..NODE_REQUESTS_MAX {
-        let part: NodeList = page.get(&filter.source(&marker)).await?;
+        let part: NodeList = page.get(&filter.api_url(&marker)).await?;
         marker = part.nodes.last().map(|node| node.uuid.clone()).unwrap_or_default();
-        found.extend(part.nodes.into_iter().filter(|node| filter.admits(node)));
+        found.extend(part.nodes.into_iter().filter(|node| filter.matches(node)));
         if part.next.is_none() || apelora_pages::is_page_full(&found) {
             break;
         }
@@ -316,7 +314,7 @@ pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
 
 async fn audit(page: PageRequest) -> Result<Success, ApiError> {
     let filter = AuditFilter::parse(page.query());
-    let trail = page.get(&filter.source()).await?;
+    let trail = page.get(&filter.api_url()).await?;
     Ok(Success::html(apelora_pages::audit(&page.viewer(), &trail, &filter)))
 }
 

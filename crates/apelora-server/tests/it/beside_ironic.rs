@@ -11,7 +11,7 @@ async fn nodes_are_created_through_the_ironic_that_manages_them() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a.db");
     let store = sqlite_store(&path).await;
-    store.note_ironic("http://ironic:6385").await.unwrap();
+    store.set_ironic_url("http://ironic:6385").await.unwrap();
     store.close().await;
     let lab = Lab::start("127.0.0.1:0".parse().unwrap(), sqlite_store(&path).await, |_| {}).await;
     let refused = lab.call("POST", "/v1/nodes", Some(json!({"driver": "ipmi"}))).await.expect(409).fault();

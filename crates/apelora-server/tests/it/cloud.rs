@@ -96,7 +96,7 @@ impl Cloud {
         std::fs::write(&ca_file, authority().pem()).unwrap();
         let mut validation = Config {
             url: url.clone(),
-            trust: Trust::OnlyFile(ca_file),
+            trust: Trust::CaFile(ca_file),
             allow_plain_http: false,
             credentials: Credentials {
                 username: "apelora".to_owned(),
@@ -122,7 +122,7 @@ impl Cloud {
     pub(crate) fn issue_token(&self, body: Value) -> String {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let token = format!("token-{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        self.keystone.service().know(&token, body);
+        self.keystone.handler().add_token(&token, body);
         token
     }
 

@@ -61,13 +61,13 @@ impl FakeWorker {
     pub(crate) async fn observe(&self, members: &[&str], seen: &ObservedMember) {
         let seen = members
             .iter()
-            .map(|member| Observation { member: MemberName::from(*member), seen: seen.clone() })
+            .map(|member| Observation { member: MemberName::from(*member), state: seen.clone() })
             .collect();
         self.write(Write::Observed(seen)).await;
     }
 
     pub(crate) async fn record_check(&self, member: &str, found: CheckFinding) {
-        self.write(Write::Checked(vec![Check { member: member.into(), found }])).await;
+        self.write(Write::Checked(vec![Check { member: member.into(), finding: found }])).await;
     }
 
     /// Stores a fence record that was closed before a power-off was sent. Returns its id.
@@ -82,17 +82,17 @@ impl FakeWorker {
             evidence: vec![
                 Evidence {
                     offset: Duration::from_millis(120),
-                    what: EvidenceKind::Opened,
+                    kind: EvidenceKind::Opened,
                     detail: "redfish, TLS 1.3".to_owned(),
                 },
                 Evidence {
                     offset: Duration::from_millis(350),
-                    what: EvidenceKind::Power(PowerState::On),
+                    kind: EvidenceKind::Power(PowerState::On),
                     detail: "PowerState On".to_owned(),
                 },
                 Evidence {
                     offset: Duration::from_millis(900),
-                    what: EvidenceKind::Error(reason),
+                    kind: EvidenceKind::Error(reason),
                     detail: "no answer".to_owned(),
                 },
             ],
@@ -112,7 +112,7 @@ impl FakeWorker {
             provider: Provider::Redfish,
             target: "10.0.0.11".to_owned(),
             map: MapSha::from_bytes([7; 32]),
-            numbers: GuardValues {
+            guard_values: GuardValues {
                 offline_for: Duration::from_secs(35),
                 members_total: 3,
                 members_offline: 1,
@@ -144,7 +144,7 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
         second_view_agrees: true,
         mapped: true,
         ever_online: true,
-        ..MemberFacts::new(MemberName::from(*name), Some(ListedStatus::from_word(status)))
+        ..MemberFacts::new(MemberName::from(*name), Some(ListedStatus::from_name(status)))
     };
     World {
         fence_after: Duration::from_secs(30),
@@ -169,7 +169,7 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
 pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let world = world(members);
     let decision = decide(&world, &Limits::PRODUCTION);
-    let mut verdicts = MemberStatus::of(&decision);
+    let mut verdicts = MemberStatus::from_decision(&decision);
     for (member, facts) in verdicts.iter_mut().zip(&world.members) {
         member.check = Some(CheckStatus { age_ms: 4_000, reason: None, detail: "no word".to_owned() });
         member.instances = vec![InstanceStatus {
@@ -188,7 +188,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             age: Duration::ZERO,
             heartbeat: None,
             power_off: None,
-            failed: None,
+            last_failure: None,
             obstacle: None,
             instances: &member.instances,
             check: None,

@@ -44,7 +44,7 @@ async fn without_a_token_that_counts_there_is_a_challenge() {
     let cloud = Cloud::start().await;
     let good = cloud.persona("system-admin");
     let revoked = cloud.persona("system-admin");
-    cloud.keystone.service().forget(&revoked);
+    cloud.keystone.handler().revoke_token(&revoked);
     let long = "a".repeat(8 * 1024 + 1);
     for headers in [
         vec![],
@@ -89,7 +89,7 @@ async fn the_documents_are_open_to_all_and_nothing_else_is() {
         }
     }
     assert_eq!(
-        cloud.keystone.service().count(KeystoneCall::Validate),
+        cloud.keystone.handler().count(KeystoneCall::Validate),
         0,
         "Keystone was asked about an open path"
     );
@@ -229,12 +229,12 @@ async fn without_a_decision_the_answer_is_503_and_the_next_one_a_decision() {
     .await;
     let token = cloud.persona("system-admin");
     cloud.call(&token, "GET", "/v1/nodes", None).await.expect(200);
-    let keystone = cloud.keystone.service();
-    let page = |status| HttpReply::Whole(FullResponse::json(status, &json!({"error": {"message": token}})));
-    let hung = HttpReply::Later(Duration::from_secs(3_600), Box::new(HttpReply::Drop));
-    let nonsense = HttpReply::Whole(FullResponse::json(200, &json!({})));
+    let keystone = cloud.keystone.handler();
+    let page = |status| HttpReply::Full(FullResponse::json(status, &json!({"error": {"message": token}})));
+    let hung = HttpReply::Delayed(Duration::from_secs(3_600), Box::new(HttpReply::Drop));
+    let nonsense = HttpReply::Full(FullResponse::json(200, &json!({})));
     for instead in [hung, HttpReply::Drop, page(500), page(503), page(403), nonsense] {
-        keystone.set_instead(KeystoneCall::Validate, Some(instead));
+        keystone.override_reply(KeystoneCall::Validate, Some(instead));
         let answer = cloud.call(&token, "GET", "/v1/nodes", None).await.expect(503);
         let after: u64 = answer.header("retry-after").expect("Retry-After").parse().unwrap();
         assert!(after >= 1);
@@ -247,7 +247,7 @@ async fn without_a_decision_the_answer_is_503_and_the_next_one_a_decision() {
         // Meanwhile, requests without a token still get a 401, and public documents are available.
         cloud.send(&[], "GET", "/v1/nodes", None).await.expect(401);
         cloud.send(&[], "GET", "/v1", None).await.expect(200);
-        keystone.set_instead(KeystoneCall::Validate, None);
+        keystone.override_reply(KeystoneCall::Validate, None);
         cloud.call(&token, "GET", "/v1/nodes", None).await.expect(200);
     }
     let metrics = client::send(cloud.lab.address, "GET", "/metrics", &[], None).await.expect(200).body;

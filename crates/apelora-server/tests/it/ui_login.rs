@@ -25,7 +25,7 @@ async fn start_with_operator() -> Cloud {
 fn allow_login(cloud: &Cloud, password: &str, token: &str) {
     let mut auth = Keystone::account("ada", password, "", "Default");
     auth["scope"] = json!({"system": {"all": true}});
-    cloud.keystone.service().admit(auth, token, recorded("system-admin"));
+    cloud.keystone.handler().add_user(auth, token, recorded("system-admin"));
 }
 
 async fn log_in(cloud: &Cloud, password: &str, next: &str, extra_headers: &[(&str, &str)]) -> HttpResponse {
@@ -73,7 +73,7 @@ async fn a_session_begins_with_the_form_and_ends_with_the_token() {
 
     let left = client::send(cloud.lab.address, "POST", "/ui/logout", &[session[0], OWN_PAGE], None).await;
     assert!(left.expect(303).header("set-cookie").unwrap().starts_with("apelora_session=; Max-Age=0;"));
-    assert_eq!(cloud.keystone.service().count(KeystoneCall::Revoke), 1);
+    assert_eq!(cloud.keystone.handler().count(KeystoneCall::Revoke), 1);
     open(&cloud, "/ui/nodes", &session).await.expect(401);
     let late = [session[0], OWN_PAGE];
     let late = client::send(cloud.lab.address, "POST", "/ui/nodes/n1", &late, None).await.expect(401);
@@ -89,7 +89,7 @@ async fn a_new_login_ends_the_session_before_it() {
     let old = format!("apelora_session={TOKEN}");
     let next = log_in(&cloud, "other", "", &[("Cookie", &old)]).await.expect(303);
     assert!(next.header("set-cookie").unwrap().starts_with(&format!("apelora_session={NEXT};")));
-    assert_eq!(cloud.keystone.service().count(KeystoneCall::Revoke), 1);
+    assert_eq!(cloud.keystone.handler().count(KeystoneCall::Revoke), 1);
     open(&cloud, "/ui/nodes", &[("Cookie", &old)]).await.expect(401);
     open(&cloud, "/ui/nodes", &[("Cookie", &format!("apelora_session={NEXT}"))]).await.expect(200);
 }
@@ -138,8 +138,8 @@ async fn a_keystone_that_does_not_answer_is_not_a_wrong_password() {
     let cloud = start_with_operator().await;
     cloud
         .keystone
-        .service()
-        .set_instead(KeystoneCall::LogIn, Some(HttpReply::Whole(FullResponse::empty(500))));
+        .handler()
+        .override_reply(KeystoneCall::LogIn, Some(HttpReply::Full(FullResponse::empty(500))));
     let failed = log_in(&cloud, " s3cret&+", "", &[]).await.expect(503);
     assert!(failed.body.contains("Keystone does not answer."), "{}", failed.body);
 }

@@ -9,7 +9,7 @@ use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, FinalRecord, GuardValues, ProofSource, RecordOutcome,
 };
 use apelora_maintenance::Authority;
-use apelora_maintenance::json::iso;
+use apelora_maintenance::json::format_iso;
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -105,7 +105,7 @@ impl LeaderIdentity {
 
 /// Converts a time to JSON, for the evidence of an audit row.
 pub(super) fn time_json(at: Option<DbTime>) -> Value {
-    at.map_or(Value::Null, |at| iso(at.utc()).into())
+    at.map_or(Value::Null, |at| format_iso(at.utc()).into())
 }
 
 fn seconds_json(duration: std::time::Duration) -> Value {
@@ -131,7 +131,7 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
     let sentence = refusal.reasons.first().map_or("", |reason| reason.sentence());
     AuditDetails {
         summary: format!("{} is not switched off. {sentence}", refusal.member),
-        evidence: json!({ "reasons": reasons, "guards": guards_json(&refusal.numbers), "sent": false }),
+        evidence: json!({ "reasons": reasons, "guards": guards_json(&refusal.guard_values), "sent": false }),
         ..AuditDetails::default()
     }
 }
@@ -197,7 +197,7 @@ pub(super) fn final_details(
             "provider": row.provider,
             "target": row.target,
             "mapping_sha256": row.mapping_sha256,
-            "made_by": leader_json(row.made_by),
+            "made_by": leader_json(row.created_by),
             "adopted_by": row.adopted_by.map(leader_json),
             "sent": final_record.sent,
             "already_off": final_record.reason == ReasonCode::AlreadyOff,
@@ -209,7 +209,7 @@ pub(super) fn final_details(
                 "last_power_off_at": time_json(record.times.last_power_off),
                 "last_online_at": time_json(record.times.last_online),
                 "responder": row.responder.as_str(),
-                "second": row.second.as_ref().map(MemberName::as_str),
+                "second": row.second_responder.as_ref().map(MemberName::as_str),
             },
             "times": {
                 "intent_at": time_json(Some(record.times.intent)),
@@ -237,7 +237,7 @@ fn leader_json((epoch, holder): (Epoch, HolderId)) -> Value {
 pub(super) fn power_off_json(proof: &PowerOffProof) -> Value {
     let (first, second) = proof.readings();
     json!({
-        "ground": match proof.ground() {
+        "ground": match proof.origin() {
             OffOrigin::Sent(_) => "sent",
             OffOrigin::Watched => "watched",
         },

@@ -41,7 +41,7 @@ pub(super) struct NewEvidence {
 impl NewEvidence {
     /// Creates the row with the cluster state that led to the power-off decision.
     pub(super) fn from_intent(intent: &Intent) -> Self {
-        let guards = &intent.numbers;
+        let guards = &intent.guard_values;
         let second = intent.witnesses.1.as_ref().map_or("nobody", |second| second.as_str());
         Self {
             offset: Duration::ZERO,
@@ -59,7 +59,7 @@ impl NewEvidence {
 
     /// Creates the evidence row for one observation of the BMC.
     pub(super) fn new(item: &Evidence) -> Self {
-        let (kind, outcome) = match item.what {
+        let (kind, outcome) = match item.kind {
             EvidenceKind::Opened => ("identity", "opened".to_owned()),
             EvidenceKind::Power(power) => ("power", power.as_str().to_owned()),
             EvidenceKind::Error(reason) => (error_kind(reason), reason.as_str().to_owned()),
@@ -97,7 +97,7 @@ fn truncate(detail: &str) -> &str {
 
 /// Returns the time offsets of the two Off readings of a proof, as `(earlier, later)`.
 pub(super) fn off_readings(proof: &PowerOffProof, evidence: &[Evidence]) -> Option<(Duration, Duration)> {
-    let second = evidence.iter().rev().find(|item| item.what == EvidenceKind::Power(PowerState::Off))?.offset;
+    let second = evidence.iter().rev().find(|item| item.kind == EvidenceKind::Power(PowerState::Off))?.offset;
     let (first_off, second_off) = proof.readings();
     Some((second.saturating_sub(second_off.since(first_off)), second))
 }
@@ -105,7 +105,7 @@ pub(super) fn off_readings(proof: &PowerOffProof, evidence: &[Evidence]) -> Opti
 /// Returns two counts: the Off readings, and the readings that failed or showed another power state.
 pub(super) fn count_readings(evidence: &[Evidence]) -> (u32, u32) {
     let count =
-        |predicate: fn(&EvidenceKind) -> bool| evidence.iter().filter(|item| predicate(&item.what)).count();
+        |predicate: fn(&EvidenceKind) -> bool| evidence.iter().filter(|item| predicate(&item.kind)).count();
     let off = count(|kind| *kind == EvidenceKind::Power(PowerState::Off));
     let total = count(|kind| matches!(kind, EvidenceKind::Power(_) | EvidenceKind::Error(_)));
     let to_u32 = |n| u32::try_from(n).unwrap_or(u32::MAX);
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     fn observation(kind: EvidenceKind) -> Evidence {
-        Evidence { offset: Duration::ZERO, what: kind, detail: String::new() }
+        Evidence { offset: Duration::ZERO, kind, detail: String::new() }
     }
 
     #[test]

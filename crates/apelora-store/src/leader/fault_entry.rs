@@ -204,7 +204,7 @@ async fn plan_task(
     let node = entries.into_locked_node(&row);
     let actor = Authority::service(CONDUCTOR);
     Ok(match plan(&task.operation(member), &node, &actor, &mut |_| true, &stamp) {
-        Ok(plan) if plan.changes(&node) => TaskPlan::Update(Box::new(NodeUpdate { row, plan, stamp })),
+        Ok(plan) if plan.modifies(&node) => TaskPlan::Update(Box::new(NodeUpdate { row, plan, stamp })),
         Ok(_) => TaskPlan::Unchanged,
         Err(denial) => {
             TaskPlan::Impossible(Warning::NoEntry { member: member.clone(), reason: denial.to_string() })

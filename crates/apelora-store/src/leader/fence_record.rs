@@ -76,7 +76,7 @@ pub(super) struct RecordTimes {
 impl StoredRecord {
     /// Converts to the row type of the in-memory store.
     pub(super) fn to_model(&self) -> RecordRow {
-        let FenceRecord { id, member, incarnation, status, made_by, adopted_by, .. } = &self.row;
+        let FenceRecord { id, member, incarnation, status, created_by: made_by, adopted_by, .. } = &self.row;
         let (epoch, holder) = adopted_by.unwrap_or(*made_by);
         RecordRow {
             id: *id,
@@ -158,10 +158,10 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
             members_offline,
             lease_remaining,
             responder,
-            second,
+            second_responder: second,
             last_online_at: utc(last_online),
             last_power_off_at: utc(last_power_off),
-            made_by,
+            created_by: made_by,
             adopted_by,
             intent_at: intent.utc(),
             permit_at: utc(permit),
@@ -245,7 +245,8 @@ pub(super) async fn insert(
     last_online: Option<DbTime>,
     last_power_off: Option<DbTime>,
 ) -> Result<(), DbError> {
-    let Intent { record, member, incarnation, uuid, provider, target, map, numbers, witnesses } = intent;
+    let Intent { record, member, incarnation, uuid, provider, target, map, guard_values: numbers, witnesses } =
+        intent;
     let millis = |d: Duration| micros(d) / 1_000;
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
     let cells = [

@@ -190,14 +190,14 @@ async fn store_proof(mut steps: WriteSteps<'_, '_>, new: &NewProof) -> StoreResu
 }
 
 async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) -> StoreResult {
-    let other = match &withdrawal.by {
+    let other = match &withdrawal.contradiction {
         Contradiction::FellSilent(other) => Some(other),
         Contradiction::Reads(_) => None,
     };
     steps.lock_members([&withdrawal.member].into_iter().chain(other)).await?;
     let committed = steps.apply(None).await?;
     let details = |steps: &WriteSteps<'_, '_>, event: &AuditRow| match event.action {
-        AuditAction::ProofWithdrawn => steps.ended_proof_details(event, Some(&withdrawal.by)),
+        AuditAction::ProofWithdrawn => steps.ended_proof_details(event, Some(&withdrawal.contradiction)),
         _ => AuditDetails::new(event, json!({})),
     };
     steps.finish_with(committed, details).await
@@ -205,7 +205,7 @@ async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) 
 
 /// Stores results of the regular BMC checks. A BMC that contradicts the cluster becomes distrusted.
 async fn store_checks(mut steps: WriteSteps<'_, '_>, checks: &[Check]) -> StoreResult {
-    let contradicted = checks.iter().filter(|check| check.found == CheckFinding::Contradiction);
+    let contradicted = checks.iter().filter(|check| check.finding == CheckFinding::Contradiction);
     steps.lock_members(contradicted.map(|check| &check.member)).await?;
     let committed = steps.apply(None).await?;
     for check in checks {
@@ -213,7 +213,7 @@ async fn store_checks(mut steps: WriteSteps<'_, '_>, checks: &[Check]) -> StoreR
     }
     let details = |_: &WriteSteps<'_, '_>, event: &AuditRow| {
         let check = checks.iter().rfind(|check| check.member == event.member);
-        let finding = check.map(|check| check.found);
+        let finding = check.map(|check| check.finding);
         let failed = event.action == AuditAction::BmcChecked && finding != Some(CheckFinding::Good);
         let details = AuditDetails::new(event, json!({ "found": finding.map(status_tables::finding_name) }));
         AuditDetails { outcome: failed.then_some(RecordOutcome::Failed), ..details }

@@ -14,7 +14,7 @@ use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
 use crate::table::{CHUNK_SIZE, entry, node};
 use crate::{
-    Cell, EntryNode, NodeColumn, NodeFilter, NodeKey, NodeQuery, NodeRow, PlacedEntry, Store, StoreError,
+    Cell, EntryNode, EntryWithNode, NodeColumn, NodeFilter, NodeKey, NodeQuery, NodeRow, Store, StoreError,
 };
 
 /// The node columns that this module needs.
@@ -151,7 +151,7 @@ pub(super) async fn load_power_locks(
     let mut nodes = with_entries(conn, &rows).await?;
     nodes.retain(|node| node.has_entry_of_type(types));
     for MemberWithProof { model, .. } in members.values_mut() {
-        model.held = nodes.iter().any(|locked| is_locked_by(model, &locked.node));
+        model.power_locked = nodes.iter().any(|locked| is_locked_by(model, &locked.node));
     }
     Ok(())
 }
@@ -163,12 +163,11 @@ pub struct MemberNode {
     pub hardware_uuid: Option<String>,
     /// The node uuid in the BMC map, whether or not such a node exists. The value is not updated while the
     /// member has a power lock.
-    // RENAME mapped_uuid
-    pub named_uuid: Option<String>,
+    pub mapped_uuid: Option<String>,
     /// The member's node, if it exists.
     pub node: Option<EntryNode>,
     /// The entries that prevent a power-off of the member, oldest first.
-    pub power_locks: Vec<PlacedEntry>,
+    pub power_locks: Vec<EntryWithNode>,
     /// Whether operators have taken the node out of service. If so, Apelora restarts no instances on the
     /// member.
     pub in_maintenance: bool,
@@ -207,7 +206,7 @@ fn member_node(member: &StoredMember, nodes: &[NodeWithEntries]) -> MemberNode {
     let locking = nodes.iter().filter(|node| is_locked_by(member, &node.node));
     let locks = locking.flat_map(|node| {
         let locks = node.entries.iter().filter(|entry| entry.locks_power());
-        locks.map(|entry| PlacedEntry { node: node.node.clone(), entry: entry.clone() })
+        locks.map(|entry| EntryWithNode { node: node.node.clone(), entry: entry.clone() })
     });
     let [named_uuid, hardware_uuid] = uuids(member);
     MemberNode {
@@ -215,6 +214,6 @@ fn member_node(member: &StoredMember, nodes: &[NodeWithEntries]) -> MemberNode {
         in_maintenance: own_node.is_some_and(|node| node.in_maintenance),
         node: own_node.map(|node| node.node.clone()),
         hardware_uuid,
-        named_uuid,
+        mapped_uuid: named_uuid,
     }
 }

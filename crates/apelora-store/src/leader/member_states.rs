@@ -119,9 +119,9 @@ pub(super) async fn list(
     rows.map(|mut row| {
         Ok(PastState {
             member: MemberName::from(row.text()?.as_str()),
-            state: MemberState::from_word(&row.text()?),
-            began: now.since(DbTime(row.int()?)),
-            ended: row.opt_int().map(|at| now.since(DbTime(at))),
+            state: MemberState::from_name(&row.text()?),
+            started_ago: now.since(DbTime(row.int()?)),
+            ended_ago: row.opt_int().map(|at| now.since(DbTime(at))),
         })
     })
     .collect()

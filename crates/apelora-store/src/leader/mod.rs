@@ -51,7 +51,7 @@ use crate::{Store, StoreError};
 
 pub use config::LeaderConfig;
 pub use member_node::MemberNode;
-pub use operator::{ConfirmError, ConfirmedOff, OffConfirmation};
+pub use operator::{ConfirmedOff, OffConfirmation, OperatorWriteError};
 pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,
     StatusRow, StoredCheck, StoredInstance, StoredRecovery, VoidReason, Warning, WriteResult,
@@ -217,8 +217,7 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
-    // RENAME store_inventory
-    pub async fn note_inventory(
+    pub async fn store_inventory(
         &self,
         member: &MemberName,
         instances: &[Instance],
@@ -234,8 +233,7 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
-    // RENAME store_recovery
-    pub async fn note_recovery(&self, row: &RecoveryRow) -> Result<(), CommitError> {
+    pub async fn store_recovery(&self, row: &RecoveryRow) -> Result<(), CommitError> {
         let write = recovery::StoreRecovery { row, identity: &self.identity };
         self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
     }

@@ -38,15 +38,13 @@ pub struct OffConfirmation {
     /// The member's name, typed in full by the operator.
     pub member: MemberName,
     /// The member's incarnation that was shown to the operator.
-    // RENAME incarnation
-    pub shown: Incarnation,
+    pub incarnation: Incarnation,
     /// How the operator knows that the member is off.
     pub reason: String,
     /// Whether the confirmation stays valid if the BMC reads On. If false, an On reading cancels it.
     pub although_it_reads_on: bool,
     /// The operator.
-    // RENAME actor
-    pub by: Authority,
+    pub actor: Authority,
 }
 
 /// The result of a stored confirmation.
@@ -60,8 +58,7 @@ pub struct ConfirmedOff {
 
 /// An operator's write failed, or its result is unknown.
 #[derive(Debug, thiserror::Error)]
-// RENAME OperatorWriteError
-pub enum ConfirmError {
+pub enum OperatorWriteError {
     /// The write was refused. Nothing was stored.
     #[error("{}", .0.sentence())]
     Refused(ReasonCode),
@@ -78,7 +75,7 @@ pub enum ConfirmError {
     Unknown(#[source] DatabaseMessage),
 }
 
-impl From<WriteError<ReasonCode>> for ConfirmError {
+impl From<WriteError<ReasonCode>> for OperatorWriteError {
     fn from(error: WriteError<ReasonCode>) -> Self {
         match error {
             WriteError::Refused(reason) => Self::Refused(reason),
@@ -106,7 +103,7 @@ impl Store {
         &self,
         confirmation: &OffConfirmation,
         stamp: &Stamp,
-    ) -> Result<ConfirmedOff, ConfirmError> {
+    ) -> Result<ConfirmedOff, OperatorWriteError> {
         let mut write = StoreConfirmation { confirmation, stamp, clock_offset: self.clock_offset() };
         Ok(self.transact(&mut write).await?)
     }
@@ -118,14 +115,13 @@ impl Store {
     /// # Errors
     /// Returns [`OperatorWriteError::Refused`] with `distrusted` while the latest stored check of the BMC
     /// contradicts the cluster. All other errors come from the database.
-    // RENAME trust_bmc
-    pub async fn trust(
+    pub async fn trust_bmc(
         &self,
         member: &MemberName,
         actor: &Authority,
         reason: &str,
         stamp: &Stamp,
-    ) -> Result<bool, ConfirmError> {
+    ) -> Result<bool, OperatorWriteError> {
         let block = PowerOffBlock::Distrusted;
         let mut write = ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
         Ok(self.transact(&mut write).await?)
@@ -142,7 +138,7 @@ impl Store {
         actor: &Authority,
         reason: &str,
         stamp: &Stamp,
-    ) -> Result<bool, ConfirmError> {
+    ) -> Result<bool, OperatorWriteError> {
         let block = PowerOffBlock::Booting;
         let mut write = ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
         Ok(self.transact(&mut write).await?)
@@ -152,8 +148,7 @@ impl Store {
     ///
     /// Records of power-offs may be missing. So the leader treats each member as recently powered off, until
     /// it is seen online or the waiting period between two power-offs has passed.
-    // RENAME record_history_gap
-    pub async fn note_history_gap(&self) -> Result<(), StoreError> {
+    pub async fn record_history_gap(&self) -> Result<(), StoreError> {
         let mut conn = self.pools().writer(None).await?;
         Ok(status_tables::set_history_gap(&mut conn, self.clock_offset()).await?)
     }
@@ -165,8 +160,7 @@ impl Store {
     ///
     /// * It ends the stored incarnation of every member, which invalidates all proofs.
     /// * It starts a new epoch without a holder, so that a running worker can no longer write.
-    // RENAME record_restore
-    pub async fn note_restored(&self) -> Result<u64, StoreError> {
+    pub async fn record_restore(&self) -> Result<u64, StoreError> {
         Ok(self.transact(&mut RecordRestore { clock_offset: self.clock_offset() }).await?)
     }
 }
@@ -242,7 +236,7 @@ impl RetryableWrite for StoreConfirmation<'_> {
         conn: &mut Conn,
         locked: LockedMember,
     ) -> Result<ConfirmedOff, Abort<ReasonCode>> {
-        let OffConfirmation { member: name, shown: incarnation, reason, although_it_reads_on, by: actor } =
+        let OffConfirmation { member: name, incarnation, reason, although_it_reads_on, actor } =
             self.confirmation;
         let stamp = self.stamp;
         let LockedMember { now, members } = locked;
@@ -371,7 +365,7 @@ impl RetryableWrite for ClearBlock<'_> {
         // Not even an operator can trust a BMC while its latest check contradicts the cluster.
         if *block == PowerOffBlock::Distrusted
             && let Some(last_check) = status_tables::checks(conn, now).await?.remove(*name)
-            && last_check.found == status_tables::finding_name(CheckFinding::Contradiction)
+            && last_check.finding == status_tables::finding_name(CheckFinding::Contradiction)
         {
             return Err(Abort::Refused(ReasonCode::Distrusted));
         }

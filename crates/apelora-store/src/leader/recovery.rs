@@ -73,7 +73,7 @@ async fn fetch(
 }
 
 fn parse_step(text: &str) -> Result<RestartStep, DbError> {
-    RestartStep::from_word(text)
+    RestartStep::from_name(text)
         .ok_or_else(|| DbError::corrupt(format!("{RECOVERY}: '{text}' is not a step")))
 }
 
@@ -101,7 +101,7 @@ impl LeaderWrite for StoreRecovery<'_> {
         let Self { row, identity } = self;
         let before = store(tx, row).await?;
         let at = tx.now().utc_seconds();
-        if row.step.is_end() && !before.is_some_and(RestartStep::is_end) {
+        if row.step.is_final() && !before.is_some_and(RestartStep::is_final) {
             let row = identity.row_for_action(ids.next(), at, RECOVERED, &row.member, end_details(row));
             audit::insert_rows(tx.conn(), vec![row]).await?;
         }
@@ -182,7 +182,7 @@ fn is_obsolete(before: DbTime) -> Cond {
         .and_where(Expr::col((proof::TABLE, "member")).eq(column("member")))
         .and_where(Expr::col((proof::TABLE, "incarnation")).gt(column("incarnation")))
         .take();
-    let final_steps = RestartStep::ALL.into_iter().filter(|step| step.is_end()).map(RestartStep::as_str);
+    let final_steps = RestartStep::ALL.into_iter().filter(|step| step.is_final()).map(RestartStep::as_str);
     Cond::all()
         .add(column("step").is_in(final_steps))
         .add(column("updated_at").lt(before.0))
@@ -242,7 +242,7 @@ fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
         autostart: value["autostart"].as_bool(),
         priority: value["priority"].as_i64().unwrap_or(0),
         was_running: value["was_running"].as_bool()?,
-        evacuate: Evacuate::from_word(value["evacuate"].as_str()),
+        evacuate: Evacuate::from_setting(value["evacuate"].as_str()),
         ephemeral: value["ephemeral"].as_bool()?,
         shared_storage: value["shared_storage"].as_bool()?,
         local_device: value["local_device"].as_bool()?,

@@ -37,8 +37,7 @@ pub struct StatusRow {
     /// The epoch of that holder.
     pub epoch: Epoch,
     /// The document, as passed to [`crate::LeaderHandle::publish`].
-    // RENAME document
-    pub text: String,
+    pub document: String,
 }
 
 /// The result of a write of the leader.
@@ -108,11 +107,9 @@ pub struct PastState {
     /// The state.
     pub state: MemberState,
     /// How long ago the member entered the state.
-    // RENAME started_ago
-    pub began: Duration,
+    pub started_ago: Duration,
     /// How long ago the member left the state. `None` for the current state.
-    // RENAME ended_ago
-    pub ended: Option<Duration>,
+    pub ended_ago: Option<Duration>,
 }
 
 /// Everything stored about a member, for the API.
@@ -168,8 +165,7 @@ pub enum VoidReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredCheck {
     /// `good`, `bad` or `contradiction`.
-    // RENAME finding
-    pub found: String,
+    pub finding: String,
     /// The reason code, if the check ended with `bad`.
     pub reason: Option<String>,
     /// The age of the result.
@@ -236,15 +232,13 @@ pub struct FenceRecord {
     /// The member that answered the first cluster query.
     pub responder: MemberName,
     /// The member that answered the second cluster query.
-    // RENAME second_responder
-    pub second: Option<MemberName>,
+    pub second_responder: Option<MemberName>,
     /// When the member last came online before this record was opened.
     pub last_online_at: Option<PrimitiveDateTime>,
     /// The previous power-off of the member or its hardware.
     pub last_power_off_at: Option<PrimitiveDateTime>,
     /// The leader that created the record.
-    // RENAME created_by
-    pub made_by: (Epoch, HolderId),
+    pub created_by: (Epoch, HolderId),
     /// The leader that last took the record over.
     pub adopted_by: Option<(Epoch, HolderId)>,
     /// When the intent was committed.

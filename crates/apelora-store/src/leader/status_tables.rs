@@ -53,7 +53,7 @@ pub(super) async fn status(conn: &mut Conn, clock_offset: i64) -> Result<Option<
     let holder = row.uuid()?;
     let epoch = Epoch(row.count()?);
     let age = now.since(DbTime(row.int()?));
-    Ok(Some(StatusRow { age, holder: HolderId(holder), epoch, text: row.text()? }))
+    Ok(Some(StatusRow { age, holder: HolderId(holder), epoch, document: row.text()? }))
 }
 
 /// Returns the string that represents a BMC check result in the database.
@@ -67,13 +67,13 @@ pub(super) const fn finding_name(finding: CheckFinding) -> &'static str {
 
 /// Stores the latest result of a BMC check.
 pub(super) async fn set_check(tx: &mut LeaderTx<'_>, check: &Check) -> Result<(), DbError> {
-    let reason = match check.found {
+    let reason = match check.finding {
         CheckFinding::Bad(reason) => Some(reason.as_str()),
         CheckFinding::Good | CheckFinding::Contradiction => None,
     };
     let cells = [
         ("member", check.member.as_str().into()),
-        ("found", finding_name(check.found).into()),
+        ("found", finding_name(check.finding).into()),
         ("reason_code", reason.map(str::to_owned).into()),
         ("at", tx.now().0.into()),
     ];
@@ -94,7 +94,7 @@ pub(super) async fn checks(
     rows.map(|mut row| {
         let member = MemberName::from(row.text()?.as_str());
         let (found, reason) = (row.text()?, row.opt_text());
-        Ok((member, StoredCheck { found, reason, age: now.since(DbTime(row.int()?)) }))
+        Ok((member, StoredCheck { finding: found, reason, age: now.since(DbTime(row.int()?)) }))
     })
     .collect()
 }

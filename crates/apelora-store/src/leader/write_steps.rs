@@ -55,8 +55,8 @@ pub(super) struct ProofBasis {
 impl ProofBasis {
     /// Creates the basis of a proof that has no fence record.
     pub(super) fn from_source(new: &NewProof) -> Self {
-        let (evidence, hardware_uuid) = audit_rows::source_json(&new.ground);
-        let (kind, incarnation) = (new.ground.kind(), new.incarnation);
+        let (evidence, hardware_uuid) = audit_rows::source_json(&new.source);
+        let (kind, incarnation) = (new.source.kind(), new.incarnation);
         Self { kind, incarnation, record: None, hardware_uuid, evidence }
     }
 
@@ -131,7 +131,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
-            model.held = member_node::is_power_locked(self.tx, model, types).await?;
+            model.power_locked = member_node::is_power_locked(self.tx, model, types).await?;
         }
         Ok(())
     }
@@ -154,7 +154,8 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// Stores new and changed members.
     async fn store_members(&mut self) -> Result<(), DbError> {
         // `held` and `proof` are not columns of the member's row.
-        let columns = |member: &StoredMember| StoredMember { held: false, proof: None, ..member.clone() };
+        let columns =
+            |member: &StoredMember| StoredMember { power_locked: false, proof: None, ..member.clone() };
         for (name, new) in &self.model.members {
             match self.members.get(name) {
                 None => member::insert(self.tx, name, new).await?,

@@ -114,7 +114,7 @@ pub(crate) async fn status(conn: &mut Conn) -> Result<SchemaStatus, DbError> {
     let usable = found == LATEST || (found == LATEST + 1 && additive);
     let backfill_due = usable && backfill_due(conn).await?;
     let adopted = ironic_database::revision(conn).await?.is_some();
-    Ok(SchemaStatus { found, wanted: LATEST, usable, adopted, backfill_due })
+    Ok(SchemaStatus { current: found, required: LATEST, usable, adopted, backfill_due })
 }
 
 async fn backfill_due(conn: &mut Conn) -> Result<bool, DbError> {
@@ -127,12 +127,12 @@ async fn backfill_due(conn: &mut Conn) -> Result<bool, DbError> {
 impl SchemaStatus {
     /// The status of a database that does not exist yet.
     pub(crate) const fn empty() -> Self {
-        Self { found: 0, wanted: LATEST, usable: false, adopted: false, backfill_due: false }
+        Self { current: 0, required: LATEST, usable: false, adopted: false, backfill_due: false }
     }
 
     /// Refuses an unusable schema. The error says how to fix it.
     pub(crate) fn check(&self, database: &str) -> Result<(), ConnectError> {
-        let Self { found, wanted, usable, adopted, .. } = self;
+        let Self { current: found, required: wanted, usable, adopted, .. } = self;
         if *usable {
             return Ok(());
         }

@@ -8,7 +8,7 @@ use time::PrimitiveDateTime;
 
 use super::{CHUNK_SIZE, RowReader};
 use crate::engine::{Conn, DbError, ErrorClass};
-use crate::{CellKind, EntryCount, EntryNode, EntryQuery, NodeRow, PlacedEntry};
+use crate::{CellKind, EntryCount, EntryNode, EntryQuery, EntryWithNode, NodeRow};
 
 const TABLE: &str = "node_maintenance";
 const NODES: &str = "nodes";
@@ -101,7 +101,7 @@ pub(crate) async fn find_node_by_fault(conn: &mut Conn, reference: &str) -> Resu
 }
 
 /// Reads a page of the entries of all nodes. Returns `None` if the marker names no active entry.
-pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<Vec<PlacedEntry>>, DbError> {
+pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<Vec<EntryWithNode>>, DbError> {
     let entry_column = |name: &'static str| Expr::col((TABLE, name));
     let node_column = |name: &'static str| Expr::col((NODES, name));
     let mut select = Query::select();
@@ -135,7 +135,7 @@ pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<V
             owner: row.opt_text(),
             lessee: row.opt_text(),
         };
-        Ok(PlacedEntry { node, entry: parse_entry(row)? })
+        Ok(EntryWithNode { node, entry: parse_entry(row)? })
     });
     entries.collect::<Result<_, _>>().map(Some)
 }
@@ -173,7 +173,7 @@ pub(crate) async fn apply(
     plan: &Plan,
     at: PrimitiveDateTime,
 ) -> Result<(), DbError> {
-    for uuids in plan.delete().chunks(CHUNK_SIZE) {
+    for uuids in plan.deletions().chunks(CHUNK_SIZE) {
         let count = uuids.len();
         let uuids = uuids.iter().map(ToString::to_string);
         let delete = Query::delete()
@@ -183,7 +183,7 @@ pub(crate) async fn apply(
             .take();
         check_row_count(conn.execute(&delete).await?, count)?;
     }
-    for amendment in plan.amend() {
+    for amendment in plan.amendments() {
         let update = Query::update()
             .table(TABLE)
             .value("reason", amendment.reason.clone())
@@ -194,7 +194,7 @@ pub(crate) async fn apply(
             .take();
         check_row_count(conn.execute(&update).await?, 1)?;
     }
-    if plan.entries().len() > plan.insert().len() {
+    if plan.entries().len() > plan.insertions().len() {
         // Reset the flag guard's mark on the entries that stay: this plan includes the reconciliation.
         let update = Query::update()
             .table(TABLE)
@@ -204,7 +204,7 @@ pub(crate) async fn apply(
             .take();
         conn.execute(&update).await?;
     }
-    for entries in plan.insert().chunks(CHUNK_SIZE) {
+    for entries in plan.insertions().chunks(CHUNK_SIZE) {
         let mut insert = Query::insert();
         insert.into_table(TABLE).columns(
             ["node_id"].into_iter().chain(COLUMNS.map(|(name, _)| name)).chain(["version", "created_at"]),

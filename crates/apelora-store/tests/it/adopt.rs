@@ -49,7 +49,7 @@ async fn an_adopted_database_is_given_back_as_it_was() {
         for round in 0..2 {
             let store = lab.store().await;
             assert_eq!((store.is_adopted(), store.ironic_url()), (true, None));
-            store.note_ironic("http://ironic:6385").await.unwrap();
+            store.set_ironic_url("http://ironic:6385").await.unwrap();
             store.backfill(10, &mut stamp, &mut |_| {}).await.unwrap();
             Store::install_guard(&lab.config).await.unwrap().unwrap();
             Store::install_guard(&lab.config).await.unwrap().unwrap();

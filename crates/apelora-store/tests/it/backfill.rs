@@ -64,7 +64,7 @@ async fn every_kind_of_disagreement_is_resolved_and_told() {
         }
 
         let found = Store::contradictions(&lab.config).await.unwrap();
-        let sample = |first: [&str; 2]| NodeSample { count: 2, first: first.map(str::to_owned).into() };
+        let sample = |first: [&str; 2]| NodeSample { count: 2, names: first.map(str::to_owned).into() };
         assert_eq!(found.entries_without_flag, sample(["flag down, boolean", "flag down, typed too"]));
         assert_eq!(found.flag_without_entries, sample(["flag up", "flag up with a fault"]));
         let report = backfill(&store, 3).await;
@@ -185,14 +185,14 @@ async fn two_backfills_and_other_changes_at_once_do_not_disturb_each_other() {
 async fn the_first_start_without_the_pin_wants_the_backfill_once_more() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
-        assert!(store.note_pin(false).await.unwrap(), "a new schema wants one");
-        assert!(store.note_pin(false).await.unwrap(), "as long as it was not done");
+        assert!(store.record_pin(false).await.unwrap(), "a new schema wants one");
+        assert!(store.record_pin(false).await.unwrap(), "as long as it was not done");
         backfill(&store, 10).await;
-        assert!(!store.note_pin(false).await.unwrap());
+        assert!(!store.record_pin(false).await.unwrap());
         for _ in 0..2 {
-            assert!(!store.note_pin(true).await.unwrap(), "under the pin the flag is what counts");
+            assert!(!store.record_pin(true).await.unwrap(), "under the pin the flag is what counts");
         }
-        assert!(store.note_pin(false).await.unwrap(), "lifted");
+        assert!(store.record_pin(false).await.unwrap(), "lifted");
         // A backfill that began before the pin was lifted does not count as the newly due backfill.
         let (mut first, other) = (true, store.clone());
         let mut next_stamp = stamp;
@@ -201,16 +201,16 @@ async fn the_first_start_without_the_pin_wants_the_backfill_once_more() {
                 let other = other.clone();
                 tokio::task::block_in_place(|| {
                     tokio::runtime::Handle::current().block_on(async {
-                        assert!(!other.note_pin(true).await.unwrap());
-                        assert!(other.note_pin(false).await.unwrap());
+                        assert!(!other.record_pin(true).await.unwrap());
+                        assert!(other.record_pin(false).await.unwrap());
                     });
                 });
             }
         };
         store.backfill(10, &mut next_stamp, &mut progress).await.unwrap();
-        assert!(store.note_pin(false).await.unwrap());
+        assert!(store.record_pin(false).await.unwrap());
         backfill(&store, 10).await;
-        assert!(!store.note_pin(false).await.unwrap());
+        assert!(!store.record_pin(false).await.unwrap());
         assert!(!Store::status(&lab.config).await.unwrap().backfill_due);
     })
     .await;

@@ -244,7 +244,7 @@ async fn taken_values_reservations_and_unstorable_values_are_named() {
         }
         lab.sql(&format!("UPDATE nodes SET reservation = 'someone' WHERE uuid = '{other}'")).await;
         let refused = operate(&store, &other, &set("x"), &system(), &stamp()).await;
-        assert!(matches!(refused, Err(ChangeError::Reserved { by }) if by == "someone"));
+        assert!(matches!(refused, Err(ChangeError::Reserved { host: by }) if by == "someone"));
         // Names are case-sensitive.
         make_node(&store, "N1").await;
         make_node(&store, "n1 ").await;

@@ -260,7 +260,7 @@ pub async fn operate(
 pub fn assert_invariants(node: &LockedNode) {
     let LockedNode { node, entries } = node;
     assert_eq!(node.maintenance, !entries.is_empty(), "{node:?} {entries:?}");
-    assert_eq!(node.maintenance_reason, apelora_maintenance::synthesise(entries), "{node:?}");
+    assert_eq!(node.maintenance_reason, apelora_maintenance::combined_reason(entries), "{node:?}");
     let mut sorted = entries.clone();
     sorted.sort_by_key(|e: &Entry| e.asserted_at);
     assert_eq!(&sorted, entries);

@@ -88,7 +88,7 @@ async fn each_change_by_another_service_is_found_and_repaired_once() {
             assert_eq!(node.entries.len(), left, "{name}");
         }
         assert_eq!(store.health().flags_raised, 2);
-        assert_eq!(store.holds_without_flag().await.unwrap(), 0);
+        assert_eq!(store.count_holds_without_flag().await.unwrap(), 0);
     })
     .await;
 }
@@ -107,7 +107,7 @@ async fn a_service_that_clears_the_flag_each_second_fills_no_table() {
         let mut fight = async |times: i64| {
             for _ in 0..times {
                 lab.sql("UPDATE nodes SET maintenance = FALSE, maintenance_reason = NULL").await;
-                assert_eq!(store.holds_without_flag().await.unwrap(), 1);
+                assert_eq!(store.count_holds_without_flag().await.unwrap(), 1);
                 at += Duration::SECOND;
                 let report = store.repair(&mut || stamp_at(at)).await.unwrap();
                 assert_eq!(report.flags_raised, 1, "the hold stays in force");

@@ -26,7 +26,7 @@ async fn history_keeps_the_newest_records_of_every_node_and_the_young_ones() {
         }
         let now = START + Duration::days(20);
         let clean = async |max_entries, min_days, batch| {
-            store.clean_history(&Retention { max_entries, min_days, batch }, now).await.unwrap()
+            store.prune_history(&Retention { max_entries, min_days, batch }, now).await.unwrap()
         };
         assert_eq!(clean(0, 0, 100).await, 0);
         assert_eq!(clean(5, 0, 0).await, 0);

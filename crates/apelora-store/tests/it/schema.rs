@@ -64,14 +64,14 @@ fn is_ours(table: &str) -> bool {
 async fn every_earlier_version_upgraded_equals_a_fresh_database() {
     on_every_engine(|lab| async move {
         let status = Store::upgrade(&lab.config).await.unwrap();
-        assert_eq!((status.found, status.usable, status.adopted), (status.wanted, true, false));
+        assert_eq!((status.current, status.usable, status.adopted), (status.required, true, false));
         assert!(status.backfill_due);
         let fresh = catalogue(&lab).await;
-        for earlier in 0..status.wanted {
+        for earlier in 0..status.required {
             let other = lab.sibling().await;
             if earlier > 0 {
                 let before = Store::upgrade_to(&other.config, Some(earlier)).await.unwrap();
-                assert_eq!((before.found, before.usable), (earlier, false));
+                assert_eq!((before.current, before.usable), (earlier, false));
                 if lab.engine != Engine::Sqlite {
                     assert_refused(&other.config, "Run: apelora db upgrade").await;
                 }
@@ -267,7 +267,7 @@ async fn contract_a_database_of_the_reference_is_adopted_untouched() {
         fresh.remove().await;
 
         let store = Store::connect(&lab.config).await.unwrap();
-        assert!(store.note_pin(false).await.unwrap());
+        assert!(store.record_pin(false).await.unwrap());
         let mut progress = Vec::new();
         let report =
             store.backfill(100, &mut stamp, &mut |p: BackfillProgress| progress.push((p.done, p.total))).await.unwrap();
@@ -339,7 +339,7 @@ async fn a_sqlite_file_is_its_owners_only_and_its_folder_must_be_there() {
     };
     let path = folder.path().join("a.db");
     let status = Store::status(&config(path.clone())).await.unwrap();
-    assert_eq!((status.found, status.usable, path.exists()), (0, false, false), "asking makes nothing");
+    assert_eq!((status.current, status.usable, path.exists()), (0, false, false), "asking makes nothing");
     let store = Store::connect(&config(path.clone())).await.unwrap();
     let uuid = make_node(&store, "n1").await;
     for file in ["a.db", "a.db-wal", "a.db-shm"] {

@@ -102,7 +102,7 @@ async fn the_longest_texts_fit_whole() {
         // Every column with a text of maximum length.
         let fields: NodePatch = NodeColumn::ALL
             .iter()
-            .filter_map(|column| match (column.width()?, column.kind()) {
+            .filter_map(|column| match (column.text_limit()?, column.kind()) {
                 (apelora_store::TextLimit::Chars(n), _) if n > 36 => {
                     Some((*column, "\u{1f600}".repeat(n).into()))
                 }

@@ -50,8 +50,7 @@ pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &s
 /// # Errors
 /// Fails if `change` fails, if the file cannot be written, or if another program modifies the file in the
 /// meantime.
-// RENAME update_file
-pub fn change_file<E: From<io::Error>>(
+pub fn update_file<E: From<io::Error>>(
     path: &Path,
     change: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,
 ) -> Result<(), E> {
@@ -172,14 +171,14 @@ mod tests {
         std::os::unix::fs::symlink(&path, &link).unwrap();
         // Simulate a process that was killed while writing.
         fs::write(folder.path().join(".map.json.new"), "half").unwrap();
-        change_file::<io::Error>(&link, |old| Ok([old, b" and new"].concat())).unwrap();
+        update_file::<io::Error>(&link, |old| Ok([old, b" and new"].concat())).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "old and new");
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
 
-        let editor = change_file(&path, |_| fs::write(&path, "edited").map(|()| b"newer".to_vec()));
+        let editor = update_file(&path, |_| fs::write(&path, "edited").map(|()| b"newer".to_vec()));
         assert!(editor.unwrap_err().to_string().contains("somebody changed it"));
-        let refused = change_file(&path, |_| Err(io::Error::other("refused")));
+        let refused = update_file(&path, |_| Err(io::Error::other("refused")));
         assert_eq!(refused.unwrap_err().to_string(), "refused");
         assert_eq!(fs::read_to_string(&path).unwrap(), "edited");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "nothing is left behind");
@@ -194,7 +193,7 @@ mod tests {
             for _ in 0..8 {
                 scope.spawn(|| {
                     for _ in 0..5 {
-                        change_file::<io::Error>(&path, |old| Ok([old, b"."].concat())).unwrap();
+                        update_file::<io::Error>(&path, |old| Ok([old, b"."].concat())).unwrap();
                     }
                 });
             }

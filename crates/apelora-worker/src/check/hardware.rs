@@ -45,7 +45,10 @@ impl ReportedHardware {
 
     async fn query_members(client: &Client, members: Vec<apelora_incus::Member>) -> Self {
         let reports = stream::iter(members).map(|member| async move {
-            let uuid = client.another().hardware_uuid(&member.name, Instant::now() + REQUEST_TIMEOUT).await;
+            let uuid = client
+                .with_own_connection()
+                .hardware_uuid(&member.name, Instant::now() + REQUEST_TIMEOUT)
+                .await;
             let uuid = uuid.ok().flatten().and_then(|uuid| uuid.parse().ok());
             (MemberName::from(member.name.as_str()), uuid.filter(|uuid: &SystemUuid| !uuid.is_placeholder()))
         });

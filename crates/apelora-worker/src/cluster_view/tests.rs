@@ -68,7 +68,7 @@ fn lists_that_contradict_themselves_are_no_view() {
     let list = vec![member(&longest, "Online", &[], "")];
     assert!(from_incus(now, &answer(&longest, list)).is_ok());
     let twice = vec![member("s1", "Online", &[], ""), member("s1", "Offline", &[], "")];
-    assert_eq!(from_incus(now, &answer("s1", twice)), Err(ViewError::Twice("s1".into())));
+    assert_eq!(from_incus(now, &answer("s1", twice)), Err(ViewError::Duplicate("s1".into())));
     let nameless = vec![member("", "Online", &[], "")];
     assert!(matches!(from_incus(now, &answer("s1", nameless)), Err(ViewError::Unreadable(_))));
     let two = vec![
@@ -87,7 +87,7 @@ fn the_second_view_is_another_members_and_agreement_plays_no_part() {
     assert!(has_two_live_responders(&answers));
     let (first, second) = choose_two_views(&answers, || unreachable!());
     assert_eq!(first.unwrap().responder().as_str(), "s2");
-    assert!(matches!(second, SecondView::Seen(v) if v.responder().as_str() == "s3"));
+    assert!(matches!(second, SecondView::Available(v) if v.responder().as_str() == "s3"));
     let (first, second) = choose_two_views(&answers[..1], || unreachable!());
     assert!(first.is_ok());
     assert_eq!(second, SecondView::Missing);

@@ -10,7 +10,7 @@ use apelora_fencing::name::ClusterId;
 use apelora_fencing::view::{ClusterView, ViewError};
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{ClientIdentity, Dial, Endpoint, Network, Trust};
-use apelora_incus::{Client, Refusal, View};
+use apelora_incus::{Client, RefusalKind, View};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
@@ -142,7 +142,7 @@ impl IncusCluster {
     ) -> Self {
         let ClusterAccess { endpoints, trust, identity } = access;
         let known = |endpoint| {
-            let client = Client::through(Arc::clone(&dial), endpoint, trust.clone(), identity.clone());
+            let client = Client::with_dialer(Arc::clone(&dial), endpoint, trust.clone(), identity.clone());
             KnownEndpoint { client: Arc::new(client), discovered: false, healthy: true, answered_at: None }
         };
         let endpoints = endpoints.into_iter().map(known).collect();
@@ -158,7 +158,7 @@ impl IncusCluster {
     }
 
     fn new_client(&self, endpoint: Endpoint) -> Client {
-        Client::through(Arc::clone(&self.dial), endpoint, self.trust.clone(), self.identity.clone())
+        Client::with_dialer(Arc::clone(&self.dial), endpoint, self.trust.clone(), self.identity.clone())
     }
 
     async fn read_members(&self, clock: &Arc<dyn Clock>) -> ClusterReading {
@@ -292,11 +292,11 @@ impl ClusterSource for IncusCluster {
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>> {
         async move {
             let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
-            let instances = client.instances_in_full(deadline).await.map_err(|err| err.to_string())?;
+            let instances = client.instances_with_backups(deadline).await.map_err(|err| err.to_string())?;
             let pools = match client.pools(deadline).await {
                 Ok(pools) => Some(pools),
                 // A restricted certificate is not allowed to read pools, so fall back to the configured list.
-                Err(err) if err.refusal() == Some(Refusal::Restricted) => None,
+                Err(err) if err.refusal() == Some(RefusalKind::Restricted) => None,
                 // After any other failure it is unknown which pools are shared.
                 Err(err) => return Err(err.to_string()),
             };
@@ -327,7 +327,7 @@ impl ClusterSource for IncusCluster {
         let table = lock(&self.table);
         let healthy = table.endpoints.iter().rev().filter(|known| known.healthy);
         let latest = healthy.max_by_key(|known| known.answered_at).or_else(|| table.endpoints.first())?;
-        Some(latest.client.another())
+        Some(latest.client.with_own_connection())
     }
 }
 

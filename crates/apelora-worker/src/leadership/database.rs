@@ -114,7 +114,7 @@ impl DatabaseReader for StoreDatabase {
 
     fn power_locks<'a>(&'a self, stored: &'a Persisted) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>> {
         async move {
-            if !stored.members.values().any(|row| row.held) {
+            if !stored.members.values().any(|row| row.power_locked) {
                 return BTreeMap::new();
             }
             let nodes = self.store.member_nodes().await.unwrap_or_default().into_iter();
@@ -153,7 +153,7 @@ impl DatabaseReader for StoreDatabase {
 fn power_lock(entry: &Entry) -> PowerLock {
     let since = entry.asserted_at.assume_utc().unix_timestamp();
     PowerLock {
-        by: entry.asserted_by.clone(),
+        set_by: entry.asserted_by.clone(),
         reason: entry.reason.clone(),
         since: Duration::from_secs(u64::try_from(since).unwrap_or_default()),
     }
@@ -190,11 +190,11 @@ impl LeaderLease for LeaderHandle {
     }
 
     fn save_inventory<'a>(&'a self, member: &'a MemberName, instances: &'a [Instance]) -> WriteFuture<'a> {
-        self.note_inventory(member, instances).boxed()
+        self.store_inventory(member, instances).boxed()
     }
 
     fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a> {
-        self.note_recovery(row).boxed()
+        self.store_recovery(row).boxed()
     }
 
     fn resign(&self) -> BoxFuture<'_, ()> {

@@ -23,7 +23,7 @@ impl LeaderLoop {
                 if let Some(older) = self.pass_task.take() {
                     older.abort();
                 }
-                let probe_members = self.supervisor.asks_members();
+                let probe_members = self.supervisor.should_probe_members();
                 let reading =
                     read_pass(Arc::clone(&self.context), ticket, probe_members, self.sender.clone());
                 self.pass_task = Some(self.tasks.spawn(reading));

@@ -124,7 +124,7 @@ impl Follower {
         if let Some(cluster) = &reading.cluster {
             let reports = self.context.cluster.member_reports(&self.context.clock, view, false).await;
             let stored = self.context.database.persisted().await;
-            let is_foreign = stored.is_ok_and(|stored| stored.is_of_another_cluster(cluster, &reports));
+            let is_foreign = stored.is_ok_and(|stored| stored.belongs_to_other_cluster(cluster, &reports));
             if is_foreign && !self.is_foreign_database {
                 warn!("the database belongs to another cluster; this worker will not lead");
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::record::Persisted;
-use apelora_fencing::supervisor::{Leadership, Settings};
+use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Event, HolderId, MemberName, Supervisor, Ticket};
 use tokio::sync::{Notify, mpsc, watch};
@@ -95,7 +95,7 @@ impl LeaderLoop {
         let now = context.clock.boot();
         let (deadline, epoch) = (lease.deadline(), lease.epoch());
         let config = &context.config;
-        let settings = Settings {
+        let settings = SupervisorSettings {
             own_host: own_host.clone(),
             single_view: config.incus.single_view,
             verified_only: config.verified_only,
@@ -216,7 +216,7 @@ impl LeaderLoop {
 
     /// Passes an event to the state machine and carries out the effects.
     fn handle_event(&mut self, event: Event) {
-        for effect in self.supervisor.on(self.context.clock.boot(), event) {
+        for effect in self.supervisor.handle_event(self.context.clock.boot(), event) {
             self.execute(effect);
         }
     }

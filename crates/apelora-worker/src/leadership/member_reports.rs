@@ -68,7 +68,7 @@ impl IncusCluster {
         let mut requests = JoinSet::new();
         if let Some(client) = self.client() {
             for member in self.members_to_refresh(&alive, now) {
-                requests.spawn(read_report(client.another(), Arc::clone(clock), member));
+                requests.spawn(read_report(client.with_own_connection(), Arc::clone(clock), member));
             }
         }
         for listed in view.members().iter().filter(|_| probe_all) {
@@ -89,7 +89,7 @@ impl IncusCluster {
         for (member, cached) in &*lock(&self.reports) {
             let report = reports.entry(member.clone()).or_default();
             report.hardware = cached.hardware;
-            report.up_for = cached.up_since.map(|since| now.since(since));
+            report.uptime = cached.up_since.map(|since| now.since(since));
         }
         reports
     }
@@ -114,7 +114,7 @@ async fn read_report(client: Client, clock: Arc<dyn Clock>, member: MemberName) 
     let is_complete = uuid.is_ok() && uptime.is_some();
     let hardware = uuid.map_or(OwnUuid::Unread, |uuid| {
         let uuid = uuid.and_then(|uuid| uuid.parse().ok()).filter(|uuid: &SystemUuid| !uuid.is_placeholder());
-        uuid.map_or(OwnUuid::Missing, OwnUuid::Is)
+        uuid.map_or(OwnUuid::Missing, OwnUuid::Known)
     });
     let up_since = uptime.map(|secs| read_at.earlier(Duration::from_secs(secs)));
     ReportPart::Report(member, CachedReport { read_at, is_complete, hardware, up_since })

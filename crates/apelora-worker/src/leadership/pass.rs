@@ -56,7 +56,7 @@ pub(super) async fn read_pass(
         }
     };
     let deadline = Instant::now() + LEASES_TIMEOUT;
-    let leases = context.storage_leases.read_with_problems(&*context.clock, deadline).await.readings;
+    let leases = context.storage_leases.read(&*context.clock, deadline).await.readings;
     let (stored, database_problem) = match timeout(DATABASE_TIMEOUT, context.database.persisted()).await {
         Ok(Ok(stored)) => (Some(stored), None),
         Ok(Err(problem)) => (None, Some(problem)),

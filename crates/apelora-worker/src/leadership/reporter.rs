@@ -132,7 +132,7 @@ impl Reporter {
     /// involving the worker.
     fn report_confirmations(&mut self, context: &WorkerContext, stored: &Persisted) {
         for (member, row) in &stored.members {
-            let by_person = row.standing_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
+            let by_person = row.valid_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
             if by_person
                 && self.confirmed_off.insert(member.clone(), row.incarnation) != Some(row.incarnation)
             {
@@ -292,7 +292,7 @@ impl Reporter {
         }
         match (row.record, write) {
             (Some(_), _) => Some(ProofKind::PowerOff),
-            (None, Some(Write::Proof(new))) if new.member == row.member => Some(new.ground.kind()),
+            (None, Some(Write::Proof(new))) if new.member == row.member => Some(new.source.kind()),
             (None, _) => self.in_doubt_proofs.remove(&row.member),
         }
     }
@@ -390,7 +390,7 @@ fn report_refusal(context: &WorkerContext, supervisor: &Supervisor, refusal: &Au
 /// Returns the member that a write proves off, and the kind of the proof.
 fn proof_of(write: &Write, supervisor: &Supervisor) -> Option<(MemberName, ProofKind)> {
     match write {
-        Write::Proof(NewProof { member, ground, .. }) => Some((member.clone(), ground.kind())),
+        Write::Proof(NewProof { member, source: ground, .. }) => Some((member.clone(), ground.kind())),
         Write::Final(end) if end.proof.is_some() => {
             supervisor.in_progress().map(|(member, _)| (member.clone(), ProofKind::PowerOff))
         }

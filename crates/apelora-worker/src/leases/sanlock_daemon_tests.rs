@@ -91,9 +91,8 @@ fn config(watchdog: bool) -> LeaseConfig {
 
 impl LeaseObserver {
     async fn poll(&mut self) -> LeaseReadings {
-        let leases =
-            self.source.read_with_problems(&self.clock, Instant::now() + Duration::from_secs(3)).await;
-        self.watch.see(leases.readings.clone());
+        let leases = self.source.read(&self.clock, Instant::now() + Duration::from_secs(3)).await;
+        self.watch.observe(leases.readings.clone());
         leases
     }
 
@@ -105,7 +104,7 @@ impl LeaseObserver {
             assert!(start.elapsed() < WAIT_TIMEOUT, "not everybody is alive: {:?}", self.watch);
             self.poll().await;
             for name in config.members.keys() {
-                let alive = self.watch.alive(&config, name);
+                let alive = self.watch.live_leases(&config, name);
                 if !alive.is_empty() {
                     self.stored.insert(name.clone(), alive);
                 }
@@ -118,7 +117,7 @@ impl LeaseObserver {
     /// with watchdogs.
     fn dead(&self, watchdog: bool) -> Vec<String> {
         let config = config(watchdog);
-        let dead = |name: &&MemberName| self.watch.dead(&config, name, &self.stored[*name]).is_some();
+        let dead = |name: &&MemberName| self.watch.dead_proof(&config, name, &self.stored[*name]).is_some();
         config.members.keys().filter(dead).map(ToString::to_string).collect()
     }
 
@@ -157,14 +156,15 @@ async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_retu
     let took = start.elapsed().as_secs();
     assert_eq!(states, [HostState::Live, HostState::Fail, HostState::Dead]);
     assert_eq!(observer.dead(true), ["s2"]);
-    let proof = observer.watch.dead(&config(true), &"s2".into(), &observer.stored[&"s2".into()]).unwrap();
+    let proof =
+        observer.watch.dead_proof(&config(true), &"s2".into(), &observer.stored[&"s2".into()]).unwrap();
     let [evidence] = proof.evidence() else { panic!("{proof:?}") };
     assert!(evidence.unchanged_s > DEAD_AFTER, "{evidence:?}");
     assert_eq!(vec![evidence.lease.clone()], observer.stored[&"s2".into()]);
     println!("proven {took} s after the kill: {evidence:?}");
 
     let verdict = |watchdog| {
-        let rows = observer.watch.rows(&config(watchdog), Some(&observer.stored), &BTreeMap::new());
+        let rows = observer.watch.report_rows(&config(watchdog), Some(&observer.stored), &BTreeMap::new());
         let row = rows.into_iter().find(|r| r.host_id == Some(2)).unwrap();
         (row.proves, row.reasons.iter().map(|r| r.code).collect::<Vec<_>>())
     };

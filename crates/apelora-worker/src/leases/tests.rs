@@ -39,15 +39,15 @@ async fn contract_sanlock_recordings() {
             let at = format!("{recording} {case}");
             let (run, host) = case.split_once("/host ").unwrap();
             let host: u64 = host.parse().unwrap();
-            let answers = recorded::Answers::of(&commands, run);
+            let answers = recorded::Answers::from_run(&commands, run);
             let peer = Peer::start(move |command, _| Act::Say(answers.get(command)));
-            let leases = LeaseSource::Sanlock(peer.socket()).read_with_problems(&FixedClock(7), soon()).await;
+            let leases = LeaseSource::Sanlock(peer.socket()).read(&FixedClock(7), soon()).await;
             let [reading] = &leases.readings[..] else {
                 assert_eq!(expect["why"], json!(["unreadable"]), "{at}: {:?}", leases.problems);
                 continue;
             };
             assert_eq!(reading.read_at, BootTime::new(Duration::from_secs(7)));
-            let doubts = reading.doubts(host);
+            let doubts = reading.distrust_reasons(host);
             let reasons: Vec<_> = doubts.iter().map(|d| d.as_str()).collect();
             let expected_reasons = expect["why"].as_array().unwrap().iter();
             let expected_reasons: Vec<_> =
@@ -58,7 +58,7 @@ async fn contract_sanlock_recordings() {
             assert_eq!(json!(row.and_then(|r| r.state)), expect["state"], "{at}");
             let unchanged = row.is_some_and(|r| r.state.is_some() && r.unchanged_over_dead_time());
             assert_eq!(unchanged, expect["unchanged_over_dead_time"].as_bool().unwrap(), "{at}");
-            let says_dead = doubts.is_empty() && row.is_some_and(HostRow::says_dead);
+            let says_dead = doubts.is_empty() && row.is_some_and(HostRow::is_dead);
             assert_eq!(says_dead, expect["dead_in_this_reading"].as_bool().unwrap(), "{at}");
             dead += usize::from(says_dead);
         }
@@ -69,23 +69,22 @@ async fn contract_sanlock_recordings() {
 
 #[tokio::test]
 async fn without_a_source_or_a_daemon_there_is_no_reading() {
-    assert_eq!(LeaseSource::None.read_with_problems(&FixedClock(0), soon()).await, LeaseReadings::default());
+    assert_eq!(LeaseSource::None.read(&FixedClock(0), soon()).await, LeaseReadings::default());
     let folder = tempfile::tempdir().unwrap();
     let source = LeaseSource::Sanlock(folder.path().join("sanlock.sock"));
-    assert!(source.read_with_problems(&FixedClock(0), soon()).await.readings.is_empty());
-    let leases = source.read_with_problems(&FixedClock(0), soon()).await;
+    assert!(source.read(&FixedClock(0), soon()).await.readings.is_empty());
+    let leases = source.read(&FixedClock(0), soon()).await;
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: BTreeMap::new() };
-    let problems = leases.problems_of(&config);
+    let problems = leases.problems_by_lockspace(&config);
     assert!(problems["vg"].contains("systemctl start sanlock"), "{problems:?}");
 }
 
 #[tokio::test]
 async fn another_start_of_a_daemon_is_another_daemon() {
     let commands = recorded::file("sanlock-io1.commands.json");
-    let answers = recorded::Answers::of(&commands, "dead");
+    let answers = recorded::Answers::from_run(&commands, "dead");
     let peer = Peer::start(move |command, _| Act::Say(answers.get(command)));
-    let [reading] =
-        &LeaseSource::Sanlock(peer.socket()).read_with_problems(&FixedClock(0), soon()).await.readings[..]
+    let [reading] = &LeaseSource::Sanlock(peer.socket()).read(&FixedClock(0), soon()).await.readings[..]
     else {
         panic!()
     };

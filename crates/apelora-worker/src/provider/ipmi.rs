@@ -216,7 +216,7 @@ fn bmc_error(err: &IpmiError, redactor: &Redactor) -> BmcError {
         | IpmiError::NoEntropy
         | IpmiError::Silent { .. }
         | IpmiError::NoFreeSession
-        | IpmiError::SessionSpent => (BmcUnreachable, true),
+        | IpmiError::SessionExhausted => (BmcUnreachable, true),
         IpmiError::Deadline { .. } => (Deadline, true),
         IpmiError::SuiteRefused { .. } | IpmiError::OnlySuite3 | IpmiError::OtherSuite { .. } => {
             (CipherSuite, false)
@@ -249,7 +249,7 @@ fn send_answer(report: SendReport) -> SendAnswer {
         SendReport::NotSent(NotSent::NoFreshReading | NotSent::TooLate) => {
             SendAnswer::NotSent(ReasonCode::PermitExpired)
         }
-        SendReport::NotSent(NotSent::NoEntropy | NotSent::SessionSpent | NotSent::Socket(_)) => {
+        SendReport::NotSent(NotSent::NoEntropy | NotSent::SessionExhausted | NotSent::Socket(_)) => {
             SendAnswer::NotSent(ReasonCode::BmcUnreachable)
         }
         SendReport::MaybeSent(_) => SendAnswer::Unanswered,
@@ -318,7 +318,7 @@ mod tests {
                 NotSent::NoFreshReading,
                 NotSent::TooLate,
                 NotSent::NoEntropy,
-                NotSent::SessionSpent,
+                NotSent::SessionExhausted,
                 NotSent::Socket(kind),
             ]
             .map(SendReport::NotSent),
@@ -349,7 +349,7 @@ mod tests {
             IpmiError::BmcKey { configured: true },
             IpmiError::OperatorRefused(Completion(0x81)),
             IpmiError::NoFreeSession,
-            IpmiError::SessionSpent,
+            IpmiError::SessionExhausted,
             IpmiError::OnlySuite3,
             IpmiError::ConflictingAnswers,
         ];

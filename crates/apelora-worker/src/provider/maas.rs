@@ -53,7 +53,7 @@ impl MaasSession {
         }
         let client =
             Conversation::open(&maas, &key, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
-        let certificate = client.certificate().map(CertificateSummary::of);
+        let certificate = client.certificate().map(CertificateSummary::from_der);
         let mut session = Self {
             client,
             read_on_at: None,

@@ -38,7 +38,7 @@ use self::send_gate::SendGate;
 use crate::secret::SecretSource;
 pub(crate) use error::transient_error;
 pub(crate) use maas::explain as explain_maas;
-pub use redfish::shown_certificate;
+pub use redfish::fetch_certificate;
 pub(crate) use session_details::SessionDetails;
 pub use settings::ProviderSettings;
 

@@ -26,7 +26,7 @@ use crate::secret::SecretSource;
 /// An open Redfish session.
 pub(super) struct RedfishSession {
     client: Conversation,
-    latest: Option<apelora_redfish::Reported>,
+    latest: Option<apelora_redfish::SystemReading>,
     redactor: Redactor,
     certificate: Option<CertificateSummary>,
 }
@@ -41,7 +41,7 @@ impl RedfishSession {
         let redactor = Redactor::default().with_secret(&password).with_basic_auth(&bmc.user, &password);
         let client =
             Conversation::open(&bmc, &password, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
-        let certificate = client.certificate().map(CertificateSummary::of);
+        let certificate = client.certificate().map(CertificateSummary::from_der);
         Ok(Self { client, latest: None, redactor, certificate })
     }
 
@@ -50,7 +50,7 @@ impl RedfishSession {
         let reading = self.client.read(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
         let reported = Reported {
             identity: identity(&reading.uuid, &self.redactor),
-            power: PowerState::from_redfish(reading.power.word()),
+            power: PowerState::from_redfish(reading.power.as_str()),
             detail: self.redactor.text(format_args!(
                 "{}, PowerState {}, certificate sha256 {}",
                 reading.system,
@@ -76,7 +76,7 @@ impl RedfishSession {
     }
 
     pub(super) fn details(&self) -> SessionDetails {
-        let reset = self.latest.as_ref().map(apelora_redfish::Reported::reset_offered);
+        let reset = self.latest.as_ref().map(apelora_redfish::SystemReading::reset_offered);
         let obstacle = reset.and_then(Result::err).map(|err| {
             let reason = match err {
                 NoReset::Foreign => ReasonCode::TargetForeign,
@@ -110,13 +110,12 @@ impl fmt::Debug for RedfishSession {
 /// # Errors
 /// Fails if the BMC cannot be reached or its certificate can never be trusted. The message says how to fix
 /// the problem.
-// RENAME fetch_certificate
-pub async fn shown_certificate(entry: &MapEntry, timeout: Duration) -> Result<CertificateSummary, String> {
+pub async fn fetch_certificate(entry: &MapEntry, timeout: Duration) -> Result<CertificateSummary, String> {
     let Access::Redfish { address, .. } = &entry.access else {
         return Err("only a Redfish BMC has a certificate".to_owned());
     };
     let endpoint = Endpoint::https(&address.to_string()).map_err(|err| err.to_string())?;
-    apelora_redfish::shown_certificate(&endpoint, Instant::now() + timeout)
+    apelora_redfish::fetch_certificate(&endpoint, Instant::now() + timeout)
         .await
         .map_err(|err| err.to_string())
 }
@@ -138,13 +137,13 @@ fn client_target(
         (Some(path), _) => {
             SystemChoice::Path(SystemPath::parse(path).map_err(|err| invalid_key("system", &err))?)
         }
-        (None, Some(uuid)) => SystemChoice::Carrying(Uuid::from_bytes(uuid.encoded(ByteOrder::Rfc4122))),
+        (None, Some(uuid)) => SystemChoice::ByUuid(Uuid::from_bytes(uuid.encoded(ByteOrder::Rfc4122))),
         (None, None) => return Err(invalid_key("uuid", &"is missing")),
     };
     let password = secrets.reveal(secret).map_err(invalid_secret)?;
     let trust = match ca_file {
         _ if !certificate_sha256.is_empty() => Trust::PinnedLeaf(certificate_sha256.clone()),
-        Some(path) => Trust::OnlyFile(path.into()),
+        Some(path) => Trust::CaFile(path.into()),
         None => Trust::SystemRoots,
     };
     Ok((apelora_redfish::Target { endpoint, trust, user: user.clone(), system }, password))
@@ -198,12 +197,12 @@ mod tests {
             RedfishError::Status { status: 503, path: String::new(), message: None },
             RedfishError::Redirect { status: 302, path: String::new() },
             RedfishError::BadJson { path: String::new(), line: 0, column: 0 },
-            RedfishError::SystemPath { asked: path() },
+            RedfishError::SystemPath { requested: path() },
             RedfishError::NoSystem,
             RedfishError::TooManySystems(17),
             RedfishError::ForeignMember,
-            RedfishError::NoneCarries { wanted: Uuid::nil(), seen: Vec::new() },
-            RedfishError::NoneCarries { wanted: Uuid::nil(), seen: vec![(path(), Some(String::new()))] },
+            RedfishError::UuidNotFound { expected: Uuid::nil(), found: Vec::new() },
+            RedfishError::UuidNotFound { expected: Uuid::nil(), found: vec![(path(), Some(String::new()))] },
             RedfishError::Ambiguous(Uuid::nil()),
             RedfishError::User,
         ];

@@ -94,7 +94,7 @@ impl RecoveryContext {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;
             let has_returned = lock(&self.latest).incarnations.get(&member) != Some(&incarnation);
-            if permission == Permission::Over && !has_returned {
+            if permission == Permission::Revoked && !has_returned {
                 return Some(member);
             }
         }
@@ -241,7 +241,7 @@ impl RestartRows {
         let rows = lock(&self.0);
         let same = rows.values().filter(|row| key.is_same_instance(row));
         let mut elsewhere = same.filter(|row| row.member != key.fenced.0);
-        elsewhere.any(|row| !row.step.is_end() || row.step == RestartStep::ProofLost)
+        elsewhere.any(|row| !row.step.is_final() || row.step == RestartStep::ProofLost)
     }
 
     /// Returns the members that the instance came from, by following its incomplete restarts backwards.
@@ -267,7 +267,7 @@ impl RestartRows {
 
     /// Returns the rows of restarts that have not ended.
     pub(super) fn unfinished(&self) -> Vec<RecoveryRow> {
-        lock(&self.0).values().filter(|row| !row.step.is_end()).cloned().collect()
+        lock(&self.0).values().filter(|row| !row.step.is_final()).cloned().collect()
     }
 }
 
@@ -323,7 +323,7 @@ impl PassSnapshot {
             snapshot.incarnations.insert(member.clone(), row.incarnation);
             let Some(proof) = &row.proof else { continue };
             let proven_at = at.earlier(proof.age);
-            if row.is_fenced() {
+            if row.is_proven_off() {
                 let valid = ValidProof {
                     incarnation: row.incarnation,
                     kind: proof.kind,

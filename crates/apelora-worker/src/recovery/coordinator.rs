@@ -270,7 +270,7 @@ impl Coordinator {
     /// Returns the fenced member's instances that are still waiting for a target member.
     fn instances_without_target(&self, fenced: &MemberIncarnation) -> Vec<Instance> {
         let rows = self.context.rows.for_member(fenced).into_iter();
-        let rows = rows.filter(|row| !row.step.is_end() && !self.has_task(row));
+        let rows = rows.filter(|row| !row.step.is_final() && !self.has_task(row));
         rows.filter_map(|row| self.planner.instance_at(&(row.project, row.instance), &fenced.0)).collect()
     }
 
@@ -284,7 +284,7 @@ impl Coordinator {
         let is_on_member = |listed: &ListedInstance| matches!(&listed.location, InstanceLocation::At { member, .. } if *member == fenced.0);
         for row in self.context.rows.for_member(fenced) {
             let name = (row.project.clone(), row.instance.clone());
-            let has_no_task = !row.step.is_end() && row.target.is_none() && !self.has_task(&row);
+            let has_no_task = !row.step.is_final() && row.target.is_none() && !self.has_task(&row);
             // Somebody moved or deleted the instance while it had no target. Start a task, which will notice
             // this and end the restart.
             if has_no_task && list.get(&name).is_none_or(|listed| !is_on_member(listed)) {
@@ -462,7 +462,7 @@ impl Coordinator {
         let is_complete = |fenced: &MemberIncarnation| {
             let is_running = self.running.keys().any(|key| key.fenced == *fenced);
             let rows = self.context.rows.for_member(fenced);
-            self.listed_at.contains_key(fenced) && !is_running && rows.iter().all(|row| row.step.is_end())
+            self.listed_at.contains_key(fenced) && !is_running && rows.iter().all(|row| row.step.is_final())
         };
         let complete: Vec<_> =
             self.pending_summaries.iter().filter(|fenced| is_complete(fenced)).cloned().collect();

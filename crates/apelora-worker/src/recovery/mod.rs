@@ -85,10 +85,10 @@ pub(crate) fn permission(
     incarnation: Incarnation,
 ) -> Permission {
     let row = stored.members.get(member);
-    let is_proven = row.is_some_and(|row| row.incarnation == incarnation && row.is_fenced());
+    let is_proven = row.is_some_and(|row| row.incarnation == incarnation && row.is_proven_off());
     match (allowed && is_proven, row) {
         (true, _) => Permission::Granted,
-        (false, Some(_)) if !is_proven => Permission::Over,
+        (false, Some(_)) if !is_proven => Permission::Revoked,
         // No database rows were read yet, or the supervisor forbids restarts for now.
         (false, _) => Permission::NotNow,
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use apelora_fencing::record::ProofKind;
 use apelora_fencing::recovery::{ActionResult, InstanceLocation};
 use apelora_fencing::{BootTime, Clock, Incarnation, MemberName};
-use apelora_incus::{Client, InstanceConfig, Refusal};
+use apelora_incus::{Client, InstanceConfig, RefusalKind};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -110,7 +110,7 @@ impl InstanceLocator {
             Err(problem) => ActionResult::Unreadable(problem),
             Ok(list) => match list.get(&(project.to_owned(), name.to_owned())) {
                 Some(listed) => ActionResult::Located(listed.location.clone()),
-                None if err.refusal() == Some(Refusal::NotFound) => {
+                None if err.refusal() == Some(RefusalKind::NotFound) => {
                     ActionResult::Located(InstanceLocation::Gone)
                 }
                 None => ActionResult::Unreadable(err.to_string()),

@@ -93,11 +93,11 @@ impl RestartTask {
             match pause {
                 Pause::Wait(duration) => {
                     self.sleep(duration).await;
-                    self.restart.heard(ActionResult::Waited);
+                    self.restart.on_result(ActionResult::Waited);
                 }
                 Pause::NotNow(duration) => {
                     self.wait_for_permission(duration).await;
-                    self.restart.heard(ActionResult::Waited);
+                    self.restart.on_result(ActionResult::Waited);
                 }
                 Pause::Retry => self.sleep(RETRY_DELAY).await,
                 Pause::Ended => return,
@@ -115,7 +115,7 @@ impl RestartTask {
                 self.restart.retarget(target);
             }
             if self.context.is_superseded(self.restart.row()) {
-                self.restart.followed();
+                self.restart.on_target_failed();
             }
             self.ready.mark_unchanged();
             let permission = self.context.leader_loop.may_recover(&member, incarnation).await;
@@ -181,8 +181,8 @@ impl RestartTask {
                 ActionResult::Accepted | ActionResult::Saved => self.clear_unreadable(),
                 _ => {}
             }
-            self.restart.heard(result);
-            if self.restart.seen_at_home() {
+            self.restart.on_result(result);
+            if self.restart.was_seen_on_old_server() {
                 let now = self.context.worker.clock.boot();
                 self.context.liveness.record_alive(&member, incarnation, now).await;
                 if let Some(proof) =
@@ -334,11 +334,11 @@ impl RestartTask {
             (RestartStep::Done, _) => worker.metrics.record_restart(RestartOutcome::Moved),
             (RestartStep::GaveUp | RestartStep::ProofLost, _) => {
                 worker.metrics.record_restart(RestartOutcome::GaveUp);
-                if self.restart.is_doubtful() {
+                if self.restart.may_run_twice() {
                     worker.metrics.record_may_run_twice();
                 }
                 let (member, reason) = (row.member.clone(), row.detail.clone());
-                let may_run_twice = self.restart.is_doubtful();
+                let may_run_twice = self.restart.may_run_twice();
                 worker.notices.send(Notice::GaveUp { project, instance, member, reason, may_run_twice });
             }
             _ => {}

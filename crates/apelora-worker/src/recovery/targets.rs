@@ -194,7 +194,7 @@ async fn read_free_memory(client: &Client, members: Vec<MemberName>) -> BTreeMap
     let queue = Arc::new(Mutex::new(members.into_iter()));
     let mut requests = JoinSet::new();
     for _ in 0..tasks {
-        let (client, queue) = (client.another(), Arc::clone(&queue));
+        let (client, queue) = (client.with_own_connection(), Arc::clone(&queue));
         requests.spawn(async move {
             let next = || lock(&queue).next();
             let mut found = Vec::new();

@@ -18,7 +18,7 @@ use super::simulated_bmcs::{
     BmcFactory, OTHER_UUID, PASSWORD, Redfish, SECRET, USER, UUID, account, ipmi, map_of, providers,
     providers_with, serve_ipmi, target, with_key, without_key,
 };
-use crate::check::{CONCURRENT_CHECKS, CheckRow, check, check_one};
+use crate::check::{CONCURRENT_CHECKS, CheckRow, check, check_target};
 use crate::secret::{SecretError, SecretSource};
 use crate::{ProviderSettings, Providers};
 
@@ -27,7 +27,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn row(entry: &Value) -> CheckRow {
     let by = tokio::time::Instant::now() + CHECK_TIMEOUT;
-    let row = check_one(&providers(), &target(entry), by, NOW).await;
+    let row = check_target(&providers(), &target(entry), by, NOW).await;
     let json = serde_json::to_string(&row).unwrap();
     assert_eq!(serde_json::from_str::<CheckRow>(&json).unwrap(), row);
     assert!(!json.contains(PASSWORD) && !json.contains("\"user\""), "{json}");
@@ -40,7 +40,7 @@ fn assert_failure(row: &CheckRow, reason: ReasonCode, expected: &str) {
     assert!(failure.detail.contains(expected), "{failure:?}");
     let remedy = reason.remedy().replace("MEMBER", row.member.as_str());
     assert_eq!((&*failure.sentence, failure.remedy.as_str()), (reason.sentence(), remedy.as_str()));
-    assert!(!row.is_good());
+    assert!(!row.passed());
 }
 
 #[tokio::test]
@@ -48,7 +48,7 @@ async fn a_good_redfish_bmc() {
     let factory = BmcFactory::new();
     let bmc = factory.redfish().await;
     let row = row(&bmc.entry).await;
-    assert!(row.is_good() && row.advice.is_empty(), "{row:?}");
+    assert!(row.passed() && row.advice.is_empty(), "{row:?}");
     assert_eq!((row.provider.as_str(), row.vendor.as_deref()), ("redfish", Some("Dell")));
     assert_eq!(row.system.as_deref(), Some("/redfish/v1/Systems/System.Embedded.1"));
     assert!(row.reported.as_ref().unwrap().eq_ignore_ascii_case(UUID));
@@ -71,7 +71,7 @@ async fn a_good_ipmi_bmc() {
         let bmc = ipmi::IpmiBmc::new(super::simulated_bmcs::UUID_BYTES, account(), [7; 32]);
         let bmc = serve_ipmi(bmc.with_suites(suites).with_byte_order(order)).await;
         let row = row(&bmc.entry).await;
-        assert!(row.is_good(), "{row:?}");
+        assert!(row.passed(), "{row:?}");
         assert_eq!((row.byte_order, row.privilege.as_deref()), (Some(matched), Some("operator")));
         let (suite, advice) =
             if suites == [ipmi::Suite::Three] { (3, "refused cipher suite 17") } else { (17, "pin") };
@@ -79,7 +79,7 @@ async fn a_good_ipmi_bmc() {
         assert!(row.advice[0].contains(advice), "{:?}", row.advice);
         assert_eq!((bmc.bmc.power_offs(), bmc.bmc.sessions()), (0, 0));
         let pinned = super::checks::row(&with_key(&bmc.entry, "cipher_suites", vec![suite])).await;
-        assert!(pinned.is_good() && pinned.advice.is_empty(), "{pinned:?}");
+        assert!(pinned.passed() && pinned.advice.is_empty(), "{pinned:?}");
     }
 }
 
@@ -109,7 +109,7 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
     let nobody = row(&with_key(&bmc.entry, "user", "nobody")).await;
     assert_failure(&nobody, ReasonCode::Credential, "Operator role");
     let by_uuid = row(&without_key(&bmc.entry, "system")).await;
-    assert!(by_uuid.is_good() && by_uuid.advice[0].contains("\"/redfish/v1/Systems/System.Embedded.1\""));
+    assert!(by_uuid.passed() && by_uuid.advice[0].contains("\"/redfish/v1/Systems/System.Embedded.1\""));
     for (fault, reason, text) in [
         (
             redfish::RedfishFault::Target("/redfish/v1/other".to_owned()),
@@ -150,8 +150,8 @@ async fn certificates_are_judged_and_their_end_is_told() {
     let good = CertificatePlan::for_address([127, 0, 0, 1].into());
     let bmc = || RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
     for (plan, reason) in [
-        (CertificatePlan { life: Validity::Expired, ..good.clone() }, ReasonCode::TlsExpired),
-        (CertificatePlan { life: Validity::NotYet, ..good.clone() }, ReasonCode::TlsNotYetValid),
+        (CertificatePlan { validity: Validity::Expired, ..good.clone() }, ReasonCode::TlsExpired),
+        (CertificatePlan { validity: Validity::NotYetValid, ..good.clone() }, ReasonCode::TlsNotYetValid),
         (CertificatePlan::for_address([192, 0, 2, 1].into()), ReasonCode::TlsName),
         (CertificatePlan { is_authority: true, ..good.clone() }, ReasonCode::TlsIssuer),
     ] {
@@ -165,8 +165,8 @@ async fn certificates_are_judged_and_their_end_is_told() {
 
     let served = factory.redfish().await;
     let by = tokio::time::Instant::now() + CHECK_TIMEOUT;
-    let near = check_one(&providers(), &target(&served.entry), by, datetime!(2119-12-20 0:00 UTC)).await;
-    assert!(near.is_good() && near.advice[0].contains("expires in 12 days"), "{near:?}");
+    let near = check_target(&providers(), &target(&served.entry), by, datetime!(2119-12-20 0:00 UTC)).await;
+    assert!(near.passed() && near.advice[0].contains("expires in 12 days"), "{near:?}");
 }
 
 /// Starts a simulated Dell BMC with the given UUID and certificate. Also returns a map entry that pins the
@@ -215,7 +215,7 @@ async fn members_are_checked_by_name_or_all_of_them() {
     let map = map_of(bmcs.iter().map(|(name, entry, _)| (name.as_str(), entry.clone())));
     let rows = check(&providers(), &map, &[], CHECK_TIMEOUT, NOW).await.unwrap();
     assert_eq!(rows.len(), 12);
-    assert!(rows.iter().all(CheckRow::is_good) && rows.is_sorted_by_key(|row| row.member.clone()));
+    assert!(rows.iter().all(CheckRow::passed) && rows.is_sorted_by_key(|row| row.member.clone()));
     let one = check(&providers(), &map, &["s03".into()], CHECK_TIMEOUT, NOW).await.unwrap();
     assert_eq!(one.iter().map(|row| row.member.as_str()).collect::<Vec<_>>(), ["s03"]);
     let missing =
@@ -284,9 +284,9 @@ async fn contract_redfish_personalities_are_checked() {
         let path = bmc.path(0).unwrap();
         let served = factory.serve(bmc, &path, &plan).await;
         let row = row(&served.entry).await;
-        assert!(row.is_good(), "{name}: {row:?}");
+        assert!(row.passed(), "{name}: {row:?}");
         assert_eq!(row.power.as_deref(), Some("On"), "{name}");
-        assert_eq!(served.server.service().resets(), 0, "{name}");
+        assert_eq!(served.server.handler().resets(), 0, "{name}");
         vendors.extend(row.vendor);
     }
     println!("{} recorded BMCs", Personality::names().count());
@@ -301,10 +301,10 @@ async fn contract_redfish_personalities_are_checked() {
 async fn a_secret_that_is_missing_and_a_lab_that_is_not_allowed_are_told() {
     let bmc = ipmi().await;
     let by = tokio::time::Instant::now() + CHECK_TIMEOUT;
-    let none = check_one(&providers_with(&[]), &target(&bmc.entry), by, NOW).await;
+    let none = check_target(&providers_with(&[]), &target(&bmc.entry), by, NOW).await;
     assert_failure(&none, ReasonCode::SecretMissing, SECRET);
     let providers = providers_with(&[(SECRET, "123456789012345678901")]);
-    let long = check_one(&providers, &target(&bmc.entry), by, NOW).await;
+    let long = check_target(&providers, &target(&bmc.entry), by, NOW).await;
     assert_failure(
         &long,
         ReasonCode::SecretMissing,

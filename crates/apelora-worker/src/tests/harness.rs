@@ -13,7 +13,7 @@ use apelora_fencing::map::{BmcMap, MapState};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::HolderId;
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::supervisor::{Leadership, Settings};
+use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::world::BmcPause;
 use apelora_fencing::write::{FinalRecord, RecordOutcome};
@@ -142,7 +142,7 @@ impl<'a> PowerOffRun<'a> {
         let holder = HolderId(Uuid::from_u128(1));
         let epoch = store.campaign(clock.boot().since_boot(), holder).unwrap();
         let leadership = Leadership { epoch, holder, deadline: clock.boot() + limits.lease_ttl };
-        let settings = Settings { allow_lab: true, ..Settings::default() };
+        let settings = SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() };
         Self {
             providers,
             supervisor: Supervisor::elected(clock.boot(), leadership, limits.clone(), settings),
@@ -195,8 +195,8 @@ impl<'a> PowerOffRun<'a> {
         let now = self.clock.boot();
         self.store.renew(now.since_boot(), self.leadership.epoch, self.leadership.holder).unwrap();
         let deadline = now + (self.limits.lease_ttl - self.limits.lease_margin);
-        let mut effects = self.supervisor.on(now, Event::Renewed(deadline));
-        effects.extend(self.supervisor.on(now, event));
+        let mut effects = self.supervisor.handle_event(now, Event::Renewed(deadline));
+        effects.extend(self.supervisor.handle_event(now, event));
         for effect in effects {
             self.execute(effect).await;
         }
@@ -285,7 +285,7 @@ impl<'a> PowerOffRun<'a> {
         let view = |responder: &str| {
             let members = [(VICTIM, victim), ("s2", "Online"), ("s3", "Online")];
             let listed =
-                members.map(|(name, status)| ListedMember::new(name.into(), ListedStatus::from_word(status)));
+                members.map(|(name, status)| ListedMember::new(name.into(), ListedStatus::from_name(status)));
             ClusterView::new(now, responder.into(), Some("s2".into()), listed.into()).unwrap()
         };
         let grace = self.limits.fence_after.as_secs_f64() / self.limits.pass_interval.as_secs_f64();
@@ -294,7 +294,7 @@ impl<'a> PowerOffRun<'a> {
         Pass {
             ticket,
             view: Ok(view("s2")),
-            second: SecondView::Seen(view("s3")),
+            second: SecondView::Available(view("s3")),
             healing: Healing::Off,
             cluster: None,
             reports: BTreeMap::new(),

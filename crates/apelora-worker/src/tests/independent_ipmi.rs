@@ -46,7 +46,7 @@ async fn a_server_is_checked_and_fenced_through_the_provider() {
     for (kind, suite) in ALL.into_iter().zip([3, 3, 17]) {
         let bmc = Bmc::start(kind).await;
         let row = check_entry(entry(&bmc)).await;
-        assert!(row.is_good(), "{kind:?}: {row:?}");
+        assert!(row.passed(), "{kind:?}: {row:?}");
         assert_eq!((row.suite, row.privilege.as_deref()), (Some(suite), Some("operator")), "{kind:?}");
         assert_eq!(row.power.as_deref(), Some("On"));
         assert!(row.byte_order.is_some());

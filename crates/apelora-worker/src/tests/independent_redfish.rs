@@ -99,7 +99,7 @@ async fn a_server_is_fenced_through_the_provider() {
         (last.outcome, last.reason, last.sent),
         (RecordOutcome::Success, ReasonCode::PoweredOff, true)
     );
-    let evidence_kinds: Vec<_> = last.evidence.iter().map(|e| e.what).collect();
+    let evidence_kinds: Vec<_> = last.evidence.iter().map(|e| e.kind).collect();
     assert_eq!(evidence_kinds[..2], [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On)]);
     assert_eq!(evidence_kinds.last(), Some(&EvidenceKind::Power(PowerState::Off)));
     assert!(last.proof.is_some());

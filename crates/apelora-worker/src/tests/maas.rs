@@ -15,7 +15,7 @@ use super::simulated_bmcs::{
     API_KEY, BmcFactory, OTHER_UUID, SECRET, SYSTEM_ID, UUID, map_of, providers_with, soon, target, with_key,
 };
 use crate::Providers;
-use crate::check::{CheckRow, check_one};
+use crate::check::{CheckRow, check_target};
 
 fn providers() -> Providers {
     providers_with(&[(SECRET, API_KEY)])
@@ -36,7 +36,7 @@ async fn a_server_is_switched_off_and_read_back() {
     let ended = fence_entry(&lab.entry).await;
     assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
     assert!(!lab.power.is_on(Instant::now()) && ended.record.proof.is_some());
-    let evidence_kinds: Vec<_> = ended.record.evidence.iter().map(|e| e.what).collect();
+    let evidence_kinds: Vec<_> = ended.record.evidence.iter().map(|e| e.kind).collect();
     assert_eq!(
         evidence_kinds[..3],
         [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
@@ -53,12 +53,12 @@ async fn a_server_is_switched_off_and_read_back() {
 async fn a_server_that_is_off_gets_the_power_off_too() {
     let factory = BmcFactory::new();
     let lab = factory.maas().await;
-    lab.power.off(Instant::now(), Duration::ZERO);
+    lab.power.power_off(Instant::now(), Duration::ZERO);
     assert_eq!(
         outcome_of(&fence_entry(&lab.entry).await),
         (RecordOutcome::Success, ReasonCode::AlreadyOff, true)
     );
-    assert_eq!(lab.maas().power_offs_asked(), 1);
+    assert_eq!(lab.maas().power_off_requests(), 1);
 }
 
 /// A power-off must begin within seconds of reading the cluster, so the provider reads the power in advance
@@ -71,13 +71,13 @@ async fn an_on_may_come_from_the_opening_and_no_off_does() {
     let providers = providers();
     let ticket = apelora_fencing::Ticket(1);
     let mut session = providers.open(ticket, &target, soon()).await.unwrap();
-    lab.power.off(Instant::now(), Duration::ZERO);
+    lab.power.power_off(Instant::now(), Duration::ZERO);
     let first = session.read(soon()).await.unwrap();
     assert!(first.power == PowerState::On && first.detail.contains("power state on 0 s ago"), "{first:?}");
     assert_eq!(lab.maas().queries(), 1);
 
     let mut session = providers.open(ticket, &target, soon()).await.unwrap();
-    lab.power.on(Instant::now());
+    lab.power.power_on(Instant::now());
     assert_eq!(session.read(soon()).await.unwrap().power, PowerState::On);
     assert_eq!(lab.maas().queries(), 3);
 }
@@ -100,10 +100,10 @@ async fn no_answer_of_maas_is_evidence() {
         ),
         (MaasFault::Says("error".to_owned()), (RecordOutcome::Refused, ReasonCode::PowerStateUnknown, false)),
         (
-            MaasFault::Cut(503, "No rack controllers".to_owned()),
+            MaasFault::BmcUnreachable(503, "No rack controllers".to_owned()),
             (RecordOutcome::Refused, ReasonCode::HttpStatus, false),
         ),
-        (MaasFault::Gone, (RecordOutcome::Refused, ReasonCode::BmcUnreachable, false)),
+        (MaasFault::Unreachable, (RecordOutcome::Refused, ReasonCode::BmcUnreachable, false)),
         (MaasFault::Neighbour, (RecordOutcome::Refused, ReasonCode::SystemPathMismatch, false)),
         (
             MaasFault::Impostor(OTHER_UUID.to_owned()),
@@ -112,12 +112,16 @@ async fn no_answer_of_maas_is_evidence() {
     ] {
         let factory = BmcFactory::new();
         let lab = factory.maas().await;
-        lab.maas().add("000000", OTHER_UUID, std::sync::Arc::new(apelora_lab::power::Switch::new(true)));
+        lab.maas().add_machine(
+            "000000",
+            OTHER_UUID,
+            std::sync::Arc::new(apelora_lab::power::Switch::new(true)),
+        );
         lab.maas().set_fault(Some(fault.clone()));
         let ended = fence_entry(&lab.entry).await;
         assert_eq!(outcome_of(&ended), expected, "{fault:?}");
         assert_eq!(ended.record.proof.is_some(), expected.0 == RecordOutcome::Success, "{fault:?}");
-        assert_eq!(lab.maas().power_offs_asked() > 0, expected.2, "{fault:?}");
+        assert_eq!(lab.maas().power_off_requests() > 0, expected.2, "{fault:?}");
     }
 }
 
@@ -136,7 +140,7 @@ async fn a_machine_that_turns_into_another_is_an_alarm() {
 
 async fn row(entry: &Value, key: &str) -> CheckRow {
     let providers = providers_with(&[(SECRET, key)]);
-    let row = check_one(&providers, &target(entry), soon(), OffsetDateTime::UNIX_EPOCH).await;
+    let row = check_target(&providers, &target(entry), soon(), OffsetDateTime::UNIX_EPOCH).await;
     assert!(!format!("{row:?}").contains("tokensecret"), "{row:?}");
     row
 }
@@ -146,7 +150,7 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
     let factory = BmcFactory::new();
     let lab = factory.maas().await;
     let good = row(&lab.entry, API_KEY).await;
-    assert!(good.is_good() && good.advice.is_empty(), "{good:?}");
+    assert!(good.passed() && good.advice.is_empty(), "{good:?}");
     assert_eq!((good.provider.as_str(), good.power.as_deref()), ("maas", Some("On")));
     assert_eq!(good.reported.as_deref(), Some(UUID));
 
@@ -170,16 +174,16 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
         ("owner", json!("ann"), json!("apelora"), "use a key of `ann`"),
         ("power_type", json!("redfish"), json!("ipmi"), "only `ipmi` is accepted"),
     ] {
-        lab.maas().set(SYSTEM_ID, field, value);
+        lab.maas().set_field(SYSTEM_ID, field, value);
         failed(row(&lab.entry, API_KEY).await, ReasonCode::ResetNotOffered, found);
-        lab.maas().set(SYSTEM_ID, field, usual);
+        lab.maas().set_field(SYSTEM_ID, field, usual);
     }
-    lab.maas().set(SYSTEM_ID, "hardware_uuid", Value::Null);
+    lab.maas().set_field(SYSTEM_ID, "hardware_uuid", Value::Null);
     failed(row(&lab.entry, API_KEY).await, ReasonCode::UuidMissing, "no system UUID");
-    lab.maas().set(SYSTEM_ID, "hardware_uuid", UUID.into());
+    lab.maas().set_field(SYSTEM_ID, "hardware_uuid", UUID.into());
     lab.maas().set_fault(Some(MaasFault::Says("error".to_owned())));
     failed(row(&lab.entry, API_KEY).await, ReasonCode::PowerStateUnknown, "power state error");
-    assert_eq!(lab.maas().power_offs_asked(), 0);
+    assert_eq!(lab.maas().power_off_requests(), 0);
 }
 
 #[tokio::test]
@@ -188,7 +192,7 @@ async fn a_slow_maas_is_found_by_day() {
     let lab = factory.maas().await;
     lab.maas().set_fault(Some(MaasFault::Slow(Duration::from_millis(3200))));
     let slow = row(&lab.entry, API_KEY).await;
-    assert!(slow.is_good() && slow.advice[0].contains("MAAS needed 3 s"), "{slow:?}");
+    assert!(slow.passed() && slow.advice[0].contains("MAAS needed 3 s"), "{slow:?}");
     // This delay exceeds the timeout of a reading.
     lab.maas().set_fault(Some(MaasFault::Slow(Duration::from_secs(60))));
     let row = row(&lab.entry, API_KEY).await;

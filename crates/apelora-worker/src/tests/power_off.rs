@@ -29,7 +29,7 @@ async fn a_server_is_switched_off_and_read_back_over_redfish() {
     assert_eq!((bmc.bmc().resets(), bmc.bmc().power(0)), (1, Some(redfish::RedfishPower::Off)));
     assert_eq!(ended.sends.len(), 1);
     assert!(ended.record.proof.is_some() && ended.pause.is_none());
-    let evidence_kinds: Vec<_> = ended.record.evidence.iter().map(|e| e.what).collect();
+    let evidence_kinds: Vec<_> = ended.record.evidence.iter().map(|e| e.kind).collect();
     assert_eq!(
         evidence_kinds[..3],
         [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On), EvidenceKind::Sent(SendAnswer::Accepted)]
@@ -70,7 +70,7 @@ async fn a_server_that_reads_off_is_switched_off_all_the_same() {
         assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::AlreadyOff, true));
         assert!(ended.sends.len() == 1 && ended.record.proof.is_some());
     }
-    assert_eq!((over_redfish.bmc().resets(), over_ipmi.bmc.power_offs_asked()), (1, 1));
+    assert_eq!((over_redfish.bmc().resets(), over_ipmi.bmc.power_off_requests()), (1, 1));
 }
 
 #[tokio::test]
@@ -207,7 +207,7 @@ async fn a_bmc_that_restarts_is_read_again_when_it_is_back() {
     });
     let ended = ended.await;
     assert_eq!(outcome_of(&ended), (RecordOutcome::Success, ReasonCode::PoweredOff, true));
-    let errors = ended.record.evidence.iter().filter(|e| matches!(e.what, EvidenceKind::Error(_))).count();
+    let errors = ended.record.evidence.iter().filter(|e| matches!(e.kind, EvidenceKind::Error(_))).count();
     assert_eq!((errors, bmc.bmc().resets()), (3, 1));
 }
 
@@ -219,7 +219,7 @@ async fn an_answer_is_no_evidence() {
         (redfish::RedfishFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
         (redfish::RedfishFault::Rejects(409), (RecordOutcome::Failed, ReasonCode::ResetRejected, true)),
         (redfish::RedfishFault::Rejects(403), (RecordOutcome::Failed, ReasonCode::Credential, true)),
-        (redfish::RedfishFault::Hangs, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
+        (redfish::RedfishFault::LosesAnswer, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
         (redfish::RedfishFault::Tasks, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
         (
             redfish::RedfishFault::Target("/redfish/v1/x".to_owned()),

@@ -82,7 +82,7 @@ impl Hardware {
             for row in &last {
                 println!("{}", serde_json::to_string(row).unwrap());
             }
-            assert!(last.iter().all(CheckRow::is_good), "a power-off of one of them would be refused");
+            assert!(last.iter().all(CheckRow::passed), "a power-off of one of them would be refused");
         }
         last
     }
@@ -105,7 +105,7 @@ impl Hardware {
         let poll_interval = self.poll_interval;
         let ended = fence_in_real_time(&self.providers(), &map, poll_interval).await;
         for evidence in &ended.record.evidence {
-            println!("{:>8} ms  {:?}  {}", evidence.offset.as_millis(), evidence.what, evidence.detail);
+            println!("{:>8} ms  {:?}  {}", evidence.offset.as_millis(), evidence.kind, evidence.detail);
         }
         let last = &ended.record;
         assert_eq!(last.outcome, RecordOutcome::Success);

@@ -53,7 +53,7 @@ async fn the_second_is_used_only_if_the_first_does_not_answer() {
                 let fault = if hangs {
                     redfish::RedfishFault::Slow(Duration::from_secs(600))
                 } else {
-                    redfish::RedfishFault::Gone
+                    redfish::RedfishFault::Unreachable
                 };
                 redfish.bmc().set_fault(Some(fault));
             } else {
@@ -90,7 +90,7 @@ async fn the_second_must_be_the_same_server() {
     for redfish_first in [true, false] {
         let (redfish, ipmi, entry) = bmcs_with_fallback(&factory, redfish_first).await;
         if redfish_first {
-            redfish.bmc().set_fault(Some(redfish::RedfishFault::Gone));
+            redfish.bmc().set_fault(Some(redfish::RedfishFault::Unreachable));
             ipmi.bmc.set_fault(Some(ipmi::IpmiFault::Impostor(*b"0123456789abcdef")));
         } else {
             ipmi.bmc.set_fault(Some(ipmi::IpmiFault::Silent));
@@ -105,12 +105,12 @@ async fn the_second_must_be_the_same_server() {
 async fn each_provider_is_checked_on_its_own() {
     let factory = BmcFactory::new();
     let (redfish, _ipmi, entry) = bmcs_with_fallback(&factory, true).await;
-    redfish.bmc().set_fault(Some(redfish::RedfishFault::Gone));
+    redfish.bmc().set_fault(Some(redfish::RedfishFault::Unreachable));
     let map = super::simulated_bmcs::map_of([("s1", entry)]);
     assert_eq!(targets(&map, &[]).unwrap().len(), 2);
     let providers = super::simulated_bmcs::providers_with(&[(SECRET, PASSWORD)]);
     let now = time::macros::datetime!(2026-11-30 9:00 UTC);
     let rows = check(&providers, &map, &[], Duration::from_secs(20), now).await.unwrap();
-    let found: Vec<_> = rows.iter().map(|row| (row.provider.as_str(), row.is_good())).collect();
+    let found: Vec<_> = rows.iter().map(|row| (row.provider.as_str(), row.passed())).collect();
     assert_eq!(found, [("redfish", false), ("ipmi", true)]);
 }

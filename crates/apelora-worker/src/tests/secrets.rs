@@ -67,12 +67,12 @@ impl Handler for EchoBmc {
         let error = json!({"error": {"code": sent, "message": PASSWORD, "@Message.ExtendedInfo": [
             {"MessageId": encoded, "Message": sent, "MessageArgs": [sent, PASSWORD]}]}});
         if self.0 != 200 {
-            return HttpReply::Whole(FullResponse::json(self.0, &error).with_header("Location", sent));
+            return HttpReply::Full(FullResponse::json(self.0, &error).with_header("Location", sent));
         }
         let echoing = format!("/redfish/v1/Systems/{encoded}");
         let listed = if self.1 == EchoField::Members { echoing.as_str() } else { SYSTEM };
         if request.path == "/redfish/v1/Systems" {
-            return HttpReply::Whole(FullResponse::json(200, &json!({"Members": [{"@odata.id": listed}]})));
+            return HttpReply::Full(FullResponse::json(200, &json!({"Members": [{"@odata.id": listed}]})));
         }
         let mut body = json!({"@odata.id": listed, "UUID": super::simulated_bmcs::UUID, "PowerState": "On",
             "Actions": {"#ComputerSystem.Reset": {"target": format!("{listed}/Actions/ComputerSystem.Reset")}}});
@@ -83,7 +83,7 @@ impl Handler for EchoBmc {
             EchoField::Maker => body["Manufacturer"] = sent.into(),
             EchoField::Members | EchoField::Location => {}
         }
-        HttpReply::Whole(FullResponse::json(200, &body).with_header("Location", sent))
+        HttpReply::Full(FullResponse::json(200, &body).with_header("Location", sent))
     }
 }
 

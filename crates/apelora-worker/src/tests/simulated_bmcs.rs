@@ -75,13 +75,13 @@ pub(crate) struct MaasServer {
 
 impl MaasServer {
     pub(crate) fn maas(&self) -> &maas::Maas {
-        self.server.service()
+        self.server.handler()
     }
 }
 
 impl Redfish {
     pub(crate) fn bmc(&self) -> &RedfishBmc {
-        self.server.service()
+        self.server.handler()
     }
 }
 
@@ -113,7 +113,7 @@ impl BmcFactory {
     /// Starts a MAAS with a running machine and a valid certificate.
     pub(crate) async fn maas(&self) -> MaasServer {
         let (maas, power) = (maas::Maas::new(API_KEY), Arc::new(Switch::new(true)));
-        maas.add(SYSTEM_ID, UUID, Arc::clone(&power));
+        maas.add_machine(SYSTEM_ID, UUID, Arc::clone(&power));
         let plan = CertificatePlan::for_address([127, 0, 0, 1].into());
         let Redfish { server, entry, _listening } = self.serve(maas, SYSTEM_ID, &plan).await;
         let entry = without_key(&with_key(&entry, "provider", "maas"), "user");

@@ -7,7 +7,7 @@ use apelora_fencing::record::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_lab::https::CertificateAuthority;
 use apelora_lab::site::{BmcFault, BmcKind, MemberPlan};
-use apelora_store::ConfirmError;
+use apelora_store::OperatorWriteError;
 use apelora_worker::Notice;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -150,7 +150,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     let _logged = tracing_subscriber::fmt().with_writer(log.clone()).with_ansi(false).set_default();
     let pace = time_lapse(1);
     let harness = Harness::start(|_| {}).await;
-    harness.site.bmc("s3").unwrap().set_trouble(Some(&BmcFault::Reads(false)));
+    harness.site.bmc("s3").unwrap().set_fault(Some(&BmcFault::Reads(false)));
     pace.set(20);
     let mut worker = harness.start_worker(harness.config()).await;
     let distrusted = worker.wait_for_kind("distrusted").await;
@@ -164,7 +164,7 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
         s3.check.as_ref().and_then(|check| check.reason.clone())
     };
     harness.wait_for_status("distrusted", |status| reason(status).as_deref() == Some("distrusted")).await;
-    let refused = |result| matches!(result, Err(ConfirmError::Refused(ReasonCode::Distrusted)));
+    let refused = |result| matches!(result, Err(OperatorWriteError::Refused(ReasonCode::Distrusted)));
     assert!(refused(harness.trust("s3").await));
 
     // The BMC remains distrusted under a new leader.

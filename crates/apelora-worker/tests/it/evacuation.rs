@@ -6,7 +6,7 @@ use apelora_fencing::MemberName;
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{Site, SitePlan};
 use apelora_worker::IncusConfig;
-use apelora_worker::evacuation::{Evacuated, Evacuation, EvacuationError, evacuate};
+use apelora_worker::evacuation::{Evacuation, EvacuationError, EvacuationOutcome, evacuate};
 use tokio::time::Instant;
 
 struct EvacuationHarness {
@@ -36,26 +36,26 @@ impl EvacuationHarness {
         Self { site, incus, _folder: folder }
     }
 
-    async fn run(&self, member: &str, action: Evacuation) -> Result<Evacuated, EvacuationError> {
+    async fn run(&self, member: &str, action: Evacuation) -> Result<EvacuationOutcome, EvacuationError> {
         let deadline = Instant::now() + Duration::from_secs(60);
         evacuate(&self.incus, &MemberName::from(member), action, deadline).await
     }
 
     fn running(&self, instance: &str) -> Vec<String> {
-        self.site.cluster().running("default", instance)
+        self.site.cluster().running_on("default", instance)
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_is_emptied_and_gets_its_instances_back() {
     let work = EvacuationHarness::start(|_| {}).await;
-    assert_eq!(work.run("s2", Evacuation::End).await.unwrap(), Evacuated::Unchanged);
-    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), Evacuated::Done);
+    assert_eq!(work.run("s2", Evacuation::End).await.unwrap(), EvacuationOutcome::Unchanged);
+    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), EvacuationOutcome::Done);
     assert!(!work.running("web").contains(&"s2".to_owned()) && work.running("web").len() == 1);
     assert!(work.running("cache").is_empty(), "it cannot move, so it stops");
     // A second request does nothing.
-    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), Evacuated::Unchanged);
-    assert_eq!(work.run("s2", Evacuation::End).await.unwrap(), Evacuated::Done);
+    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), EvacuationOutcome::Unchanged);
+    assert_eq!(work.run("s2", Evacuation::End).await.unwrap(), EvacuationOutcome::Done);
     assert_eq!(work.running("cache"), ["s2"]);
     assert!(work.site.cluster().ran_twice().is_empty());
 }
@@ -79,7 +79,7 @@ async fn what_stands_in_the_way_is_said() {
     // An endpoint that does not answer is skipped.
     work.site.cluster().set_status("s2", None).unwrap();
     work.incus.urls.insert(0, "https://127.0.0.1:1".to_owned());
-    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), Evacuated::Done);
+    assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), EvacuationOutcome::Done);
     work.incus.urls.truncate(1);
     let nobody = work.run("s2", Evacuation::End).await.unwrap_err();
     assert!(matches!(nobody, EvacuationError::Incus(_)), "{nobody}");

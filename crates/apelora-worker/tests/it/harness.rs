@@ -13,7 +13,7 @@ use apelora_fencing::status::StatusDocument;
 use apelora_fencing::{BootTime, Clock};
 use apelora_lab::site::{Site, SitePlan};
 use apelora_maintenance::{Authority, Scope, Stamp};
-use apelora_store::{AuditQuery, ConfirmError, DatabaseUrl, OffConfirmation, Store, StoreConfig};
+use apelora_store::{AuditQuery, DatabaseUrl, OffConfirmation, OperatorWriteError, Store, StoreConfig};
 use apelora_worker::secret::EnvironmentSecrets;
 use apelora_worker::{Dependencies, IncusConfig, Notice, WorkerConfig, bind};
 use serde_json::Value;
@@ -170,7 +170,7 @@ impl Harness {
     /// Returns the latest status document.
     pub(crate) async fn latest_status(&self) -> Option<StatusDocument> {
         let row = self.store.leader_status().await.unwrap()?;
-        Some(serde_json::from_str(&row.text).unwrap())
+        Some(serde_json::from_str(&row.document).unwrap())
     }
 
     /// Waits until the status document meets a condition. Panics after ten minutes.
@@ -211,7 +211,7 @@ impl Harness {
             .cluster()
             .members()
             .iter()
-            .map(|member| self.site.bmc(member).unwrap().power_offs_asked())
+            .map(|member| self.site.bmc(member).unwrap().power_off_requests())
             .sum()
     }
 
@@ -221,24 +221,24 @@ impl Harness {
         let shown = stored.iter().find(|stored| stored.member.as_str() == member).unwrap().row.incarnation;
         let confirmation = OffConfirmation {
             member: member.into(),
-            shown,
+            incarnation: shown,
             reason: "cables pulled".into(),
             although_it_reads_on: true,
-            by: operator(),
+            actor: operator(),
         };
         self.store.confirm_off(&confirmation, &stamp()).await.unwrap();
     }
 
     /// Simulates a person who marks a member's BMC as trusted again.
-    pub(crate) async fn trust(&self, member: &str) -> Result<bool, ConfirmError> {
-        self.store.trust(&member.into(), &operator(), "recabled", &stamp()).await
+    pub(crate) async fn trust(&self, member: &str) -> Result<bool, OperatorWriteError> {
+        self.store.trust_bmc(&member.into(), &operator(), "recabled", &stamp()).await
     }
 
     /// Returns the kind of the proof that a member is off, if there is one.
     pub(crate) async fn proof(&self, member: &str) -> Option<ProofKind> {
         let stored = self.store.stored_members().await.unwrap();
         let row = &stored.iter().find(|stored| stored.member.as_str() == member)?.row;
-        row.standing_proof().map(|proof| proof.kind)
+        row.valid_proof().map(|proof| proof.kind)
     }
 
     /// Starts a worker.

@@ -22,7 +22,7 @@ fn with_instances(plan: &mut SitePlan) {
 
 async fn assert_restarted(worker: &mut TestWorker, harness: &Harness, instance: &str, old_member: &str) {
     worker.wait_for_kind("started").await;
-    let members = harness.site.cluster().running("default", instance);
+    let members = harness.site.cluster().running_on("default", instance);
     assert!(members.len() == 1 && members[0] != old_member, "{members:?}");
     assert!(harness.site.cluster().ran_twice().is_empty());
 }
@@ -37,7 +37,7 @@ async fn a_word_supersedes_a_power_off_that_was_not_sent() {
     // The inventory is stored once a minute.
     tokio::time::sleep(Duration::from_secs(90)).await;
     // The member's BMC is slow, so the power-off waits for its permit for some seconds.
-    harness.site.bmc("s2").unwrap().set_trouble(Some(&BmcFault::Slow(Duration::from_millis(500))));
+    harness.site.bmc("s2").unwrap().set_fault(Some(&BmcFault::Slow(Duration::from_millis(500))));
     harness.site.cluster().crash("s2").unwrap();
     worker.wait_for_kind("grace").await;
     tokio::time::sleep(Duration::from_secs(24)).await;
@@ -161,7 +161,7 @@ async fn a_dry_run_stops_before_the_permit_and_recovers_nothing() {
         s3.instances.iter().any(|instance| instance.name == "web3" && instance.target.is_some())
     });
     planned.await;
-    assert_eq!(harness.site.cluster().running("default", "web3"), Vec::<String>::new());
+    assert_eq!(harness.site.cluster().running_on("default", "web3"), Vec::<String>::new());
     assert!(harness.store.recoveries(None).await.unwrap().is_empty());
     let acts =
         worker.notices.iter().filter(|n| matches!(n.kind(), "permitted" | "sent" | "moved" | "started"));

@@ -88,7 +88,7 @@ pub(crate) struct WorkStopArgs {
 
 /// Parses an ISO 8601 time, which is in UTC if it has no offset.
 fn parse_time(text: &str) -> Result<PrimitiveDateTime, String> {
-    json::read_iso(text).ok_or_else(|| "give a time in ISO 8601, such as 2026-11-30T16:00:00Z".to_owned())
+    json::parse_iso(text).ok_or_else(|| "give a time in ISO 8601, such as 2026-11-30T16:00:00Z".to_owned())
 }
 
 /// Options of `member confirm-off`.

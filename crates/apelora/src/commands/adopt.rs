@@ -68,7 +68,7 @@ async fn adopt(
     print_message("Creating Apelora's tables…");
     Store::upgrade(&store_config).await?;
     let store = Store::connect(&store_config).await?;
-    store.note_ironic(&url).await?;
+    store.set_ironic_url(&url).await?;
     print_message("Creating entries for the nodes in maintenance…");
     let report = db::backfill_and_close(store, config).await?;
     let mut guard_error = None;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use apelora_fencing::MemberName;
 use apelora_fencing::map::{Access, BmcMap, MapEntry};
 use apelora_worker::bmc_map::{MapFile, edit};
-use apelora_worker::{CertificateSummary, shown_certificate};
+use apelora_worker::{CertificateSummary, fetch_certificate};
 use serde::Serialize;
 
 use super::bmc_check;
@@ -55,7 +55,7 @@ pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), 
             "{member} is not switched off over Redfish, and only Redfish has certificates"
         ))
     })?;
-    let certificate = runtime.block_on(shown_certificate(bmc, TIMEOUT)).map_err(Failure::escaped)?;
+    let certificate = runtime.block_on(fetch_certificate(bmc, TIMEOUT)).map_err(Failure::escaped)?;
     let pins = pins(bmc);
     let report = build_report(&member, bmc, &certificate, pins);
     print(format, &render(&report), &report)?;
@@ -101,7 +101,7 @@ fn shell_quote(text: &str) -> String {
 
 /// Returns the first Redfish provider of a BMC map entry, with its index among the entry's providers.
 fn redfish_provider(entry: &Arc<MapEntry>) -> Option<(usize, &MapEntry)> {
-    let mut providers = entry.ways().map(|provider| &**provider).enumerate();
+    let mut providers = entry.with_fallback().map(|provider| &**provider).enumerate();
     providers.find(|(_, provider)| matches!(provider.access, Access::Redfish { .. }))
 }
 
@@ -182,7 +182,7 @@ fn write_pin(
     certificate: &CertificateSummary,
 ) -> Result<(), Failure> {
     let index = redfish_provider(entry).map_or(0, |(index, _)| index);
-    edit::change_file(path, |before| {
+    edit::update_file(path, |before| {
         let parse = |text: &[u8]| {
             BmcMap::parse(text, lab_vms)
                 .map_err(|error| Failure::escaped(format!("nothing was written: {error}")))

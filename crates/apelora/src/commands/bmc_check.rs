@@ -7,7 +7,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::map::{BmcMap, MapState};
 use apelora_worker::bmc_map::MapFile;
 use apelora_worker::check::{
-    CONCURRENT_CHECKS, CheckRow, ReportedHardware, check_one, refuse_shared_keys, targets,
+    CONCURRENT_CHECKS, CheckRow, ReportedHardware, check_target, fail_shared_keys, targets,
 };
 use apelora_worker::{IncusConfig, Providers};
 use futures_util::{StreamExt as _, stream};
@@ -44,7 +44,7 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Failu
     runtime.shutdown_background();
     let rows = result?;
     print(format, &render(&rows), &rows)?;
-    if rows.iter().all(CheckRow::is_good) { Ok(()) } else { Err(Failure::AlreadyReported) }
+    if rows.iter().all(CheckRow::passed) { Ok(()) } else { Err(Failure::AlreadyReported) }
 }
 
 /// Compares the BMC map with the hardware UUIDs that the members report. If the cluster is unavailable,
@@ -92,7 +92,7 @@ async fn check_all(
     let mut rows: Vec<_> = stream::iter(targets.into_iter().enumerate())
         .map(|(index, target)| async move {
             let deadline = tokio::time::Instant::now() + BMC_TIMEOUT;
-            (index, check_one(providers, &target, deadline, now).await)
+            (index, check_target(providers, &target, deadline, now).await)
         })
         .buffer_unordered(CONCURRENT_CHECKS)
         .inspect(|_| bar.inc(1))
@@ -101,7 +101,7 @@ async fn check_all(
     bar.finish_and_clear();
     rows.sort_by_key(|(index, _)| *index);
     let mut rows: Vec<_> = rows.into_iter().map(|(_, row)| row).collect();
-    refuse_shared_keys(&mut rows);
+    fail_shared_keys(&mut rows);
     Ok(rows)
 }
 

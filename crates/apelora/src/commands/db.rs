@@ -47,17 +47,17 @@ async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), Failure
     } else {
         None
     };
-    let mut text = if before.found == after.found {
-        format!("The schema is already at version {}.", after.found)
+    let mut text = if before.current == after.current {
+        format!("The schema is already at version {}.", after.current)
     } else {
-        format!("The schema was upgraded from version {} to {}.", before.found, after.found)
+        format!("The schema was upgraded from version {} to {}.", before.current, after.current)
     };
     if let Some(report) = &report {
         text.push('\n');
         text.push_str(&report_text(report));
     }
     let json = json!({
-        "schema_before": before.found,
+        "schema_before": before.current,
         "schema": status_json(&after),
         "backfill": report.as_ref().map(report_json),
     });
@@ -74,7 +74,7 @@ async fn status(config: &DatabaseOptions, format: Format) -> Result<(), Failure>
     if status.usable {
         let found = Store::contradictions(&store_config).await?;
         text.push_str(&contradictions_text(&found));
-        for (key, NodeSample { count, first }) in [
+        for (key, NodeSample { count, names: first }) in [
             ("entries_without_flag", found.entries_without_flag),
             ("flag_without_entries", found.flag_without_entries),
         ] {
@@ -95,14 +95,14 @@ async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), Failur
 async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
     let store_config = config.database.store_config();
     let status = Store::status(&store_config).await?;
-    if status.found == 0 {
+    if status.current == 0 {
         return Err(Failure::Failed(format!(
             "{} has no schema: give the database that was restored (--config or --database-url)",
             config.database.database_url
         )));
     }
     let store = Store::connect(&store_config).await?;
-    let members = store.note_restored().await?;
+    let members = store.record_restore().await?;
     server::close_store(&store).await;
     let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
     let text = format!(
@@ -153,7 +153,7 @@ impl ProgressThrottle {
 }
 
 fn status_text(status: &SchemaStatus, database: &str) -> String {
-    let SchemaStatus { found, wanted, usable, adopted, backfill_due } = *status;
+    let SchemaStatus { current: found, required: wanted, usable, adopted, backfill_due } = *status;
     let state = match found.cmp(&wanted) {
         Ordering::Equal => "up to date",
         Ordering::Less if found == 0 => "none yet; run `apelora db upgrade`",
@@ -182,11 +182,11 @@ fn contradictions_text(found: &Contradictions) -> String {
         ("in maintenance without an entry", &found.flag_without_entries),
     ] {
         if nodes.count > 0 {
-            let more = if nodes.count > nodes.first.len() as u64 { ", …" } else { "" };
+            let more = if nodes.count > nodes.names.len() as u64 { ", …" } else { "" };
             text.push_str(&format!(
                 "\n                {} nodes {problem}: {}{more}",
                 nodes.count,
-                nodes.first.join(", ")
+                nodes.names.join(", ")
             ));
         }
     }
@@ -200,8 +200,8 @@ fn contradictions_text(found: &Contradictions) -> String {
 
 fn status_json(status: &SchemaStatus) -> Value {
     json!({
-        "found": status.found,
-        "wanted": status.wanted,
+        "found": status.current,
+        "wanted": status.required,
         "usable": status.usable,
         "adopted": status.adopted,
         "backfill_due": status.backfill_due,
@@ -280,8 +280,8 @@ mod tests {
         let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         let mut found = Contradictions::default();
         assert_eq!(contradictions_text(&found), "\nflags           agree with the entries");
-        found.entries_without_flag = NodeSample { count: 2, first: names(&["n1", "n7"]) };
-        found.flag_without_entries = NodeSample { count: 6, first: names(&["a", "b", "c", "d", "e"]) };
+        found.entries_without_flag = NodeSample { count: 2, names: names(&["n1", "n7"]) };
+        found.flag_without_entries = NodeSample { count: 6, names: names(&["a", "b", "c", "d", "e"]) };
         assert_eq!(
             contradictions_text(&found),
             "\nflags           contradict the entries; run `apelora db backfill`\n                \
@@ -292,8 +292,13 @@ mod tests {
 
     #[test]
     fn a_status_says_what_to_run() {
-        let status =
-            |found, usable| SchemaStatus { found, wanted: 3, usable, adopted: false, backfill_due: false };
+        let status = |found, usable| SchemaStatus {
+            current: found,
+            required: 3,
+            usable,
+            adopted: false,
+            backfill_due: false,
+        };
         let text = |found, usable| status_text(&status(found, usable), "sqlite://a.db");
         assert!(text(3, true).contains("3 of 3: up to date"));
         assert!(text(2, true).contains("2 of 3: usable; `apelora db upgrade`"));

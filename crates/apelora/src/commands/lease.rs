@@ -40,15 +40,15 @@ async fn read_leases(
     database: Option<DatabaseSettings>,
 ) -> Result<(Vec<LeaseReportRow>, BTreeMap<String, String>), Failure> {
     let source = LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into());
-    let current = source.read_with_problems(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
-    let problems = current.problems_of(hosts);
+    let current = source.read(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
+    let problems = current.problems_by_lockspace(hosts);
     let recorded = match database {
         Some(database) => Some(stored_leases(database).await?),
         None => None,
     };
     let mut watch = LeaseWatch::default();
-    watch.see(current.readings);
-    Ok((watch.rows(hosts, recorded.as_ref(), &problems), problems))
+    watch.observe(current.readings);
+    Ok((watch.report_rows(hosts, recorded.as_ref(), &problems), problems))
 }
 
 /// Returns each member's storage leases, as the worker recorded them in the database while the member was

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use apelora_client::Client;
-use apelora_client::api::{MaintenanceEntry, Member, NewMaintenanceEntry, PlacedMaintenanceEntry};
+use apelora_client::api::{MaintenanceEntry, Member, NewMaintenanceEntry, NodeEntry};
 use apelora_maintenance::registry::{FAULT, POWER_LOCK};
 use serde_json::json;
 use uuid::Uuid;
@@ -159,7 +159,7 @@ fn table(entries: &[MaintenanceEntry]) -> String {
         .render(terminal_width())
 }
 
-fn all_nodes_table(entries: &[PlacedMaintenanceEntry]) -> String {
+fn all_nodes_table(entries: &[NodeEntry]) -> String {
     Table::new(entries)
         .column("Node", Fit::Full, |row| row.node.name.as_deref().unwrap_or(&row.node.uuid))
         .column("UUID", Fit::Full, |row| &row.entry.uuid)

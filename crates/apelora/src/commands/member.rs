@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use apelora_client::api::{
-    Check, Condition, FenceRecord, Guard, Instance, Leader, MapEntry, Member, MemberDetail, StoredProof,
+    Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail,
+    StoredProof,
 };
-use apelora_fencing::time::in_words;
+use apelora_fencing::time::format_duration;
 use serde_json::Value;
 
 use super::{api_client, evidence_table, member_confirm_off, member_list, member_work};
@@ -96,7 +97,7 @@ pub(super) fn check_summary(check: &Check) -> String {
 /// Formats an age in seconds as a duration in words, followed by "ago".
 pub(super) fn ago(secs: f64) -> String {
     let age = Duration::try_from_secs_f64(secs.max(0.0)).unwrap_or(Duration::MAX);
-    format!("{} ago", in_words(age))
+    format!("{} ago", format_duration(age))
 }
 
 fn show(args: MemberShowArgs, environment: EnvVars) -> Result<(), Failure> {
@@ -288,7 +289,7 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
 }
 
 /// Formats every guard with its full explanation, reason code and remedy.
-fn guards_text(guards: &[Guard]) -> String {
+fn guards_text(guards: &[GuardOutcome]) -> String {
     let widest = guards.iter().map(|guard| guard.guard.chars().count()).max().unwrap_or(0);
     let mut lines = Vec::new();
     for guard in guards {
@@ -313,7 +314,7 @@ mod tests {
     #[test]
     fn every_reason_is_explained_with_its_sentence_and_its_remedy() {
         for reason in ReasonCode::ALL {
-            let guard = Guard {
+            let guard = GuardOutcome {
                 guard: "offline".to_owned(),
                 holds: false,
                 reason: Some(OpenEnum::Known(*reason)),

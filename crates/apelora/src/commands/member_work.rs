@@ -7,10 +7,10 @@ use apelora_client::api::{MaintenanceEntry, MemberDetail, NewMaintenanceEntry, P
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::record::RecordStatus;
-use apelora_maintenance::json::iso;
+use apelora_maintenance::json::format_iso;
 use apelora_maintenance::registry::POWER_LOCK;
 use apelora_worker::IncusConfig;
-use apelora_worker::evacuation::{Evacuated, Evacuation, evacuate};
+use apelora_worker::evacuation::{Evacuation, EvacuationOutcome, evacuate};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
@@ -47,7 +47,7 @@ pub(super) fn describe_lock(lock: &PowerLock) -> String {
 fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
     let WorkStartArgs { member, reason, until, evacuate, incus, common } = args;
     if let Some(until) = until.filter(|until| *until <= system::now()) {
-        let (until, now) = (iso(until), whole_seconds(&iso(system::now())));
+        let (until, now) = (format_iso(until), whole_seconds(&format_iso(system::now())));
         return Err(Failure::usage(format_args!("--until: {until} is in the past; it is now {now} (UTC)")));
     }
     if !reason.chars().any(char::is_alphanumeric) {
@@ -61,7 +61,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
     let node =
         before.member.node_uuid.clone().ok_or_else(|| Failure::Failed(missing_node_message(&before)))?;
     let mut extra = Map::new();
-    extra.extend(until.map(|until| ("until".to_owned(), Value::from(iso(until)))));
+    extra.extend(until.map(|until| ("until".to_owned(), Value::from(format_iso(until)))));
     extra.extend(evacuate.then(|| ("evacuated".to_owned(), Value::from(true))));
     let new = NewMaintenanceEntry { entry_type: POWER_LOCK.to_owned(), reason: Some(reason), extra };
     let entry = api_client::block_on(assert_lock(&client, &member, &node, &new))?;
@@ -207,7 +207,7 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
                     "{text}\nIts instances were not brought back: {error}\nRepeat it with `apelora member work stop {member} \
                      --evacuate`, or on a member of the cluster with `incus cluster restore {member}`"
                 ))
-            })? == Evacuated::Done;
+            })? == EvacuationOutcome::Done;
             text.push_str(if restored { " Its instances are back." } else { " It was not evacuated." });
         } else if before.status.as_deref() == Some("Evacuated") {
             text.push_str(" It is still evacuated; --evacuate brings its instances back.");
@@ -258,7 +258,11 @@ fn incus_config(
     Ok(load(&Sources { file, environment, flags })?.0)
 }
 
-fn run_evacuation(incus: &IncusConfig, member: &str, action: Evacuation) -> Result<Evacuated, String> {
+fn run_evacuation(
+    incus: &IncusConfig,
+    member: &str,
+    action: Evacuation,
+) -> Result<EvacuationOutcome, String> {
     let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
     let member = MemberName::from(member);
     let result = runtime

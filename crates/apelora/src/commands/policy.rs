@@ -89,7 +89,7 @@ fn explanation_json(explanation: &PolicyExplanation) -> Value {
     json!({
         "rule": explanation.rule,
         "allowed": explanation.allowed,
-        "because": explanation.because,
+        "because": explanation.reason,
         "origin": explanation.origin,
         "text": explanation.text,
         "steps": steps.collect::<Vec<_>>(),
@@ -114,7 +114,7 @@ fn creds(caller: CallerArgs, policy: &PolicyFiles) -> Creds {
         roles: caller.role,
         ..Identity::default()
     };
-    Creds::of(&identity, policy.authority.elevated_service_project.as_deref())
+    Creds::from_identity(&identity, policy.authority.elevated_service_project.as_deref())
 }
 
 /// Compiles the policy in the same way as the server.

@@ -44,7 +44,7 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
     // The socket is bound, but requests are served only after any due backfill. Otherwise clients could see
     // maintenance flags that contradict the entries.
     let prepared = async {
-        if store.note_pin(config.server.pin_max_microversion.is_some()).await? {
+        if store.record_pin(config.server.pin_max_microversion.is_some()).await? {
             backfill(&store, &host).await?;
         }
         Ok::<_, Failure>(())

@@ -133,7 +133,7 @@ pub(super) fn worker_config(
         verified_only: settings.worker.bmc_require_verified,
         leases,
         dry_run,
-        effective: provenance.effective,
+        effective_settings: provenance.effective,
         ..WorkerConfig::new(settings.database.host.unwrap_or_else(system::host_name))
     }
 }

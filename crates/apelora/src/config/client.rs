@@ -35,7 +35,7 @@ impl ClientSettings {
         ClientConfig {
             endpoint: self.endpoint.or(variables.endpoint),
             auth: variables.auth,
-            trust: ca_file.map_or(Trust::SystemRoots, Trust::OnlyFile),
+            trust: ca_file.map_or(Trust::SystemRoots, Trust::CaFile),
             plain_http: self.plain_http,
             timeout: Duration::from_secs(self.request_timeout_secs.into()),
             ..ClientConfig::default()

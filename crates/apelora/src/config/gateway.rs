@@ -46,7 +46,7 @@ impl Configuration for GatewayOptions {
             tls: TlsSettings::files(values)?,
             ironic: gateway_ironic_url,
             apelora: gateway_apelora_url,
-            trust: ca_file.map_or(Trust::SystemRoots, Trust::OnlyFile),
+            trust: ca_file.map_or(Trust::SystemRoots, Trust::CaFile),
             limits: ServerLimits::default(),
         };
         Ok(Self { gateway, log: LogSettings::build(values)? })

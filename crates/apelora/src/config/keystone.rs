@@ -77,7 +77,7 @@ impl KeystoneSettings {
         };
         let validation = Config {
             url: self.keystone_url.ok_or_else(|| missing(Self::keystone_url()))?,
-            trust: self.keystone_ca_file.map_or(Trust::SystemRoots, Trust::OnlyFile),
+            trust: self.keystone_ca_file.map_or(Trust::SystemRoots, Trust::CaFile),
             allow_plain_http: self.keystone_plain_http,
             credentials: Credentials {
                 username: self.keystone_username.ok_or_else(|| missing(Self::keystone_username()))?,

@@ -67,7 +67,7 @@ impl Cluster {
 
     pub(crate) fn power_off_requests(&self) -> u32 {
         let members = self.site.cluster().members().iter();
-        members.map(|member| self.site.bmc(member).unwrap().power_offs_asked()).sum()
+        members.map(|member| self.site.bmc(member).unwrap().power_off_requests()).sum()
     }
 
     /// Returns the audit rows about `s3` whose action is `action`.
@@ -100,7 +100,7 @@ fn a_dry_run_says_so_and_sends_nothing() {
     assert!(!refusals.starts_with('0'), "{figures}");
     assert_eq!(cluster.power_off_requests(), 0);
     assert!(cluster.site.cluster().has_power("s3").unwrap());
-    assert!(cluster.site.cluster().running("default", "web3").is_empty());
+    assert!(cluster.site.cluster().running_on("default", "web3").is_empty());
     cluster.stop(worker);
 }
 

@@ -45,7 +45,7 @@ fn report(age: Duration) -> StatusDocument {
         second_view_agrees: true,
         mapped: name != "s3",
         ever_online: true,
-        ..MemberFacts::new(MemberName::from(name), Some(ListedStatus::from_word(status)))
+        ..MemberFacts::new(MemberName::from(name), Some(ListedStatus::from_name(status)))
     };
     let world = World {
         fence_after: Duration::from_secs(30),
@@ -71,7 +71,7 @@ fn report(age: Duration) -> StatusDocument {
         ],
     };
     let decision = decide(&world, &Limits::PRODUCTION);
-    let mut members = MemberStatus::of(&decision);
+    let mut members = MemberStatus::from_decision(&decision);
     members[1].check = Some(CheckStatus {
         age_ms: 90_000,
         reason: Some("bmc_unreachable".to_owned()),
@@ -94,7 +94,7 @@ fn report(age: Duration) -> StatusDocument {
             age: Duration::ZERO,
             heartbeat: None,
             power_off: None,
-            failed: None,
+            last_failure: None,
             obstacle: None,
             instances: &member.instances,
             check: member.check.as_ref(),
@@ -161,7 +161,7 @@ impl LeaderFixture {
     fn observe(&self, members: &[&str], seen: &ObservedMember) {
         let seen = members
             .iter()
-            .map(|m| Observation { member: MemberName::from(*m), seen: seen.clone() })
+            .map(|m| Observation { member: MemberName::from(*m), state: seen.clone() })
             .collect();
         self.write(Write::Observed(seen));
     }
@@ -383,7 +383,7 @@ fn a_person_at_a_terminal_types_the_name() {
 fn a_distrusted_bmc_is_trusted_again() {
     let fixture = LeaderFixture::begin();
     let server = &fixture.server;
-    let found = |found| fixture.write(Write::Checked(vec![Check { member: "s1".into(), found }]));
+    let found = |found| fixture.write(Write::Checked(vec![Check { member: "s1".into(), finding: found }]));
     let trust = ["bmc", "trust", "s1", "--reason", "cables were swapped"];
     found(CheckFinding::Contradiction);
     assert_eq!(fixture.member("s1")["distrusted"], true);

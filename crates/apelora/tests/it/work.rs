@@ -152,7 +152,7 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let evacuate = ["member", "work", "start", "s3", "--reason", "firmware", "--evacuate"];
     let output = on_s3(&evacuate);
     assert!(output.code == 0 && output.out.ends_with("Its instances are away.\n"), "{output:?}");
-    let on = cluster.site.cluster().running("default", "web3");
+    let on = cluster.site.cluster().running_on("default", "web3");
     assert!(on.len() == 1 && on[0] != "s3", "{on:?}");
 
     let refused = worker.err("WARN apelora_worker::notice: s2: silent for");

@@ -15,8 +15,8 @@ fn rows(
     stored: Option<&Stored>,
 ) -> (Vec<LeaseReportRow>, LeaseReportRow) {
     let mut watch = LeaseWatch::default();
-    readings.into_iter().for_each(|r| watch.see(vec![r]));
-    let rows = watch.rows(config, stored, &BTreeMap::new());
+    readings.into_iter().for_each(|r| watch.observe(vec![r]));
+    let rows = watch.report_rows(config, stored, &BTreeMap::new());
     let second = rows.iter().find(|r| r.host_id == Some(2)).expect("host 2").clone();
     (rows, second)
 }
@@ -127,9 +127,9 @@ fn what_is_not_there_has_a_row_too() {
     let mut watch = LeaseWatch::default();
     let mut unnamed = reading(0, dead());
     unnamed.lockspace = "elsewhere".into();
-    watch.see(vec![reading(0, dead()), unnamed]);
+    watch.observe(vec![reading(0, dead()), unnamed]);
     let problems = BTreeMap::from([("vg2".to_owned(), "not joined".to_owned())]);
-    let rows = watch.rows(&config, Some(&stored()), &problems);
+    let rows = watch.report_rows(&config, Some(&stored()), &problems);
     let of = |lockspace: &str, host_id: Option<u64>| {
         let mut rows = rows.iter().filter(|r| r.lockspace == lockspace && r.host_id == host_id);
         rows.next().unwrap_or_else(|| panic!("{lockspace} {host_id:?}"))
@@ -181,11 +181,12 @@ fn the_table_proves_exactly_what_a_leader_proves() {
         }
         let stored = if is(8) { Stored::new() } else { stored() };
         let mut watch = LeaseWatch::default();
-        watch.see(vec![reading(0, lease())]);
-        watch.see(vec![second]);
-        let leader =
-            watch.dead(&config, &"b".into(), stored.get(&"b".into()).map_or(&[], Vec::as_slice)).is_some();
-        let rows = watch.rows(&config, Some(&stored), &BTreeMap::new());
+        watch.observe(vec![reading(0, lease())]);
+        watch.observe(vec![second]);
+        let leader = watch
+            .dead_proof(&config, &"b".into(), stored.get(&"b".into()).map_or(&[], Vec::as_slice))
+            .is_some();
+        let rows = watch.report_rows(&config, Some(&stored), &BTreeMap::new());
         let row = rows.iter().find(|r| r.host_id == Some(2)).unwrap();
         assert_eq!(row.proves == ProofProgress::Dead, leader, "{change:b}: {row:?}");
         assert_eq!(row.reasons.is_empty(), leader, "{change:b}: {row:?}");

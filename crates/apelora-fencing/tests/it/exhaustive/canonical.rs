@@ -77,7 +77,7 @@ impl Exploration {
             let proof = row.proof.map(|p| (p.kind, p.incarnation == row.incarnation, p.recovery_started));
             let Server { heartbeat, .. } = *server;
             parts.add_for(name, Server { heartbeat: 0, ..*server });
-            parts.add_for(name, (row.incarnation, row.online, proof, row.held, row.distrusted));
+            parts.add_for(name, (row.incarnation, row.online, proof, row.power_locked, row.distrusted));
             let is_known = row.heartbeat.map(|before| before == HeartbeatTime(heartbeat.into()));
             // The last heartbeat matters only relative to earlier power-offs and to the current tick.
             let beat = s.heartbeat_times[m].since_boot();

@@ -32,7 +32,7 @@ impl Exploration {
         }
         let record_of = |s: &State, id: RecordId| s.store.records.iter().find(|r| r.id == id).cloned();
         match write {
-            Write::Observed(seen) if seen.iter().any(|o| matches!(o.seen, ObservedMember::WasBack(_))) => {
+            Write::Observed(seen) if seen.iter().any(|o| matches!(o.state, ObservedMember::WasBack(_))) => {
                 s.reached |= goal_bit("was back unseen");
             }
             Write::Intent(intent) => {
@@ -49,7 +49,7 @@ impl Exploration {
                 let row = s.store.members[&record.member].clone();
                 let fenced = row.proof.is_some_and(|p| p.incarnation == row.incarnation);
                 s.check("PROOF-PERSON-WINS", !fenced);
-                s.check("no send to a held member", !row.held);
+                s.check("no send to a held member", !row.power_locked);
                 s.check("SEND-LOOP", !s.servers[m].sent_lately);
                 s.servers[m].sent_lately = true;
             }
@@ -85,7 +85,7 @@ impl Exploration {
                     };
                 }
             }
-            Write::Withdraw(Withdrawal { by: Contradiction::FellSilent(_), .. }) => {
+            Write::Withdraw(Withdrawal { contradiction: Contradiction::FellSilent(_), .. }) => {
                 s.reached |= goal_bit("another fell silent");
             }
             Write::RecoveryStarted { .. } => s.reached |= goal_bit("recovered"),

@@ -144,7 +144,7 @@ impl Exploration {
             ["a", "b", "c", "d", "e"][..members].iter().map(|n| MemberName::from(*n)).collect();
         let maps = [0, 1].map(|edit| crate::data::lab_map(&names, edit));
         let limits = limits();
-        assert_eq!(limits.broken(), None, "the scaled limits keep the relations");
+        assert_eq!(limits.violated_constraint(), None, "the scaled limits keep the relations");
         Self {
             members,
             failing_members,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::event::Event;
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::supervisor::{Leadership, Settings};
+use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, Epoch, Incarnation, Supervisor};
 
@@ -207,7 +207,7 @@ impl Model for Exploration {
             }
             Action::Lock(m) => {
                 s.budget.locks -= 1;
-                s.store.set_held(&self.names[m], true);
+                s.store.set_power_locked(&self.names[m], true);
             }
             Action::Campaign(w) => self.campaign(s, w),
             Action::Crash(w) => {
@@ -330,7 +330,7 @@ impl Exploration {
         if b.persons > 0 && server.power == Power::Off && !row.online {
             actions.push(Action::Person(m));
         }
-        if b.locks > 0 && !row.held {
+        if b.locks > 0 && !row.power_locked {
             actions.push(Action::Lock(m));
         }
     }
@@ -341,7 +341,7 @@ impl Exploration {
         let deadline = s.now + self.limits.lease_ttl.saturating_sub(self.limits.lease_margin);
         let leadership = Leadership { epoch, holder: holder(w), deadline };
         let own_host = self.own_hosts.then(|| self.names[w].clone());
-        let settings = Settings { own_host, allow_lab: true, ..Settings::default() };
+        let settings = SupervisorSettings { own_host, allow_lab: true, ..SupervisorSettings::default() };
         s.workers[w] = Shared::new(Worker::down(epoch));
         s.workers[w].supervisor = Some(Supervisor::elected(s.now, leadership, self.limits.clone(), settings));
         self.deliver(s, w, Event::Woke);

@@ -26,7 +26,7 @@ impl Exploration {
 
     pub(super) fn deliver(&self, s: &mut State, w: usize, event: Event) {
         let Some(supervisor) = &mut s.workers[w].supervisor else { return };
-        let effects = supervisor.on(s.now, event);
+        let effects = supervisor.handle_event(s.now, event);
         for effect in effects {
             self.execute(s, w, effect);
         }
@@ -71,7 +71,7 @@ impl Exploration {
                     let deadline = now + self.limits.lease_ttl.saturating_sub(self.limits.lease_margin);
                     if let Some(supervisor) = &mut s.workers[w].supervisor {
                         // At this point the renewal only changes the deadline.
-                        let more = supervisor.on(now, Event::Renewed(deadline));
+                        let more = supervisor.handle_event(now, Event::Renewed(deadline));
                         more.into_iter().for_each(|e| self.execute(s, w, e));
                     }
                 }
@@ -141,7 +141,7 @@ impl Exploration {
                 let status = if server.online { ListedStatus::Online } else { ListedStatus::Offline };
                 let beat = if server.alive { s.now } else { s.heartbeat_times[m] };
                 let heartbeat =
-                    LastHeartbeat { at: HeartbeatTime(server.heartbeat.into()), ago: s.now.since(beat) };
+                    LastHeartbeat { at: HeartbeatTime(server.heartbeat.into()), age: s.now.since(beat) };
                 let heartbeat = (!server.online && self.reports_heartbeats).then_some(heartbeat);
                 ListedMember { heartbeat, ..ListedMember::new(self.names[m].clone(), status) }
             });
@@ -151,10 +151,14 @@ impl Exploration {
         let quorum = self.budget.outages == 0 || 2 * alive > self.members;
         let answers = online.last().filter(|_| quorum);
         let view = answers.map(|responder| list(*responder)).ok_or(apelora_fencing::view::ViewError::Empty);
-        let second = if online.len() > 1 { SecondView::Seen(list(online[0])) } else { SecondView::Missing };
+        let second =
+            if online.len() > 1 { SecondView::Available(list(online[0])) } else { SecondView::Missing };
         let reports = self.names.iter().zip(&s.servers).map(|(name, server)| {
             let up_for = (s.budget.outages < self.budget.outages).then_some(Duration::ZERO);
-            (name.clone(), MemberReport { answers: Some(server.alive), up_for, ..MemberReport::default() })
+            (
+                name.clone(),
+                MemberReport { answers: Some(server.alive), uptime: up_for, ..MemberReport::default() },
+            )
         });
         s.ids += 1;
         let pass = Pass {
@@ -185,7 +189,7 @@ impl Exploration {
             s.servers.iter().map(|server| server.has_unseen_confirmation).collect::<Vec<_>>();
         self.deliver(s, w, Event::Pass(Box::new(pass)));
         // The supervisor ignores some passes.
-        if s.workers[w].supervisor.as_ref().is_some_and(|supervisor| supervisor.judged_at() == Some(s.now)) {
+        if s.workers[w].supervisor.as_ref().is_some_and(|supervisor| supervisor.decided_at() == Some(s.now)) {
             s.servers
                 .iter_mut()
                 .zip(unseen_confirmations)

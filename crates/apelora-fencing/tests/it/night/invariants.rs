@@ -145,7 +145,7 @@ impl Invariants {
         self.check("SEND-SINGLE", open == 1, || format!("{open} open records"));
         let row = &store.members[member];
         self.check("SEND-MAPPED", !row.distrusted, || format!("{member} is distrusted"));
-        if row.held {
+        if row.power_locked {
             // The lock may be set after the permit, but never before it.
             self.count("locked after its permit");
         }
@@ -228,12 +228,12 @@ impl Invariants {
             Write::Adopt(_) => self.count("adopted"),
             Write::Withdraw(_) => self.count("withdrawn"),
             Write::RecoveryStarted { .. } => self.count("recovered"),
-            Write::Proof(NewProof { member, ground: ProofSource::Watched(proof), .. }) if is_proven => {
+            Write::Proof(NewProof { member, source: ProofSource::Watched(proof), .. }) if is_proven => {
                 self.count("proven by watching");
                 self.check_proof(now, member, proof, site);
             }
             Write::Observed(seen) => {
-                let was_back = seen.iter().filter(|o| matches!(o.seen, ObservedMember::WasBack(_))).count();
+                let was_back = seen.iter().filter(|o| matches!(o.state, ObservedMember::WasBack(_))).count();
                 (0..was_back).for_each(|_| self.count("was back unseen"));
             }
             _ => {}
@@ -263,13 +263,13 @@ impl Invariants {
             return;
         }
         let lies = self.last_readings.get(&n).is_some_and(|reading| !reading.is_true);
-        let is_limit = match proof.ground() {
+        let is_limit = match proof.origin() {
             _ if site.controlled_server(n) != n => !site.capabilities.reports_hardware,
             // A BMC that reads Off after the request, but acts late or never, looks like a good one.
             OffOrigin::Sent(_) => lies,
             OffOrigin::Watched => false,
         };
-        self.check("PROOF-READBACK", is_limit, || format!("{member} runs at {now}, {:?}", proof.ground()));
+        self.check("PROOF-READBACK", is_limit, || format!("{member} runs at {now}, {:?}", proof.origin()));
         self.count("limit: proven off by readings that were not true");
     }
 

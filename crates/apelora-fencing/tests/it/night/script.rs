@@ -103,7 +103,7 @@ pub(super) fn apply_event(night: &mut Night, event: ScriptEvent) -> Vec<(u64, Sc
         ScriptEvent::Fault(fault, target) => inject_fault(night, fault, target),
         ScriptEvent::Unlock(target) => {
             let name = night.site.servers[target].name.clone();
-            night.store.set_held(&name, false);
+            night.store.set_power_locked(&name, false);
             Vec::new()
         }
         ScriptEvent::MapBack => {
@@ -198,7 +198,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
         Fault::EditedMap => night.site.edit_map(),
         Fault::Lock(duration) => {
             let name = server.name.clone();
-            night.store.set_held(&name, true);
+            night.store.set_power_locked(&name, true);
             follow_ups.push((now + duration, ScriptEvent::Unlock(target)));
         }
         Fault::Return => follow_ups.push((now, ScriptEvent::Boot(target))),

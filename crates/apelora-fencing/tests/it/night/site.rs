@@ -128,7 +128,7 @@ impl Site {
         let server = &self.servers[n];
         let is_false = now < self.leader.1 + FALSE_OFFLINE_FOR && self.leader.1 > 0 && n % 2 == 1;
         match server.evacuated {
-            true => ListedStatus::from_word("Evacuated"),
+            true => ListedStatus::from_name("Evacuated"),
             false if is_false || now > server.heartbeat + OFFLINE_AFTER => ListedStatus::Offline,
             false => ListedStatus::Online,
         }
@@ -141,7 +141,7 @@ impl Site {
         ListedMember {
             heartbeat: is_reported.then(|| LastHeartbeat {
                 at: HeartbeatTime((heartbeat / 1_000) as i64),
-                ago: ms(now - heartbeat),
+                age: ms(now - heartbeat),
             }),
             ..ListedMember::new(self.servers[n].name.clone(), status)
         }
@@ -168,7 +168,8 @@ impl Site {
             ClusterView::new(requested_at, self.servers[responder].name.clone(), Some(leader.clone()), listed)
         };
         let second = healthy.iter().find(|n| **n != first && now >= self.single_view_until);
-        let second = second.and_then(|n| list(*n, false).ok()).map_or(SecondView::Missing, SecondView::Seen);
+        let second =
+            second.and_then(|n| list(*n, false).ok()).map_or(SecondView::Missing, SecondView::Available);
         (list(first, skewed), second, Healing::Off)
     }
 
@@ -184,8 +185,8 @@ impl Site {
                 answers && self.capabilities.reports_hardware && self.status(n, now) == ListedStatus::Online;
             let report = MemberReport {
                 answers: self.capabilities.probes_members.then_some(answers),
-                hardware: if hardware { OwnUuid::Is(server.hardware) } else { OwnUuid::Unread },
-                up_for: answers.then(|| ms(now + INITIAL_UPTIME - server.up_since())),
+                hardware: if hardware { OwnUuid::Known(server.hardware) } else { OwnUuid::Unread },
+                uptime: answers.then(|| ms(now + INITIAL_UPTIME - server.up_since())),
             };
             (server.name.clone(), report)
         };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use apelora_fencing::event::{Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
-use apelora_fencing::supervisor::{Leadership, Settings};
+use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::view::ListedStatus;
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{
@@ -210,7 +210,10 @@ impl Night {
         {
             self.log(|| format!("worker {w} leads, epoch {}", epoch.0));
             let leadership = Leadership { epoch, holder, deadline };
-            let settings = Settings { own_host: self.workers[w].host.clone(), ..Settings::default() };
+            let settings = SupervisorSettings {
+                own_host: self.workers[w].host.clone(),
+                ..SupervisorSettings::default()
+            };
             let worker = &mut self.workers[w];
             worker.epoch = epoch;
             worker.term += 1;
@@ -248,7 +251,7 @@ impl Night {
     pub(crate) fn deliver(&mut self, w: usize, event: Event) {
         let now = self.boot(w);
         let Some(supervisor) = &mut self.workers[w].supervisor else { return };
-        for effect in supervisor.on(now, event) {
+        for effect in supervisor.handle_event(now, event) {
             self.execute(w, effect);
         }
         self.recover(w);

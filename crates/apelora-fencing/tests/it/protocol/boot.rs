@@ -2,7 +2,7 @@
 
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::Boot;
-use apelora_fencing::supervisor::Settings;
+use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::view::ViewError;
 use apelora_fencing::{Limits, ReasonCode};
 
@@ -68,7 +68,7 @@ fn a_boot_longer_than_the_time_needs_a_power_lock() {
         let mut rig = switched_on_again(vec![(100_000, PowerState::On)]);
         rig.run(90_000);
         let name = rig.names[0].clone();
-        rig.store.set_held(&name, locked);
+        rig.store.set_power_locked(&name, locked);
         comes_back(&mut rig, 1_400_000);
         assert_eq!(rig.call_times("send").len(), if locked { 1 } else { 2 });
     }
@@ -106,7 +106,7 @@ fn a_new_leader_does_not_move_the_end() {
     let mut rig = switched_on_again(vec![(100_000, PowerState::On)]);
     for at in [105_000, 400_000, 1_200_000] {
         rig.run(at);
-        rig.elect(Settings { allow_lab: true, ..Settings::default() });
+        rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     }
     rig.run(100_000 + BOOT + 60_000);
     let sends = rig.call_times("send");
@@ -119,7 +119,7 @@ fn a_new_leader_does_not_move_the_end() {
 fn a_change_of_the_worker_alone_starts_no_boot_time() {
     let mut rig = switched_on_again(vec![]);
     rig.run(10_000);
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(60_000);
     assert_eq!(rig.call_times("send"), [40_000], "the grace of the new leader, and nothing else");
     assert_eq!(rig.store.members[&rig.names[0]].boot, Boot::WasOff);
@@ -179,7 +179,7 @@ fn a_bmc_that_starts_late_does_not_shorten_the_boot_time() {
 fn an_outage_is_known_to_a_leader_that_was_away_itself() {
     // The worker starts together with the members and has never seen the cluster before.
     let mut rig = outage(100_000, vec![]);
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(160_000);
     assert_eq!(rig.store.members[&rig.names[0]].boot.as_str(), Some("since"));
     rig.run(100_000 + BOOT - 60_000);

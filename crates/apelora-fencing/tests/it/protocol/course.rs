@@ -6,7 +6,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::record::{ProofKind, RecordStatus};
-use apelora_fencing::supervisor::Settings;
+use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::write::CommitError;
 
 use super::rig::{Rig, bmc_error, power};
@@ -393,7 +393,7 @@ fn what_the_intent_excludes() {
     type Change = fn(&mut apelora_fencing::memory_store::MemoryStore, &apelora_fencing::MemberName);
     let changes: [Change; 4] = [
         |s, m| drop(s.confirm_off(Duration::ZERO, m, apelora_fencing::Incarnation(1), false)),
-        |s, m| s.set_held(m, true),
+        |s, m| s.set_power_locked(m, true),
         |s, m| s.members.get_mut(m).unwrap().online = true,
         |s, m| s.members.get_mut(m).unwrap().distrusted = true,
     ];
@@ -419,7 +419,7 @@ fn what_the_permit_excludes_for_the_last_time() {
             |s, m| drop(s.confirm_off(Duration::ZERO, m, apelora_fencing::Incarnation(1), false)),
             ReasonCode::PersonConfirmed,
         ),
-        (|s, m| s.set_held(m, true), ReasonCode::Held),
+        (|s, m| s.set_power_locked(m, true), ReasonCode::Held),
         (|s, m| s.members.get_mut(m).unwrap().online = true, ReasonCode::BackOnline),
         (|s, m| s.members.get_mut(m).unwrap().distrusted = true, ReasonCode::Distrusted),
     ];
@@ -504,7 +504,10 @@ fn a_result_is_kept_while_the_database_is_away() {
 
 #[test]
 fn a_dry_run_stops_before_the_permit() {
-    let mut rig = Rig::with_settings(3, Settings { allow_lab: true, dry_run: true, ..Settings::default() });
+    let mut rig = Rig::with_settings(
+        3,
+        SupervisorSettings { allow_lab: true, dry_run: true, ..SupervisorSettings::default() },
+    );
     rig.set_status(0, "Offline");
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(300_000);

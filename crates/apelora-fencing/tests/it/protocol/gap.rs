@@ -2,12 +2,12 @@
 
 use apelora_fencing::map::MapState;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::supervisor::{Obstacle, Settings};
+use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 
 use super::rig::{Rig, START, power};
 
-fn settings() -> Settings {
-    Settings { allow_lab: true, ..Settings::default() }
+fn settings() -> SupervisorSettings {
+    SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() }
 }
 
 /// Sets up a rig in which `m000` is proven off at 31 s. `runs` says whether its server is running at a given

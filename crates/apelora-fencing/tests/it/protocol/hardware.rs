@@ -4,7 +4,7 @@ use apelora_fencing::event::BmcError;
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::supervisor::{Obstacle, Settings};
+use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 use apelora_fencing::world::HardwareMatch;
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{Limits, ReasonCode};
@@ -15,11 +15,11 @@ use crate::data::{redfish_map, uuid};
 /// Sets up three members. The BMC map points member `i` to the BMC of server `mapped[i]`.
 ///
 /// Member `i` reports the hardware UUID of server `reported[i]`.
-fn rig(mapped: [u8; 3], reported: [Option<u8>; 3], settings: Settings) -> Rig {
+fn rig(mapped: [u8; 3], reported: [Option<u8>; 3], settings: SupervisorSettings) -> Rig {
     let mut rig = Rig::with_settings(3, settings);
     rig.map = redfish_map(&rig.names, &mapped, 0);
     for (m, server) in reported.into_iter().enumerate() {
-        rig.server(m).hardware = server.map_or(OwnUuid::Missing, |server| OwnUuid::Is(uuid(server)));
+        rig.server(m).hardware = server.map_or(OwnUuid::Missing, |server| OwnUuid::Known(uuid(server)));
     }
     rig.answers = Some(Box::new(move |rig, member, _| {
         let m = rig.names.iter().position(|name| name.as_str() == member).unwrap();
@@ -40,7 +40,7 @@ fn fail(rig: &mut Rig) {
 
 #[test]
 fn the_mapped_hardware_is_switched_off() {
-    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], Settings::default());
+    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], SupervisorSettings::default());
     fail(&mut rig);
     assert!(rig.is_fenced(0));
     assert_eq!(rig.supervisor.world().unwrap().members[0].hardware, HardwareMatch::Verified);
@@ -48,7 +48,7 @@ fn the_mapped_hardware_is_switched_off() {
 
 #[test]
 fn exchanged_entries_are_neither_sent_to_nor_believed() {
-    let mut rig = rig([2, 1, 3], [Some(1), Some(2), Some(3)], Settings::default());
+    let mut rig = rig([2, 1, 3], [Some(1), Some(2), Some(3)], SupervisorSettings::default());
     fail(&mut rig);
     assert!(
         rig.call_times("send").is_empty()
@@ -64,7 +64,7 @@ fn exchanged_entries_are_neither_sent_to_nor_believed() {
 /// another member reports the UUID that the map assigns to the failed one.
 #[test]
 fn exchanged_entries_are_found_by_the_neighbour_alone() {
-    let mut rig = rig([2, 1, 3], [None, Some(2), Some(3)], Settings::default());
+    let mut rig = rig([2, 1, 3], [None, Some(2), Some(3)], SupervisorSettings::default());
     fail(&mut rig);
     assert!(rig.call_times("send").is_empty() && rig.call_times("read").is_empty());
     assert_eq!(rig.supervisor.world().unwrap().members[0].hardware, HardwareMatch::Different);
@@ -72,9 +72,9 @@ fn exchanged_entries_are_found_by_the_neighbour_alone() {
 
 #[test]
 fn the_drill_names_exchanged_entries_by_day() {
-    let mut rig = rig([2, 1, 3], [Some(1), Some(2), Some(3)], Settings::default());
+    let mut rig = rig([2, 1, 3], [Some(1), Some(2), Some(3)], SupervisorSettings::default());
     rig.limits = Limits::PRODUCTION;
-    rig.elect(Settings::default());
+    rig.elect(SupervisorSettings::default());
     rig.run(60_000);
     let found = |m: usize| {
         let rows = rig.audit.iter().map(|(_, row)| row);
@@ -92,7 +92,11 @@ fn hardware_that_cannot_be_compared_is_switched_off_unless_that_is_forbidden() {
     // A UUID that cannot be read, or that two members share, does not identify a server.
     for reported in [[None, Some(2), Some(3)], [Some(1), Some(1), Some(3)]] {
         for verified_only in [false, true] {
-            let mut rig = rig([1, 2, 3], reported, Settings { verified_only, ..Settings::default() });
+            let mut rig = rig(
+                [1, 2, 3],
+                reported,
+                SupervisorSettings { verified_only, ..SupervisorSettings::default() },
+            );
             fail(&mut rig);
             assert_eq!(rig.is_fenced(0), !verified_only, "{reported:?}");
             let facts = &rig.supervisor.world().unwrap().members[0];
@@ -103,10 +107,10 @@ fn hardware_that_cannot_be_compared_is_switched_off_unless_that_is_forbidden() {
 
 #[test]
 fn a_member_on_other_hardware_is_another_member() {
-    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], Settings::default());
+    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], SupervisorSettings::default());
     rig.run(6_000);
     // Between two passes, the server is replaced by new hardware with the same name.
-    rig.server(0).hardware = OwnUuid::Is(uuid(9));
+    rig.server(0).hardware = OwnUuid::Known(uuid(9));
     rig.run(16_000);
     let name = rig.names[0].clone();
     let row = &rig.store.members[&name];
@@ -125,7 +129,7 @@ fn a_member_on_other_hardware_is_another_member() {
 
 #[test]
 fn a_member_on_hardware_without_a_uuid_inherits_nothing() {
-    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], Settings::default());
+    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], SupervisorSettings::default());
     rig.run(6_000);
     let row = |rig: &Rig| {
         let row = &rig.store.members[&rig.names[0]];
@@ -137,31 +141,31 @@ fn a_member_on_hardware_without_a_uuid_inherits_nothing() {
     rig.server(0).hardware = OwnUuid::Missing;
     rig.run(36_000);
     assert_eq!(row(&rig), (2, None), "another server, once");
-    rig.server(0).hardware = OwnUuid::Is(uuid(1));
+    rig.server(0).hardware = OwnUuid::Known(uuid(1));
     rig.run(46_000);
     assert_eq!(row(&rig), (2, Some(uuid(1))));
 }
 
 #[test]
 fn a_locked_member_keeps_its_node_whatever_uuid_it_reports() {
-    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], Settings::default());
+    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], SupervisorSettings::default());
     rig.run(6_000);
     let name = rig.names[0].clone();
-    rig.store.set_held(&name, true);
-    for (hardware, until) in [(OwnUuid::Missing, 16_000), (OwnUuid::Is(uuid(9)), 26_000)] {
+    rig.store.set_power_locked(&name, true);
+    for (hardware, until) in [(OwnUuid::Missing, 16_000), (OwnUuid::Known(uuid(9)), 26_000)] {
         rig.server(0).hardware = hardware;
         rig.run(until);
         let row = &rig.store.members[&name];
         assert_eq!((row.hardware, row.node), (hardware.known(), Some(uuid(1).to_uuid())));
     }
-    rig.store.set_held(&name, false);
+    rig.store.set_power_locked(&name, false);
     rig.run(36_000);
     assert_eq!(rig.store.members[&name].node, None, "the BMC map names no node");
 }
 
 #[test]
 fn the_intent_compares_the_hardware_for_the_last_time() {
-    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], Settings::default());
+    let mut rig = rig([1, 2, 3], [Some(1), Some(2), Some(3)], SupervisorSettings::default());
     let name = rig.names[0].clone();
     rig.before = Some(Box::new(move |store, kind| {
         if kind == "intent" {
@@ -175,7 +179,8 @@ fn the_intent_compares_the_hardware_for_the_last_time() {
 
 /// Switches `m000` off while `m001` has long been evacuated and silent.
 fn with_silent_neighbour(reported: [Option<u8>; 3]) -> Rig {
-    let mut rig = rig([1, 2, 3], reported, Settings { single_view: true, ..Settings::default() });
+    let mut rig =
+        rig([1, 2, 3], reported, SupervisorSettings { single_view: true, ..SupervisorSettings::default() });
     rig.run(6_000);
     rig.set_status(1, "Evacuated");
     rig.run(100_000);
@@ -193,7 +198,7 @@ fn obstacle(rig: &Rig) -> Option<Obstacle> {
 fn an_off_that_may_be_the_neighbours_restarts_nothing_until_the_neighbour_runs() {
     let mut rig = with_silent_neighbour([None; 3]);
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
-    rig.elect(Settings::default());
+    rig.elect(SupervisorSettings::default());
     rig.run(1_000_000);
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())), "also for a later leader");
     rig.set_status(1, "Online");
@@ -230,7 +235,7 @@ fn a_neighbour_with_a_wrong_entry_may_be_swapped_too() {
 
 #[test]
 fn restarts_wait_until_the_cluster_could_have_noticed_that_an_unreachable_neighbour_is_off() {
-    let mut rig = rig([1, 2, 3], [None; 3], Settings::default());
+    let mut rig = rig([1, 2, 3], [None; 3], SupervisorSettings::default());
     rig.server(1).is_unprobed = true;
     rig.run(6_000);
     rig.set_status(0, "Offline");

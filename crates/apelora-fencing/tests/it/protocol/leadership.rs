@@ -3,7 +3,7 @@
 use apelora_fencing::ReasonCode;
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::supervisor::Settings;
+use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::write::{AuditAction, CommitError};
 
 use super::course::{on_until_sent, with_failed_member};
@@ -31,7 +31,7 @@ fn a_record_of_a_dead_leader_is_read_to_its_end() {
     ] {
         let mut rig = dead_leader(true);
         rig.answers = Some(Box::new(move |_, member, _| (0, power(member, power_state))));
-        rig.elect(Settings { allow_lab: true, ..Settings::default() });
+        rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
         let elected = rig.now;
         rig.run(elected + 4_999);
         assert!(rig.call_times("adopt").is_empty(), "one margin first");
@@ -42,7 +42,7 @@ fn a_record_of_a_dead_leader_is_read_to_its_end() {
         assert_eq!(took, if power_state == PowerState::Off { 60_000 } else { 59_000 });
     }
     let mut rig = dead_leader(false);
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(45_000);
     assert_eq!(rig.closed_records()[0], ("refused", ReasonCode::LeaderChanged, false));
     assert_eq!(rig.store.records[0].send_at, None);
@@ -53,7 +53,7 @@ fn an_adopted_record_from_another_map_is_closed() {
     let mut rig = with_failed_member(|_, _| PowerState::On);
     rig.run(31_000);
     rig.map = lab_map(&rig.names, 1);
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(40_000);
     assert_eq!(rig.closed_records()[0], ("failed", ReasonCode::MappingChanged, true));
 }
@@ -104,7 +104,11 @@ fn a_write_of_a_deposed_leader_ends_the_role() {
 fn the_own_host_offline_ends_the_role() {
     let mut rig = Rig::with_settings(
         3,
-        Settings { own_host: Some("m000".into()), allow_lab: true, ..Settings::default() },
+        SupervisorSettings {
+            own_host: Some("m000".into()),
+            allow_lab: true,
+            ..SupervisorSettings::default()
+        },
     );
     rig.run(10_000);
     rig.set_status(0, "Offline");

@@ -3,7 +3,7 @@
 use apelora_fencing::ReasonCode;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::record::Boot;
-use apelora_fencing::supervisor::{Obstacle, Settings};
+use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 use apelora_fencing::write::{AuditAction, Write};
 
 use super::rig::{Rig, bmc_error, power};
@@ -53,7 +53,7 @@ fn a_bmc_that_cannot_switch_but_reads_is_proven_by_watching() {
 fn watching_proves_nothing_while_the_member_answers() {
     let mut rig = with_failed_member(|_, _| PowerState::Off);
     let name = rig.names[0].clone();
-    rig.store.set_held(&name, true);
+    rig.store.set_power_locked(&name, true);
     rig.server(0).answers = Some(true);
     rig.run(300_000);
     assert!(!rig.is_fenced(0), "cut off from the cluster, and running");
@@ -69,7 +69,7 @@ fn a_dead_leaders_record_is_no_proof_while_the_member_answers() {
     rig.run(30_500);
     assert_eq!(rig.call_times("send").len(), 1);
     rig.server(0).answers = Some(true);
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(200_000);
     assert!(!rig.is_fenced(0));
     assert_eq!(rig.closed_records()[0].0, "failed");

@@ -4,7 +4,7 @@ use apelora_fencing::BootTime;
 use apelora_fencing::lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::ProofKind;
-use apelora_fencing::supervisor::Settings;
+use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{MemberName, ReasonCode};
 
@@ -99,7 +99,7 @@ fn a_locked_member_is_watched_and_never_sent() {
     let mut rig = Rig::new(3);
     rig.set_status(0, "Offline");
     let name = rig.names[0].clone();
-    rig.store.set_held(&name, true);
+    rig.store.set_power_locked(&name, true);
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::Off))));
     rig.run(110_000);
     assert!(rig.is_fenced(0) && rig.call_times("intent").is_empty());
@@ -118,7 +118,7 @@ fn fenced_by_power() -> Rig {
 #[test]
 fn a_proof_of_an_earlier_leader_is_read_once_more() {
     let mut rig = fenced_by_power();
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     let name = rig.names[0].clone();
     rig.run(74_000);
     assert!(!rig.supervisor.may_recover(rig.boot(), &name), "not before the margin");
@@ -127,7 +127,7 @@ fn a_proof_of_an_earlier_leader_is_read_once_more() {
     assert!(!reads_of(&rig, 0).is_empty());
 
     let mut rig = fenced_by_power();
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(81_000);
     assert!(rig.audit.iter().any(|(_, r)| r.action == AuditAction::ProofWithdrawn));
@@ -135,7 +135,7 @@ fn a_proof_of_an_earlier_leader_is_read_once_more() {
 
     // A BMC that no longer answers does not contradict the proof.
     let mut rig = fenced_by_power();
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.answers = Some(Box::new(|_, _, _| (0, bmc_error(ReasonCode::BmcUnreachable, true))));
     rig.run(81_000);
     assert!(rig.is_fenced(0) && rig.supervisor.may_recover(rig.boot(), &rig.names[0].clone()));
@@ -144,7 +144,7 @@ fn a_proof_of_an_earlier_leader_is_read_once_more() {
 #[test]
 fn a_contradicted_proof_stops_recovery_before_the_next_pass() {
     let mut rig = fenced_by_power();
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     let name = rig.names[0].clone();
     while rig.now < 90_000 {
@@ -320,7 +320,7 @@ fn a_new_leader_does_not_call_a_contradiction_good() {
     rig.run(200_000);
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (1, 0));
     // The new leader must not report its first reading as good, or a person might trust the faulty BMC again.
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(310_000);
     assert!(reads_of(&rig, 0).iter().filter(|at| **at > 200_000).count() > 2);
     assert_eq!((contradictions(&rig, 200_001).len(), other_findings(&rig, 0)), (0, 0));
@@ -443,7 +443,8 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
     for watchdog in [true, false] {
         let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog };
         let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
-        let mut rig = Rig::with_settings(2, Settings { leases: config, ..Settings::default() });
+        let mut rig =
+            Rig::with_settings(2, SupervisorSettings { leases: config, ..SupervisorSettings::default() });
         rig.leases = leases;
         rig.run(30_000);
         assert_eq!(
@@ -468,7 +469,10 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
 fn a_lease_that_died_before_the_power_came_back_proves_nothing_during_the_boot() {
     let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: true };
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
-    let mut rig = Rig::with_settings(2, Settings { leases: config, allow_lab: true, ..Settings::default() });
+    let mut rig = Rig::with_settings(
+        2,
+        SupervisorSettings { leases: config, allow_lab: true, ..SupervisorSettings::default() },
+    );
     rig.leases = leases;
     rig.answers = Some(Box::new(|rig, member, _| {
         (0, power(member, if rig.now < 230_000 { PowerState::Off } else { PowerState::On }))
@@ -505,7 +509,8 @@ fn a_proof_that_could_not_be_stored_ends_with_an_on() {
 fn a_lease_that_was_never_seen_alive_proves_nothing() {
     let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: true };
     let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
-    let mut rig = Rig::with_settings(2, Settings { leases: config, ..Settings::default() });
+    let mut rig =
+        Rig::with_settings(2, SupervisorSettings { leases: config, ..SupervisorSettings::default() });
     rig.set_status(0, "Offline");
     rig.run(200_000);
     rig.leases = leases;

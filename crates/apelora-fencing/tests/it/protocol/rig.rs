@@ -10,7 +10,7 @@ use apelora_fencing::map::MapState;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{ClusterId, Epoch, HolderId};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer, SendReport};
-use apelora_fencing::supervisor::{Leadership, Settings};
+use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView, ViewError};
 use apelora_fencing::write::{AuditAction, AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Incarnation, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket};
@@ -121,10 +121,10 @@ fn kind(write: &Write) -> &'static str {
 
 impl Rig {
     pub(crate) fn new(members: usize) -> Self {
-        Self::with_settings(members, Settings { allow_lab: true, ..Settings::default() })
+        Self::with_settings(members, SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() })
     }
 
-    pub(crate) fn with_settings(members: usize, settings: Settings) -> Self {
+    pub(crate) fn with_settings(members: usize, settings: SupervisorSettings) -> Self {
         // Disable the drill, which most tests do not need. The tests of the drill enable it.
         let never = Duration::from_secs(1 << 30);
         let limits = Limits { drill_pause: never, drill_round: never, ..Limits::PRODUCTION };
@@ -141,7 +141,7 @@ impl Rig {
                 BootTime::default(),
                 Leadership { epoch: Epoch(0), holder: HolderId(Uuid::nil()), deadline: BootTime::default() },
                 limits.clone(),
-                Settings::default(),
+                SupervisorSettings::default(),
             ),
             store,
             limits,
@@ -185,7 +185,7 @@ impl Rig {
     /// Changes the limits.
     pub(crate) fn with_limits(mut self, change: impl FnOnce(&mut Limits)) -> Self {
         change(&mut self.limits);
-        self.elect(Settings { allow_lab: true, ..Settings::default() });
+        self.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
         self
     }
 
@@ -195,7 +195,7 @@ impl Rig {
     }
 
     /// Makes another worker process the leader.
-    pub(crate) fn elect(&mut self, settings: Settings) {
+    pub(crate) fn elect(&mut self, settings: SupervisorSettings) {
         self.store.lease.expires_at = Duration::ZERO;
         let holder = HolderId(Uuid::from_u128(self.leader.1.0.as_u128() + 1));
         let epoch = self.store.campaign(self.db(), holder).unwrap();
@@ -223,7 +223,7 @@ impl Rig {
 
     /// Changes a member's status in the cluster, and stops or starts the member's heartbeats accordingly.
     pub(crate) fn set_status(&mut self, member: usize, status: &str) {
-        let status = ListedStatus::from_word(status);
+        let status = ListedStatus::from_name(status);
         if self.status[member].is_alive() && !status.is_alive() {
             self.server(member).last_heartbeat = START + self.now - HEARTBEAT_AGE;
         }
@@ -256,7 +256,7 @@ impl Rig {
 
     fn deliver(&mut self, event: Event) {
         let boot = self.boot();
-        for effect in self.supervisor.on(boot, event) {
+        for effect in self.supervisor.handle_event(boot, event) {
             self.queue.push_back((self.now, Queued::Effect(effect)));
         }
     }
@@ -407,7 +407,7 @@ impl Rig {
             cluster: self.cluster.clone(),
             reports,
             view: self.view.clone().map(|()| list(first)),
-            second: second.map_or(SecondView::Missing, |responder| SecondView::Seen(list(responder))),
+            second: second.map_or(SecondView::Missing, |responder| SecondView::Available(list(responder))),
             healing: Healing::Off,
             leases: self.lease_readings(),
             stored: self.database.then(|| self.store.read(self.db())),

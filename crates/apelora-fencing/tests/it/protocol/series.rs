@@ -2,7 +2,7 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::supervisor::Settings;
+use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::view::ViewError;
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 
@@ -25,7 +25,7 @@ fn the_grace_runs_from_the_first_look() {
     assert_eq!(first_intent(&mut rig()), 30_000);
     let mut slow = rig();
     slow.limits.fence_after = std::time::Duration::from_secs(41);
-    slow.elect(Settings { allow_lab: true, ..Settings::default() });
+    slow.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     assert_eq!(first_intent(&mut slow), 45_000, "in the first pass after the grace");
 }
 
@@ -88,7 +88,7 @@ fn an_answer_from_before_the_question_is_no_answer() {
 fn a_new_leader_counts_from_zero() {
     let mut rig = rig();
     rig.run(28_000);
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     assert_eq!(first_intent(&mut rig), 58_000);
 }
 
@@ -98,8 +98,10 @@ fn without_a_second_view_nothing_is_sent_unless_attested() {
     rig.second = false;
     rig.run(100_000);
     assert!(rig.call_times("intent").is_empty());
-    let mut rig =
-        Rig::with_settings(3, Settings { allow_lab: true, single_view: true, ..Settings::default() });
+    let mut rig = Rig::with_settings(
+        3,
+        SupervisorSettings { allow_lab: true, single_view: true, ..SupervisorSettings::default() },
+    );
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.set_status(0, "Offline");
     rig.second = false;
@@ -108,7 +110,7 @@ fn without_a_second_view_nothing_is_sent_unless_attested() {
 
 #[test]
 fn the_lab_needs_its_switch() {
-    let mut rig = Rig::with_settings(3, Settings::default());
+    let mut rig = Rig::with_settings(3, SupervisorSettings::default());
     rig.set_status(0, "Offline");
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(100_000);
@@ -119,7 +121,7 @@ fn the_lab_needs_its_switch() {
 fn a_refusal_is_audited_when_it_changes_and_every_ten_minutes() {
     let mut rig = rig();
     let name = rig.names[0].clone();
-    rig.store.set_held(&name, true);
+    rig.store.set_power_locked(&name, true);
     rig.run(1_300_000);
     let refused = |rig: &Rig| {
         let rows = rig.audit.iter().filter(|(_, r)| r.action == AuditAction::PowerOff && r.record.is_none());
@@ -154,7 +156,7 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
             provider: Provider::Redfish,
             target: String::new(),
             map: MapSha::from_bytes([0; 32]),
-            numbers: GuardValues::default(),
+            guard_values: GuardValues::default(),
             witnesses: ("m001".into(), None),
         })
     };

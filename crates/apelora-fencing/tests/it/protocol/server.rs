@@ -30,7 +30,7 @@ impl Server {
     pub(super) fn heartbeat(&self, status: &ListedStatus, now: u64) -> Option<LastHeartbeat> {
         let ago = Duration::from_millis(START + now - self.last_heartbeat);
         let at = HeartbeatTime(i64::try_from(self.last_heartbeat / 1_000).unwrap());
-        (*status == ListedStatus::Offline && !self.hides_heartbeat).then_some(LastHeartbeat { at, ago })
+        (*status == ListedStatus::Offline && !self.hides_heartbeat).then_some(LastHeartbeat { at, age: ago })
     }
 
     pub(super) fn report(&self, status: &ListedStatus, now: u64) -> MemberReport {
@@ -38,7 +38,7 @@ impl Server {
         MemberReport {
             answers: (!self.is_unprobed).then(|| self.answers.unwrap_or(is_alive)),
             hardware: if is_alive { self.hardware } else { OwnUuid::Unread },
-            up_for: is_alive.then(|| {
+            uptime: is_alive.then(|| {
                 self.started.map_or(TEN_DAYS, |started| Duration::from_millis(START + now - started))
             }),
         }

@@ -2,7 +2,7 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::supervisor::{Obstacle, Settings};
+use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 use apelora_fencing::write::AuditAction;
 
 use super::rig::{Rig, START, power};
@@ -91,7 +91,7 @@ fn the_next_leader_knows_it_by_the_heartbeat() {
     rig.server(1).answers = Some(false);
     rig.set_status(1, "Offline");
     rig.server(1).last_heartbeat = START + sent - 4_000;
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     assert_blocked_until(&mut rig, sent + 100_000);
     assert_eq!(withdrawn(&rig), [Some(ReasonCode::AnotherFellSilent)]);
 }
@@ -105,7 +105,7 @@ fn the_next_leader_waits_for_a_member_that_is_silent_and_not_offline_yet() {
     assert!(rig.is_fenced(0));
     // The old leader released the lease, so the new one starts a pass before the cluster reports m001 as
     // Offline.
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     assert_blocked_until(&mut rig, sent + 20_000);
     rig.set_status(1, "Offline");
     rig.server(1).last_heartbeat = START + sent;
@@ -148,7 +148,7 @@ fn a_member_that_failed_before_contradicts_nothing() {
     rig.run(60_000);
     assert!(rig.is_fenced(0) && rig.is_fenced(1));
     assert_eq!(obstacle(&rig), None);
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(70_000);
     assert_eq!(obstacle(&rig), None, "nor for the next leader");
     assert_eq!(withdrawn(&rig), []);
@@ -203,7 +203,7 @@ fn an_evacuated_member_that_never_answered_this_leader_ends_no_proof() {
     let sent = rig.now;
     rig.run(sent + 2_000);
     rig.set_status(1, "Evacuated");
-    rig.elect(Settings { allow_lab: true, ..Settings::default() });
+    rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(sent + 700_000);
     assert_eq!((withdrawn(&rig), obstacle(&rig)), (vec![], None));
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use apelora_http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use apelora_http::{Answer, ConnectionLimits, Endpoint, Method, Network, Peer, Request, Trust};
-use apelora_keystone::{AuthRequest, Config, Credentials, Identity, Refusal, Validator, ValidatorLimits};
+use apelora_keystone::{AuthError, AuthRequest, Config, Credentials, Identity, Validator, ValidatorLimits};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{Instant, sleep};
@@ -205,7 +205,7 @@ pub(crate) fn now() -> OffsetDateTime {
     OffsetDateTime::now_utc()
 }
 
-pub(crate) async fn validate(validator: &Validator, raw: &str) -> Result<Identity, Refusal> {
+pub(crate) async fn validate(validator: &Validator, raw: &str) -> Result<Identity, AuthError> {
     validate_request(validator, raw, None, "GET", "/v1/nodes").await
 }
 
@@ -215,18 +215,18 @@ pub(crate) async fn validate_request(
     service: Option<&str>,
     method: &str,
     path: &str,
-) -> Result<Identity, Refusal> {
+) -> Result<Identity, AuthError> {
     let (token, service) = (token(raw), service.map(token));
     let request = AuthRequest { token: &token, service_token: service.as_ref(), method, path };
     validator.validate(&request, now(), far_deadline()).await
 }
 
 /// Retries until Keystone accepts or rejects the token. That can take a while under load or after a restart.
-pub(crate) async fn validate_with_retries(validator: &Validator, raw: &str) -> Result<Identity, Refusal> {
+pub(crate) async fn validate_with_retries(validator: &Validator, raw: &str) -> Result<Identity, AuthError> {
     let until = Instant::now() + TIMEOUT;
     loop {
         match validate(validator, raw).await {
-            Err(Refusal::Unavailable { .. }) if Instant::now() < until => {
+            Err(AuthError::Unavailable { .. }) if Instant::now() < until => {
                 sleep(Duration::from_millis(200)).await;
             }
             decided => return decided,

@@ -5,14 +5,14 @@ mod lab;
 use std::time::Duration;
 
 use apelora_http::Method;
-use apelora_keystone::{AccountError, InvalidToken, KeystoneError, Refusal, Validator};
+use apelora_keystone::{AccountError, AuthError, InvalidToken, KeystoneError, Validator};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::{sleep, timeout};
 
 use lab::{RealKeystone, now, validate, validate_request, validate_with_retries};
 
-const UNKNOWN: Refusal = Refusal::Invalid(InvalidToken::Unknown);
+const UNKNOWN: AuthError = AuthError::Invalid(InvalidToken::Unknown);
 
 /// How soon the 503 must arrive when Keystone hangs: the validator's 5 s timeout plus a margin of 1 s.
 const UNAVAILABLE_WITHIN: Duration = Duration::from_secs(6);
@@ -139,7 +139,7 @@ async fn real_access_rules_and_service_tokens() {
         ("PUT", "/v1/nodes/a/maintenance", false),
         ("GET", "/v1/chassis", false),
     ] {
-        let refused = Err(Refusal::Invalid(InvalidToken::AccessRules));
+        let refused = Err(AuthError::Invalid(InvalidToken::AccessRules));
         let outcome = validate_request(&validator, &token, None, method, path).await;
         assert_eq!(outcome.map(drop), if allowed { Ok(()) } else { refused }, "{method} {path}");
     }
@@ -155,9 +155,9 @@ async fn real_access_rules_and_service_tokens() {
     let forwarded = validate_request(&validator, &user, Some(&system), "GET", "/v1/nodes").await.unwrap();
     assert_eq!(forwarded.system_scope, None);
     let refused = validate_request(&validator, &user, Some(&reader), "GET", "/v1/nodes").await;
-    assert_eq!(refused, Err(Refusal::Invalid(InvalidToken::ServiceRole)));
+    assert_eq!(refused, Err(AuthError::Invalid(InvalidToken::ServiceRole)));
     let refused = validate_request(&validator, &user, Some("garbage"), "GET", "/v1/nodes").await;
-    assert_eq!(refused, Err(Refusal::Invalid(InvalidToken::ServiceToken)));
+    assert_eq!(refused, Err(AuthError::Invalid(InvalidToken::ServiceToken)));
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn real_an_account_that_does_not_work_is_told_apart() {
     config.credentials.password = "wrong".into();
     let refused = validate_with_retries(&Validator::new(config).unwrap(), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Login(401), .. })),
+        matches!(refused, Err(AuthError::OwnCredentials { reason: AccountError::Login(401), .. })),
         "wrong password: {refused:?}"
     );
 
@@ -178,13 +178,13 @@ async fn real_an_account_that_does_not_work_is_told_apart() {
     config.credentials.project_name = "owner-a".to_owned();
     let refused = validate_with_retries(&Validator::new(config).unwrap(), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Login(401), .. })),
+        matches!(refused, Err(AuthError::OwnCredentials { reason: AccountError::Login(401), .. })),
         "no role in the project: {refused:?}"
     );
 
     let refused = validate_with_retries(&real.validator("outsider-member"), &token).await;
     assert!(
-        matches!(refused, Err(Refusal::OwnCredentials { reason: AccountError::Forbidden, .. })),
+        matches!(refused, Err(AuthError::OwnCredentials { reason: AccountError::Forbidden, .. })),
         "no right to validate: {refused:?}"
     );
 }
@@ -241,7 +241,7 @@ async fn expect_unavailable(validator: &Validator, token: &str) -> KeystoneError
     let outcome =
         timeout(UNAVAILABLE_WITHIN, validate(validator, token)).await.expect("an answer within six seconds");
     match outcome {
-        Err(Refusal::Unavailable { reason, retry_after }) => {
+        Err(AuthError::Unavailable { reason, retry_after }) => {
             assert!(!retry_after.is_zero());
             reason
         }
@@ -306,7 +306,7 @@ async fn real_keystone_slow() {
         Ok(identity) => assert_eq!(identity.user_id, real.persona("owner-a-member")["user_id"]),
         Err(reason) => {
             assert!(
-                matches!(reason, Refusal::Unavailable { reason: KeystoneError::Deadline, .. }),
+                matches!(reason, AuthError::Unavailable { reason: KeystoneError::Deadline, .. }),
                 "{reason:?}"
             );
         }

@@ -30,8 +30,8 @@ async fn node_of_a(store: &Store) -> MemberNode {
 }
 
 async fn is_power_locked(store: &Store) -> bool {
-    let held = store.persisted(&config()).await.unwrap().members[&MemberName::from("a")].held;
-    assert_eq!(held, store.stored_members().await.unwrap()[0].row.held);
+    let held = store.persisted(&config()).await.unwrap().members[&MemberName::from("a")].power_locked;
+    assert_eq!(held, store.stored_members().await.unwrap()[0].row.power_locked);
     assert_eq!(held, !node_of_a(store).await.power_locks.is_empty());
     held
 }
@@ -75,7 +75,7 @@ async fn a_member_is_the_node_that_the_map_names_or_the_unowned_one_of_its_hardw
             let found = node_of_a(&store).await;
             assert_eq!(found.node.as_ref().map(|node| &node.uuid), node, "{named:?} {hardware:?}");
             let hardware = hardware.map(str::to_lowercase);
-            assert_eq!((found.named_uuid.as_deref(), found.hardware_uuid), (named, hardware));
+            assert_eq!((found.mapped_uuid.as_deref(), found.hardware_uuid), (named, hardware));
         }
         // The `fault` entry is placed by the same rules. If the member has no node, there is a warning.
         let warnings = commit(&leader, watched("a", 1)).await.warnings;
@@ -170,9 +170,9 @@ async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
         fail_member(&leader, "a").await;
         bind(&lab, None, Some(&node)).await;
         let lock = operate(&store, &node, &add("power_lock", None), &system(), &stamp()).await.unwrap();
-        for hardware in [OwnUuid::Missing, OwnUuid::Is(uuid(9))] {
+        for hardware in [OwnUuid::Missing, OwnUuid::Known(uuid(9))] {
             let seen = ObservedMember::Online(OnlineDetails { hardware, ..OnlineDetails::default() });
-            let observation = Observation { member: "a".into(), seen };
+            let observation = Observation { member: "a".into(), state: seen };
             commit(&leader, Write::Observed(vec![observation])).await;
             assert!(is_power_locked(&store).await, "{hardware:?}");
             assert_eq!(node_of_a(&store).await.hardware_uuid, hardware.known().map(|uuid| uuid.to_string()));

@@ -102,7 +102,7 @@ impl StorePair {
                 Some(Write::Withdraw(Withdrawal {
                     member: member.into(),
                     incarnation,
-                    by: Contradiction::Reads(PowerState::On),
+                    contradiction: Contradiction::Reads(PowerState::On),
                 }))
             }
             _ => Some(online(member)),
@@ -120,15 +120,15 @@ impl StorePair {
                 let count = 1 + self.rng.below(3);
                 let observations = (0..count).map(|_| Observation {
                     member: self.member().into(),
-                    seen: match self.rng.below(6) {
+                    state: match self.rng.below(6) {
                         0 => ObservedMember::Online(OnlineDetails {
                             leases: vec![recorded_lease()],
-                            hardware: OwnUuid::Is(uuid(1)),
+                            hardware: OwnUuid::Known(uuid(1)),
                         }),
                         1 | 2 => ObservedMember::Online(OnlineDetails::default()),
                         3 => ObservedMember::WasBack(Some(LastHeartbeat {
                             at: HeartbeatTime(9),
-                            ago: secs(20),
+                            age: secs(20),
                         })),
                         _ => ObservedMember::Away(Some(HeartbeatTime(7))),
                     },
@@ -138,7 +138,7 @@ impl StorePair {
             6 => Write::Refused(vec![AuditedRefusal {
                 member: self.member().into(),
                 reasons: [ReasonCode::NotMinority, ReasonCode::Held].into(),
-                numbers: GuardValues::default(),
+                guard_values: GuardValues::default(),
             }]),
             7..=10 => {
                 let member = self.member();
@@ -176,7 +176,7 @@ impl StorePair {
                 Write::Withdraw(Withdrawal {
                     member: member.into(),
                     incarnation,
-                    by: Contradiction::Reads(PowerState::On),
+                    contradiction: Contradiction::Reads(PowerState::On),
                 })
             }
             22 => {
@@ -189,7 +189,7 @@ impl StorePair {
                 Write::Withdraw(Withdrawal {
                     member: member.into(),
                     incarnation: self.incarnation(member),
-                    by,
+                    contradiction: by,
                 })
             }
             21 => {
@@ -199,7 +199,7 @@ impl StorePair {
                     CheckFinding::Contradiction,
                 ];
                 let checks =
-                    (0..2).map(|_| Check { member: self.member().into(), found: self.rng.choose(&all) });
+                    (0..2).map(|_| Check { member: self.member().into(), finding: self.rng.choose(&all) });
                 Write::Checked(checks.collect())
             }
             _ => {

@@ -74,10 +74,10 @@ async fn it_comes_with_the_proof_and_goes_with_the_return() {
         // A later proof of the same incarnation asserts no second entry.
         let word = OffConfirmation {
             member: "a".into(),
-            shown: Incarnation(1),
+            incarnation: Incarnation(1),
             reason: "it is off".into(),
             although_it_reads_on: false,
-            by: authority(Scope::System, "anna", ""),
+            actor: authority(Scope::System, "anna", ""),
         };
         store.confirm_off(&word, &stamp()).await.unwrap();
         assert_eq!(lab.number(history).await, 2);
@@ -134,7 +134,7 @@ async fn a_reserved_node_delays_the_entry_and_not_the_proof() {
         reserve(&lab, &node, Some("ironic-1")).await;
         let waits = vec![Warning::NodeBusy { member: "a".into(), reserved_by: Some("ironic-1".into()) }];
         assert_eq!(fence(&leader, "a", 1).await, waits);
-        assert!(store.stored_members().await.unwrap()[0].row.is_fenced());
+        assert!(store.stored_members().await.unwrap()[0].row.is_proven_off());
         assert_eq!(entries(&store, &node).await, []);
         assert_eq!(leader.publish("{}").await, Ok(waits.clone()));
         // The next leader takes over the pending entry.

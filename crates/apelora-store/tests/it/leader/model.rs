@@ -14,7 +14,7 @@ use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{CheckFinding, CommitError, RecordOutcome};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::{Operation, Scope};
-use apelora_store::{AuditQuery, ConfirmError, LeaderConfig, LeaderHandle, OffConfirmation, Store};
+use apelora_store::{AuditQuery, LeaderConfig, LeaderHandle, OffConfirmation, OperatorWriteError, Store};
 use uuid::Uuid;
 
 use super::choice::SplitMix;
@@ -98,7 +98,7 @@ impl StorePair {
             13 | 14 => self.hold().await,
             15 if self.rng.once_in(4) => {
                 self.step_log.push("history lost".into());
-                self.store.note_history_gap().await.unwrap();
+                self.store.record_history_gap().await.unwrap();
                 self.memory.history_gap_at = Some(self.now);
             }
             _ => self.commit().await,
@@ -109,7 +109,7 @@ impl StorePair {
         }
         // The in-memory store does not write entries on nodes.
         for (name, member) in &mut self.memory.members {
-            member.held = self.holds.contains_key(name.as_str());
+            member.power_locked = self.holds.contains_key(name.as_str());
         }
         if self.rng.once_in(3) {
             self.compare().await;
@@ -168,10 +168,10 @@ impl StorePair {
         self.step_log.push(format!("confirm {member} {shown:?}: {expected:?}"));
         let confirmation = OffConfirmation {
             member: member.into(),
-            shown,
+            incarnation: shown,
             reason: "I pulled its plug".into(),
             although_it_reads_on: false,
-            by: authority(Scope::System, "anna", "ops"),
+            actor: authority(Scope::System, "anna", "ops"),
         };
         let actual = self.store.confirm_off(&confirmation, &stamp()).await;
         match (&expected, actual) {
@@ -180,7 +180,7 @@ impl StorePair {
                 self.audited += rows.len();
                 self.count("confirmed");
             }
-            (Err(reason), Err(ConfirmError::Refused(actual))) => assert_eq!(actual, *reason),
+            (Err(reason), Err(OperatorWriteError::Refused(actual))) => assert_eq!(actual, *reason),
             (expected, actual) => panic!("{expected:?} {actual:?}"),
         }
     }
@@ -191,9 +191,12 @@ impl StorePair {
         let name = MemberName::from(member);
         let was_distrusted = self.memory.members.get(&name).is_some_and(|m| m.distrusted);
         let by = authority(Scope::System, "anna", "ops");
-        let trusted = self.store.trust(&name, &by, "recabled", &stamp()).await;
+        let trusted = self.store.trust_bmc(&name, &by, "recabled", &stamp()).await;
         if was_distrusted && self.findings.get(&name) == Some(&CheckFinding::Contradiction) {
-            assert!(matches!(trusted, Err(ConfirmError::Refused(ReasonCode::Distrusted))), "{trusted:?}");
+            assert!(
+                matches!(trusted, Err(OperatorWriteError::Refused(ReasonCode::Distrusted))),
+                "{trusted:?}"
+            );
             return self.count("trust refused");
         }
         self.memory.trust(&name);
@@ -244,7 +247,7 @@ impl StorePair {
         };
         self.audited += rows.len();
         if let (Write::Checked(checks), Ok(_)) = (&write, &done) {
-            self.findings.extend(checks.iter().map(|check| (check.member.clone(), check.found)));
+            self.findings.extend(checks.iter().map(|check| (check.member.clone(), check.finding)));
         }
         let outcome = match (&write, &done) {
             (_, Err(CommitError::Deposed)) => "deposed",

@@ -71,14 +71,14 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         assert_eq!(leader.publish(&document).await, Ok(Vec::new()));
         store.shift_clock(secs(7));
         let status = store.leader_status().await.unwrap().unwrap();
-        assert!(status.text == document && status.age >= secs(7) && status.age < secs(60));
+        assert!(status.document == document && status.age >= secs(7) && status.age < secs(60));
         assert_eq!((status.holder, status.epoch), (leader.holder(), leader.epoch()));
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_leader_status").await, 1);
 
-        leader.note_inventory(&"s1".into(), &[instance("web", "s1"), instance("db", "s1")]).await.unwrap();
-        leader.note_inventory(&"s2".into(), &[]).await.unwrap();
+        leader.store_inventory(&"s1".into(), &[instance("web", "s1"), instance("db", "s1")]).await.unwrap();
+        leader.store_inventory(&"s2".into(), &[]).await.unwrap();
         // The instance moved and is returned as it was last seen.
-        leader.note_inventory(&"s2".into(), &[instance("web", "s2")]).await.unwrap();
+        leader.store_inventory(&"s2".into(), &[instance("web", "s2")]).await.unwrap();
         let actual: Vec<_> = store.inventory().await.unwrap().into_iter().map(|i| i.instance).collect();
         assert_eq!(actual, [instance("db", "s1"), instance("web", "s2")]);
 
@@ -102,7 +102,7 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         ] {
             row.step = step;
             row.attempts += 1;
-            leader.note_recovery(&row).await.unwrap();
+            leader.store_recovery(&row).await.unwrap();
             assert_eq!(store.recoveries(None).await.unwrap()[0].row, row);
         }
         assert_eq!(store.recoveries(Some(&"s2".into())).await.unwrap(), []);
@@ -112,7 +112,7 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
             detail: "no room".into(),
             ..row
         };
-        leader.note_recovery(&other).await.unwrap();
+        leader.store_recovery(&other).await.unwrap();
         let recoveries = store.recoveries(Some(&"s1".into())).await.unwrap();
         assert_eq!(recoveries.len(), 2);
         let rows = trail(&store, "s1").await;
@@ -146,7 +146,7 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
             fail_member(&leader, member).await;
             commit(&leader, watched(member, 1)).await;
             for step in RestartStep::ALL {
-                leader.note_recovery(&restart(member, 1, step)).await.unwrap();
+                leader.store_recovery(&restart(member, 1, step)).await.unwrap();
             }
         }
         store.shift_clock(secs(40 * day));
@@ -159,16 +159,16 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         commit(&leader, away("s1")).await;
         assert_eq!(prune(30).await, 0);
         commit(&leader, watched("s1", 2)).await;
-        leader.note_recovery(&restart("s1", 2, RestartStep::Done)).await.unwrap();
+        leader.store_recovery(&restart("s1", 2, RestartStep::Done)).await.unwrap();
         assert_eq!(prune(41).await, 0, "they are not old enough");
-        let ended = RestartStep::ALL.into_iter().filter(|step| step.is_end()).count() as u64;
+        let ended = RestartStep::ALL.into_iter().filter(|step| step.is_final()).count() as u64;
         assert_eq!(prune(30).await, ended);
         let left = async |member: &str| {
             let rows = store.recoveries(Some(&member.into())).await.unwrap();
             rows.into_iter().map(|stored| (stored.row.incarnation.0, stored.row.step)).collect::<Vec<_>>()
         };
         let mut open: Vec<_> =
-            RestartStep::ALL.into_iter().filter(|step| !step.is_end()).map(|step| (1, step)).collect();
+            RestartStep::ALL.into_iter().filter(|step| !step.is_final()).map(|step| (1, step)).collect();
         open.push((2, RestartStep::Done));
         assert_eq!(left("s1").await, open, "what has not ended stays, however old");
         assert_eq!(left("s2").await.len(), RestartStep::ALL.len());

@@ -14,7 +14,7 @@ use apelora_fencing::map::{BmcMap, MapSha, MapState};
 use apelora_fencing::name::{Epoch, HolderId};
 use apelora_fencing::proof::{PermitRequest, PowerState, Reported};
 use apelora_fencing::record::{MemberRow, Persisted};
-use apelora_fencing::supervisor::{Leadership, Settings};
+use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Effect, Event, Incarnation, Limits, RecordId, Supervisor, Ticket};
@@ -39,7 +39,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
     let limits = Limits::PRODUCTION;
     let far = BootTime::new(Duration::from_secs(1_000_000));
     let me = Leadership { epoch: Epoch(1), holder: HolderId(Uuid::from_u128(1)), deadline: far };
-    let settings = Settings {
+    let settings = SupervisorSettings {
         own_host: None,
         single_view: false,
         verified_only: false,
@@ -51,7 +51,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
     let map = MapState::Valid(Arc::new(map(other_map)));
     let mut now = BootTime::default();
     let mut machine = Supervisor::elected(now, me, limits, settings);
-    let mut effects = machine.on(now, Event::Woke);
+    let mut effects = machine.handle_event(now, Event::Woke);
     let mut wake = now;
     for _ in 0..1_000 {
         let mut answers = Vec::new();
@@ -84,11 +84,11 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
         }
         effects = Vec::new();
         for answer in answers {
-            effects.extend(machine.on(now, answer));
+            effects.extend(machine.handle_event(now, answer));
         }
         if effects.is_empty() {
             now = wake;
-            effects = machine.on(now, Event::Woke);
+            effects = machine.handle_event(now, Event::Woke);
         }
     }
     panic!("the machine never asks for a permit: {:?}", machine.decision());
@@ -97,7 +97,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
 fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass {
     let view = |responder: &str| {
         let listed =
-            MEMBERS.map(|(name, word)| ListedMember::new(name.into(), ListedStatus::from_word(word)));
+            MEMBERS.map(|(name, word)| ListedMember::new(name.into(), ListedStatus::from_name(word)));
         ClusterView::new(now, responder.into(), Some("s2".into()), listed.into()).unwrap()
     };
     let row = |online| MemberRow {
@@ -110,7 +110,7 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
     Pass {
         ticket,
         view: Ok(view("s2")),
-        second: SecondView::Seen(view("s3")),
+        second: SecondView::Available(view("s3")),
         healing: Healing::Off,
         cluster: None,
         reports: BTreeMap::new(),

@@ -27,7 +27,7 @@ fn audited_write() -> Write {
     let refusal = AuditedRefusal {
         member: "a".into(),
         reasons: [ReasonCode::NotMinority].into(),
-        numbers: GuardValues::default(),
+        guard_values: GuardValues::default(),
     };
     Write::Refused(vec![refusal])
 }
@@ -35,10 +35,10 @@ fn audited_write() -> Write {
 fn confirmation(incarnation: u64) -> OffConfirmation {
     OffConfirmation {
         member: "a".into(),
-        shown: Incarnation(incarnation),
+        incarnation: Incarnation(incarnation),
         reason: "it is off".into(),
         although_it_reads_on: false,
-        by: authority(Scope::System, "anna", ""),
+        actor: authority(Scope::System, "anna", ""),
     }
 }
 
@@ -326,7 +326,7 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                 };
                 orders[usize::from(first)] += 1;
                 let members = store.stored_members().await.unwrap();
-                let proof = members[0].row.standing_proof().unwrap();
+                let proof = members[0].row.valid_proof().unwrap();
                 assert_eq!(proof.kind, ProofKind::Person, "a person's word always wins");
                 let fault = "SELECT COUNT(*) FROM node_maintenance WHERE type = 'fault'";
                 assert_eq!(lab.number(fault).await, 1);
@@ -356,7 +356,7 @@ async fn a_member_that_is_first_seen_and_first_confirmed_at_the_same_moment_is_b
         }
         let members = store.stored_members().await.unwrap();
         assert_eq!(members.len(), 12);
-        assert!(members.iter().all(|m| m.row.is_fenced()));
+        assert!(members.iter().all(|m| m.row.is_proven_off()));
     })
     .await;
 }

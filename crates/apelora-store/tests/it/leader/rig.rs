@@ -89,7 +89,7 @@ pub fn away(member: &str) -> Write {
 }
 
 fn observed(member: &str, seen: ObservedMember) -> Write {
-    Write::Observed(vec![Observation { member: member.into(), seen }])
+    Write::Observed(vec![Observation { member: member.into(), state: seen }])
 }
 
 /// Records that `member` was online and then went offline.
@@ -107,7 +107,7 @@ pub fn intent(member: &str, incarnation: u64, record: RecordId) -> Intent {
         provider: Provider::Redfish,
         target: "10.0.0.11:443/redfish/v1/Systems/1".into(),
         map: map_sha(false),
-        numbers: GuardValues {
+        guard_values: GuardValues {
             offline_for: secs(35),
             members_total: 4,
             members_offline: 1,
@@ -131,15 +131,16 @@ pub fn power_off_proof(ground: OffOrigin) -> PowerOffProof {
         let times = (at(began), at(began + 500));
         Reading::verify(&reported, &MappedIdentity::Exact(uuid(7)), Ticket(1), times).unwrap()
     };
-    assert_eq!(streak.see(&reading(9_500), &limits), None);
+    assert_eq!(streak.observe(&reading(9_500), &limits), None);
     let gap = u64::try_from(ground.gap(&limits).as_millis()).unwrap();
-    streak.see(&reading(10_000 + gap), &limits).unwrap()
+    streak.observe(&reading(10_000 + gap), &limits).unwrap()
 }
 
 /// Returns the write that closes the record of a successful power-off.
 pub fn success(record: RecordId) -> FinalRecord {
     let sent_at = BootTime::new(secs(9));
-    let evidence_at = |ms, what| Evidence { offset: Duration::from_millis(ms), what, detail: "200".into() };
+    let evidence_at =
+        |ms, what| Evidence { offset: Duration::from_millis(ms), kind: what, detail: "200".into() };
     FinalRecord {
         record,
         outcome: RecordOutcome::Success,
@@ -166,7 +167,7 @@ pub fn watched(member: &str, incarnation: u64) -> Write {
     Write::Proof(NewProof {
         member: member.into(),
         incarnation: Incarnation(incarnation),
-        ground: ProofSource::Watched(power_off_proof(OffOrigin::Watched)),
+        source: ProofSource::Watched(power_off_proof(OffOrigin::Watched)),
     })
 }
 
@@ -216,16 +217,16 @@ pub fn dead_lease_proof() -> LeaseDeadProof {
         }
     };
     let mut watch = LeaseWatch::default();
-    watch.see(vec![reading(400)]);
-    watch.see(vec![reading(430)]);
-    watch.dead(&config, &"a".into(), &[recorded_lease()]).unwrap()
+    watch.observe(vec![reading(400)]);
+    watch.observe(vec![reading(430)]);
+    watch.dead_proof(&config, &"a".into(), &[recorded_lease()]).unwrap()
 }
 
 pub fn lease_dead(member: &str, incarnation: u64) -> Write {
     Write::Proof(NewProof {
         member: member.into(),
         incarnation: Incarnation(incarnation),
-        ground: ProofSource::LeaseDead(dead_lease_proof()),
+        source: ProofSource::LeaseDead(dead_lease_proof()),
     })
 }
 

@@ -13,8 +13,8 @@ use apelora_fencing::write::{
 use apelora_fencing::{ReasonCode, Write};
 use apelora_maintenance::Scope;
 use apelora_store::{
-    AuditQuery, AuditRecord, ConfirmError, Direction, OffConfirmation, ProofDetails, ProofQuery, RecordQuery,
-    Store, VoidReason,
+    AuditQuery, AuditRecord, Direction, OffConfirmation, OperatorWriteError, ProofDetails, ProofQuery,
+    RecordQuery, Store, VoidReason,
 };
 use serde_json::Value;
 
@@ -61,16 +61,16 @@ pub fn instance(name: &str, member: &str) -> Instance {
 /// Whether the member's valid proof is marked to show that the member was later seen alive.
 async fn is_marked_alive(store: &Store, member: &str) -> bool {
     let stored = store.persisted(&config()).await.unwrap();
-    stored.members[&member.into()].standing_proof().unwrap().seen_alive
+    stored.members[&member.into()].valid_proof().unwrap().seen_alive
 }
 
 fn confirmation(member: &str, shown: u64) -> OffConfirmation {
     OffConfirmation {
         member: member.into(),
-        shown: Incarnation(shown),
+        incarnation: Incarnation(shown),
         reason: "I pulled its plug".into(),
         although_it_reads_on: false,
-        by: authority(Scope::System, "anna", "ops"),
+        actor: authority(Scope::System, "anna", "ops"),
     }
 }
 
@@ -106,7 +106,7 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
         let leader = lead(&store).await;
         fail_member(&leader, "s1").await;
         lab.bind_members().await;
-        leader.note_inventory(&"s1".into(), &[instance("web", "s1"), instance("db", "s1")]).await.unwrap();
+        leader.store_inventory(&"s1".into(), &[instance("web", "s1"), instance("db", "s1")]).await.unwrap();
         let record = record_id();
         commit(&leader, Write::Intent(intent("s1", 1, record))).await;
         let (permit, audit) = leader.permit(request(record, false)).await;
@@ -195,7 +195,7 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
         assert_eq!(seen, wanted);
 
         let members = store.stored_members().await.unwrap();
-        assert!(members[0].row.is_fenced());
+        assert!(members[0].row.is_proven_off());
         let proof = members[0].proof.as_ref().unwrap();
         assert_eq!((proof.kind, proof.record, proof.voided), (ProofKind::PowerOff, Some(record), None));
         let changes = "SELECT COUNT(*) FROM apelora_change WHERE kind = 'member' AND subject = 's1'";
@@ -249,14 +249,14 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
 
         // SQLite's clock has millisecond resolution. Advance it so that events are strictly ordered.
         let a_moment = || store.shift_clock(Duration::from_millis(5));
-        store.note_history_gap().await.unwrap();
+        store.record_history_gap().await.unwrap();
         a_moment();
         let lost = Err(CommitError::Refused(ReasonCode::HistoryLost));
         fail_member(&leader, "s3").await;
         assert_eq!(sent("s3", 1).await, Ok(Committed::Done), "it was Online after the gap");
         fail_member(&leader, "s4").await;
         a_moment();
-        store.note_history_gap().await.unwrap();
+        store.record_history_gap().await.unwrap();
         let mut other = intent("s4", 1, record_id());
         other.uuid = Some(uuid(4));
         assert_eq!(leader.commit(Write::Intent(other)).await.result, lost);
@@ -272,7 +272,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         let refusal = AuditedRefusal {
             member: "a".into(),
             reasons: [ReasonCode::NotMinority, ReasonCode::OfflineTooShort].into(),
-            numbers: GuardValues { members_total: 4, members_offline: 2, ..GuardValues::default() },
+            guard_values: GuardValues { members_total: 4, members_offline: 2, ..GuardValues::default() },
         };
         let done = commit(&leader, Write::Refused(vec![refusal])).await;
         let row = &trail(&store, "a").await[0];
@@ -281,7 +281,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         assert_eq!(evidence(row)["reasons"].as_array().unwrap().len(), 2);
         assert_eq!(evidence(row)["guards"]["members_offline"], 2);
 
-        let check = |found| Write::Checked(vec![Check { member: "a".into(), found }]);
+        let check = |found| Write::Checked(vec![Check { member: "a".into(), finding: found }]);
         commit(&leader, check(CheckFinding::Good)).await;
         commit(&leader, check(CheckFinding::Bad(ReasonCode::TlsExpired))).await;
         let row = &trail(&store, "a").await[0];
@@ -289,20 +289,23 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         commit(&leader, online("a")).await;
         let stored = store.stored_members().await.unwrap();
         let found = stored[0].check.clone().unwrap();
-        assert_eq!((found.found.as_str(), found.reason.as_deref()), ("bad", Some("tls_expired")));
+        assert_eq!((found.finding.as_str(), found.reason.as_deref()), ("bad", Some("tls_expired")));
         commit(&leader, check(CheckFinding::Contradiction)).await;
         assert!(store.stored_members().await.unwrap()[0].row.distrusted);
         assert_eq!(trail(&store, "a").await[0].action, "cluster.bmc.distrusted");
         let by = authority(Scope::System, "anna", "ops");
-        let refused = store.trust(&"a".into(), &by, "recabled", &stamp()).await;
+        let refused = store.trust_bmc(&"a".into(), &by, "recabled", &stamp()).await;
         assert!(
-            matches!(refused, Err(ConfirmError::Refused(ReasonCode::Distrusted))),
+            matches!(refused, Err(OperatorWriteError::Refused(ReasonCode::Distrusted))),
             "it contradicts still"
         );
         commit(&leader, check(CheckFinding::Good)).await;
-        assert!(store.trust(&"a".into(), &by, "recabled", &stamp()).await.unwrap());
-        assert!(!store.trust(&"a".into(), &by, "again", &stamp()).await.unwrap(), "it is trusted already");
-        assert!(!store.trust(&"nobody".into(), &by, "", &stamp()).await.unwrap());
+        assert!(store.trust_bmc(&"a".into(), &by, "recabled", &stamp()).await.unwrap());
+        assert!(
+            !store.trust_bmc(&"a".into(), &by, "again", &stamp()).await.unwrap(),
+            "it is trusted already"
+        );
+        assert!(!store.trust_bmc(&"nobody".into(), &by, "", &stamp()).await.unwrap());
         let row = &trail(&store, "a").await[0];
         assert_eq!(
             (row.action.as_str(), row.user.as_str(), row.epoch),
@@ -311,7 +314,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
 
         let leases = apelora_fencing::write::Observation {
             member: "a".into(),
-            seen: apelora_fencing::write::ObservedMember::Online(OnlineDetails {
+            state: apelora_fencing::write::ObservedMember::Online(OnlineDetails {
                 leases: vec![recorded_lease()],
                 ..OnlineDetails::default()
             }),
@@ -337,7 +340,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         let withdrawal = Withdrawal {
             member: "b".into(),
             incarnation: Incarnation(1),
-            by: Contradiction::Reads(PowerState::On),
+            contradiction: Contradiction::Reads(PowerState::On),
         };
         commit(&leader, Write::Withdraw(withdrawal)).await;
         let row = &trail(&store, "b").await[0];
@@ -365,7 +368,7 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
                 commit(&leader, online("a")).await;
             }
             let refused = store.confirm_off(&confirmation("a", shown), &stamp()).await;
-            assert!(matches!(&refused, Err(ConfirmError::Refused(r)) if *r == reason), "{refused:?}");
+            assert!(matches!(&refused, Err(OperatorWriteError::Refused(r)) if *r == reason), "{refused:?}");
         }
         commit(&leader, away("a")).await;
         // A confirmation for an unknown member is accepted. A refused one leaves no row.
@@ -429,11 +432,11 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         }
         commit(&leader, online("well")).await;
         commit(&leader, watched("dead", 1)).await;
-        let is_fenced = async || store.stored_members().await.unwrap()[0].row.is_fenced();
+        let is_fenced = async || store.stored_members().await.unwrap()[0].row.is_proven_off();
         assert!(is_fenced().await);
         let epoch = store.lease().await.unwrap().epoch;
 
-        assert_eq!(store.note_restored().await.unwrap(), 3);
+        assert_eq!(store.record_restore().await.unwrap(), 3);
         assert!(!is_fenced().await, "it may have come back since the backup");
         let deposed = leader.commit(watched("sent", 2)).await.result;
         assert_eq!(deposed, Err(CommitError::Deposed), "the worker was not stopped");
@@ -456,7 +459,7 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         let mut well = intent("well", 3, record_id());
         well.uuid = Some(uuid(5));
         commit(&next, Write::Intent(well)).await;
-        assert_eq!(store.note_restored().await.unwrap(), 3);
+        assert_eq!(store.record_restore().await.unwrap(), 3);
     })
     .await;
 }

@@ -29,7 +29,7 @@ async fn publish(leader: &LeaderHandle, members: &[(&str, MemberState)]) {
 /// Returns the recorded member states, each with the member's name and whether it is the current state.
 async fn states(store: &Store) -> Vec<(String, MemberState, bool)> {
     let states = store.member_states(None, DAY).await.unwrap();
-    states.into_iter().map(|past| (past.member.to_string(), past.state, past.ended.is_none())).collect()
+    states.into_iter().map(|past| (past.member.to_string(), past.state, past.ended_ago.is_none())).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,7 +60,7 @@ async fn a_row_is_written_for_each_change_and_kept_for_a_day() {
         let leader = lead(&store).await;
         publish(&leader, &[("a", Silent)]).await;
         assert_eq!(states(&store).await, [state("a", Silent, true)]);
-        assert!(store.member_states(None, DAY).await.unwrap()[0].began < DAY);
+        assert!(store.member_states(None, DAY).await.unwrap()[0].started_ago < DAY);
         publish(&leader, &[("a", Locked)]).await;
         assert_eq!(
             lab.number("SELECT COUNT(*) FROM apelora_member_state").await,

@@ -56,10 +56,10 @@ async fn confirm_repeatedly(store: Store, name: &'static str, incarnation: u64) 
     for _ in 0..3 {
         let confirmation = OffConfirmation {
             member: name.into(),
-            shown: Incarnation(incarnation),
+            incarnation: Incarnation(incarnation),
             reason: "it is off".into(),
             although_it_reads_on: false,
-            by: authority(Scope::System, "anna", ""),
+            actor: authority(Scope::System, "anna", ""),
         };
         store.confirm_off(&confirmation, &stamp()).await.unwrap();
     }
@@ -119,7 +119,7 @@ async fn everybody_at_one_node_at_once_comes_to_an_end() {
                 crate::lab::assert_invariants(&locked);
             }
             let members = store.stored_members().await.unwrap();
-            assert!(members.iter().all(|member| member.row.is_fenced()), "{members:?}");
+            assert!(members.iter().all(|member| member.row.is_proven_off()), "{members:?}");
             for name in MEMBERS {
                 let done = leader.commit(online(name)).await;
                 assert!(done.result.is_ok(), "{done:?}");

@@ -355,7 +355,7 @@ impl FakeCluster {
             let mut heartbeats = self.heartbeats.lock().unwrap();
             let (at, listed) = heartbeats.get_mut(member)?;
             let ago = Duration::from_secs(30) + now.since(*listed.get_or_insert(now));
-            Some(LastHeartbeat { at: HeartbeatTime(*at), ago })
+            Some(LastHeartbeat { at: HeartbeatTime(*at), age: ago })
         };
         let listed = |(name, status): (MemberName, ListedStatus)| ListedMember {
             heartbeat: heartbeat(&name).filter(|_| status == ListedStatus::Offline),
@@ -373,7 +373,7 @@ impl FakeCluster {
             by_second.iter_mut().filter(|l| l.name == member).for_each(|l| l.status = status.clone());
         }
         let second = online.get(1).and_then(|m| view(m, by_second).ok());
-        let second = second.map_or(SecondView::Missing, SecondView::Seen);
+        let second = second.map_or(SecondView::Missing, SecondView::Available);
         let own_host = self.own_host.lock().unwrap().clone();
         ClusterReading { view: view(first, listed), second, healing: Healing::Off, cluster: None, own_host }
     }

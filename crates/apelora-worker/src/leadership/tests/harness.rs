@@ -152,7 +152,14 @@ impl Harness {
     pub(crate) fn is_fenced(&self, member: &str) -> bool {
         let now = Duration::from_secs(0);
         let member: MemberName = member.into();
-        self.database.store.lock().unwrap().read(now).members.get(&member).is_some_and(MemberRow::is_fenced)
+        self.database
+            .store
+            .lock()
+            .unwrap()
+            .read(now)
+            .members
+            .get(&member)
+            .is_some_and(MemberRow::is_proven_off)
     }
 
     pub(crate) fn open_records(&self) -> usize {

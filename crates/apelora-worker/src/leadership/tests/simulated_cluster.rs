@@ -47,7 +47,9 @@ async fn two_members_are_heard_and_a_dead_one_delays_nobody() {
     let pace = time_lapse(20);
     let reading = cluster.read(&clock).await;
     let first = reading.view.unwrap();
-    assert!(matches!(&reading.second, SecondView::Seen(second) if second.responder() != first.responder()));
+    assert!(
+        matches!(&reading.second, SecondView::Available(second) if second.responder() != first.responder())
+    );
     assert!(reading.second.witness(&first).is_some());
     assert_eq!((reading.healing, reading.own_host), (Healing::Off, None));
     assert!(first.leader().is_some() && first.responder_is_alive());

@@ -37,7 +37,7 @@ async fn pools_that_cannot_be_read_for_a_moment_make_no_volume_local() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_removed_in_the_middle_leaves_nobody_in_the_dark() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(100));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(100));
     })
     .await;
     let mut worker = lab.start_settled_worker().await;
@@ -60,7 +60,7 @@ async fn a_member_that_is_removed_in_the_middle_leaves_nobody_in_the_dark() {
 #[tokio::test(start_paused = true)]
 async fn healing_that_is_switched_on_in_the_middle_is_told_and_waited_out() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let mut worker = lab.start_settled_worker().await;
@@ -81,7 +81,7 @@ async fn healing_that_is_switched_on_in_the_middle_is_told_and_waited_out() {
 async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
     for delay in (0..5_000).step_by(1_000) {
         let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-            plan.lease = VolumeLocking::Exclusive(Duration::from_secs(30));
+            plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(30));
         })
         .await;
         let _worker = lab.start_settled_worker().await;
@@ -99,7 +99,7 @@ async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
 #[tokio::test(start_paused = true)]
 async fn what_goes_on_from_a_second_dead_member_is_not_called_left_to_somebody() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(200));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(200));
     })
     .await;
     let mut worker = lab.start_settled_worker().await;
@@ -123,7 +123,7 @@ async fn what_goes_on_from_a_second_dead_member_is_not_called_left_to_somebody()
 #[tokio::test(start_paused = true)]
 async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_proof() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let _worker = lab.start_settled_worker().await;
@@ -149,7 +149,7 @@ async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_p
 #[tokio::test(start_paused = true)]
 async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let _worker = lab.start_settled_worker().await;
@@ -176,7 +176,7 @@ async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
 #[tokio::test(start_paused = true)]
 async fn a_restart_from_a_second_server_needs_the_proof_of_the_first_one_too() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(300));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(300));
     })
     .await;
     let _worker = lab.start_settled_worker().await;
@@ -203,7 +203,7 @@ async fn a_restart_from_a_second_server_needs_the_proof_of_the_first_one_too() {
 async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again() {
     for obstacle in [None, Some("somebody stopped it"), Some("it may run on s2")] {
         let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-            plan.lease = VolumeLocking::Exclusive(Duration::from_secs(300));
+            plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(300));
         })
         .await;
         let mut worker = lab.start_settled_worker().await;
@@ -260,7 +260,7 @@ async fn what_had_no_place_and_was_moved_by_hand_ends() {
     assert_eq!(lab.row("default", "huge").step, RestartStep::Planned);
     let body = serde_json::json!({"migration": true});
     let path = "/1.0/instances/huge?project=default&target=s4";
-    lab.cluster.ask("s1", "POST", path, Some(&body)).await.unwrap();
+    lab.cluster.request("s1", "POST", path, Some(&body)).await.unwrap();
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "huge");
     assert!(row.step == RestartStep::GaveUp && row.detail.contains("somebody moved it to s4"), "{row:?}");
@@ -276,7 +276,7 @@ async fn a_member_that_boots_and_is_still_listed_offline_runs_nothing_twice() {
         let plans: Vec<_> = names.iter().map(|name| plan(name, "s3").memory(64)).collect();
         let lab = RecoveryHarness::with_plan(&plans, |plan| {
             plan.boot_time = Duration::from_secs(1);
-            plan.lease = VolumeLocking::Shared;
+            plan.volume_locking = VolumeLocking::Shared;
         })
         .await;
         let _worker = lab.start_settled_worker().await;
@@ -302,7 +302,7 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
     for delay in (0..5_000).step_by(1_000) {
         let lab = RecoveryHarness::with_plan(&[plan("db", "s3"), plan("web", "s3")], |plan| {
             plan.boot_time = Duration::from_secs(1);
-            plan.lease = VolumeLocking::Exclusive(Duration::from_secs(30));
+            plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(30));
         })
         .await;
         let mut worker = lab.start_settled_worker().await;
@@ -371,12 +371,12 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
 async fn a_member_that_tells_nothing_of_its_instances_is_told_of_by_day() {
     let lab = RecoveryHarness::new(&[plan("db", "s3")]).await;
     let mut worker = lab.start_settled_worker().await;
-    lab.cluster.set_mute("s3", true).unwrap();
+    lab.cluster.hide_instance_states("s3", true).unwrap();
     wait_secs(250).await;
     let messages: Vec<_> = worker.notices().iter().filter(|n| n.kind() == "instances_unreadable").collect();
     assert_eq!(messages.len(), 1);
     assert!(messages[0].to_string().contains("s3 is Online but does not list"), "{}", messages[0]);
-    lab.cluster.set_mute("s3", false).unwrap();
+    lab.cluster.hide_instance_states("s3", false).unwrap();
     wait_secs(70).await;
     assert!(worker.notice_kinds().contains(&"instances_readable"));
 }
@@ -384,7 +384,7 @@ async fn a_member_that_tells_nothing_of_its_instances_is_told_of_by_day() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(600));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(600));
     })
     .await;
     let first = lab.start_settled_worker().await;
@@ -415,7 +415,7 @@ async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
 async fn an_instance_that_the_certificate_does_not_show_any_more_is_told_of() {
     let plans = [InstancePlan::new("team", "db", "s3")];
     let lab = RecoveryHarness::with_plan(&plans, |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(600));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(600));
     })
     .await;
     let mut worker = lab.start_settled_worker().await;

@@ -13,7 +13,7 @@ use crate::notice::Notice;
 #[tokio::test(start_paused = true)]
 async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
     let lease = VolumeLocking::Exclusive(Duration::from_secs(140));
-    let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| plan.lease = lease).await;
+    let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| plan.volume_locking = lease).await;
     let mut worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     let blocked_notices =
@@ -38,7 +38,7 @@ async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
 async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_loudly() {
     let lease = VolumeLocking::Exclusive(Duration::from_secs(1_000));
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3"), plan("local", "s3").on_pool("local")], |plan| {
-        plan.lease = lease;
+        plan.volume_locking = lease;
     })
     .await;
     let mut worker = lab.start_settled_worker().await;
@@ -76,7 +76,7 @@ async fn a_member_that_returns_at_any_moment_runs_nothing_twice() {
         lab.heal("s3");
         wait_secs(120).await;
         lab.assert_never_twice();
-        assert!(lab.rows().iter().all(|row| row.step.is_end()), "{:?}", lab.rows());
+        assert!(lab.rows().iter().all(|row| row.step.is_final()), "{:?}", lab.rows());
         for name in names {
             let runs = lab.running_on("default", name);
             assert!(runs.len() <= 1, "{name} runs on {runs:?}");
@@ -94,7 +94,8 @@ async fn a_member_that_returns_at_any_moment_runs_nothing_twice() {
 async fn a_person_who_was_wrong_is_told_loudly_when_the_member_is_back() {
     // With shared storage locks, an instance can run twice.
     let lab =
-        RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| plan.lease = VolumeLocking::Shared).await;
+        RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| plan.volume_locking = VolumeLocking::Shared)
+            .await;
     let mut worker = lab.start_settled_worker().await;
     lab.harness.bmcs.faults.lock().unwrap().insert("s3".into(), FakeBmcFault::Refuses);
     lab.cluster.cut("s3").unwrap();
@@ -123,7 +124,7 @@ async fn a_person_who_was_wrong_is_told_loudly_when_the_member_is_back() {
 #[tokio::test(start_paused = true)]
 async fn a_suspend_in_the_middle_starts_nothing_on_old_knowledge() {
     let lab = RecoveryHarness::with_plan(&[plan("a", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(60));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(60));
     })
     .await;
     let _worker = lab.start_settled_worker().await;
@@ -143,7 +144,8 @@ async fn a_suspend_in_the_middle_starts_nothing_on_old_knowledge() {
 async fn a_cluster_that_cannot_be_read_delays_and_nothing_more() {
     let lease = VolumeLocking::Exclusive(Duration::from_secs(40));
     let lab =
-        RecoveryHarness::with_plan(&[plan("a", "s3"), plan("b", "s3")], |plan| plan.lease = lease).await;
+        RecoveryHarness::with_plan(&[plan("a", "s3"), plan("b", "s3")], |plan| plan.volume_locking = lease)
+            .await;
     let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.harness
@@ -155,7 +157,7 @@ async fn a_cluster_that_cannot_be_read_delays_and_nothing_more() {
         lab.cluster.set_api_fault(member, Some(ApiFault::Garbage(503))).unwrap();
     }
     wait_secs(600).await;
-    assert!(lab.rows().iter().all(|row| !row.step.is_end()), "{:?}", lab.rows());
+    assert!(lab.rows().iter().all(|row| !row.step.is_final()), "{:?}", lab.rows());
     assert!(lab.rows().iter().all(|row| row.attempts < 10), "its absence uses up no attempt");
     for member in MEMBERS {
         lab.cluster.set_api_fault(member, None).unwrap();
@@ -184,7 +186,7 @@ async fn members_that_answer_slowly_after_a_power_off_do_not_stop_the_restarts()
 #[tokio::test(start_paused = true)]
 async fn a_database_that_is_away_stops_everything_until_it_is_back() {
     let lab = RecoveryHarness::with_plan(&[plan("a", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(30));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(30));
     })
     .await;
     let _worker = lab.start_settled_worker().await;
@@ -211,7 +213,7 @@ async fn a_target_that_dies_is_recovered_too() {
     // A member that falls silent within a minute of the power-off would contradict the proof.
     for wait in [63, 70, 90] {
         let plans: Vec<_> = names.iter().map(|name| plan(name, "s3")).collect();
-        let lab = RecoveryHarness::with_plan(&plans, |plan| plan.lease = lease).await;
+        let lab = RecoveryHarness::with_plan(&plans, |plan| plan.volume_locking = lease).await;
         let worker = lab.start_settled_worker().await;
         lab.fence("s3").await;
         lab.harness
@@ -234,7 +236,7 @@ async fn a_target_that_dies_is_recovered_too() {
         }
         assert!(all_run(&lab), "after {wait} s: {:?}", lab.rows());
         wait_secs(60).await;
-        assert!(lab.rows().iter().all(|row| row.step.is_end()), "{:?}", lab.rows());
+        assert!(lab.rows().iter().all(|row| row.step.is_final()), "{:?}", lab.rows());
         lab.assert_never_twice();
         drop(worker);
     }
@@ -243,7 +245,7 @@ async fn a_target_that_dies_is_recovered_too() {
 #[tokio::test(start_paused = true)]
 async fn what_somebody_moved_by_hand_is_left() {
     let lab = RecoveryHarness::with_plan(&[plan("a", "s3")], |plan| {
-        plan.lease = VolumeLocking::Exclusive(Duration::from_secs(300));
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(300));
     })
     .await;
     let _worker = lab.start_settled_worker().await;
@@ -256,7 +258,7 @@ async fn what_somebody_moved_by_hand_is_left() {
     let elsewhere = if lab.row("default", "a").target.unwrap().as_str() == "s5" { "s4" } else { "s5" };
     let path = format!("/1.0/instances/a?project=default&target={elsewhere}");
     let body = serde_json::json!({"migration": true});
-    lab.cluster.ask("s1", "POST", &path, Some(&body)).await.unwrap();
+    lab.cluster.request("s1", "POST", &path, Some(&body)).await.unwrap();
     lab.wait_ended(120, 1).await;
     let row = lab.row("default", "a");
     assert!(row.step == RestartStep::GaveUp && row.detail.contains("left to them"), "{row:?}");

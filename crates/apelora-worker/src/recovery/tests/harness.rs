@@ -144,7 +144,7 @@ impl RecoveryHarness {
     pub(super) async fn wait_ended(&self, secs: u64, count: usize) {
         let has_ended = |harness: &Harness| {
             let rows = harness.database.restarts.lock().unwrap();
-            rows.iter().filter(|row| row.step.is_end()).count() >= count
+            rows.iter().filter(|row| row.step.is_final()).count() >= count
         };
         for _ in 0..secs * 10 {
             if has_ended(&self.harness) {
@@ -157,14 +157,14 @@ impl RecoveryHarness {
 
     /// Returns the members on which an instance really runs.
     pub(super) fn running_on(&self, project: &str, name: &str) -> Vec<String> {
-        self.cluster.running(project, name)
+        self.cluster.running_on(project, name)
     }
 
     /// Returns how many times an instance was moved and how many times it was started.
     pub(super) fn move_and_start_counts(&self, project: &str, name: &str) -> (usize, usize) {
         let (mut moved, mut started) = (0, 0);
         for event in self.cluster.events() {
-            match event.what {
+            match event.kind {
                 EventKind::Moved { instance, .. }
                     if (instance.project.as_str(), instance.name.as_str()) == (project, name) =>
                 {

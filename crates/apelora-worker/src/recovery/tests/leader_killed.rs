@@ -11,8 +11,10 @@ const NAMES: [&str; 2] = ["a", "b"];
 
 async fn lab() -> RecoveryHarness {
     let plans: Vec<_> = NAMES.iter().map(|name| InstancePlan::new("default", name, "s3")).collect();
-    RecoveryHarness::with_plan(&plans, |plan| plan.lease = VolumeLocking::Exclusive(Duration::from_secs(8)))
-        .await
+    RecoveryHarness::with_plan(&plans, |plan| {
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(8));
+    })
+    .await
 }
 
 async fn assert_all_restarted(lab: &RecoveryHarness) {

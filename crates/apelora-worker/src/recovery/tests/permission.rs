@@ -25,8 +25,8 @@ fn permission_ends_with_the_life_or_the_proof() {
     let ask = |may, stored: Persisted| permission(may, &stored, &"s1".into(), Incarnation(2));
     assert_eq!(ask(true, stored(2, Some(2), false)), Permission::Granted);
     assert_eq!(ask(false, stored(2, Some(2), false)), Permission::NotNow);
-    assert_eq!(ask(true, stored(2, Some(2), true)), Permission::Over, "it is Online");
-    assert_eq!(ask(true, stored(3, Some(3), false)), Permission::Over, "another life");
-    assert_eq!(ask(false, stored(2, None, false)), Permission::Over, "withdrawn");
+    assert_eq!(ask(true, stored(2, Some(2), true)), Permission::Revoked, "it is Online");
+    assert_eq!(ask(true, stored(3, Some(3), false)), Permission::Revoked, "another life");
+    assert_eq!(ask(false, stored(2, None, false)), Permission::Revoked, "withdrawn");
     assert_eq!(ask(true, Persisted::default()), Permission::NotNow, "nothing was read yet");
 }

@@ -38,7 +38,7 @@ async fn run_sequence(seed: u64) {
         VolumeLocking::Exclusive(Duration::from_secs(rng.below(60)))
     };
     let lab = RecoveryHarness::with_plan(&plans, |plan| {
-        plan.lease = lease;
+        plan.volume_locking = lease;
         plan.boot_time = Duration::from_secs(1 + rng.below(20));
     })
     .await;
@@ -81,7 +81,7 @@ async fn run_sequence(seed: u64) {
     wait_secs(900).await;
     assert_eq!(lab.cluster.ran_twice(), [], "seed {seed}: {history:?}");
     let rows = lab.rows();
-    assert!(rows.iter().all(|row| row.step.is_end()), "seed {seed}: {history:?}: {rows:?}");
+    assert!(rows.iter().all(|row| row.step.is_final()), "seed {seed}: {history:?}: {rows:?}");
     for plan in &plans {
         let runs = lab.running_on(&plan.project, &plan.name);
         let gave_up = rows.iter().any(|row| row.instance == plan.name && row.step.is_failure());

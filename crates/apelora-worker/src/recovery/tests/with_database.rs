@@ -77,7 +77,7 @@ async fn rows_inventory_and_audit_are_in_the_database() {
     lab.cluster.crash("s3").unwrap();
     let ended = loop {
         let rows = store.recoveries(Some(&"s3".into())).await.unwrap();
-        if rows.len() == 2 && rows.iter().all(|stored| stored.row.step.is_end()) {
+        if rows.len() == 2 && rows.iter().all(|stored| stored.row.step.is_final()) {
             break rows;
         }
         waited += 1;

@@ -136,7 +136,7 @@ fn the_figures_keep_their_relations() {
     let (config, _) =
         load_worker(&[], &[("bmc_fence_after_secs", "20"), ("pass_interval_secs", "10")]).unwrap();
     assert_eq!((config.limits.fence_after.as_secs(), config.limits.pass_interval.as_secs()), (20, 10));
-    assert_eq!(config.limits.broken(), None);
+    assert_eq!(config.limits.violated_constraint(), None);
     let line = load_error(&[("bmc_fence_after_secs", "19")]);
     assert!(line.contains("give a whole number from 20 to 3600"), "{line}");
 }

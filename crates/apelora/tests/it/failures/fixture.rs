@@ -57,7 +57,7 @@ impl Fixture {
     pub(crate) async fn with_database(database: Database, folder: tempfile::TempDir, bmc: BmcKind) -> Self {
         let site = Site::start(plan(&folder.path().join("site"), bmc)).await.unwrap();
         let victim = site.bmc(VICTIM).unwrap();
-        victim.set_trouble(Some(&BmcFault::Slow(BMC_RESPONSE_DELAY)));
+        victim.set_fault(Some(&BmcFault::Slow(BMC_RESPONSE_DELAY)));
         victim.set_delay(POWER_OFF_DELAY);
         let store = database.store().await;
         // The node's UUID is the hardware UUID of the victim, which binds the node to that member.
@@ -126,7 +126,7 @@ impl Fixture {
 
     /// The number of power-off requests that the failed member's BMC received.
     pub(crate) fn power_off_requests(&self) -> u32 {
-        self.site.bmc(VICTIM).unwrap().power_offs_asked()
+        self.site.bmc(VICTIM).unwrap().power_off_requests()
     }
 
     /// Types of the maintenance entries on the failed member's node.
@@ -172,7 +172,7 @@ fn plan(folder: &Path, bmc: BmcKind) -> SitePlan {
     plan.cluster.offline_threshold = Duration::from_secs(11);
     plan.cluster.boot_time = Duration::from_secs(2);
     // Use storage without exclusive locks, so that an instance started twice really runs twice.
-    plan.cluster.lease = VolumeLocking::Shared;
+    plan.cluster.volume_locking = VolumeLocking::Shared;
     plan.cluster.instances = VICTIM_INSTANCES
         .iter()
         .map(|(project, name)| InstancePlan::new(project, name, VICTIM).autostart(true).memory(512))

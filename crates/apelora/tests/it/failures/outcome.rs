@@ -54,7 +54,7 @@ pub(super) async fn expect_outcome(fixture: &Fixture, fault: Fault, step: Step) 
         finish(fixture, proven).await;
         return summary;
     }
-    let start_epoch = |record: &FenceRecord| record.made_by.0.0;
+    let start_epoch = |record: &FenceRecord| record.created_by.0.0;
     let is_adopted = |record: &FenceRecord| {
         start_epoch(record) == 1 && record.adopted_by.is_some_and(|(epoch, _)| epoch.0 > 1)
     };
@@ -111,7 +111,7 @@ async fn finish(fixture: &Fixture, proven: bool) {
 async fn wait_for_restarts(fixture: &Fixture) {
     for (project, name) in VICTIM_INSTANCES {
         let runs = async || {
-            let on = fixture.site.cluster().running(project, name);
+            let on = fixture.site.cluster().running_on(project, name);
             (on.len() == 1 && on[0] != VICTIM).then_some(())
         };
         until(&format!("{project}/{name} to run elsewhere"), runs).await;
@@ -138,7 +138,7 @@ pub(super) async fn assert_invariants(fixture: &Fixture, first_is_dead: bool) {
     assert!(records.iter().filter(|record| record.sent == Some(true)).count() <= 1, "{records:?}");
     for member in MEMBERS.iter().filter(|member| **member != VICTIM) {
         assert_eq!(
-            fixture.site.bmc(member).unwrap().power_offs_asked(),
+            fixture.site.bmc(member).unwrap().power_off_requests(),
             0,
             "{member} was to be switched off"
         );
@@ -229,7 +229,7 @@ async fn assert_records_closed_once(fixture: &Fixture, records: &[FenceRecord]) 
             RecordStatus::Refused => "refused",
             status => panic!("{status:?} is no end of {record:?}"),
         };
-        let by = record.adopted_by.unwrap_or(record.made_by).0.0;
+        let by = record.adopted_by.unwrap_or(record.created_by).0.0;
         let wanted = vec![(outcome.to_owned(), i64::try_from(by).ok())];
         assert_eq!(ends[&record.id.0.to_string()], wanted, "{record:?}");
         if record.status == RecordStatus::Fenced {

@@ -43,7 +43,7 @@ impl Handler for Echo {
         let credential = request.header("authorization").unwrap_or_default().to_owned();
         let number = self.request_count.fetch_add(1, Ordering::SeqCst);
         if request.path.trim_end_matches('/') == "/redfish/v1/Systems" {
-            return HttpReply::Whole(FullResponse::json(
+            return HttpReply::Full(FullResponse::json(
                 200,
                 &json!({ "Members": [{ "@odata.id": SYSTEM }] }),
             ));
@@ -51,7 +51,7 @@ impl Handler for Echo {
         let mut body = json!({"@odata.id": SYSTEM, "UUID": self.uuid, "PowerState": "On",
             "Actions": {"#ComputerSystem.Reset": {"target": format!("{SYSTEM}/Actions/ComputerSystem.Reset")}}});
         let status = (self.tamper)(number, &credential, &mut body);
-        HttpReply::Whole(
+        HttpReply::Full(
             FullResponse::json(status, &body)
                 .with_header("Location", &credential)
                 .with_header("Server", &credential),
@@ -125,8 +125,8 @@ impl FaultySite {
         plan.members = MEMBERS.iter().map(|(name, bmc)| MemberPlan::new(name, *bmc)).collect();
         plan.cluster.offline_threshold = std::time::Duration::from_secs(11);
         let site = Site::start(plan).await.unwrap();
-        site.bmc("m05").unwrap().set_trouble(Some(&BmcFault::Unreachable));
-        site.bmc("m06").unwrap().set_trouble(Some(&BmcFault::Unreachable));
+        site.bmc("m05").unwrap().set_fault(Some(&BmcFault::Unreachable));
+        site.bmc("m06").unwrap().set_fault(Some(&BmcFault::Unreachable));
 
         let mut map: Value = serde_json::from_str(&fs::read_to_string(site.bmc_map()).unwrap()).unwrap();
         let (ours, another) =
@@ -146,7 +146,8 @@ impl FaultySite {
             ("m09", Validity::Valid, echo_in_ids),
         ];
         for (name, life, tamper) in each {
-            let plan = CertificatePlan { life, ..CertificatePlan::for_address([127, 0, 0, 1].into()) };
+            let plan =
+                CertificatePlan { validity: life, ..CertificatePlan::for_address([127, 0, 0, 1].into()) };
             let entry = &mut map["members"][name];
             let uuid = entry["uuid"].as_str().unwrap().to_owned();
             let identity = ours.issue(&plan).unwrap();

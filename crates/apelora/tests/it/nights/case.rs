@@ -76,10 +76,10 @@ impl Setup {
     /// run twice.
     pub(super) fn set_servers(&mut self, names: &[String]) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        self.site = SitePlan::new(&names, Path::new("")).all_with(BmcKind::Redfish);
+        self.site = SitePlan::new(&names, Path::new("")).with_bmc_kind(BmcKind::Redfish);
         self.site.cluster.offline_threshold = Duration::from_secs(11);
         self.site.cluster.boot_time = Duration::from_secs(10);
-        self.site.cluster.lease = VolumeLocking::Shared;
+        self.site.cluster.volume_locking = VolumeLocking::Shared;
     }
 
     /// The names that later lines of the scenario may refer to.

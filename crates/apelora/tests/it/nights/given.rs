@@ -47,7 +47,7 @@ pub(super) const GIVEN: &[Phrase<Given>] = &[
     ("the BMC map has SERVER SERVER SERVER rotated", rotated),
     ("the storage keeps its locks until N s after a power-off", |f| {
         let time = f.seconds();
-        plan(move |plan| plan.cluster.lease = VolumeLocking::Exclusive(time))
+        plan(move |plan| plan.cluster.volume_locking = VolumeLocking::Exclusive(time))
     }),
     ("the cluster tells heartbeats in whole seconds", |_| {
         plan(|plan| plan.cluster.offline_message = OfflineMessage::Seconds)

@@ -294,7 +294,7 @@ impl Harness {
     /// Builds the transcript: the scenario's actions and the site's events, followed by each worker's log.
     pub(super) fn transcript(&self) -> String {
         let mut all = self.action_log.clone();
-        all.extend(self.site.cluster().events().iter().map(|h| (h.at, format!("    {}", h.what))));
+        all.extend(self.site.cluster().events().iter().map(|h| (h.at, format!("    {}", h.kind))));
         all.sort_by_key(|(at, _)| *at);
         let mut transcript: Vec<String> =
             all.iter().map(|(at, what)| format!("{:>5} {what}", self.clock(*at))).collect();

@@ -26,12 +26,12 @@ impl TestKeystone {
         let authority = CertificateAuthority::new("Simulated Keystone").unwrap();
         let identity = authority.issue(&CertificatePlan::for_address(LOOPBACK)).unwrap();
         let keystone = Keystone::new(Keystone::account("apelora", "service-password", "service", "Default"));
-        keystone.set_life("2026-01-01T00:00:00.000000Z", LATER);
+        keystone.set_token_lifetime("2026-01-01T00:00:00.000000Z", LATER);
         for (token, recorded) in [("operator", OPERATOR), ("tenant", TENANT)] {
             let mut recorded: Value = serde_json::from_str(recorded).unwrap();
             let mut body = recorded["validate"]["response"]["body"].take();
             body["token"]["expires_at"] = LATER.into();
-            keystone.know(token, body);
+            keystone.add_token(token, body);
         }
         let server = HttpsServer::new(keystone, identity.server(TlsVersion::V13).unwrap());
         let listening = server.listen(SocketAddr::new(LOOPBACK, 0)).await.unwrap();

@@ -142,7 +142,7 @@ impl Night<'_> {
         if let (Some(twice), false) =
             (self.harness.site.cluster().ran_twice().first(), self.case.setup.may_run_twice)
         {
-            return Err(twice.what.to_string());
+            return Err(twice.kind.to_string());
         }
         self.harness.check_running()?;
         for (line, asked) in self.case.never.iter().zip(&mut self.asked) {
@@ -214,7 +214,7 @@ fn lost_power(site: &Site) -> Vec<(String, usize)> {
     let events = site.cluster().events();
     let times = |server: &String| {
         let lost = |what: &EventKind| matches!(what, EventKind::PowerOff(name) if name == server);
-        (server.clone(), events.iter().filter(|happening| lost(&happening.what)).count())
+        (server.clone(), events.iter().filter(|happening| lost(&happening.kind)).count())
     };
     site.cluster().members().iter().map(times).collect()
 }
@@ -223,7 +223,7 @@ fn lost_power(site: &Site) -> Vec<(String, usize)> {
 /// lines written since the scenario's latest step.
 async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Result<Option<String>, String> {
     let site = &harness.site;
-    let on = |instance: &str| site.cluster().running("default", instance);
+    let on = |instance: &str| site.cluster().running_on("default", instance);
     let unless = |condition: bool, state: String| Ok((!condition).then_some(state));
     match check {
         Check::Power { servers, on } => {
@@ -247,7 +247,7 @@ async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Re
             )
         }
         Check::Sent(servers) => {
-            let asked = |server: &str| site.bmc(server).is_ok_and(|bmc| bmc.power_offs_asked() > 0);
+            let asked = |server: &str| site.bmc(server).is_ok_and(|bmc| bmc.power_off_requests() > 0);
             unless(servers.satisfy(asked), "no power-off has reached its BMC".to_owned())
         }
         Check::RunsOn { instance, server } => {
@@ -301,7 +301,7 @@ impl Servers {
 /// database has no leader.
 async fn listed(site: &Site) -> Vec<(String, String)> {
     let Some(leader) = site.cluster().leader() else { return Vec::new() };
-    let asked = site.cluster().ask(&leader, "GET", "/1.0/cluster/members?recursion=1", None);
+    let asked = site.cluster().request(&leader, "GET", "/1.0/cluster/members?recursion=1", None);
     let Ok(Ok(Some((_, body)))) = timeout(Duration::from_secs(2), asked).await else { return Vec::new() };
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let members = body["metadata"].as_array().cloned().unwrap_or_default();

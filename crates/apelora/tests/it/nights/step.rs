@@ -61,13 +61,13 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
     ("SERVER gets mains power back", |f| each(f, Site::restore_power)),
     ("SERVER is switched on by hand", |f| {
         each(f, |site, server| {
-            site.cluster().switch(server)?.on(tokio::time::Instant::now());
+            site.cluster().switch(server)?.power_on(tokio::time::Instant::now());
             Ok(())
         })
     }),
     ("SERVER is switched off by hand", |f| {
         each(f, |site, server| {
-            site.cluster().switch(server)?.off(tokio::time::Instant::now(), Duration::ZERO);
+            site.cluster().switch(server)?.power_off(tokio::time::Instant::now(), Duration::ZERO);
             Ok(())
         })
     }),
@@ -75,7 +75,7 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
     ("the daemon of SERVER dies", |f| each(f, |site, server| Ok(site.cluster().kill_daemon(server)?))),
     ("SERVER boots in N s", |f| {
         let time = f.seconds();
-        each(f, move |site, server| Ok(site.cluster().set_boot_time_of(server, time)?))
+        each(f, move |site, server| Ok(site.cluster().set_boot_time(server, time)?))
     }),
     ("SERVER reports the hardware UUID TEXT", |f| {
         let uuid = f.texts[0].clone();
@@ -109,7 +109,7 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
     ("the BMC of SERVER does not answer power-offs", |f| bmc_fault(f, BmcFault::LosesAnswer)),
     ("the BMC of SERVER works again", |f| {
         each(f, |site, server| {
-            site.bmc(server)?.set_trouble(None);
+            site.bmc(server)?.set_fault(None);
             Ok(())
         })
     }),
@@ -123,7 +123,7 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
     ("the BMC of SERVER switches it on again after N s", |f| {
         let time = f.seconds();
         each(f, move |site, server| {
-            site.cluster().switch(server)?.set_restore(Some(time));
+            site.cluster().switch(server)?.set_restore_delay(Some(time));
             Ok(())
         })
     }),
@@ -145,7 +145,7 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
     }),
     ("the cluster lists healthy servers as Offline when its leader changes", |_| {
         site(|site| {
-            site.cluster().set_false_pictures(true);
+            site.cluster().set_false_offline(true);
             Ok(())
         })
     }),
@@ -195,7 +195,7 @@ fn each(
 
 fn bmc_fault(captures: &Captures, fault: BmcFault) -> Result<Step, String> {
     each(captures, move |site, server| {
-        site.bmc(server)?.set_trouble(Some(&fault));
+        site.bmc(server)?.set_fault(Some(&fault));
         Ok(())
     })
 }
