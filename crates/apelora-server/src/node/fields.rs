@@ -124,6 +124,11 @@ impl Field {
         matches!(self.format, Object | SecretObject | InstanceInfo)
     }
 
+    /// Whether the field can contain values that are masked in responses.
+    pub(crate) fn has_secrets(&self) -> bool {
+        matches!(self.format, SecretObject | InstanceInfo)
+    }
+
     /// Returns the placeholder for readers who may not see the field.
     pub(crate) fn redaction(&self) -> Option<&'static Redaction> {
         REDACTIONS.iter().find(|redaction| redaction.field == self.name)

@@ -5,6 +5,8 @@
 
 use serde_json::{Map, Value};
 
+use super::fields;
+use super::secret_mask::MASK;
 use crate::python_format::{repr, repr_joined, repr_list, repr_text};
 
 /// The kind of an operation.
@@ -163,9 +165,12 @@ fn apply_operation(root: &mut Value, operation: &PatchOperation) -> Result<(), S
     if parents.len() > DEPTH_MAX {
         return Err(format!("the path is deeper than {DEPTH_MAX} levels"));
     }
+    // Errors quote the stored value, which must not reveal what a GET would mask.
+    let has_secrets = fields::find(operation.field()).is_some_and(fields::Field::has_secrets);
+    let quote: fn(&Value) -> String = if has_secrets { |_| MASK.to_owned() } else { truncated_repr };
     let mut target = root;
     for part in parents {
-        target = descend(target, part)?;
+        target = descend(target, part, quote)?;
     }
     match (target, value) {
         (Value::Object(members), None) => match members.shift_remove(*last) {
@@ -180,7 +185,7 @@ fn apply_operation(root: &mut Value, operation: &PatchOperation) -> Result<(), S
             Ok(())
         }
         (Value::Array(items), value) => change_item(items, last, &operation.action, value),
-        (other, _) => Err(not_indexable(other)),
+        (other, _) => Err(not_indexable(&quote(other))),
     }
 }
 
@@ -207,15 +212,19 @@ fn change_item(
     Ok(())
 }
 
-/// Follows one element of the path.
-fn descend<'a>(value: &'a mut Value, part: &str) -> Result<&'a mut Value, String> {
+/// Follows one element of the path. `quote` formats `value` for an error message.
+fn descend<'a>(
+    value: &'a mut Value,
+    part: &str,
+    quote: fn(&Value) -> String,
+) -> Result<&'a mut Value, String> {
     match value {
         Value::Object(members) => {
             // A single lookup is not possible, because the error message needs the object.
             if !members.contains_key(part) {
                 return Err(format!(
                     "member '{part}' not found in {}",
-                    truncated_repr(&Value::Object(members.clone()))
+                    quote(&Value::Object(members.clone()))
                 ));
             }
             Ok(members.entry(part).or_insert(Value::Null))
@@ -224,7 +233,7 @@ fn descend<'a>(value: &'a mut Value, part: &str) -> Result<&'a mut Value, String
             let index = parse_index(part)?;
             items.get_mut(index).ok_or_else(|| format!("index '{part}' is out of bounds"))
         }
-        other => Err(not_indexable(other)),
+        other => Err(not_indexable(&quote(other))),
     }
 }
 
@@ -234,11 +243,8 @@ fn parse_index(part: &str) -> Result<usize, String> {
     index.ok_or_else(|| format!("'{part}' is not a valid sequence index"))
 }
 
-fn not_indexable(value: &Value) -> String {
-    format!(
-        "Document '{}' does not support indexing, must be a mapping/sequence or support __getitem__",
-        truncated_repr(value)
-    )
+fn not_indexable(value: &str) -> String {
+    format!("Document '{value}' does not support indexing, must be a mapping/sequence or support __getitem__")
 }
 
 /// Maximum length of a document in error messages, in bytes.

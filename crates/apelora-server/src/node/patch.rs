@@ -276,6 +276,23 @@ mod tests {
     }
 
     #[test]
+    fn errors_do_not_reveal_secrets() {
+        let node = row(&[
+            (NodeColumn::DriverInfo, Cell::Json(r#"{"ipmi_password": "s3cr3t"}"#.into())),
+            (NodeColumn::InstanceInfo, Cell::Json(r#"{"configdrive": {"user_data": "s3cr3t"}}"#.into())),
+        ]);
+        for path in [
+            "/driver_info/x/y",
+            "/driver_info/ipmi_password/x",
+            "/driver_info/ipmi_password/x/y",
+            "/instance_info/configdrive/x/y",
+        ] {
+            let (status, text) = apply_at(115, &node, &replace(path, json!(1))).unwrap_err();
+            assert!(status == 400 && !text.contains("s3cr3t"), "{status} {text}");
+        }
+    }
+
+    #[test]
     fn recorded_refusals() {
         let node = row(&[]);
         for (body, status, text) in [

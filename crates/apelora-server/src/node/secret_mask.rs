@@ -8,7 +8,7 @@ use apelora_maintenance::json;
 use serde_json::{Map, Value};
 
 /// The placeholder shown instead of a secret.
-const MASK: &str = "******";
+pub(super) const MASK: &str = "******";
 
 /// A field whose name contains one of these words is a secret. Case is ignored.
 const SECRET_KEYWORDS: [&str; 17] = [
