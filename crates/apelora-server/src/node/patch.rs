@@ -6,7 +6,7 @@
 use apelora_store::{Cell, NodeColumn, NodePatch, NodeRow};
 use serde_json::{Map, Value, json};
 
-use super::fields::{self, FIELDS, Field};
+use super::fields::{self, FIELDS, Field, FieldFormat};
 use super::jsonpatch::{self, PatchOperation};
 use super::{field_values, state_rules};
 use crate::Microversion;
@@ -135,7 +135,9 @@ impl Patch {
             let cell = field_values::cell(field, value)?;
             match (field.column(), cell) {
                 (Some(NodeColumn::Maintenance), cell) => changes.maintenance = Some(cell == Cell::Bool(true)),
-                (Some(column), cell) if is_change(row, column, &cell) => changes.fields.set(column, cell),
+                (Some(column), cell) if is_change(field, row.get(column), &cell) => {
+                    changes.fields.set(column, cell)
+                }
                 (None, Cell::Text(uuid)) => {
                     return Err(ApiError::bad_request(format!("Chassis {uuid} could not be found.")));
                 }
@@ -205,10 +207,10 @@ fn document(row: &NodeRow, fields: &[&'static Field]) -> Map<String, Value> {
     fields.iter().map(|field| (field.name.to_owned(), value(field))).collect()
 }
 
-/// Whether the new value differs from the stored one. Replacing null with `false` or `{}` is not a change.
-fn is_change(row: &NodeRow, column: NodeColumn, new: &Cell) -> bool {
-    match (row.get(column), new) {
-        (Cell::Null, Cell::Bool(false)) => false,
+/// Whether the new value differs from the stored one. Most fields show a stored null as `false` or `{}`.
+fn is_change(field: &Field, old: &Cell, new: &Cell) -> bool {
+    match (old, new) {
+        (Cell::Null, Cell::Bool(false)) => field.format == FieldFormat::OptionalBool,
         (Cell::Null, Cell::Json(text)) => text != "{}",
         (old, new) => old != new,
     }
@@ -290,6 +292,13 @@ mod tests {
             let (status, text) = apply_at(115, &node, &replace(path, json!(1))).unwrap_err();
             assert!(status == 400 && !text.contains("s3cr3t"), "{status} {text}");
         }
+    }
+
+    #[test]
+    fn false_replaces_null_only_where_clients_see_a_difference() {
+        let set_false = |path| apply_at(115, &row(&[]), &replace(path, json!(false))).unwrap().fields;
+        assert_eq!(set_false("/automated_clean").cells(), [(NodeColumn::AutomatedClean, Cell::Bool(false))]);
+        assert_eq!(set_false("/disable_power_off").cells(), []);
     }
 
     #[test]
