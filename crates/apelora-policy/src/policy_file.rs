@@ -69,8 +69,8 @@ impl RuleBody {
     }
 }
 
-fn checks_size(checks: &[String]) -> usize {
-    checks.iter().map(|check| check.len() + 1).sum::<usize>() + 1
+fn checks_size(checks: &[impl AsRef<str>]) -> usize {
+    checks.iter().map(|check| check.as_ref().len() + 1).sum::<usize>() + 1
 }
 
 /// The result of reading a file.
@@ -257,13 +257,13 @@ fn parse_body(value: &Yaml, is_template: bool) -> Result<RuleBody, ProblemKind> 
                         Err(ProblemKind::NotText("a list with a mapping in it".to_owned()))
                     }
                 };
-                let checks: Vec<String> = checks?;
+                let checks: Vec<&str> = checks?;
                 size += checks_size(&checks);
-                // Check the size in every iteration, before YAML aliases can multiply it.
+                // Check the size before copying, because YAML aliases can repeat a long text many times.
                 if size > MAX_RULE_BYTES {
                     return Err(ProblemKind::RuleTooLong);
                 }
-                lists.push(checks);
+                lists.push(checks.into_iter().map(str::to_owned).collect());
             }
             Ok(RuleBody::Lists(lists))
         }
@@ -272,9 +272,9 @@ fn parse_body(value: &Yaml, is_template: bool) -> Result<RuleBody, ProblemKind> 
     }
 }
 
-fn check_text(value: &Yaml) -> Result<String, ProblemKind> {
+fn check_text(value: &Yaml) -> Result<&str, ProblemKind> {
     match &value.value {
-        YamlValue::Scalar { text, plain } if !*plain || non_string_type(text).is_none() => Ok(text.clone()),
+        YamlValue::Scalar { text, plain } if !*plain || non_string_type(text).is_none() => Ok(text),
         _ => Err(ProblemKind::NotText("a list with items that are not strings".to_owned())),
     }
 }
@@ -450,6 +450,9 @@ mod tests {
         assert!(matches!(parse_text(&file).problems[0].kind, ProblemKind::TooNested));
         let wide = format!("a: &x [{}]\nb: [{}]\n", "role:x,".repeat(1_000), "*x,".repeat(1_000));
         assert!(matches!(parse_text(&wide).problems[0].kind, ProblemKind::RuleTooLong));
+        // Expanded, this rule would take 45 GB.
+        let nested = format!("b: [[&x \"{}\", {}]]\n", "x".repeat(500_000), "*x,".repeat(90_000));
+        assert!(matches!(parse_text(&nested).problems[0].kind, ProblemKind::RuleTooLong));
         let mut merges = "b0: &b0 {k: role:x}\n".to_owned();
         for i in 1..7 {
             merges
