@@ -6,7 +6,7 @@ use apelora_fencing::name::Incarnation;
 use apelora_fencing::write::{CommitError, Committed};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::{Denial, Operation, Scope, plan};
-use apelora_store::{LeaderConfig, LeaderHandle, NodeChange, NodeKey, OffConfirmation, Store};
+use apelora_store::{LeaderConfig, LeaderHandle, NodeChange, NodeColumn, NodeKey, OffConfirmation, Store};
 use tokio::task::JoinSet;
 
 use super::permits::request;
@@ -38,8 +38,12 @@ async fn delete(store: &Store, name: &str) {
 /// Sets and clears the maintenance flag, as API clients would, on whichever node is currently called `name`.
 async fn toggle_maintenance(store: Store, name: &'static str) {
     for _ in 0..6 {
-        let Some(row) = store.node(&NodeKey::Name(name.to_owned()), &[]).await.unwrap() else { continue };
+        let Some(row) = store.node(&NodeKey::Name(name.to_owned()), &[NodeColumn::Uuid]).await.unwrap()
+        else {
+            continue;
+        };
         let uuid = row.facts().uuid;
+        assert!(!uuid.is_empty());
         assert_no_db_error(operate(&store, &uuid, &set("looked at"), &system(), &stamp()).await);
         assert_no_db_error(operate(&store, &uuid, &Operation::ReleaseAll, &system(), &stamp()).await);
     }
