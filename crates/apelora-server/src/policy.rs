@@ -134,8 +134,13 @@ impl Policy {
         Arc::clone(&self.authority)
     }
 
-    /// Returns warnings about rules that probably allow too much.
+    /// Returns warnings about rules that probably allow too much, or that have no effect.
     pub(crate) fn warnings(&self) -> Vec<String> {
+        if self.has_files() && self.authority.one_trust_domain {
+            return vec![
+                "has no effect: every caller is an operator unless auth_strategy is keystone".into(),
+            ];
+        }
         self.rules().warnings().iter().map(ToString::to_string).collect()
     }
 
@@ -171,4 +176,20 @@ fn file_versions(files: &PolicyFiles) -> PolicyFileVersions {
         Some((metadata.modified().ok()?, metadata.len(), metadata.ino()))
     };
     paths.iter().map(|path| (path.clone(), state(path))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_file_without_keystone_gets_a_warning() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("policy.yaml");
+        std::fs::write(&path, "baremetal:node:delete: '!'").unwrap();
+        let files = PolicyFiles { file: Some(path), ..PolicyFiles::default() };
+        assert!(Policy::load(files.clone(), true).unwrap().warnings()[0].contains("has no effect"));
+        assert!(Policy::load(files, false).unwrap().warnings().is_empty());
+        assert!(Policy::load(PolicyFiles::default(), true).unwrap().warnings().is_empty());
+    }
 }
