@@ -31,6 +31,8 @@ pub(crate) struct TokenCache {
     /// tokens.
     unknown: LruCache<CacheKey, Instant>,
     in_flight: HashMap<CacheKey, OutcomeReceiver>,
+    /// When a token was last revoked. Validations that began earlier are not cached.
+    revoked_at: Option<Instant>,
 }
 
 /// The result of a cache lookup.
@@ -52,6 +54,7 @@ impl TokenCache {
             valid: LruCache::new(capacity(limits.cache_entries)),
             unknown: LruCache::new(capacity(limits.refusal_cache_entries)),
             in_flight: HashMap::new(),
+            revoked_at: None,
         }
     }
 
@@ -99,6 +102,7 @@ impl TokenCache {
 
     /// Forgets a revoked token.
     pub(crate) fn forget(&mut self, digest: TokenDigest) {
+        self.revoked_at = Some(Instant::now());
         self.valid.pop(&(digest, ExpiredTokens::Refused));
         self.valid.pop(&(digest, ExpiredTokens::Accepted));
     }
@@ -107,7 +111,7 @@ impl TokenCache {
     pub(crate) fn complete(&mut self, key: CacheKey, outcome: &ValidationOutcome, start: Instant) {
         self.in_flight.remove(&key);
         match outcome {
-            Ok(identity) if !self.limits.cache.is_zero() => {
+            Ok(identity) if !self.limits.cache.is_zero() && self.revoked_at.is_none_or(|at| at < start) => {
                 self.valid.put(key, (Arc::clone(identity), start + self.limits.cache));
             }
             Err(AuthError::Invalid(InvalidToken::Unknown)) if !self.limits.refusal_cache.is_zero() => {

@@ -148,7 +148,7 @@ impl Validator {
     /// [`ValidatorLimits::decision`].
     ///
     /// # Errors
-    /// Returns a [`AuthError`] if a token is invalid or cannot be validated.
+    /// Returns an [`AuthError`] if a token is invalid or cannot be validated.
     pub async fn validate(
         &self,
         request: &AuthRequest<'_>,

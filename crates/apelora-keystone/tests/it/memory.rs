@@ -9,7 +9,7 @@ use time::macros::datetime;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, advance, sleep};
 
-use crate::support::{Lab, NOW, body};
+use crate::support::{Lab, NOW, body, far_deadline, token};
 
 const UNKNOWN: AuthError = AuthError::Invalid(InvalidToken::Unknown);
 
@@ -44,6 +44,21 @@ async fn a_hundred_on_several_threads_are_one_request() {
     }
     assert_eq!(all.join_all().await, vec!["nova"; 100]);
     assert_eq!(lab.request_counts(), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_is_revoked_during_its_validation_is_not_cached() {
+    let lab = Lab::new();
+    lab.keystone().add_token("the-token", body("nova"));
+    lab.keystone().override_reply(KeystoneCall::Validate, delayed_reply(2, "nova"));
+    let log_out = async {
+        sleep(Duration::from_secs(1)).await;
+        lab.keystone().override_reply(KeystoneCall::Validate, None);
+        lab.validator.revoke(&token("the-token"), far_deadline()).await.unwrap();
+    };
+    let (earlier_request, ()) = tokio::join!(lab.validate("the-token"), log_out);
+    assert!(earlier_request.is_ok());
+    assert_eq!(lab.validate("the-token").await, Err(UNKNOWN));
 }
 
 #[tokio::test(start_paused = true)]
