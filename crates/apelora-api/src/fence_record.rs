@@ -53,11 +53,11 @@ pub struct FenceRecord {
     pub lease_remaining_secs: f64,
     /// The cluster member from which the leader read the member list.
     pub responder: String,
-    /// A second member, from which the member list was also read to cross-check `responder`.
+    /// The member that supplied a second member list, to cross-check the list from `responder`.
     pub second: Option<String>,
     /// When the member last came Online after being away, in UTC.
     pub last_online_at: Option<String>,
-    /// When the member or its hardware was previously switched off, in UTC.
+    /// The time of the previous power-off with the same member name or hardware UUID, in UTC.
     pub last_power_off_at: Option<String>,
     /// The epoch of the leader that created the record.
     pub epoch: u64,
@@ -96,7 +96,7 @@ pub struct Evidence {
     pub kind: String,
     /// The result: a power state, a response or a reason code.
     pub outcome: String,
-    /// The explanation of the outcome if it is a reason code.
+    /// An explanation of `outcome`. Present only if `outcome` is a reason code.
     pub reason: Option<Reason>,
     /// Details of limited length, without secrets.
     pub detail: String,

@@ -73,7 +73,8 @@ pub struct NodeEntry {
     pub node: MaintainedNode,
     /// The entry.
     pub entry: MaintenanceEntry,
-    /// Whether the entry was created by a former owner or lessee of the node. Always false for system scope.
+    /// Whether a former owner or lessee of the node created the entry. Always false if the entry has system
+    /// scope.
     pub stale: bool,
     /// Whether the caller may release the entry.
     #[serde(default)]

@@ -14,7 +14,7 @@ use crate::OpenEnum;
 /// All members of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Members {
-    /// The current leader, and the age of its report.
+    /// The current leader, and the age of its status report.
     pub leader: Leader,
     /// The status of the BMC map that the leader uses. Null until a leader has written a report.
     pub map: Option<BmcMap>,
@@ -69,11 +69,11 @@ pub struct Member {
     pub power_locks: Vec<PowerLock>,
     /// The UUID of the member's node. Null if the member has no node.
     pub node_uuid: Option<String>,
-    /// How many of the member's instances would restart elsewhere, move or stay if the member failed.
+    /// How many instances would be restarted elsewhere, only moved, or left in place if the member failed.
     pub instances: InstanceCounts,
 }
 
-/// A member's condition, as a summary for people.
+/// A human-readable summary of a member's state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Condition {
     /// `healthy`, `unprotected`, `silent`, `booting`, `locked`, `being_switched_off`, `not_proven_off`,
@@ -84,7 +84,7 @@ pub struct Condition {
     pub needs_person: bool,
     /// Whether Apelora will switch the member off without an operator.
     pub will_be_switched_off: bool,
-    /// The reason code of the condition. If instance restarts are blocked, the code says why.
+    /// A code for the cause of the condition, such as what blocks the instance restarts.
     pub reason: Option<String>,
     /// The condition in one sentence.
     pub sentence: String,
@@ -96,7 +96,7 @@ pub struct Condition {
 pub struct MemberVerdict {
     /// The age of the decision in seconds.
     pub age_secs: f64,
-    /// The member's status in the cluster at that time.
+    /// The member's status in the cluster when the decision was made.
     pub status: Option<String>,
     /// The decided action: `intent` (begin a power-off), `watch` (only read the BMC) or `refuse`.
     #[schema(value_type = String)]
@@ -204,15 +204,15 @@ pub enum LeaderState {
     Leading,
     /// No worker holds the leader lease.
     None,
-    /// The leader is unknown, because the server's database has lost quorum.
+    /// The leader is unknown, because Apelora's database has lost quorum.
     Unknown,
 }
 
-/// The current leader, and the age of its report.
+/// The current leader, and the age of its status report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Leader {
-    /// `leading`; `none` if no worker holds the leader lease; `unknown` if Apelora's database has no
-    /// majority.
+    /// `leading` if a worker holds the leader lease, otherwise `none`. The value is `unknown` if Apelora's
+    /// database has lost quorum.
     #[schema(value_type = String)]
     pub state: OpenEnum<LeaderState>,
     /// Identifies the worker process that holds the leader lease. A worker gets a new id each time it starts.
@@ -228,7 +228,7 @@ pub struct Leader {
     pub dry_run: Option<bool>,
     /// The age of the latest report in seconds.
     pub status_age_secs: Option<f64>,
-    /// The epoch in which the latest report was written.
+    /// The epoch of the leader that wrote the latest status report.
     pub status_epoch: Option<u64>,
     /// Seconds since the worker last checked all members (the latest pass).
     pub pass_age_secs: Option<f64>,

@@ -17,7 +17,7 @@ pub struct MemberDetail {
     pub leader: Leader,
     /// The member, as in the list of all members.
     pub member: Member,
-    /// The UUID of the member's node, as in `member`.
+    /// The UUID of the member's node. The field `member` contains the same UUID.
     pub node_uuid: Option<String>,
     /// The hardware UUID that the member last reported.
     ///
@@ -102,7 +102,8 @@ pub struct StoredProof {
     pub evidence: Option<Value>,
     /// Whether recovery of the member's instances has already begun on the basis of this proof.
     pub recovery_started: bool,
-    /// Why the proof is invalid: `withdrawn` (the BMC read On afterwards) or `replaced` (by a later proof).
+    /// Why the proof is invalid: `withdrawn` (later evidence contradicted it) or `replaced` (by a later
+    /// proof).
     #[schema(value_type = Option<String>)]
     pub voided: Option<OpenEnum<VoidReason>>,
 }

@@ -101,7 +101,7 @@ pub enum RequestedScope {
     Implicit,
 }
 
-/// The interface of a service's endpoint in the catalogue.
+/// Which of a service's endpoints to select from Keystone's catalogue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EndpointInterface {
     /// The endpoint for end users.

@@ -105,10 +105,10 @@ struct ResolvedServer {
 #[derive(Debug)]
 pub(crate) struct ApiCall {
     method: Method,
-    /// The path and query, relative to the address.
+    /// The path and query, relative to the API's base URL.
     path: String,
     body: Bytes,
-    /// Set if the request needs typed maintenance. Names the feature in the error message.
+    /// If the request needs typed maintenance, the feature name to use in error messages.
     typed_feature: Option<&'static str>,
 }
 
@@ -401,10 +401,10 @@ fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<BaseUrl, Cl
     Ok(BaseUrl::parse(setting, url, plain_http)?.without_version("v1"))
 }
 
-/// Whether a temporarily refused request is known to have had no effect.
+/// Whether a request that failed with a temporary error certainly changed nothing.
 ///
-/// A read never has an effect, and neither has a write that the server refused with `Retry-After`. In other
-/// cases the error may come from a proxy, after the server has made the change.
+/// This is true for reads, and for writes refused with `Retry-After`. Any other error might have come from a
+/// proxy after the server made the change.
 fn had_no_effect(call: &ApiCall, refusal: &Refusal) -> bool {
     call.is_read() || refusal.retry_after.is_some()
 }

@@ -52,8 +52,8 @@ pub(crate) fn login_request(address: &BaseUrl, login: &Login) -> Result<Request,
         .body(Bytes::from_owner(buffer)))
 }
 
-/// Parses Keystone's response. Keystone's error messages are discarded, because some of them repeat the login
-/// request.
+/// Parses Keystone's response to a login. Its error messages are discarded, because they may echo the
+/// credentials.
 pub(crate) fn parse_login_answer(answer: &Answer, address: &BaseUrl) -> Result<LoginResult, ClientError> {
     let id = request_id(&answer.headers).map(|id| format!(" (request {id})")).unwrap_or_default();
     let status = answer.status;

@@ -15,7 +15,7 @@ use crate::tracker::MemberTracker;
 use crate::view::{ClusterView, ListedMember, SecondView};
 use crate::world::{BmcPause, HardwareMatch, LeaseFacts, MemberFacts, ViewFacts, World};
 
-/// The inputs of a [`World`] that a pass does not read.
+/// The supervisor's own state and settings, which are combined with a [`Pass`] to build a [`World`].
 pub(crate) struct WorldInputs<'a> {
     pub(crate) now: BootTime,
     pub(crate) fence_after: Duration,
@@ -27,7 +27,7 @@ pub(crate) struct WorldInputs<'a> {
     pub(crate) open: Option<MemberName>,
 }
 
-/// Combines the results of a pass with the other inputs.
+/// Builds the [`World`] from a pass, the database rows and the leader's in-memory state.
 pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<'_>) -> World {
     let view = pass.view.as_ref().ok();
     let listed = view.map_or(&[][..], |v| v.members());

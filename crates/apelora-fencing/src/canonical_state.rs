@@ -1,9 +1,10 @@
-//! Hashes a supervisor's state in canonical form, for the exhaustive tests.
+//! Hashes the state of a [`Supervisor`], so that the exhaustive tests can recognise equivalent states.
 //!
-//! If two states have the same hash, the supervisor behaves the same in both. Each timestamp is converted to
-//! an age, and the age is capped once it exceeds every limit it is compared with. The hash omits ticket
-//! numbers, record ids, evidence and display-only data. The supervisor's own structs are destructured
-//! completely, so a new field causes a compile error until it is handled here.
+//! If two states have the same hash, the supervisor behaves the same in both. Timestamps are hashed as ages,
+//! and all ages beyond the longest relevant time limit hash alike. Ticket numbers, record ids, evidence and
+//! display-only data are omitted.
+//!
+//! Structs are destructured without `..`, so a new field causes a compile error until it is handled here.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -26,14 +27,13 @@ use crate::write_queue::{PendingWrites, WriteQueue};
 
 /// Receives the parts of a supervisor's state for hashing.
 ///
-/// Each member's data is hashed separately, to recognize two states that differ only in which member has
-/// which role.
+/// Each member's data is hashed separately, so that states can be compared regardless of the members' names.
 pub trait StateSink {
     /// Hashes a value that does not belong to a particular member.
     fn add(&mut self, part: impl Hash);
     /// Hashes a value that belongs to `member`.
     fn add_for(&mut self, member: &MemberName, part: impl Hash);
-    /// Returns the position of `record` in the store, which is hashed instead of the record's id.
+    /// Returns the index of `record` in the store. The state's hash uses this index instead of the id.
     fn record(&self, record: RecordId) -> u64;
 }
 

@@ -171,14 +171,14 @@ impl Condition {
     }
 }
 
-/// A power lock, which keeps a server on.
+/// A maintenance entry that prevents Apelora from switching a server off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PowerLock {
     /// Who set it.
     pub set_by: String,
     /// Why it was set.
     pub reason: Option<String>,
-    /// When it was set, as Unix time.
+    /// When the power lock was set, as Unix time.
     pub since: Duration,
 }
 

@@ -14,10 +14,9 @@ use crate::world::World;
 pub enum Action {
     /// Switch the member off: every guard holds.
     Intent,
-    /// Do not switch the member off, but read its power regularly.
+    /// Do not switch the member off, but poll its power state.
     ///
-    /// This applies if the guards refuse only because a power-off would be risky. Reading the BMC is still
-    /// safe in that case.
+    /// This applies if the guards forbid a power-off, but the BMC can still be read safely.
     Watch,
     /// Do nothing.
     Refuse,
@@ -123,7 +122,7 @@ fn choose_action(findings: &[Finding], input: &GuardInput<'_>) -> Action {
 
 /// Whether the member's BMC may still be polled although `reason` forbids a power-off.
 ///
-/// True if `reason` only means that a power-off would be risky, because reading the BMC is still safe.
+/// Returns `true` for reasons that concern only the power-off and cast no doubt on the BMC's readings.
 fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
     match reason {
         ReasonCode::NotMinority

@@ -51,7 +51,7 @@ pub struct Pass {
     pub reports: BTreeMap<MemberName, MemberReport>,
     /// The lease readings of all lockspaces that could be read.
     pub leases: Vec<LeaseReading>,
-    /// The database's rows; `None` if they could not be read.
+    /// The fencing state stored in the database; `None` if it could not be read.
     pub stored: Option<Persisted>,
     /// The BMC map.
     pub map: MapState,
@@ -103,7 +103,7 @@ pub struct BmcError {
     ///
     /// True after a refused connection or a 503.
     pub transient: bool,
-    /// Details from the adapter, limited in length and without secrets.
+    /// A description of the error, limited in length and without secrets.
     pub detail: String,
 }
 
@@ -132,7 +132,8 @@ pub enum Effect {
     Commit(Ticket, Write),
     /// Commit the permit for a power-off to the database, then keep the permit with the BMC session.
     Permit(Ticket, crate::proof::PermitRequest),
-    /// Open a BMC session by the given deadline. `Read`, `SendOff` and `Close` refer to it by this ticket.
+    /// Open a BMC session before the given deadline. The ticket identifies the session in `Read`, `SendOff`
+    /// and `Close`.
     Open(Ticket, Target, BootTime),
     /// Read identity and power state in this session by the given deadline.
     Read(Ticket, BootTime),
@@ -155,7 +156,7 @@ pub enum Effect {
 /// Why leadership ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum StepDownCause {
-    /// The local deadline of the lease has passed.
+    /// The leader lease has expired according to the worker's own clock.
     LeaseExpired,
     /// A write found that another worker has become leader, or this worker lost the leader lease.
     Deposed,

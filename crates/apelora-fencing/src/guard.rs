@@ -19,7 +19,7 @@ pub enum Guard {
     View,
     /// The cluster lists the member.
     Member,
-    /// The member has been Offline for long enough.
+    /// The member has been Offline for the whole grace period.
     Offline,
     /// Fewer than half of the members are Offline. Members that are proven off also count as Offline.
     Minority,
@@ -45,15 +45,16 @@ pub enum Guard {
     EverOnline,
     /// A second member list, fetched from a different member, confirms this member's status.
     SecondView,
-    /// The cluster does not restart instances itself.
+    /// Automatic healing is disabled in Incus.
     Healing,
-    /// The member's entry in the BMC map is not distrusted.
+    /// The member's BMC is not distrusted.
     Trust,
     /// The hardware UUID that the member reports matches its BMC map entry.
     Hardware,
     /// The member is not booting.
     Boot,
-    /// Not all members of the member's failure domain are Offline (only with `APELORA_FAILURE_DOMAIN_RULE`).
+    /// The member's failure domain is not entirely Offline. Checked only if `APELORA_FAILURE_DOMAIN_RULE` is
+    /// on.
     FailureDomain,
     /// The member's BMC is not in the back-off period that follows an error.
     BmcPause,
@@ -103,7 +104,7 @@ pub enum MeasuredValue {
         /// The limit.
         limit: Duration,
     },
-    /// The number of Offline members among all members.
+    /// The number of Offline members and the size of the cluster.
     Offline {
         /// Members that count as Offline.
         offline: usize,
@@ -159,7 +160,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Counts over all members, computed once per decision.
+/// Cluster-wide member counts, computed once per decision.
 pub(crate) struct MemberCounts<'a> {
     pub(crate) offline: usize,
     pub(crate) total: usize,

@@ -18,14 +18,15 @@ use crate::time::BootTime;
 pub use hosts_file::LeaseConfigError;
 pub use report::{LeaseReason, LeaseReportRow, ProofProgress};
 
-/// The state of a host, as the sanlock daemon reports it. The daemon reports no state for a host that
-/// released its storage lease.
+/// The state of a host's storage lease, as reported by the sanlock daemon.
+///
+/// A host that released its lease may be reported without any state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum HostState {
     /// The host's timestamp changed recently.
     Live,
-    /// The host's timestamp has not changed for eight I/O timeouts.
+    /// The host has not renewed its lease for eight times the I/O timeout.
     Fail,
     /// The host's timestamp has not changed for eight I/O timeouts plus the watchdog timeout.
     Dead,
@@ -35,9 +36,9 @@ pub enum HostState {
     Free,
 }
 
-/// One host of a lockspace, as the observer sees it.
+/// One host of a lockspace, as seen by the observing sanlock daemon (the observer).
 ///
-/// Times are seconds on the observer's monotonic clock.
+/// Unless noted otherwise, times are seconds on the observer's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostRow {
     /// The host id.
@@ -51,7 +52,7 @@ pub struct HostRow {
     /// When the host last renewed its storage lease, in seconds on that host's own clock. The value is only
     /// compared for equality.
     pub timestamp: u64,
-    /// When the observer last read the lease.
+    /// When the local sanlock daemon last read this host's lease.
     pub last_check: u64,
     /// When the observer last saw the lease's timestamp change.
     pub last_live: u64,
@@ -70,19 +71,19 @@ pub struct Observer {
     pub monotime: u64,
     /// The observer's I/O timeout in seconds.
     pub io_timeout: u64,
-    /// Whether the observer has joined the lockspace and is not leaving it (`list=spaces`).
+    /// Whether this host has joined the lockspace and is not leaving it (sanlock reports `list=spaces`).
     pub joined: bool,
     /// `space_dead`: the observer has lost its own lease.
     pub space_dead: bool,
     /// `killing_pids`: the observer is killing the processes that use its lease.
     pub killing_pids: bool,
-    /// `renew_fail`: the observer cannot renew its lease.
+    /// `renew_fail`: the local sanlock daemon cannot renew its own lease.
     pub renew_fail: bool,
     /// `corrupt_result`: 0 if no lease was corrupt.
     pub corrupt_result: i64,
     /// `renewal_last_result`: 1 means success.
     pub renewal_last_result: i64,
-    /// When the observer last renewed its own lease.
+    /// When the local sanlock daemon last renewed its own lease.
     pub renewal_last_success: u64,
 }
 
@@ -105,11 +106,11 @@ pub struct LeaseReading {
 /// A reason not to trust a reading of the storage leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DistrustReason {
-    /// The observer is joining or leaving the lockspace.
+    /// The observing sanlock daemon is joining or leaving the lockspace.
     NotJoined,
     /// The observer lost its lease.
     SpaceDead,
-    /// The observer is killing the processes that use its lease.
+    /// The local sanlock daemon is killing the processes that use its lease.
     KillingPids,
     /// The observer cannot renew its lease.
     RenewFail,
@@ -117,9 +118,9 @@ pub enum DistrustReason {
     Corrupt,
     /// The observer's last renewal failed.
     RenewalResult,
-    /// The observer's last successful renewal is too old.
+    /// The local sanlock daemon has not renewed its own lease for too long.
     OwnRenewalOld,
-    /// The observer has not read this lease recently.
+    /// The local sanlock daemon has not read this storage lease recently.
     RowCheckOld,
     /// The observing sanlock daemon sees no other live host, which suggests that its own host is cut off.
     NoOtherLive,
@@ -142,13 +143,13 @@ impl DistrustReason {
     }
 }
 
-/// Maximum age of the observer's data, in I/O timeouts.
+/// Maximum age of the sanlock daemon's data, as a multiple of its I/O timeout.
 const FRESH_TIMEOUTS: u64 = 3;
-/// How long a storage lease must stay unchanged before its host counts as failing, in I/O timeouts.
+/// A host counts as failing once its storage lease is unchanged for this many I/O timeouts.
 const FAIL_TIMEOUTS: u64 = 8;
 /// How long a watchdog takes to reset its host, in seconds (`watchdog_fire_timeout`).
 const WATCHDOG_SECONDS: u64 = 60;
-/// Time between two renewals, in I/O timeouts.
+/// The renewal interval of a storage lease, as a multiple of sanlock's I/O timeout.
 const RENEWAL_TIMEOUTS: u64 = 2;
 
 impl LeaseReading {
@@ -248,7 +249,7 @@ pub struct RecordedLease {
     pub lockspace: String,
     /// The host id.
     pub host_id: u64,
-    /// How many times a host had joined the lockspace with this host id.
+    /// sanlock's generation number. It increases each time a host joins the lockspace with this host id.
     pub generation: u64,
     /// The host's name in the lease.
     pub owner_name: String,
@@ -282,7 +283,7 @@ impl LeaseDeadProof {
     }
 }
 
-/// The first trusted reading that showed a host dead. The host's storage lease has not changed since.
+/// The first trusted reading in which a host's storage lease was dead. The lease has not changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct FirstDeadReading {
     row: HostRow,
@@ -291,8 +292,10 @@ struct FirstDeadReading {
 }
 
 impl FirstDeadReading {
-    /// Whether `reading` can serve as the second reading of a proof. It must be at least one renewal interval
-    /// later than the first, and the observer must have reread the storage lease in between.
+    /// Whether `reading` can serve as the second reading of a proof.
+    ///
+    /// It must be at least one renewal interval after the first. The local sanlock daemon must also have
+    /// reread the storage lease in between.
     fn is_followed_by(&self, reading: &LeaseReading, row: &HostRow) -> bool {
         reading.read_at.since(self.read_at) >= Duration::from_secs(row.renewal_s())
             && row.last_check > self.row.last_check
@@ -376,7 +379,7 @@ impl LeaseWatch {
         })
     }
 
-    /// Returns a proof if `member` is dead in every configured lockspace.
+    /// Returns a proof if the storage lease of `member` is dead in every configured lockspace.
     ///
     /// `recorded` contains the storage leases that the member held while it was Online.
     pub fn dead_proof(

@@ -11,8 +11,10 @@ use thiserror::Error;
 /// [`Limits::violated_constraint`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Limits {
-    /// Time between two passes. If two passes are more than twice this far apart, the leader resets its
-    /// timers of how long each member has been Online or Offline.
+    /// Time between two passes.
+    ///
+    /// After a gap of more than two intervals, the leader forgets how long each member has been Online or
+    /// Offline.
     pub pass_interval: Duration,
     /// Timeout of a pass. A pass that takes longer is started again.
     pub pass_deadline: Duration,
@@ -23,7 +25,7 @@ pub struct Limits {
     pub fence_after_min: Duration,
     /// How long the leader lease in the database is valid.
     pub lease_ttl: Duration,
-    /// Time between two renewals of the lease.
+    /// Time between two renewals of the leader lease.
     pub lease_renewal: Duration,
     /// Timeout for each SQL statement that renews the leader lease.
     pub lease_statement: Duration,
@@ -45,7 +47,7 @@ pub struct Limits {
     pub max_sends_per_permit: u8,
     /// Time between readings directly after a power-off request.
     pub readback_fast: Duration,
-    /// How long after the request the BMC is polled at the `readback_fast` interval.
+    /// How long the `readback_fast` interval applies after a power-off request.
     pub readback_fast_for: Duration,
     /// Time between readings once `readback_fast_for` has passed.
     pub readback_slow: Duration,
@@ -64,17 +66,19 @@ pub struct Limits {
     pub pause_credential: Duration,
     /// Minimum time between two power-offs of a member, unless it was Online in between.
     pub loop_guard: Duration,
-    /// Time between two readings of the drill, the periodic check of all BMCs.
+    /// Maximum pause between two BMC readings during the drill.
     pub drill_pause: Duration,
     /// The drill reads every BMC in the map at least this often.
     pub drill_round: Duration,
     /// How often a BMC is read if its member has been proven off for longer than `loop_guard`.
     pub slow_recheck_interval: Duration,
-    /// Maximum number of BMC readings in progress. Watches and rechecks of proofs are counted separately.
+    /// Maximum number of concurrent BMC readings for watches. Readings that recheck a proof have their own
+    /// limit of the same size.
     pub max_concurrent_reads: usize,
-    /// Apelora distrusts a BMC that reads Off twice, at least this far apart, while its member stays Online.
+    /// How long a BMC may read Off for an Online member before it is distrusted.
     ///
-    /// This is longer than Incus needs to notice a dead member, so a real failure never causes distrust.
+    /// The time is measured between two Off readings. Incus notices a dead member sooner than this, so a real
+    /// failure never causes distrust.
     pub distrust_after: Duration,
     /// The polling interval for the BMC of a member that is being watched or was recently switched off.
     ///
@@ -90,9 +94,9 @@ pub struct Limits {
     pub silent_after_send: Duration,
     /// The interval of the cluster's heartbeats.
     ///
-    /// A member that stops sending heartbeats has failed at most this long after its last one.
+    /// It is also the longest possible time between a member's last heartbeat and its failure.
     pub heartbeat_round: Duration,
-    /// How long after the release of a power lock a member's failure is treated as a reboot.
+    /// A failure within this time after a power lock's release counts as a reboot.
     ///
     /// Incus needs a while to notice that a member is down, so the server may already have been rebooting
     /// when the lock was released. The rule does not apply if the member sent a heartbeat after the release.
@@ -101,7 +105,7 @@ pub struct Limits {
     ///
     /// The lease of a host that is off counts as dead after about 160 s.
     pub lease_delay: Duration,
-    /// If a power-off keeps being refused for the same reasons, the audit row is repeated at this interval.
+    /// The interval between audit rows while a power-off keeps being refused for the same reasons.
     pub audit_repeat_interval: Duration,
 }
 
@@ -219,14 +223,12 @@ impl Limits {
         self.pass_interval.saturating_mul(2)
     }
 
-    /// How long the leader lease must still be valid when a power-off request starts.
+    /// The minimum time that must remain on the leader lease when a power-off request starts.
     pub const fn lease_for_send(&self) -> Duration {
         self.send_deadline.saturating_add(self.lease_margin)
     }
 
-    /// Checks that the limits are consistent with each other, and returns the first violated constraint.
-    ///
-    /// Returns `None` if all constraints hold.
+    /// Returns the first consistency rule that these limits violate, or `None` if they are consistent.
     pub const fn violated_constraint(&self) -> Option<&'static str> {
         // Each entry: the condition, and the rule in words.
         let rules = [

@@ -124,7 +124,7 @@ pub enum Access {
         user: String,
         /// The variable that contains the password.
         secret: SecretName,
-        /// The variable that contains the BMC key (Kg), if the BMC has one.
+        /// The environment variable that contains the BMC key (Kg), if the BMC has one.
         kg_secret: Option<SecretName>,
         /// The allowed cipher suites, in the order in which they are tried.
         cipher_suites: Vec<CipherSuite>,
@@ -135,7 +135,7 @@ pub enum Access {
         address: Address,
         /// The machine's system id in that MAAS.
         system: String,
-        /// The variable that contains the API key.
+        /// The environment variable that contains the API key.
         secret: SecretName,
         /// A file with the only certificates trusted for this MAAS.
         ///

@@ -115,7 +115,7 @@ pub struct Epoch(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterId(pub String);
 
-/// Counts how often a member came Online after being away. 0 means that it was never seen Online.
+/// A counter that increases each time a member comes Online. It is 0 if the member was never seen Online.
 ///
 /// A proof is valid for one incarnation only, so a member that returns is no longer proven off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

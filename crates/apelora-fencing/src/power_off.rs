@@ -86,17 +86,17 @@ pub(crate) enum Phase {
     CommittingPermit { plan: PowerOffPlan, session: Ticket, permit: Permit },
     /// Waits for the commit that takes over an earlier leader's power-off record.
     ///
-    /// The value is the member's BMC map entry, or `None` if the BMC map has changed since the record was
-    /// opened or has no usable entry.
+    /// The value is the member's BMC map entry. It is `None` if there is no usable entry, or if the map has
+    /// changed since the record was opened.
     CommittingAdoption(Option<Arc<MapEntry>>),
     /// Talks to the BMC: reads the power state and sends the power-off request.
     InDialogue(Dialogue),
     /// Rereads the power-off record to find out whether a commit succeeded, because the database's reply was
     /// lost.
     ReadingBack(LostCommit),
-    /// Waits for the commit of the final state.
+    /// Waits for the database write that closes the record.
     ///
-    /// If the database is unavailable, the commit is retried after the next pass.
+    /// If the database is unavailable, the write is retried after the next pass.
     CommittingFinal(FinalRecord),
 }
 
@@ -106,7 +106,7 @@ pub(crate) enum LostCommit {
     /// The reply was lost while committing the intent or the permit. The leader abandons the power-off
     /// without sending a request.
     Preparation,
-    /// The takeover of an earlier leader's record.
+    /// The reply was lost while taking over an earlier leader's open record.
     Adoption(Option<Arc<MapEntry>>),
     /// The commit of the record's final state.
     Final(FinalRecord),
@@ -191,7 +191,7 @@ impl PowerOff {
         }
     }
 
-    /// Whether any leader sent, or may have sent, a request for this record.
+    /// Whether this or an earlier leader may have sent the power-off request.
     fn may_have_sent(&self) -> bool {
         matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.may_have_sent())
     }
@@ -238,8 +238,8 @@ impl PowerOff {
 
     /// Advances the power-off after a pass has finished.
     ///
-    /// If all guards hold, `guards` contains the expiry time for a permit. Otherwise it contains the first
-    /// reason for refusing the power-off.
+    /// If all guards hold, `guards` is `Ok` with the deadline for sending the power-off. Otherwise it is
+    /// `Err` with the first reason for refusal.
     pub(crate) fn on_pass(&mut self, cx: &mut EventContext<'_>, pass: Ticket, guards: Permit) {
         match (&self.phase, guards) {
             (Phase::ReadingBack(_), _) => self.retry_write(cx, Write::ReadBack(self.record)),
@@ -286,7 +286,7 @@ impl PowerOff {
 
     /// Called when the member answers a request sent directly to its address.
     ///
-    /// If the record was taken over from an earlier leader, this resets the count of Off readings.
+    /// If an earlier leader started this power-off, the Off readings so far no longer count towards a proof.
     pub(crate) fn on_member_answer(&mut self) {
         if let Phase::InDialogue(Dialogue { request: RequestState::Adopted(after), .. }) = &mut self.phase {
             after.streak.interrupt();
@@ -532,7 +532,7 @@ impl PowerOff {
         }
     }
 
-    /// Returns `Some(ticket)` if the power-off is waiting for a pass that starts after `ticket` was issued.
+    /// Returns `Some(ticket)` if the power-off is waiting for a pass newer than `ticket`.
     pub(crate) const fn awaited_pass_after(&self) -> Option<Ticket> {
         match self.phase {
             Phase::AwaitingPass { after, .. } => Some(after),
@@ -540,7 +540,7 @@ impl PowerOff {
         }
     }
 
-    /// Whether the permit has yet to be requested. If so, the leader lease may need an early renewal.
+    /// Whether this power-off has not yet requested its permit.
     pub(crate) const fn awaits_permit(&self) -> bool {
         matches!(
             self.phase,

@@ -62,7 +62,7 @@ impl PowerState {
     }
 }
 
-/// Identifies a BMC session by the ticket that opened it.
+/// The id of a BMC session: the [`Ticket`] of the request to open it.
 pub type SessionId = Ticket;
 
 /// The result of one reading, before the server's identity is checked.
@@ -117,7 +117,7 @@ impl Reading {
         self.session
     }
 
-    /// How the identity that the BMC reported matched the BMC map.
+    /// How the server's reported identity matched its BMC map entry.
     pub const fn matched(&self) -> &IdentityMatch {
         &self.matched
     }
@@ -251,7 +251,9 @@ impl OffStreak {
     }
 }
 
-/// Two verified Off readings, far enough apart, with no other reading in between.
+/// Proof that a server is off: two consecutive Off readings of its BMC.
+///
+/// Both readings confirm the server's identity, and they are a minimum time apart.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PowerOffProof {
     origin: OffOrigin,

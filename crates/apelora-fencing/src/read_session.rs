@@ -16,7 +16,7 @@ use crate::reason::ReasonCode;
 /// Why a member's BMC is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum ReadPurpose {
-    /// The member is silent but may not be switched off, so its BMC is polled.
+    /// The member is silent, but no power-off is allowed, so its BMC is only polled.
     Watch,
     /// The member's proof is being checked again.
     Recheck,

@@ -30,7 +30,7 @@ macro_rules! reasons {
                 match self { $(Self::$name => $sentence,)+ }
             }
 
-            /// What a person can do about it.
+            /// Advice for the operator on how to fix the problem.
             pub const fn remedy(self) -> &'static str {
                 match self { $(Self::$name => $remedy,)+ }
             }
@@ -46,7 +46,7 @@ macro_rules! reasons {
 /// The stage of a power-off in which a reason occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReasonKind {
-    /// A guard refuses before anything is written.
+    /// A guard prevents the power-off before its intent is stored.
     Guard,
     /// The fencing protocol ends the power-off or refuses to start it.
     Protocol,

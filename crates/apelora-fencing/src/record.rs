@@ -165,9 +165,9 @@ impl<T> Boot<T> {
         }
     }
 
-    /// The state after a person confirmed that the member is off.
+    /// Returns the state after a person confirms that the member is off.
     ///
-    /// The confirmation is treated like an Off reading, so a later On contradicts it.
+    /// The confirmation counts as an Off reading. If the BMC later reads On, the proof is withdrawn.
     pub fn after_confirmation(self) -> Self {
         match self {
             Self::Since(at) | Self::Paused(at) => Self::Paused(at),
@@ -209,10 +209,11 @@ impl Boot<Duration> {
 pub enum BootSign {
     /// The BMC reads Off.
     ReadsOff,
-    /// The power came back after an Off, or after the whole cluster was down.
+    /// The server has power again, after its BMC read Off or the whole cluster was down.
     PowerCameBack,
-    /// The whole cluster was down after the member's last heartbeat or, if the member was booting, after its
-    /// boot began.
+    /// The whole cluster has been down at some point since the member's last heartbeat.
+    ///
+    /// For a booting member, the start of the boot is used instead of the heartbeat.
     ClusterWasAway,
 }
 
@@ -267,7 +268,7 @@ impl MemberRow {
     }
 }
 
-/// A power-off that was or may have been sent recently.
+/// A recent power-off request that may have reached the BMC.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SendRow {
     /// The member.
@@ -306,7 +307,7 @@ pub struct Persisted {
     pub members: BTreeMap<MemberName, MemberRow>,
     /// The open record, if there is one.
     pub open: Option<OpenRecord>,
-    /// All power-offs within the last `Limits::loop_guard`. Older ones may be included.
+    /// The recent power-offs, covering at least the period `Limits::loop_guard`.
     pub sends: Vec<SendRow>,
     /// How long ago the database lost part of its history, for example by being restored from a backup.
     pub history_gap: Option<Duration>,

@@ -2,11 +2,9 @@
 //!
 //! This state machine does no I/O. It follows these rules:
 //!
-//! * It moves or starts an instance only with a permission requested directly before
-//!   ([`crate::Supervisor::may_recover`]).
-//! * It moves or starts an instance only after checking where it is now.
-//! * It stores each step before carrying that step out. After a crash, the next leader checks where the
-//!   instance is and continues.
+//! * Before each move or start, it checks where the instance is.
+//! * Immediately before each move or start, it asks [`crate::Supervisor::may_recover`] for permission.
+//! * It stores each step before carrying it out, so that the next leader can continue after a crash.
 //! * It gives up if somebody else moved the instance.
 //!
 //! [`crate::restart_plan::plan`] chooses the target member. Moving an instance only changes the cluster's
@@ -182,7 +180,7 @@ pub enum ActionResult {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Restart {
     row: RecoveryRow,
-    /// The row in the database, if known.
+    /// The last stored version of `row`, if known.
     stored: Option<RecoveryRow>,
     /// Where the instance was after the last action.
     location: Option<InstanceLocation>,
@@ -443,8 +441,8 @@ impl Restart {
     }
 }
 
-/// The pause after [`Permission::NotNow`] or a failed lookup of the instance, and the step of the retry
-/// back-off.
+/// The pause after [`Permission::NotNow`] or a failed instance lookup. [`retry_pause`] returns multiples of
+/// it.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The delay before a retry. It grows with `attempts`, up to 30 s.

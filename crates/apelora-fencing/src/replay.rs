@@ -19,7 +19,7 @@ use crate::record::ProofKind;
 use crate::view::{Healing, ListedStatus};
 use crate::world::{LeaseFacts, MemberFacts, ViewFacts, World};
 
-/// The maximum size of a document that spans several lines, in bytes.
+/// The maximum size of a multi-line JSON document in the input, in bytes.
 const MAX_BYTES: usize = 4 << 20;
 
 /// Why a replay stopped.
@@ -119,7 +119,7 @@ pub struct CaseMember {
     pub status: ListedStatus,
 }
 
-/// A number in a case is not a valid duration.
+/// A number in a replayed test case is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("`{field}` is not a number of seconds")]
 pub struct InvalidDuration {

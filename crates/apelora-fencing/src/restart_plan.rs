@@ -16,7 +16,7 @@ pub enum Evacuate {
     Auto,
     /// `migrate` or `live-migrate`.
     Migrate,
-    /// `stop`, `stateful-stop`, `force-stop` or an unknown value: the instance stays.
+    /// `stop`, `stateful-stop`, `force-stop` or an unknown value: the instance is not moved.
     Stop,
 }
 

@@ -11,10 +11,10 @@ use crate::guard::Finding;
 use crate::name::{MemberName, RecordId};
 use crate::world::World;
 
-/// The status document.
+/// The status report that the leader publishes in the database.
 ///
-/// `W` is the type of the decision's input. A reader that only forwards this input uses untyped JSON, so that
-/// it can also read the document of a leader that runs a newer version.
+/// `W` is the type of the decision's input. Code that only passes this input on sets `W` to untyped JSON, so
+/// that it also accepts reports from newer versions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StatusDocument<W = World> {
     /// The name of the worker's service (`APELORA_HOST`).
@@ -104,7 +104,8 @@ pub struct MappedStatus {
 pub struct MemberStatus {
     /// The member.
     pub member: MemberName,
-    /// A summary for people; `None` if the leader runs an older version.
+    /// A human-readable summary of the member's state; `None` if the leader's version is too old to report
+    /// it.
     #[serde(default)]
     pub condition: Option<Condition>,
     /// `intent`, `watch` or `refuse`.
@@ -173,7 +174,7 @@ pub struct InstanceStatus {
     /// restart begins.
     #[serde(default)]
     pub step: Option<String>,
-    /// Why the instance stays, or the progress of its restart.
+    /// A sentence that describes the restart's progress, or explains why the instance stays on its member.
     pub sentence: String,
 }
 

@@ -24,9 +24,9 @@ pub(crate) struct UniqueKeys<T> {
 }
 
 impl<T> UniqueKeys<T> {
-    /// Creates the visitor.
+    /// Creates the visitor. Both arguments are used only in error messages.
     ///
-    /// In error messages, `expecting` describes the object, and `key_prefix` precedes a duplicate key.
+    /// `expecting` describes the expected object. `key_prefix` is printed before the name of a duplicate key.
     pub(crate) const fn new(expecting: &'static str, key_prefix: &'static str) -> Self {
         Self { expecting, key_prefix, value: PhantomData }
     }

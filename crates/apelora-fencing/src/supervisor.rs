@@ -35,7 +35,8 @@ pub struct SupervisorSettings {
     pub own_host: Option<MemberName>,
     /// Whether to skip cross-checking the member list with a second member (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
-    /// Whether only members with verified hardware may be switched off (`APELORA_BMC_REQUIRE_VERIFIED`).
+    /// Whether a power-off requires that the member's hardware UUID was verified
+    /// (`APELORA_BMC_REQUIRE_VERIFIED`).
     pub verified_only: bool,
     /// Whether to refuse power-offs in a failure domain whose members are all Offline
     /// (`APELORA_FAILURE_DOMAIN_RULE`).
@@ -95,9 +96,7 @@ pub struct Supervisor {
     /// The pass whose result is awaited, and when it was requested.
     pub(crate) awaited_pass: Option<(Ticket, BootTime)>,
     pub(crate) next_pass_at: BootTime,
-    /// The ticket of the last pass that may have read the database before this leader's latest commit.
-    ///
-    /// That pass and all earlier ones may have read stale rows.
+    /// Passes up to and including this ticket may not have seen this leader's latest commit.
     pub(crate) stale_passes: Ticket,
     pub(crate) tracker: MemberTracker,
     pub(crate) lease_watch: LeaseWatch,
@@ -108,7 +107,7 @@ pub struct Supervisor {
     /// The results of the latest pass. The `Arc` lets the exhaustive tests clone a supervisor cheaply.
     pub(crate) latest: Option<Arc<LatestPass>>,
     pub(crate) wake_at: Option<BootTime>,
-    /// When an early renewal of the lease was last requested.
+    /// When an early renewal of the leader lease was last requested.
     pub(crate) renewal_requested_at: Option<BootTime>,
 }
 

@@ -1,15 +1,15 @@
-//! The boot-time clock. This crate measures time since the machine booted instead of using the wall clock.
+//! The boot-time clock (`CLOCK_BOOTTIME`), which this crate uses instead of the wall clock.
 
 use std::ops::Add;
 use std::time::Duration;
 
 /// A time on the worker's boot-time clock (`CLOCK_BOOTTIME`), which also counts during suspend.
 ///
-/// `std::time::Instant` is `CLOCK_MONOTONIC` on Linux and stops during suspend. The leader lease could then
-/// seem valid for hours after it expired (tests/data/fencing/lease.md section 3).
+/// On Linux, `std::time::Instant` stops during suspend. With `Instant`, an expired leader lease could seem
+/// valid after the host resumes (tests/data/fencing/lease.md section 3).
 ///
-/// A `BootTime` can be earlier than this machine's boot. This is needed for older events, such as the boot of
-/// another server or the storing of a proof.
+/// A `BootTime` can also represent a time before this machine booted, such as the time when an old proof was
+/// stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BootTime(Duration);
 

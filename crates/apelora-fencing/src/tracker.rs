@@ -39,15 +39,16 @@ pub(crate) struct TrackedMember {
     pub(crate) reachability: Reachability,
     /// When the member's power lock was released, if the member was listed as alive at that time.
     pub(crate) unlocked_at: Option<BootTime>,
-    /// A silent member whose BMC map entry may be swapped with this member's. The next Off reading clears the
-    /// field.
+    /// Another, silent member whose BMC map entry may have been mixed up with this member's.
+    ///
+    /// The field is cleared when this member's BMC next reads Off.
     pub(crate) swap_suspect: Option<MemberName>,
 }
 
 /// Whether a member answers requests sent directly to its address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Reachability {
-    /// This leader has not asked the member.
+    /// This leader has not yet sent a request to the member.
     #[default]
     Unknown,
     /// The member answered the last request.
@@ -113,13 +114,13 @@ pub(crate) struct MemberTracker {
     pub(crate) database_leader: Option<MemberName>,
 }
 
-/// Describes the gap between a new member list and the previous one.
+/// The consequences of the time gap between two consecutive member lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ViewGap {
-    /// Whether observation was interrupted, so that all status durations restart from zero.
+    /// Whether observation was interrupted. If so, each member's time in its current status restarts from
+    /// zero.
     pub(crate) series_broken: bool,
-    /// Whether the gap between two readable member lists was so long that the whole cluster is assumed to
-    /// have been down.
+    /// Whether the gap was long enough to assume that the whole cluster was down.
     pub(crate) cluster_away: bool,
 }
 
@@ -189,11 +190,10 @@ impl MemberTracker {
         }
     }
 
-    /// Finds another member that fell silent right after the power-off of `switched_off`.
+    /// Finds another member that fell silent right after the power-off of `switched_off` at time `sent`.
     ///
-    /// The BMC may have switched off that member by mistake. `sent` is the time of the power-off request. A
-    /// member is cleared of suspicion if it has been silent for `Limits::silent_after_send` and Incus still
-    /// lists it as alive.
+    /// The BMC may have switched off that member by mistake. A member is skipped if Incus still lists it as
+    /// alive after it has not answered for `Limits::silent_after_send`.
     pub(crate) fn fell_silent_after(
         &self,
         switched_off: &MemberName,

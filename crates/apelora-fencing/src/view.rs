@@ -106,7 +106,7 @@ pub struct ListedMember {
 }
 
 impl ListedMember {
-    /// Creates an entry without failure domain and heartbeat.
+    /// Creates a listed member with no failure domain and no heartbeat.
     pub const fn new(name: MemberName, status: ListedStatus) -> Self {
         Self { name, status, failure_domain: None, heartbeat: None }
     }
@@ -248,19 +248,17 @@ impl SecondView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Healing {
-    /// Incus reports that healing is off. If the setting cannot be read, an operator's attestation counts
-    /// instead.
+    /// Healing is off, according to Incus or, if the setting is unreadable, according to the operator.
     Off,
     /// Incus reports that healing is on. This overrides an operator's attestation that it is off.
     On,
-    /// The setting cannot be read, and nobody attests that healing is off.
+    /// Incus' healing setting cannot be read, and no operator has declared that healing is off.
     Unknown,
 }
 
 /// Returns the failure domains whose members all count as Offline.
 ///
-/// Each item is a member's domain and whether the member counts as Offline. Domains with only one member are
-/// ignored.
+/// `members` yields one `(domain, is_offline)` pair per member. Domains with only one member are ignored.
 pub fn dead_domains<'a>(members: impl Iterator<Item = (&'a str, bool)>) -> BTreeSet<&'a str> {
     let mut domains: std::collections::BTreeMap<&str, (usize, bool)> = std::collections::BTreeMap::new();
     for (domain, offline) in members {

@@ -26,7 +26,7 @@ pub struct World {
     pub mapping_valid: bool,
     /// The member whose power-off is in progress (has an open record), if any.
     pub open: Option<MemberName>,
-    /// How long ago the database lost part of its history, for example by being restored from a backup.
+    /// How long ago the database lost committed data, for example through a restore from a backup.
     #[serde(rename = "history_gap_ms", with = "ms::option")]
     pub history_gap: Option<Duration>,
     /// Whether to refuse power-offs in a failure domain whose members are all Offline
@@ -35,7 +35,7 @@ pub struct World {
     /// Whether a single member list is enough: `APELORA_INCUS_SINGLE_VIEW` is set and there is no second
     /// list.
     pub single_view: bool,
-    /// Whether only members with verified hardware may be switched off.
+    /// Whether a power-off requires that the member's hardware UUID was checked against the BMC map.
     #[serde(default)]
     pub verified_only: bool,
     /// All members in the cluster's member list or the BMC map, sorted by name.
@@ -82,7 +82,7 @@ pub struct MemberFacts {
     /// How long the member has been Offline without interruption; `None` if it is not Offline.
     #[serde(rename = "offline_for_ms", with = "ms::option")]
     pub offline_for: Option<Duration>,
-    /// Whether the second member list confirms this member's status.
+    /// Whether the member list read from a second cluster member confirms this member's status.
     pub second_view_agrees: bool,
     /// Whether the BMC map names the member.
     pub mapped: bool,
@@ -97,7 +97,7 @@ pub struct MemberFacts {
     /// Whether the member has a power lock.
     #[serde(rename = "held")]
     pub power_locked: bool,
-    /// Whether the member's entry in the BMC map is distrusted.
+    /// Whether the member's BMC is distrusted.
     pub distrusted: bool,
     /// The age of the latest power-off request that may have reached the member's BMC.
     ///
@@ -108,7 +108,7 @@ pub struct MemberFacts {
     pub online_since_send: bool,
     /// Whether the member came Online again after the database lost history ([`World::history_gap`]).
     pub online_since_gap: bool,
-    /// Set while the member's BMC is paused after an error.
+    /// Set while Apelora backs off from the member's BMC after an error.
     pub bmc_pause: Option<BmcPause>,
     /// Whether the hardware UUID that the member reports matches its BMC map entry.
     #[serde(default)]

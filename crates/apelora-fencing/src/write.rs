@@ -25,15 +25,14 @@ use crate::view::{HeartbeatTime, LastHeartbeat};
 pub enum Write {
     /// Stores the observed state of each member whose state has changed.
     ///
-    /// * `Online`: starts a new incarnation if the member was not stored as Online or its hardware has
-    ///   changed, and stores when it came Online. The new incarnation invalidates any proof, which is audited
-    ///   as `cluster.member.returned`. A member that had a UUID and now reports none counts as having changed
-    ///   hardware.
-    /// * `WasBack`: also starts a new incarnation, but stores the member as not Online. The time when it came
-    ///   Online is set to its last heartbeat minus `Limits::heartbeat_round`. If the stored or the new
-    ///   heartbeat is unknown, the member may never have been Online, so that time and the boot state stay
-    ///   unchanged.
-    /// * `Away`: the member is stored as not Online.
+    /// * `Online`: stores when the member came Online. A new incarnation starts if the member was not stored
+    ///   as Online, or if its hardware UUID changed or is no longer reported. This invalidates any proof
+    ///   (audit action `cluster.member.returned`).
+    /// * `WasBack`: starts a new incarnation, but stores the member as not Online. The time when it came
+    ///   Online is estimated as its last heartbeat minus `Limits::heartbeat_round`. That time and the boot
+    ///   state are updated only if both the stored and the new heartbeat are known. Otherwise the member may
+    ///   not have been Online at all.
+    /// * `Away`: stores the member as not Online.
     Observed(Vec<Observation>),
     /// Stores signs that members may be booting. The write skips members that the database marks as Online.
     Boots(Vec<(MemberName, BootSign)>),
@@ -55,14 +54,14 @@ pub enum Write {
     /// * `Limits::loop_guard` allows another power-off. Earlier power-offs are matched by member name and by
     ///   hardware UUID, and their age is measured by the database's clock.
     Intent(Intent),
-    /// Permits the power-off: the status changes from `Intent` to `Sent`, and the time is stored.
+    /// Stores the permit and its time, and changes the record from `Intent` to `Sent`.
     ///
-    /// From then on the power-off counts as sent. All of this must hold:
+    /// From then on the power-off counts as sent. The write is refused unless:
     ///
-    /// * The record belongs to this epoch and to the current BMC map.
-    /// * The incarnation is still the stored one.
+    /// * The record has the current epoch and the digest of the current BMC map.
+    /// * The member's incarnation has not changed.
     /// * The member is not stored as Online and has no valid proof.
-    /// * It is not power-locked, distrusted or booting.
+    /// * The member is not power-locked or booting, and its BMC is not distrusted.
     Permit(PermitRequest),
     /// Takes over an earlier leader's open power-off record. The new leader only reads the BMC and sends no
     /// request.
@@ -81,12 +80,13 @@ pub enum Write {
     ///
     /// The proof is stored under the same conditions as in [`Write::Final`].
     Proof(NewProof),
-    /// Withdraws a contradicted proof, even if restarts already rely on that proof, and writes an audit row.
+    /// Withdraws a proof that later evidence contradicted, and writes an audit row. This happens even if
+    /// instance restarts have begun.
     ///
     /// If the power came back, the member counts as booting. If another member fell silent after the
-    /// power-off, both members' entries in the BMC map become distrusted.
+    /// power-off, the BMCs of both members become distrusted.
     Withdraw(Withdrawal),
-    /// Stores the results of periodic BMC checks that differ from the previous results.
+    /// Stores those results of the periodic BMC checks that have changed.
     Checked(Vec<Check>),
     /// Marks the member's proof as being used for restarting instances. The store refuses the write if the
     /// proof is no longer valid.
@@ -96,12 +96,11 @@ pub enum Write {
         /// The incarnation that the proof is for.
         incarnation: Incarnation,
     },
-    /// Records that a member was seen alive although it is proven off. The store refuses the write if the
-    /// proof is no longer valid.
+    /// Records that a member was seen alive although it is proven off.
     ///
-    /// The proof stays in the database, but no leader restarts the member's instances until there is a newer
-    /// proof. The write is ignored if the proof has already been replaced by one of another kind, such as a
-    /// person's confirmation.
+    /// The proof stays in the database, but restarts are blocked until there is a newer proof. The write is
+    /// refused if the member has no valid proof. It has no effect if the member's current proof is not of the
+    /// given `kind`.
     SeenAlive {
         /// The member that is proven off.
         member: MemberName,
@@ -140,16 +139,15 @@ pub enum ObservedMember {
     Online(OnlineDetails),
     /// The member is not Online. The value is the time of its last heartbeat, if known.
     Away(Option<HeartbeatTime>),
-    /// The member is not Online now, but may have been up in the meantime without a leader noticing.
+    /// The member is not Online, but may have been up since a leader last observed it.
     ///
-    /// This is assumed in two cases: the member's last heartbeat differs from the stored one, or the
-    /// heartbeat is unknown and no leader observed the member continuously.
+    /// This is assumed if its last heartbeat differs from the stored one. It is also assumed after a gap in
+    /// observation, if the heartbeat is unknown.
     WasBack(Option<LastHeartbeat>),
 }
 
 impl ObservedMember {
-    /// Whether this observation invalidates the member's proof, because the member is or may have been up
-    /// again.
+    /// Whether this observation invalidates the member's proof by showing that it may have come back.
     pub const fn invalidates_proof(&self) -> bool {
         matches!(self, Self::Online(_) | Self::WasBack(_))
     }
@@ -175,7 +173,7 @@ pub struct AuditedRefusal {
     pub guard_values: GuardValues,
 }
 
-/// The values that the guards checked, for records and audit rows.
+/// The values that the guards checked. They are stored in fence records and audit rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GuardValues {
     /// How long the member has been Offline without interruption.
@@ -258,7 +256,7 @@ pub struct Evidence {
     pub offset: Duration,
     /// What happened.
     pub kind: EvidenceKind,
-    /// Details from the adapter, limited in length and without secrets.
+    /// Details from the BMC provider, limited in length and without secrets.
     pub detail: String,
 }
 

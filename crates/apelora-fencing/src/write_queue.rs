@@ -23,7 +23,7 @@ pub(crate) struct PendingWrites {
     pub(crate) record: Option<Write>,
     /// Observed member states that differ from the stored ones.
     pub(crate) observed: BTreeMap<MemberName, ObservedMember>,
-    /// The latest boot sign of each member.
+    /// For each member, the latest indication that it is booting or about to boot.
     pub(crate) boots: BTreeMap<MemberName, BootSign>,
     /// Proofs obtained without a power-off. They stay queued until they are stored or become invalid.
     pub(crate) proofs: BTreeMap<MemberName, NewProof>,
@@ -48,10 +48,10 @@ pub(crate) struct WriteQueue {
     pub(crate) pending: PendingWrites,
     /// The write whose answer is awaited.
     pub(crate) in_flight: Option<(Ticket, Write)>,
-    /// Whether the outcome of a write is unknown or the database was unavailable.
+    /// Set when a write has an unknown outcome or finds the database unavailable.
     ///
-    /// If so, writes wait until a later pass has read the database. Only the power-off record may still be
-    /// updated, but no permit may be committed.
+    /// Further writes then wait until a pass has reread the database. Updates of the power-off record are
+    /// exempt, unless they store a permit.
     pub(crate) must_read_again: bool,
 }
 
@@ -77,10 +77,10 @@ impl WriteQueue {
         Some(FinishedWrite { write, result })
     }
 
-    /// Puts a failed write back into the queue, unless the next pass would generate it again anyway.
+    /// Puts a failed write back into the queue, unless other code repeats it anyway.
     ///
-    /// Passes regenerate refusals, intents, the bindings to nodes and to the cluster, and `Away`
-    /// observations. A power-off retries the writes of its own record.
+    /// The next pass repeats refusals, intents, node and cluster bindings, and `Away` observations.
+    /// `PowerOff` repeats the writes to its record.
     fn requeue(&mut self, write: &Write) {
         match write {
             Write::Observed(observations) => {

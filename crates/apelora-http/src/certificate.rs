@@ -63,7 +63,7 @@ impl CertificateSummary {
     }
 }
 
-/// The fingerprint with the subject and the dates.
+/// Formats the certificate's fingerprint, subject and validity period.
 impl std::fmt::Display for CertificateSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let day = |at: Option<OffsetDateTime>| at.map_or_else(|| "?".to_owned(), |at| at.date().to_string());

@@ -64,7 +64,8 @@ pub struct Connection {
     driver: Driver,
     /// The TLS alert with which the peer ended the connection between two requests.
     closing_alert: Option<TlsRefusal>,
-    /// Whether a request was cancelled or failed halfway. Its answer could be mistaken for the next one.
+    /// Whether a request was cancelled or failed halfway. If so, a later request could receive the wrong
+    /// response.
     abandoned: bool,
     host: HeaderValue,
     meter: Arc<Meter>,
@@ -367,7 +368,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// The future in which hyper reads and writes the socket.
+/// Wraps hyper's connection future, which performs the socket I/O.
 struct Driver {
     future: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
     ended: bool,

@@ -4,9 +4,10 @@ use std::io;
 
 use crate::{Request, TlsRefusal};
 
-/// Why there is no answer.
+/// Why an HTTP request got no complete answer.
 ///
-/// For a request that changes something, see [`may_have_been_sent`](Self::may_have_been_sent).
+/// [`may_have_been_sent`](Self::may_have_been_sent) tells whether the request may still have reached the
+/// peer.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// No byte of the request was sent.

@@ -48,7 +48,7 @@ impl Request {
         }
     }
 
-    /// Sets a header. Mark secret values as sensitive.
+    /// Sets a header. If `value` is secret, call [`HeaderValue::set_sensitive`] on it first.
     #[must_use]
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);

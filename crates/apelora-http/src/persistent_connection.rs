@@ -24,11 +24,12 @@ pub struct Traffic {
 /// needs this to check its permit between the two.
 pub struct PersistentConnection {
     peer: Peer,
-    /// The check of the first certificate. It is set exactly if the connection is [`sticky`](Self::sticky).
+    /// The check that the peer's first certificate must pass. `None` unless the connection is
+    /// [`sticky`](Self::sticky).
     sticky_check: Option<CertificateCheck>,
     current: Option<Connection>,
     certificate: Option<Vec<u8>>,
-    /// The counters, without the bytes received on the current connection.
+    /// The traffic counters. They do not yet include the bytes received on the current connection.
     traffic: Traffic,
 }
 

@@ -52,10 +52,10 @@ pub enum TlsRefusal {
     /// The server presents a CA certificate as its own. Many BMCs ship that way.
     #[error("the server uses a certificate authority's certificate as its own: {}", self.remedy())]
     AuthorityAsServer,
-    /// The certificate is not valid for servers.
+    /// The certificate's key usage does not allow TLS server authentication.
     #[error("the certificate is not made for a TLS server: {}", self.remedy())]
     WrongPurpose,
-    /// The certificate's signature, key or format is too weak or unknown.
+    /// The certificate has a weak or unsupported signature, key or format.
     #[error("the certificate's signature, key or form is not accepted ({reason}): {remedy}", reason = .0, remedy = self.remedy())]
     Weak(String),
     /// The signature of the certificate or of the handshake is wrong.

@@ -1,4 +1,4 @@
-//! Devices of an instance, and how tightly they bind it to its server.
+//! Devices of an instance, and whether they would work on another server.
 
 use serde::Deserialize;
 
@@ -11,7 +11,7 @@ pub struct Device {
     pub kind: String,
     /// The storage pool, if the device is a disk backed by a storage volume.
     pub pool: Option<String>,
-    /// The source of a disk: a volume's name, or a path or other source outside of pools.
+    /// The source of a disk, such as a volume name or a host path.
     pub source: Option<String>,
     /// The mount point of a disk. `/` is the root disk.
     pub path: Option<String>,
@@ -38,7 +38,7 @@ pub enum ServerBinding {
     Server,
 }
 
-/// Disk sources whose content belongs to the instance or is generated when the instance starts.
+/// Disk sources that Incus generates itself, so they work on any server.
 const GENERATED_SOURCES: [&str; 2] = ["cloud-init:config", "agent:config"];
 
 impl Device {

@@ -29,8 +29,7 @@ pub(crate) enum Content<T> {
     Async(OperationId),
 }
 
-/// Parses an answer. If `ignore_status` is set, the HTTP status does not have to match the type of the
-/// answer.
+/// Parses an answer. A `sync` or `async` answer needs a 2xx HTTP status, unless `ignore_status` is set.
 pub(crate) fn parse_answer<T: DeserializeOwned>(
     answer: &Answer,
     ignore_status: bool,

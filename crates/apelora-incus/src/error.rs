@@ -7,7 +7,7 @@ use apelora_http::{Cause, HttpError, TlsRefusal};
 /// Maximum length of text quoted from a peer, in characters.
 const TEXT_LIMIT: usize = 2000;
 
-/// A failed API call. This error is no evidence that a member is Offline or that a background operation
+/// A failed Incus API call. Do not infer from it that a member is Offline or that a background operation
 /// failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{request} at {endpoint}: {problem}{}", self.remedy_suffix())]
@@ -166,7 +166,7 @@ impl IncusError {
         }
     }
 
-    /// The kind of the server's error, if it answered with one.
+    /// The kind of error that Incus returned; `None` if Incus sent no error response.
     #[must_use]
     pub fn refusal(&self) -> Option<RefusalKind> {
         match &self.problem {
@@ -229,7 +229,7 @@ pub(crate) fn sanitise(text: &str) -> String {
     text.chars().take(TEXT_LIMIT).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Creates the problem for an answer whose `field` does not have the documented format.
+/// Creates a [`Problem::InvalidAnswer`] for a malformed `field`.
 pub(crate) fn invalid_answer(field: &str, reason: impl AsRef<str>) -> Problem {
     Problem::InvalidAnswer { field: sanitise(field), reason: sanitise(reason.as_ref()) }
 }

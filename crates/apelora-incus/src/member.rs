@@ -18,7 +18,7 @@ pub struct Member {
     /// Incus' reason for the status. For an Offline member it contains the [last
     /// heartbeat](Self::last_heartbeat).
     pub message: String,
-    /// Whether the member has a role in the Incus database.
+    /// Whether the member holds a replica of the Incus cluster database.
     pub database: bool,
     /// The member's roles.
     #[serde(deserialize_with = "nullable_list")]

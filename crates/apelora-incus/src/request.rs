@@ -137,7 +137,7 @@ impl ApiRequest<'_> {
     }
 }
 
-/// The kind of name in the `target` query parameter, as error messages call it.
+/// The label for the `target` query parameter in error messages.
 const TARGET: &str = "target member";
 
 fn check_name(kind: &'static str, name: &str) -> Result<(), Problem> {

@@ -20,7 +20,7 @@ pub struct ServerInfo {
     pub clustered: bool,
     /// The CPU architectures that it supports.
     pub architectures: Vec<String>,
-    /// The SHA-256 digest of its certificate, in lower-case hexadecimal digits.
+    /// The SHA-256 digest of the daemon's certificate, in lower-case hexadecimal digits.
     pub certificate_fingerprint: String,
     /// Whether Incus' built-in cluster healing is enabled.
     pub healing: HealingSetting,
@@ -37,7 +37,7 @@ pub enum HealingSetting {
     /// Healing is enabled: Incus restarts instances on its own, without proof that their member is off. The
     /// string is the setting's value.
     On(String),
-    /// The configuration is hidden from a restricted client certificate.
+    /// The setting is unknown, because Incus hides it from clients with a restricted certificate.
     Hidden,
 }
 

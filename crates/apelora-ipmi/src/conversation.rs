@@ -13,8 +13,8 @@ use crate::target::{Target, Timers};
 
 /// An open IPMI 2.0 session at operator level, for reading the power state and powering off.
 ///
-/// A `deadline` covers the whole call; only a send already in progress may outlast it. Dropping
-/// a conversation sends Close Session without waiting for the answer. Prefer [`Self::close`].
+/// Each method returns by its `deadline`, unless a datagram is just being sent. End the session with
+/// [`Self::close`]. Dropping it also sends Close Session, but does not wait for the answer.
 pub struct Conversation {
     driver: SessionDriver<UdpLink, OsEntropy>,
 }

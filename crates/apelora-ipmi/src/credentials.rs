@@ -12,10 +12,10 @@ const USER_LIMIT: usize = 16;
 /// Source: IPMI 2.0, sections 22.30 and 22.25.
 const SECRET_LIMIT: usize = 20;
 
-/// A validated account.
+/// The validated user name, password and optional BMC key of an IPMI account.
 ///
-/// The password is the HMAC key of the handshake and is never sent. The account cannot be printed, and its
-/// secrets are zeroed when it is dropped.
+/// The password is the HMAC key of the handshake and is never sent. The secrets cannot be printed, and are
+/// zeroed on drop.
 #[derive(Clone)]
 pub struct Credentials {
     user: Vec<u8>,

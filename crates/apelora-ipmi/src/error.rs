@@ -91,7 +91,7 @@ pub enum IpmiError {
         "the BMC has no free session slot: other tools leave sessions open; it frees them after about a minute"
     )]
     NoFreeSession,
-    /// The BMC reported another error in the handshake.
+    /// The BMC refused the handshake with a status that no other variant covers.
     #[error("the BMC refused the handshake ({message}): {status}{}", setup_remedy(*.status))]
     Setup {
         /// The handshake message that carried the error status.
@@ -123,7 +123,7 @@ pub enum IpmiError {
         /// Whether `kg_secret` is configured.
         configured: bool,
     },
-    /// The BMC refused the operator level in the session.
+    /// The BMC refused to raise the session to the Operator privilege level.
     #[error("the BMC does not grant the operator level ({0}): make the account an operator on this channel")]
     OperatorRefused(Completion),
     /// The BMC granted a privilege level other than the one requested.

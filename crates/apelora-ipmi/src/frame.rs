@@ -3,7 +3,7 @@
 /// Maximum size of a datagram in bytes. The largest valid datagram is 88 bytes long.
 pub(crate) const MAX_DATAGRAM: usize = 1024;
 
-/// The RMCP header: version 1.0, no acknowledgement, class IPMI (IPMI 2.0, table 13-8).
+/// RMCP version 1.0, the first byte of the RMCP header (IPMI 2.0, table 13-8).
 const RMCP_VERSION: u8 = 0x06;
 const RMCP_NO_ACK: u8 = 0xff;
 const RMCP_CLASS_IPMI: u8 = 0x07;
@@ -16,7 +16,8 @@ pub(crate) const RMCP_LEN: usize = 4;
 /// The payload type of an encrypted and authenticated IPMI message. A session accepts no other.
 pub(crate) const SECURED_IPMI: u8 = 0xc0;
 
-/// Payload types of the session setup (IPMI 2.0, table 13-16). They have no flag bits.
+/// Payload types of the session setup (IPMI 2.0, table 13-16). Their "encrypted" and "authenticated" bits are
+/// clear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum SetupPayload {
@@ -87,7 +88,7 @@ pub(crate) fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], DropRea
     Ok(*head)
 }
 
-/// Parses both headers.
+/// Parses the RMCP header and the RMCP+ session header.
 ///
 /// The reserved and sequence bytes of the RMCP header are ignored: they are unused and unauthenticated.
 pub(crate) fn parse(datagram: &[u8]) -> Result<Framed<'_>, DropReason> {

@@ -1,7 +1,8 @@
 //! One attempt to open a session, as a state machine without I/O.
 //!
-//! It sends Open Session, RAKP 1 and RAKP 3. No message is sent twice: a lost one ends the attempt. No BMC
-//! accepts a repeated RAKP 3, and some create new ids for a repeated Open Session or RAKP 1.
+//! It sends Open Session, RAKP 1 and RAKP 3, each only once. If a message is lost, the attempt fails.
+//! Resending would not work: BMCs reject a repeated RAKP 3, and some create new ids for a repeated Open
+//! Session or RAKP 1.
 
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;

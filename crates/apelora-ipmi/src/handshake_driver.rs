@@ -73,7 +73,7 @@ pub(crate) async fn establish<N: LinkFactory>(
     }
 }
 
-/// Converts a refusal to the final error.
+/// Converts a failed handshake's reason to an [`IpmiError`].
 fn refusal_error(refusal: HandshakeRefusal, suite: CipherSuite, bmc_key: bool) -> IpmiError {
     let malformed = |message, detail| IpmiError::Malformed { message, detail };
     match refusal {

@@ -111,7 +111,7 @@ impl From<DropReason> for AnswerError {
     }
 }
 
-/// Why an answer to our message ends the handshake.
+/// Why the client aborts the handshake after an answer from the BMC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandshakeRefusal {
     Status(SetupMessage, SetupStatus),
@@ -121,7 +121,7 @@ pub(crate) enum HandshakeRefusal {
     Algorithms(Algorithms),
     /// The algorithm blocks have a wrong type, order or length.
     Blocks,
-    /// The BMC offers a level below operator, or an invalid one.
+    /// The BMC offers a privilege level that is invalid or lower than Operator.
     Privilege(u8),
     SessionIdZero,
     /// A successful answer has a length that is invalid for every suite.
@@ -271,7 +271,7 @@ fn rakp_body(mut payload: &[u8], sidm: [u8; 4]) -> Result<&[u8], DropReason> {
     if take(&mut payload)? == sidm { Ok(payload) } else { Err(DropReason::SessionId) }
 }
 
-/// Checks the tag and returns the status if it is not 0.
+/// Returns a handshake answer's error status, if any. Fails unless its message tag equals `tag`.
 fn error_status(payload: &[u8], tag: u8) -> Result<Option<SetupStatus>, DropReason> {
     let [got_tag, status, ..] = *payload else { return Err(DropReason::TooShort) };
     if got_tag != tag {

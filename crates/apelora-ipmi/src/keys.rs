@@ -16,7 +16,7 @@ use crate::credentials::Credentials;
 /// The length of an AES block and of the initialisation vector, in bytes.
 pub(crate) const BLOCK: usize = 16;
 
-/// The block length of both hashes in bytes. HMAC pads its key to this length.
+/// The block length of SHA-1 and SHA-256 in bytes. HMAC pads its key to this length.
 const HASH_BLOCK: usize = 64;
 
 /// A key or authentication code derived with the suite's hash: 20 or 32 bytes, zeroed on drop.

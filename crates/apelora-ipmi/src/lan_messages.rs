@@ -29,7 +29,7 @@ pub(crate) enum Request {
 /// The content of an authenticated answer to the current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
-    /// The session has exactly the operator level.
+    /// The BMC granted the IPMI privilege level Operator, as requested.
     Operator,
     /// The BMC granted a different privilege level, or its answer names no level.
     OtherLevel,

@@ -13,7 +13,7 @@ use crate::error::Diagnostics;
 use crate::frame::{DropReason, MAX_DATAGRAM};
 use crate::report::Traffic;
 
-/// Creates links. Each link is a new socket with a new port.
+/// Creates [`DatagramLink`]s, each with its own socket and local port.
 pub(crate) trait LinkFactory: Send + Sync {
     type Link: DatagramLink;
     fn connect(&self, peer: SocketAddr) -> impl Future<Output = io::Result<Self::Link>> + Send;
@@ -94,7 +94,7 @@ impl DatagramLink for UdpLink {
     }
 }
 
-/// Counters and the latest errors of a conversation, shared by all its attempts.
+/// Counters and the latest errors of a conversation, kept across handshake attempts.
 #[derive(Debug, Default)]
 pub(crate) struct LinkStats {
     pub(crate) traffic: Traffic,

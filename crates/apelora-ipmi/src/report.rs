@@ -143,7 +143,7 @@ impl fmt::Display for Completion {
 /// When the system GUID of a [`ChassisReading`] was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuidReadTime {
-    /// In the same read, before the power state.
+    /// The client read the GUID just before this power state.
     InThisRead,
     /// The client read the GUID earlier in this session, before the power-off.
     ///

@@ -24,7 +24,7 @@ const LAST_SEQUENCE: u32 = 1 << 16;
 /// a later request reuses its number.
 const MAX_UNANSWERED: u8 = 16;
 
-/// The next header byte of the integrity trailer, always 7 (IPMI 2.0, table 13-8).
+/// The "Next Header" field of the integrity trailer, always 7 (IPMI 2.0, table 13-8).
 const NEXT_HEADER: u8 = 0x07;
 
 /// The session has reached a limit. See [`LAST_SEQUENCE`] and [`MAX_UNANSWERED`].
@@ -42,7 +42,7 @@ struct Pending {
 pub(crate) struct Session {
     suite: CipherSuite,
     keys: SessionKeys,
-    /// Our session id, in every packet to us.
+    /// The client's session id, which the BMC puts in every packet that it sends.
     sidm: [u8; 4],
     /// The BMC's session id, in every packet from us.
     sidc: [u8; 4],

@@ -27,15 +27,15 @@ pub struct Timers {
     pub tries: u32,
     /// Maximum number of handshakes if the BMC does not answer.
     pub handshakes: u32,
-    /// How long to wait for a conflicting answer after a refusal of the suite.
+    /// How long to keep listening after the BMC refuses a cipher suite.
     ///
-    /// The same wait follows a refusal that a duplicated datagram may have caused. After any other refusal,
-    /// the client keeps waiting for a valid answer until `step` expires.
+    /// The refusal may be forged, so the real answer may still arrive. This timeout also applies if a
+    /// duplicated datagram may have caused a refusal. For all other refusals, `step` applies.
     pub linger: Duration,
 }
 
 impl Timers {
-    /// The defaults: 1 s per answer (BMCs are slow), 3 attempts, 3 handshakes, 50 ms for conflicting answers.
+    /// The default timers. The timeout per answer is a full second, because BMCs are slow.
     pub const DEFAULT: Self =
         Self { step: Duration::from_secs(1), tries: 3, handshakes: 3, linger: Duration::from_millis(50) };
 }

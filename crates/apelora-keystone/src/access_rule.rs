@@ -1,4 +1,4 @@
-//! The access rules of application credentials, which limit the requests of a token.
+//! The access rules of application credentials. They restrict which requests a token may make.
 //!
 //! A service that sends `OpenStack-Identity-Access-Rules: 1.0` to Keystone must enforce them. Source:
 //! Identity API v3, "Application credentials".
@@ -88,7 +88,7 @@ fn path_matches(pattern: &str, path: &str) -> bool {
     matched[parts.len()]
 }
 
-/// Extends each match over a following `**`, which may match zero characters.
+/// Lets each `**` match the empty string: a pattern that matches up to it also matches past it.
 fn skip_empty_wildcards(parts: &[PatternPart], matched: &mut [bool]) {
     for (i, part) in parts.iter().enumerate() {
         if matches!(part, PatternPart::Anything) && matched[i] {

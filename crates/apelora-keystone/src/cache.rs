@@ -58,7 +58,9 @@ impl TokenCache {
         }
     }
 
-    /// Looks up a token, or registers a new validation. `now` is the wall clock.
+    /// Looks up a token. On a cache miss, joins the running validation or registers a new one.
+    ///
+    /// `now` is the wall-clock time.
     pub(crate) fn lookup(&mut self, key: CacheKey, now: OffsetDateTime) -> CacheLookup {
         if let Some(outcome) = self.cached(key, now) {
             return CacheLookup::Ready(outcome);
@@ -107,7 +109,9 @@ impl TokenCache {
         self.valid.pop(&(digest, ExpiredTokens::Accepted));
     }
 
-    /// Completes a validation that began at `start`. Caches valid and unknown tokens, but no other errors.
+    /// Completes a validation that began at `start`.
+    ///
+    /// The outcome is cached only if the token is valid or unknown to Keystone.
     pub(crate) fn complete(&mut self, key: CacheKey, outcome: &ValidationOutcome, start: Instant) {
         self.in_flight.remove(&key);
         match outcome {

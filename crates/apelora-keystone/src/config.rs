@@ -33,8 +33,8 @@ pub struct Credentials {
     pub password: SecretString,
     /// The name of the user's domain.
     pub user_domain_name: String,
-    /// The project to scope the token to, or empty for system scope. The service's own account needs a
-    /// project.
+    /// The project to scope the token to, or empty for system scope. Must be set for Apelora's service
+    /// account.
     pub project_name: String,
     /// The name of that project's domain.
     pub project_domain_name: String,

@@ -140,7 +140,7 @@ pub enum KeystoneError {
         /// The value of `Retry-After`, limited to between one second and one minute.
         retry_after: Option<Duration>,
     },
-    /// The answer does not come from Keystone.
+    /// The answer does not look like a Keystone response. The value is its HTTP status.
     #[error("the answer with HTTP status {0} is not Keystone's: check the Keystone URL")]
     NotKeystone(u16),
     /// The answer cannot be parsed.
@@ -166,7 +166,7 @@ impl From<HttpError> for KeystoneError {
     }
 }
 
-/// Why the service's own account does not work.
+/// Why Apelora's Keystone service account does not work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AccountError {
     /// Keystone refuses the login, without saying which of the credentials is wrong.

@@ -1,7 +1,7 @@
 //! Validates Keystone tokens.
 //!
-//! [`Validator::validate`] converts the token of a request to an [`Identity`] (Identity API v3), or returns a
-//! [`AuthError`]. The refusal says what failed: the token (401), Keystone (503), or this service's own account
+//! [`Validator::validate`] converts the token of a request to an [`Identity`] (Identity API v3), or returns an
+//! [`AuthError`]. The error says what failed: the token (401), Keystone (503), or this service's own account
 //! (503, and an alarm).
 //!
 //! * **Deadline.** Each validation has an absolute deadline that includes connecting, logging in, waiting and

@@ -56,7 +56,7 @@ impl OwnToken {
         self.newer_than(0, api, deadline).await
     }
 
-    /// Returns a token that is of a later generation than `generation`.
+    /// Returns a token newer than the one numbered `generation`, logging in if necessary.
     ///
     /// Call this to replace a token that Keystone refused or that is due for renewal. Concurrent callers get
     /// the same new token.
@@ -103,9 +103,9 @@ impl OwnToken {
         }
     }
 
-    /// Returns the token's generation if the token is due for renewal.
+    /// Returns the token's generation number if the token should be renewed now.
     ///
-    /// At most one caller per `RENEWAL_PAUSE` gets `Some`.
+    /// At most one call in each `RENEWAL_PAUSE` interval returns `Some`.
     pub(crate) fn claim_renewal(&self) -> Option<u64> {
         let mut state = self.state();
         let now = Instant::now();

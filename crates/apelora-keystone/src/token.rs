@@ -14,8 +14,7 @@ pub const MAX_TOKEN_BYTES: usize = 8 * 1024;
 #[derive(Clone)]
 pub struct Token(HeaderValue);
 
-/// The digest of a token, used as the cache key. It is never printed, because that would allow tracking a
-/// caller.
+/// A token's digest, used as the cache key. It is never printed, because it could be used to track a user.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct TokenDigest([u8; 32]);
 

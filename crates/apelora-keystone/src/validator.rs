@@ -51,7 +51,7 @@ pub struct AuthRequest<'a> {
     pub service_token: Option<&'a Token>,
     /// The request's method, unchanged.
     pub method: &'a str,
-    /// The request's path without the query, unchanged. The router must use the same path.
+    /// The request's raw path, without the query. It must be the same path that is used to route the request.
     pub path: &'a str,
 }
 
@@ -142,10 +142,10 @@ impl Validator {
         revoked.inspect_err(|refusal| self.0.failure_log.record_failure(refusal))
     }
 
-    /// Identifies the caller of a request.
+    /// Validates a request's tokens and returns the user's identity.
     ///
-    /// `now` is the wall-clock time. The call returns before `deadline`, and within
-    /// [`ValidatorLimits::decision`].
+    /// `now` is the wall-clock time. Gives up at `deadline` or after [`ValidatorLimits::decision`], whichever
+    /// comes first.
     ///
     /// # Errors
     /// Returns an [`AuthError`] if a token is invalid or cannot be validated.
@@ -189,7 +189,7 @@ impl Validator {
         Ok(ServiceIdentity::from(&*identity))
     }
 
-    /// Returns the cached result for a token, or joins or starts its validation.
+    /// Validates a token, reusing a cached result or a validation that is already in progress.
     async fn validate_cached(
         &self,
         token: &Token,

@@ -33,9 +33,9 @@ use tokio::task::{LocalSet, spawn_blocking, spawn_local};
 use self::line_protocol::{lines, reply};
 use tokio::time::{Instant, sleep};
 
-/// An effectively infinite power-off delay for the simulated BMCs.
+/// An effectively infinite power-off delay, so that a simulated BMC never cuts the power itself.
 ///
-/// It keeps a BMC from cutting the simulated power itself. This program does that once the hook has finished.
+/// This program cuts the simulated power instead, after the `HOOK` command has stopped the machine.
 const NEVER: Duration = Duration::from_secs(86_400 * 365);
 /// The poll interval for power-off requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -126,7 +126,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Runs the hook to stop the machine, then switches the simulated power off.
+/// Stops the machine by running the external command `machine.hook`, then cuts the simulated power.
 fn stop_machine(machine: &Rc<Machine>) {
     let machine = Rc::clone(machine);
     machine.pending.set(machine.pending.get() + 1);

@@ -25,7 +25,7 @@ const START: OffsetDateTime = datetime!(2026-02-28 23:59:00 UTC);
 /// Maximum age of an OAuth header's timestamp, in seconds.
 const MAX_TIMESTAMP_AGE: i64 = 300;
 
-/// The user of the API key, who owns all machines.
+/// The MAAS user who owns the API key and all machines.
 pub const USER: &str = "apelora";
 
 /// A fault of a MAAS. Only one fault can be active at a time.

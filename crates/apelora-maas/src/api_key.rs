@@ -10,7 +10,7 @@ use crate::MaasError;
 /// Maximum length of each of the three parts of an API key. MAAS generates parts of 18, 18 and 32 characters.
 const MAX_PART_LEN: usize = 128;
 
-/// Minimum length of a key part that `appears_in` searches for.
+/// `appears_in` ignores key parts that are shorter than this.
 const MIN_MATCH_LEN: usize = 8;
 
 /// An API key of MAAS: consumer key, token key and token secret, separated by colons.

@@ -12,7 +12,7 @@ use crate::api_key::ApiKey;
 /// Maximum length of text quoted from MAAS, in characters.
 const MAX_QUOTE_LEN: usize = 160;
 
-/// A connection to a MAAS that authorises its requests with the API key.
+/// A connection to MAAS. Requests are authenticated with the API key.
 pub(crate) struct MaasConnection {
     pub(crate) http: PersistentConnection,
     pub(crate) signer: RequestSigner,

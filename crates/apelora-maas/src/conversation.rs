@@ -1,4 +1,4 @@
-//! A conversation with a MAAS about one machine.
+//! Reads and powers off one machine through the MAAS API.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -64,9 +64,9 @@ struct PowerStateBody {
     state: String,
 }
 
-/// A conversation with a MAAS about one machine.
+/// A client that reads and powers off one machine through the MAAS API.
 ///
-/// All deadlines are absolute. They cover the whole call, including a new connection.
+/// Each method's `deadline` covers the whole call, including any reconnect.
 pub struct Conversation {
     connection: MaasConnection,
     machine_path: String,

@@ -1,4 +1,4 @@
-//! MAAS's description of a machine, and the checks that the machine can be fenced through MAAS.
+//! Parses MAAS's description of a machine, and checks whether MAAS can fence that machine.
 
 use serde::Deserialize;
 

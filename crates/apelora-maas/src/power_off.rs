@@ -63,7 +63,7 @@ impl PowerOffAnswer {
         }
     }
 
-    /// Classifies an answer whose body is not complete. Its status may still have arrived.
+    /// Classifies an incomplete answer by its HTTP status, if the status arrived.
     pub(crate) fn incomplete(error: HttpError) -> Self {
         match error.status() {
             None | Some(200) => Self::None(error),

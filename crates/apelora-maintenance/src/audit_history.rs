@@ -1,4 +1,6 @@
-//! Builds a change's history rows, which all readers of the node see, and its audit rows for operators.
+//! Builds the history rows and audit rows of a change.
+//!
+//! Anyone who may read the node sees its history. Audit rows are for operators.
 
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
@@ -12,7 +14,7 @@ const PROJECT_MAX_CHARS: usize = 80;
 const EVENT_MAX_BYTES: usize = 65_535;
 const TRUNCATION_MARK: &str = " ... [truncated] ... ";
 
-/// A row of `node_history`, together with the scope needed to see who made the change.
+/// A row of `node_history`, with the lowest scope that may see its user and project.
 ///
 /// Its event type is `maintenance` and its severity `INFO`.
 #[derive(Debug, Clone, PartialEq, Eq)]

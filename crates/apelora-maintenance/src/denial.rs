@@ -57,7 +57,7 @@ pub struct Blocker {
     pub entry_type: String,
     /// The entry's scope.
     pub scope: Scope,
-    /// Why the caller may not release it.
+    /// Why the caller may not release the entry.
     pub reason: BlockerReason,
 }
 

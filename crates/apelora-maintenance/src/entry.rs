@@ -44,10 +44,10 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Whether the entry's asserter must be hidden from a reader whose scope is `reader`.
+    /// Whether to hide who created this entry from a user with the scope `reader`.
     ///
-    /// The asserter is hidden if the entry's scope outranks the reader's. `reader` is `None` for someone who
-    /// is neither an operator nor in the owner's or lessee's project. Such a reader never sees the asserter.
+    /// Returns `true` if the entry's scope outranks `reader`, or if the user has no scope on the node
+    /// (`None`).
     pub fn hides_asserter_from(&self, reader: Option<Scope>) -> bool {
         reader.is_none_or(|rank| self.scope > rank)
     }
@@ -94,8 +94,9 @@ impl Entry {
         self.entry_type == entry_type
     }
 
-    /// Whether the entry's type is reserved (`legacy` or `fault`). Policy alone decides who may release such
-    /// entries.
+    /// Whether the entry's type is reserved (`legacy` or `fault`).
+    ///
+    /// Such entries have no floor: only the policy rules decide who may release them.
     pub fn is_reserved(&self) -> bool {
         crate::registry::is_reserved(&self.entry_type)
     }

@@ -35,8 +35,8 @@ pub use scope::{Scope, UnknownScope};
 /// may have this name.
 pub const CONDUCTOR: &str = "conductor";
 
-/// The user name in `asserted_by` for entries that represent a maintenance flag set by another service. No
-/// http_basic user may have this name.
+/// The user name in `asserted_by` for entries created by reconciliation or backfill.
 ///
-/// The backfill and the reconciliation with older services create such entries.
+/// These entries represent a maintenance flag that another service set. No `http_basic` user may have this
+/// name.
 pub const MIGRATION: &str = "migration";

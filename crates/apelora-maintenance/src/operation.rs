@@ -23,7 +23,7 @@ pub enum Operation {
     /// Asserting a power lock again updates the caller's existing lock: the reason is replaced and `extra` is
     /// merged. Omitted values are kept.
     Add {
-        /// A registered type that is not reserved.
+        /// The entry's type. It must be listed in [`crate::registry`] and must not be reserved.
         entry_type: String,
         /// The reason, at most 65,535 bytes.
         reason: Option<String>,
@@ -52,7 +52,7 @@ pub enum Operation {
         /// If set, release the entry only if its `extra.fence_record` equals this value.
         fence_record: Option<String>,
     },
-    /// Bring the entries in line with the maintenance flag after an older service has changed the flag.
+    /// Update the entries to match the flag after another service, such as Ironic, has changed it.
     Reconcile,
     /// Release all entries because the node is being deleted. The caller must be allowed to release them.
     DeleteNode,

@@ -39,7 +39,7 @@ pub struct Amendment {
     pub extra: Option<String>,
 }
 
-/// The result of the requested operation, without the changes of the reconciliation that runs before it.
+/// The result of the requested operation. It excludes any changes made by reconciling the node beforehand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// There was nothing to do.
@@ -120,7 +120,7 @@ impl Plan {
         self
     }
 
-    /// Notes in the plan's audit row how many earlier reconciliations (`repairs`) were not audited.
+    /// Notes in the plan's audit row that `repairs` earlier reconciliations got no audit row.
     #[must_use]
     pub fn with_unrecorded_count(mut self, repairs: u32) -> Self {
         let event = self.audit.iter_mut().find(|event| event.action == MaintenanceAction::Reconciled);
@@ -142,18 +142,18 @@ impl Plan {
 
 /// Plans one change to a locked node, or denies it.
 ///
-/// Flag and entries are reconciled first, in case an older service has changed the flag. Then the operation
-/// is planned.
+/// Flag and entries are reconciled first, in case an older service has changed the flag.
 ///
-/// The `may_release` callback says whether policy allows releasing an entry. It is called for each entry that
-/// the caller asks to release. Operations that release all entries skip it for `legacy` and `fault` entries.
-/// [`Operation::ReleaseFault`] never calls it.
+/// `may_release` says whether policy allows `actor` to release an entry. It is called for each entry to be
+/// released, with two exceptions:
 ///
-/// The function is pure: the same arguments give the same plan. So the caller may call it again in another
-/// transaction.
+/// * Operations that release all entries do not call it for `legacy` and `fault` entries.
+/// * [`Operation::ReleaseFault`] never calls it.
+///
+/// This function is pure, so it can be called again when a transaction is retried.
 ///
 /// # Errors
-/// Returns a [`Denial`] if the change is not allowed. The caller must then write nothing.
+/// Returns a [`Denial`] if the change is not allowed. Nothing may be written in that case.
 pub fn plan(
     operation: &Operation,
     locked: &LockedNode,
@@ -292,7 +292,8 @@ impl<'a> Draft<'a> {
 
     /// Creates an entry for a flag or fault that another service set.
     ///
-    /// The entry gets a derived id, because `Stamp::entry` is reserved for the requested operation.
+    /// It does not use the id `Stamp::entry`, which is reserved for the entry that the request itself
+    /// creates.
     fn adopt(&mut self, entry_type: &str, reason: Option<String>, extra: Option<String>) {
         let uuid = self.recorder.next_id();
         let entry = self.new_entry(uuid, entry_type, reason, Scope::System, extra);
@@ -428,11 +429,10 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Checks that the caller may release all entries at once. Fails if there is a power lock, or an entry
-    /// that the caller may not release.
+    /// Checks that the caller may release all entries at once. Skips `legacy` and `fault` entries.
     ///
-    /// A caller who clears the flag or deletes the node may not know that somebody is working on the server,
-    /// so a power lock can only be released by its id. `legacy` and `fault` entries always pass this check.
+    /// A power lock always fails the check and must be released by its id. Someone who clears the flag or
+    /// deletes the node might not know that a technician is working on the server.
     fn check_release_all(&self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
         let blockers: Vec<_> = self
             .entries
@@ -480,14 +480,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Inserts a new entry after all entries with the same or an earlier time. The store returns this order
-    /// too.
+    /// Inserts an entry in `asserted_at` order, after any ties. The store sorts entries the same way.
     fn insert(&mut self, entry: Entry) {
         let index = self.entries.partition_point(|e| e.asserted_at <= entry.asserted_at);
         self.entries.insert(index, entry);
     }
 
-    /// Releases the entries that match `predicate`. The caller must have checked the authority.
+    /// Releases the entries that match `predicate`, without checking authority. Check it before calling this.
     fn release_matching(&mut self, note: Option<&str>, predicate: impl Fn(&Entry) -> bool) -> Outcome {
         let (released, remaining): (Vec<_>, Vec<_>) = self.entries.drain(..).partition(predicate);
         self.entries = remaining;

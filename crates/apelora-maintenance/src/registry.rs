@@ -3,10 +3,10 @@
 //! To add a type, add a row to [`TYPES`], then implement and test the type's behaviour. See
 //! `docs/adding-a-type.md`.
 
-/// The entry type that represents Ironic's plain maintenance flag. `PUT …/maintenance` creates such an entry.
-/// A node has at most one.
+/// The entry type that represents Ironic's plain maintenance flag.
 ///
-/// Policy alone decides who may release it.
+/// `PUT …/maintenance` creates such an entry, at most one per node. Only the policy rules decide who may
+/// release the entry.
 pub const LEGACY: &str = "legacy";
 /// The entry type for a fault that Apelora detected. A node has at most one such entry. Policy alone decides
 /// who may release it.
@@ -16,8 +16,8 @@ pub const HARDWARE_FAILURE: &str = "hardware_failure";
 /// A hold without a more specific type.
 pub const OPERATOR_HOLD: &str = "operator_hold";
 
-/// The entry type for power locks. Apelora never switches the server off while an operator's entry of this
-/// type is active.
+/// The entry type for power locks. Apelora never switches a server off while its node has such an entry with
+/// system scope.
 pub const POWER_LOCK: &str = "power_lock";
 
 /// An entry type and its properties.
@@ -79,10 +79,10 @@ pub fn find(name: &str) -> Option<&'static EntryType> {
     TYPES.iter().find(|t| t.name == name)
 }
 
-/// Whether the type `name` is reserved, which means that policy alone decides who may release its entries.
+/// Whether the type `name` is reserved for entries that Apelora creates itself.
 ///
-/// Returns false for unknown types, so that an older version of Apelora applies the stricter rules to types
-/// added later.
+/// Policy alone decides who may release such entries. Unknown types count as not reserved, which is stricter,
+/// because a newer Apelora may have added them.
 pub fn is_reserved(name: &str) -> bool {
     find(name).is_some_and(|t| t.reserved)
 }

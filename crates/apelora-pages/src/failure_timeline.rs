@@ -187,7 +187,7 @@ pub(crate) fn protocol_name(provider: &str) -> &str {
     }
 }
 
-/// Shows the power-offs of a server with all observations.
+/// Renders a server's power-off records with their evidence.
 pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
     html! {
         @for record in records {

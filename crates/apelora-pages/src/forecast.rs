@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::member_state::{Tone, badge, is_alive};
 use crate::text::{join, prose, sentence, server_url, url_encode};
 
-/// With more running servers than this, large groups with the same forecast are collapsed.
+/// Maximum number of servers that the forecast lists without collapsing any group.
 const MAX_EXPANDED_ROWS: usize = 12;
 
 /// Returns the reason, if any, why Apelora would not switch `member` off if the member failed now.

@@ -50,7 +50,7 @@ pub enum FormAction {
     ConfirmOff,
     /// Trust the BMC of a server again.
     Trust,
-    /// Confirm that a server hangs and does not boot.
+    /// Confirm that a server that counts as booting is actually hung.
     EndBoot,
     /// Keep a server from being switched off while somebody works on it.
     StartWork,
@@ -153,7 +153,7 @@ pub(crate) fn submit(action: FormAction, class: &str, text: &str) -> Markup {
 /// The changes that the user may make to a node's holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HoldPermissions {
-    /// The types that the user may add.
+    /// The entry types that the user may add.
     pub add: Vec<&'static str>,
     /// The UUIDs of the holds that the user may release.
     pub release: Vec<String>,

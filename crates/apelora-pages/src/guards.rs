@@ -35,9 +35,9 @@ fn description(guard: &str) -> Option<&'static str> {
     })
 }
 
-/// Lists the unmet conditions for a power-off, each with its remedy. Satisfied conditions are collapsed.
+/// Renders the failing guards with their remedies, then a collapsed list of the passing guards.
 ///
-/// Guards named in `hidden` are not listed as unmet.
+/// Failing guards named in `hidden` are omitted.
 pub(crate) fn list(guards: &[GuardOutcome], hidden: &[&str]) -> Markup {
     let (met, unmet): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
     html! {

@@ -1,7 +1,7 @@
 //! The HTML pages of the web interface.
 //!
-//! Each page is a function from responses of the API to HTML. Nothing here does I/O. The pages need no script, and they
-//! load nothing from other hosts.
+//! Each page is a function that turns API responses into HTML, without I/O. The pages work without JavaScript
+//! and load nothing from other hosts.
 
 mod api_reference;
 mod audit;

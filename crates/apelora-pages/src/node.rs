@@ -122,7 +122,8 @@ fn add_hold_form(viewer: &Viewer, types: &[&str]) -> Markup {
     }
 }
 
-/// Renders the type and reason fields of a new hold, prefilled from the `refused` form if there is one.
+/// Renders the type and reason fields for a new hold. After a rejected submission, `refused` supplies their
+/// values.
 pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
     let selected_type = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
     html! {
@@ -189,7 +190,7 @@ fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &Hold
     }
 }
 
-/// Renders the release button of an entry. If the user may not release the entry, says how it ends instead.
+/// Renders an entry's release button, or a hint if the user may not release it.
 fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldPermissions) -> Markup {
     html! {
         @if entry.entry_type == registry::FAULT {

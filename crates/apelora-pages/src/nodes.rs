@@ -91,8 +91,8 @@ fn query_string(pairs: &[(&str, &str)]) -> String {
 
 /// Renders the Nodes page.
 ///
-/// `matching` lists the nodes that match `filter`, starting with this page. Nodes beyond the page size only
-/// cause a "Next page" link. `may_add` says whether the user may add a hold to a node.
+/// `matching` lists the nodes to show. If they exceed the page size, a "Next page" link replaces the rest.
+/// `may_add` says whether the user may add a hold to a node.
 pub fn nodes(
     viewer: &Viewer,
     matching: &[Node],
@@ -128,7 +128,7 @@ pub fn nodes(
     viewer.page(Some(Section::Nodes), "Nodes", &content)
 }
 
-/// Whether `matching` has enough nodes to fill a page and to show that a next page exists.
+/// Whether `matching` has more nodes than fit on one page.
 pub fn is_page_full(matching: &[Node]) -> bool {
     matching.len() > PAGE_SIZE
 }

@@ -15,7 +15,7 @@ use crate::member_state::{Tone, badge};
 use crate::text::{LIST_TEXT_MAX, count, node_url, truncate};
 use crate::time_format::PageTime;
 
-/// Maximum number of holds that are released at once.
+/// Maximum number of holds that one form submission can release.
 const SELECTED_MAX: usize = 200;
 
 /// Returns the chosen holds that are still active and that the user may release.

@@ -211,7 +211,7 @@ fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
     }
 }
 
-/// Lets the user confirm that the server hangs.
+/// Renders the form for confirming that a server is hung rather than booting.
 fn end_boot_card(viewer: &Viewer, member: &Member) -> Markup {
     let refused = viewer.refused_form(FormAction::EndBoot, None);
     html! {
@@ -456,7 +456,7 @@ fn recovery_status(instance: &Instance, member: &Member) -> Markup {
     }
 }
 
-/// Whether an instance would simply restart elsewhere, so that nothing needs an explanation.
+/// Whether the instance's plan is `restart` and its recovery has not begun.
 fn is_plain_restart(instance: &Instance) -> bool {
     instance.recovery.is_none() && instance.plan.as_deref() == Some("restart")
 }

@@ -15,7 +15,7 @@ use crate::text::{count, server_url};
 
 /// Maximum number of failure timelines shown. Further failures appear only on their server's page.
 const MAX_TIMELINES: usize = 3;
-/// The cluster size from which the page draws healthy servers as small squares.
+/// In clusters of at least this size, healthy servers are drawn as small squares.
 const DENSE_GRID_MIN: usize = 25;
 
 /// Returns the names of the failed servers that are shown in detail on the Servers page.
@@ -55,7 +55,8 @@ pub fn servers(
     viewer.page(Some(Section::Servers), "Servers", &content)
 }
 
-/// Names the leading worker if it works normally. Otherwise returns the API's description of its state.
+/// Returns a sentence that names the leader. If the leader is not working normally, returns the API's
+/// explanation instead.
 fn leader_summary(leader: &Leader) -> String {
     let is_healthy =
         leader.current && leader.state.known() == Some(LeaderState::Leading) && leader.problem.is_none();

@@ -18,7 +18,7 @@ pub const FAILURES: [(&str, &str); 4] = [
 pub struct SimulatedServer {
     /// Its name.
     pub name: String,
-    /// Whether it was broken and not repaired yet.
+    /// Whether the server currently has a simulated failure.
     pub is_broken: bool,
 }
 

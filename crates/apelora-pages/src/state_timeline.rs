@@ -11,12 +11,12 @@ use crate::text::{count, server_url, url_encode};
 use crate::time_format::format_secs;
 
 const DAY_SECS: f64 = 24.0 * 3_600.0;
-/// Maximum number of lanes. In a larger cluster, servers that were running the whole time get no lane.
+/// Maximum number of timeline rows, one per server. Larger clusters omit the servers that ran the whole time.
 const MAX_LANES: usize = 12;
 /// Minimum width of a segment in seconds, so that short states stay visible.
 const MIN_WIDTH_SECS: f64 = 240.0;
 
-/// A segment of a lane: its CSS class, its label, and how many seconds ago it began and ended.
+/// A period in a server's timeline. Its start and end are given in seconds before now.
 struct Segment {
     class: &'static str,
     label: &'static str,

@@ -29,7 +29,7 @@ pub(crate) fn resolve(rules: &mut [Rule], by_name: &HashMap<String, usize>, fall
     }
 }
 
-/// Collects invalid checks, cycles, rules that exceed a limit, and errors under a `not`.
+/// Adds to `problems` all invalid checks, reference cycles, exceeded limits and negated invalid rules.
 pub(crate) fn collect_problems(rules: &[Rule], strictness: Strictness, problems: &mut Vec<PolicyProblem>) {
     if strictness == Strictness::Refuse {
         rules.iter().for_each(|rule| reject_invalid_checks(rule, problems));
@@ -67,7 +67,7 @@ struct Reference {
     negated: bool,
 }
 
-/// A rule's references, number of checks and depth, not counting the rules that it refers to.
+/// The references, check count and depth of a single rule. References are not followed.
 struct RuleSummary {
     edges: Vec<Reference>,
     checks: usize,

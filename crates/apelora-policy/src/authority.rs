@@ -24,9 +24,9 @@ pub struct AuthoritySettings {
     /// Every caller is an operator, because the authentication cannot distinguish callers (`noauth`,
     /// `http_basic`).
     pub one_trust_domain: bool,
-    /// Project administrators are operators, as in older deployments.
+    /// Whether project administrators have system authority, as in older deployments.
     ///
-    /// The value is true if `APELORA_ENFORCE_NEW_DEFAULTS` or `APELORA_ENFORCE_SCOPE` is 0.
+    /// True if `APELORA_ENFORCE_NEW_DEFAULTS` or `APELORA_ENFORCE_SCOPE` is 0.
     pub project_admin_is_system: bool,
     /// The project whose service accounts count as operators.
     ///

@@ -71,10 +71,10 @@ pub enum Undecidable {
     /// The caller's roles are not a list of strings.
     #[error("the roles of the caller are not a list of strings")]
     Roles,
-    /// A dotted path leads into a credential that is not a mapping.
+    /// A dotted path such as `a.b` accesses a field of a credential that is not a mapping.
     #[error("the path leads into a credential that has no fields")]
     Path,
-    /// A numeric conversion got a value that is not a number.
+    /// A numeric placeholder, such as `%(key)d`, got a value that is not a number.
     #[error("the inserted value is not a number")]
     NotANumber,
     /// The check is invalid. Files with such a check are refused.
@@ -167,7 +167,7 @@ impl<'r> DecisionReason<'r> {
     }
 }
 
-/// Formats one sentence for a log or a terminal. It names rules, not the caller.
+/// Explains the decision in one sentence, without naming the user who made the request.
 impl fmt::Display for DecisionReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rule '{}'", self.rule)?;
@@ -219,9 +219,9 @@ struct Evaluator<'r, 'c> {
     rules: &'r Rules,
     creds: &'c Creds,
     target: &'c PolicyTarget<'c>,
-    /// The current nesting depth, including that of the rules that led here.
+    /// The current nesting depth of expressions, counted across rule references.
     depth: usize,
-    /// The number of references followed to get here.
+    /// How many `rule:` references were followed to reach the current rule.
     reference_depth: usize,
     /// The number of checks evaluated so far.
     checks_evaluated: usize,

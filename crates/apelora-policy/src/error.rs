@@ -66,9 +66,7 @@ impl fmt::Display for FilePosition {
     }
 }
 
-/// A reason why the files cannot be used.
-///
-/// It says where the problem is and how to fix it.
+/// An error in the policy files, with its position and how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{position}{kind}")]
 pub struct PolicyProblem {

@@ -134,7 +134,7 @@ const fn default_true() -> bool {
     true
 }
 
-/// Evaluates one input line. The error is the reason for the result `reject`.
+/// Evaluates one input line. An `Err` is reported as `reject`, with its message as the reason.
 fn eval_line(line: &[u8]) -> Result<EvalAnswer, String> {
     let line: Line =
         serde_json::from_slice(line).map_err(|error| format!("the line cannot be read: {error}"))?;

@@ -21,10 +21,10 @@ pub(crate) enum LeftSide {
     Path(Vec<String>),
 }
 
-/// Parses a left-hand side.
+/// Parses the part of a policy check before the colon.
 ///
 /// # Errors
-/// Fails if `source` has a syntax error. The returned text describes the error.
+/// Returns a description of the syntax error if `source` is invalid.
 pub(crate) fn parse(source: &str) -> Result<LeftSide, &'static str> {
     let mut parser = PythonParser { rest: source, depth: 0 };
     let value = parser.top_level()?;

@@ -10,5 +10,5 @@ pub(crate) const MAX_VALUES: usize = 100_000;
 pub(crate) const MAX_NESTING: usize = 8;
 /// Maximum nesting depth of a rule, including the rules that it refers to.
 pub(crate) const MAX_DEPTH: usize = 600;
-/// Maximum number of checks in a decision.
+/// Maximum number of checks evaluated for one policy decision.
 pub(crate) const MAX_CHECKS: usize = 100_000;

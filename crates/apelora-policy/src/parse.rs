@@ -45,9 +45,9 @@ fn is_separator(c: char) -> bool {
     c.is_whitespace() || matches!(c, '\u{1c}'..='\u{1f}')
 }
 
-/// Splits a text into tokens.
+/// Splits a rule's text into tokens.
 ///
-/// Parentheses count only at the ends of a word, so `not(a:b)` is a single invalid check.
+/// Parentheses are tokens only at the start or end of a word, so `not(a:b)` is a single invalid check.
 fn tokens(text: &str) -> impl Iterator<Item = RuleToken<'_>> {
     text.split(is_separator).filter(|word| !word.is_empty()).flat_map(|word| {
         let opened = word.trim_start_matches('(');
@@ -99,7 +99,7 @@ impl From<RuleSyntaxError> for ParseError {
     }
 }
 
-/// A pending operator. Later variants bind more tightly.
+/// An operator on the parser's stack. The variants are in order of increasing precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Operator {
     Open,
@@ -111,7 +111,7 @@ enum Operator {
 struct Operand<'a> {
     expr: Expr<'a>,
     depth: usize,
-    /// Whether the expression is a closed unit: a check, a `not`, or a group in parentheses.
+    /// Whether the expression is a single check, a `not`, or a group in parentheses.
     closed: bool,
 }
 

@@ -284,8 +284,8 @@ const NULL: &str = "null";
 
 /// Returns the YAML type of an unquoted scalar, or `None` if it is a string.
 ///
-/// This function follows YAML 1.1, like Ironic's parser. Anything that resembles a number or date is treated
-/// as one, because no rule looks like that.
+/// Follows YAML 1.1, like Ironic's parser. Numbers and dates are matched loosely, which is safe because no
+/// policy rule resembles them.
 fn non_string_type(plain: &str) -> Option<&'static str> {
     let lowercase = plain.to_ascii_lowercase();
     match lowercase.as_str() {

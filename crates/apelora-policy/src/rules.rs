@@ -11,7 +11,7 @@ use crate::error::{FilePosition, PolicyError, PolicyProblem, PolicyWarning, Prob
 use crate::limits::MAX_RULE_BYTES;
 use crate::policy_file::{self, FileRule, RuleBody, Source};
 
-/// How files and built-in rules are combined.
+/// Settings for combining policy files with the built-in rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleSettings {
     /// If true, the deprecated defaults of built-in rules are ignored (`APELORA_ENFORCE_NEW_DEFAULTS`).
@@ -79,16 +79,16 @@ pub(crate) struct Rule {
     pub(crate) text: String,
     pub(crate) origin: RuleOrigin,
     pub(crate) expr: CompiledExpr,
-    /// The accepted token scopes. The value is `None` if the rule exists only in a file.
+    /// The accepted token scopes, or `None` if no built-in rule has this name.
     pub(crate) scopes: Option<ScopeTypes>,
     /// Whether the rule is equivalent to the built-in one. Such a rule gets no warnings.
     pub(crate) equals_default: bool,
 }
 
 impl Rule {
-    /// Whether this rule was copied from a policy file's rule with the deprecated name.
+    /// Whether a policy file defined this rule under its deprecated name.
     ///
-    /// The rule set then contains the same definition under both names.
+    /// The rule set then has that definition under both the old and the new name.
     pub(crate) const fn is_from_deprecated_name(&self) -> bool {
         matches!(self.origin, RuleOrigin::DeprecatedName { .. })
     }

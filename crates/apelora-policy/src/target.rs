@@ -26,7 +26,9 @@ struct NodeTarget<'a> {
     lessee: Option<&'a str>,
 }
 
-/// A maintenance entry as a target. The values come from its row, never from a request.
+/// The attributes of a maintenance entry that policy rules can check.
+///
+/// They come from the database, never from a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryTarget<'a> {
     /// The entry's id, available to rules as `maintenance.uuid`.
@@ -37,7 +39,7 @@ pub struct EntryTarget<'a> {
     pub scope: &'a str,
     /// The user who created the entry, available to rules as `maintenance.asserted_by`.
     ///
-    /// An unknown user is an empty string rather than null, because null would compare equal to `None`.
+    /// Empty if the user is unknown. Null is avoided because rules would treat it as the string `None`.
     pub asserted_by: &'a str,
     /// The project of the entry's creator (`maintenance.asserted_by_project`). The value is empty if there is
     /// none.
@@ -71,9 +73,10 @@ impl<'a> PolicyTarget<'a> {
         Self { base: Base::Creds(creds), node: None, entry: None }
     }
 
-    /// A node as a target. `node.owner` always exists and is null if the node has no owner.
+    /// Creates the policy target for a node.
     ///
-    /// `node.lessee` exists only if there is a lessee. An empty owner or lessee counts as absent.
+    /// Without an owner, the key `node.owner` is null. Without a lessee, the key `node.lessee` is missing. An
+    /// empty string is treated like `None`.
     pub fn node(creds: &'a Creds, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
         let non_empty = |value: Option<&'a str>| value.filter(|text| !text.is_empty());
         let node = NodeTarget { owner: non_empty(owner), lessee: non_empty(lessee) };

@@ -201,7 +201,7 @@ impl Conversation {
         }
     }
 
-    /// Consumes the reading, and returns the URI of the reset action if a power-off is allowed.
+    /// Marks the latest reading as used. Returns the reset URI if that reading allows a power-off.
     fn consume_reading(&mut self, latest: &SystemReading) -> Result<String, NotSent> {
         if !std::mem::take(&mut self.has_fresh_reading) || latest.reading != self.last_reading {
             return Err(NotSent::NotFresh);
@@ -225,7 +225,7 @@ impl std::fmt::Debug for Conversation {
     }
 }
 
-/// Classifies an answer whose body could not be read. Its status may still have arrived.
+/// Classifies an incomplete answer by its HTTP status, if that was received.
 fn classify_incomplete(error: HttpError) -> ResetAnswer {
     match error.status() {
         Some(status) => classify_status(status, None),

@@ -41,13 +41,12 @@ pub(crate) fn basic(user: &str, password: &SecretString) -> Result<HeaderValue, 
     Ok(header)
 }
 
-/// How many consecutive letters and digits of a credential a text must contain to count as a leak.
+/// A text counts as a leak if it contains this many consecutive alphanumeric characters of a credential.
 const MIN_MATCH_LEN: usize = 8;
 
 /// Whether `text` contains a part of the password or of the `Authorization` header.
 ///
-/// The password is found as plain text, in base64 and in hexadecimal digits. Only letters and digits are
-/// compared, case-insensitively, so escapes and line breaks make no difference.
+/// Searches for the password in plain, base64 and hexadecimal form. Ignores case, punctuation and whitespace.
 pub(crate) fn appear_in(text: &str, authorization: &HeaderValue) -> bool {
     let encoded = authorization.as_bytes().get(SCHEME.len()..).unwrap_or_default();
     let pair = Zeroizing::new(STANDARD.decode(encoded).unwrap_or_default());

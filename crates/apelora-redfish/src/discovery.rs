@@ -11,10 +11,10 @@ use crate::{RedfishError, SystemPath};
 /// Maximum number of systems that are searched.
 const MAX_SYSTEMS: usize = 16;
 
-/// Reads all systems of the BMC and returns the path of the system whose UUID is `expected`.
+/// Returns the path of the BMC's system whose UUID is `expected`.
 ///
-/// Every system must be readable, and exactly one must have the UUID. An unreadable system could have the
-/// same UUID.
+/// Exactly one system must match. The search also fails if any system is unreadable, because that system
+/// could be a second match.
 pub(crate) async fn find(
     connection: &mut BmcConnection,
     expected: Uuid,

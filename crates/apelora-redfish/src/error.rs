@@ -25,7 +25,7 @@ pub enum RedfishError {
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
-    /// The BMC answered with some other status that is not 200.
+    /// The BMC answered with a non-200 status that no other variant covers.
     #[error("the BMC answers {path} with HTTP {status}{}: {}", in_brackets(.message), status_remedy(*.status))]
     Status {
         /// The status.

@@ -105,7 +105,7 @@ pub enum ResetAnswer {
         /// The status.
         status: u16,
     },
-    /// Any other status. Read the power state again.
+    /// The BMC answered with any other HTTP status. The caller should reread the power state.
     ///
     /// Many BMCs answer 400 or 409 if the system is already off.
     Rejected {
@@ -114,12 +114,12 @@ pub enum ResetAnswer {
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
-    /// No status was received. Read the power state again.
+    /// No HTTP status was received. The caller should reread the power state.
     None(HttpError),
 }
 
 impl ResetAnswer {
-    /// A stable code for an answer that refuses the request.
+    /// Returns the reason code if the BMC refused the request.
     #[must_use]
     pub fn reason(&self) -> Option<&'static str> {
         match self {

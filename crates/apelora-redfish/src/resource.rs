@@ -122,7 +122,7 @@ impl PowerState {
 /// Why a system cannot be switched off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoReset {
-    /// There is no `#ComputerSystem.Reset` with a target.
+    /// The system has no `#ComputerSystem.Reset` action, or the action has no `target` URI.
     #[error(
         "the BMC offers no reset for this system: give the path of the server itself, not of a part of it"
     )]

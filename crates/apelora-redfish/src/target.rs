@@ -18,7 +18,7 @@ pub struct Target {
     pub system: SystemChoice,
 }
 
-/// How the system of a BMC is found.
+/// How to select the server among the systems that a BMC lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SystemChoice {
     /// Selects the system by its path. This saves two requests and never reads other systems.

@@ -74,7 +74,7 @@ fn counted_records<'a>(header: &Header, bytes: &'a [u8], size: usize) -> Result<
     }
 }
 
-/// Returns the records of an answer that has no record count. They extend to the end of the answer.
+/// Returns all bytes after the header as records. Used for answers without a record count.
 fn streamed_records<'a>(header: &Header, bytes: &'a [u8]) -> Result<Cursor<'a>, DecodeError> {
     if usize::try_from(header.length).ok() != Some(HEADER_BYTES) {
         return Err(DecodeError::Length(header.length));

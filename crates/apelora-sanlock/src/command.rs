@@ -62,8 +62,7 @@ impl Command {
         }
     }
 
-    /// Encodes the request. A command about one lockspace appends a lockspace description to the header, with
-    /// only the name filled in.
+    /// Encodes the request: a header, followed by a lockspace record if the command names a lockspace.
     pub(crate) fn request(&self) -> Vec<u8> {
         let (data, name) = match self {
             // Ask the daemon to omit the resource records, which may be numerous and are not needed.

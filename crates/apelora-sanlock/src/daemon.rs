@@ -51,7 +51,7 @@ type HostsResult = Result<Vec<LockspaceHost>, SanlockError>;
 struct SnapshotReader<'a> {
     socket: &'a Path,
     deadline: Instant,
-    /// The process id from the first answer. `Some(None)` means that the system did not report one.
+    /// The process id of the daemon that answered first. `Some(None)` if the OS did not report it.
     pid: Option<Option<i32>>,
 }
 
@@ -63,8 +63,7 @@ impl Daemon {
 
     /// Reads all lockspaces of the daemon by `deadline`. Each command takes at most [`CALL_LIMIT`].
     ///
-    /// The daemon's own state is read last. If it is healthy then, it was also healthy while the hosts were
-    /// read.
+    /// The daemon's own state is read last: a daemon that is healthy at the end was healthy throughout.
     ///
     /// # Errors
     /// Fails if the daemon does not answer or its own state cannot be read. An error that affects only one
@@ -181,10 +180,10 @@ impl SnapshotReader<'_> {
     }
 }
 
-/// Attaches the host lists that were read earlier to the lockspaces in the daemon's final status.
+/// Adds the hosts in `hosts_by_name` to the lockspaces in `current`.
 ///
-/// A lockspace that was added, removed or changed during the reading is reported as unreadable, because the
-/// answers about it disagree.
+/// If a lockspace was added, removed or changed between the requests to the daemon, it is reported as
+/// unreadable.
 fn assemble(
     list: &[LockspaceEntry],
     mut hosts_by_name: BTreeMap<String, HostsResult>,

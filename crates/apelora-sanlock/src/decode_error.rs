@@ -36,7 +36,7 @@ pub enum DecodeError {
     /// A key is missing.
     #[error("`{0}` is missing")]
     Missing(&'static str),
-    /// The value is not valid for the key.
+    /// The named key has an invalid value.
     #[error("`{0}` has an invalid value")]
     Value(&'static str),
     /// A host occurs twice, or its id is not between 1 and 2000.

@@ -126,7 +126,7 @@ pub enum SanlockError {
     NotJoined {
         /// The lockspace's name.
         name: String,
-        /// Whether the daemon is joining or leaving.
+        /// Whether the daemon is joining or leaving the lockspace.
         membership: Membership,
     },
     /// The daemon has joined the lockspace but has not checked its hosts yet.

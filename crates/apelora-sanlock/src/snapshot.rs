@@ -122,9 +122,10 @@ pub struct Unreadable {
     pub error: SanlockError,
 }
 
-/// A snapshot of a daemon and its lockspaces.
+/// A snapshot of a sanlock daemon and its lockspaces.
 ///
-/// The daemon's clock is read after the hosts, so the age of the host data is never underestimated.
+/// The host data is read first and the daemon's clock afterwards, so the data never appears fresher than it
+/// is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DaemonSnapshot {
     /// The daemon.

@@ -100,8 +100,9 @@ pub(crate) enum StateKind {
 }
 
 impl StateKind {
-    /// The highest record type to request from `status`. Type 3 is the lockspace record, so resource records
-    /// are omitted.
+    /// The highest record type to request with sanlock's `status` command.
+    ///
+    /// The value 3 includes lockspace records but excludes resource records.
     pub(crate) const MAX_REQUESTED: u32 = 3;
 }
 

@@ -13,7 +13,7 @@ pub(crate) struct Accept {
     ranges: Option<Vec<MediaRange>>,
 }
 
-/// The format of a router error's text inside `error_message`.
+/// The format of the `error_message` field in the router's error responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorFormat {
     Json,

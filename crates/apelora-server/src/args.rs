@@ -169,7 +169,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     if TRUE.iter().any(matches) { Some(true) } else { FALSE.iter().any(matches).then_some(false) }
 }
 
-/// Parses a UUID. The usual spelling is converted to lower case, and other spellings stay as they are.
+/// Parses a UUID. The standard hyphenated form is lowercased; other forms are returned unchanged.
 pub(crate) fn uuid(name: &str, value: &Value) -> Result<String, ApiError> {
     let text = value.as_str().filter(|text| node_ident::is_uuid_like(text));
     let text = text.ok_or_else(|| type_error("UUID", name, value))?;

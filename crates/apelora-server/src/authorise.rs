@@ -240,7 +240,7 @@ pub(crate) struct FieldVisibility<'a> {
 }
 
 impl<'a> FieldVisibility<'a> {
-    /// Creates the filter for a node with the given `owner` and `lessee`.
+    /// Determines which fields `caller` may see on a node with the given `owner` and `lessee`.
     pub(crate) fn new(caller: &'a Caller, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
         let unfiltered = caller.kind != CallerKind::Keystone
             || evaluate(caller, NODE_GET_UNFILTERED, Some((owner, lessee)), None);

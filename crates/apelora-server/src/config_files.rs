@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-/// Maximum size of a file in bytes. It exceeds that of any real user or certificate file.
+/// Maximum file size in bytes. Real htpasswd and certificate files are smaller.
 const SIZE_MAX: u64 = 4 << 20;
 
 /// Reads a file up to the size limit. Devices and pipes are rejected, because reading them might never end.

@@ -11,31 +11,36 @@ use crate::BadVersion;
 /// An error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ApiError {
-    /// An error from a resource handler, with all version headers (Ironic's error format 1).
+    /// An error from a resource handler. The response includes all API version headers.
+    ///
+    /// Source: tests/data/ironic/README.md section 1.3, shape 1.
     Resource(Refusal),
-    /// 409, formatted like `Resource`: another service, on `host`, has reserved the node.
+    /// 409: another service, running on `host`, has reserved the node. Formatted like [`Self::Resource`].
     ///
     /// The server retries the request a few times before it sends this error.
     Reserved { uuid: String, host: String },
-    /// An error from the router, without version headers (Ironic's error format 2). The `Accept` header
-    /// selects the format of its text.
+    /// An error from the router. The response has no API version headers, and `Accept` selects its text
+    /// format.
+    ///
+    /// Source: tests/data/ironic/README.md section 1.3, shape 2.
     Router {
         status: StatusCode,
         description: String,
         /// The `Allow` header of a 405.
         allow: Option<&'static str>,
     },
-    /// 406 for a bad version header. It is formatted like `Resource` at `/`, and like `Router` elsewhere.
+    /// 406 for a bad version header. The body has the format of [`Self::Resource`] for the path `/`, and of
+    /// [`Self::Router`] for other paths.
     Version(BadVersion),
     /// 406: the client does not accept JSON.
     NotAcceptable,
-    /// 401 or 400: authentication failed (Ironic's error format 3).
+    /// 401 or 400: authentication failed. Source: tests/data/ironic/README.md section 1.3, shape 3.
     Authentication { status: StatusCode, message: String },
     /// 401 in Keystone's format: there is no valid token. `uri` is where clients get one.
     TokenRequired { uri: String },
     /// 503 in Keystone's format: the token could not be validated. `retry_after` is in seconds.
     KeystoneUnavailable { retry_after: u16 },
-    /// The body was refused before it was parsed (Ironic's error format 4).
+    /// The request body was refused before parsing (error format 4 in tests/data/ironic/README.md).
     Body { status: StatusCode, message: &'static str },
 }
 
@@ -98,7 +103,7 @@ impl ApiError {
         Self::resource(StatusCode::NOT_ACCEPTABLE, text)
     }
 
-    /// Creates an error in the router's format.
+    /// Creates a [`Self::Router`] error without an `Allow` header.
     pub(crate) fn router(status: StatusCode, description: String) -> Self {
         Self::Router { status, description, allow: None }
     }

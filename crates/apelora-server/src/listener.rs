@@ -33,7 +33,7 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the shutdown waits for a connection that has not sent a request yet.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
 
-/// A bound address, with the certificate if it serves HTTPS.
+/// A listening TCP socket, with its TLS configuration if it serves HTTPS.
 #[derive(Debug)]
 pub(crate) struct Listener {
     socket: TcpListener,

@@ -23,13 +23,14 @@ const VERSION: &str = "1.0";
 pub(crate) struct Versions {
     /// The highest microversion of the Bare Metal API.
     pub(crate) max: Microversion,
-    /// Whether there is a typed maintenance API.
+    /// Whether the typed maintenance API is enabled.
     pub(crate) typed_maintenance: bool,
 }
 
 impl Versions {
-    /// Whether Apelora runs alongside Ironic: typed maintenance is enabled, but its microversion is not
-    /// offered.
+    /// Whether Apelora runs alongside Ironic.
+    ///
+    /// In that mode, typed maintenance is enabled but has no Bare Metal microversion.
     const fn is_alongside_ironic(self) -> bool {
         self.typed_maintenance && self.max.minor() < Microversion::TYPED_MAINTENANCE.minor()
     }
@@ -72,11 +73,11 @@ impl Versions {
 
     /// Returns the microversion that applies to a route.
     ///
-    /// On maintenance routes, requesting the `baremetal-maintenance` version raises `negotiated` to the first
-    /// microversion with typed entries. It has no effect if the typed API is disabled.
+    /// This is usually `negotiated`. It is raised to at least `TYPED_MAINTENANCE` on maintenance routes if
+    /// the typed API is enabled and the client requests a `baremetal-maintenance` version.
     ///
     /// # Errors
-    /// Returns 406 for an unknown version of the API.
+    /// Returns 406 for an unsupported `baremetal-maintenance` version.
     pub(crate) fn version_for(
         self,
         route: &Route,

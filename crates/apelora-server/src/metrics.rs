@@ -60,7 +60,7 @@ fn encode(registry: &Registry) -> String {
     out
 }
 
-/// Counters that differ in one label, which is a pair of name and value.
+/// A family of Prometheus counters, keyed by a single `(name, value)` label.
 type CounterFamily = Family<[(&'static str, &'static str); 1], Counter>;
 
 /// A counter with one label.
@@ -71,7 +71,9 @@ pub(crate) struct LabelledCounter {
 }
 
 impl LabelledCounter {
-    /// Starts a series at zero for each of `values`, so that alerts see its first increase.
+    /// Creates a counter with a zero-valued series for each label value in `values`.
+    ///
+    /// Without the initial zero, alerts would miss the first increment.
     fn new(family: CounterFamily, label: &'static str, values: &[&'static str]) -> Self {
         for value in values {
             drop(family.get_or_create(&[(label, *value)]));
@@ -158,7 +160,7 @@ pub(crate) struct Metrics {
     pub(crate) http: HttpMetrics,
     pub(crate) rejections: LabelledCounter,
     pub(crate) auth_failures: LabelledCounter,
-    /// Requests whose credentials could not be validated.
+    /// Counts requests for which it was not possible to check the credentials.
     pub(crate) undecided: LabelledCounter,
     policy_reads: LabelledCounter,
     policy_in_force: Gauge,

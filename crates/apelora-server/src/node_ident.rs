@@ -47,7 +47,7 @@ pub(crate) fn supports_names(version: Microversion) -> bool {
     version >= NAMES_SINCE
 }
 
-/// Whether the text is a valid ident in a path.
+/// Whether `ident`, taken from a URL path, is a well-formed node UUID or name.
 pub(crate) fn is_path_ident(ident: &str) -> bool {
     is_uuid_like(ident) || is_unreserved(ident)
 }

@@ -15,7 +15,7 @@ use apelora_policy::{AuthoritySettings, RuleSettings, Rules, Source};
 
 /// The directory next to the policy file. Its files are applied after the policy file.
 const POLICY_DIR: &str = "policy.d";
-/// Maximum number of bytes read from a file. It exceeds the largest file that the policy parser accepts.
+/// Maximum number of bytes read from a policy file. The parser's own size limit is lower.
 const READ_MAX: u64 = 2 << 20;
 
 /// The policy files and how to combine them.
@@ -95,7 +95,7 @@ pub(crate) struct Policy {
 /// Modification time, size and inode of each file, to detect changes.
 type PolicyFileVersions = Vec<(PathBuf, Option<(SystemTime, u64, u64)>)>;
 
-/// The result of checking the files for changes.
+/// The result of checking the policy files for changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PolicyReload {
     /// The files did not change.

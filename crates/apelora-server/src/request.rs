@@ -46,12 +46,12 @@ pub(crate) struct AuthenticatedRequest {
     pub(crate) version: Microversion,
     /// The versions that this service supports.
     pub(crate) versions: Versions,
-    /// `http://host:port`, where the client reaches the service.
+    /// The base URL that the client used, such as `http://host:port`.
     pub(crate) base: String,
 }
 
 impl AuthenticatedRequest {
-    /// Converts this request for the router. Handlers find it, with its body, in the extensions.
+    /// Builds an `http::Request` for the router, with an empty body and `self` in its extensions.
     pub(crate) fn into_http(self: Arc<Self>, extensions: Extensions) -> http::Request<Body> {
         let mut request = http::Request::new(Body::empty());
         *request.method_mut() = self.request.method.clone();

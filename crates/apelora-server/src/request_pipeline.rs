@@ -70,8 +70,7 @@ struct RequestMetadata {
 pub(crate) const RESERVATION_ATTEMPTS: u32 = 3;
 pub(crate) const RESERVATION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Timeout for a write request. A database cluster stalls while it evicts a failed host, and this timeout is
-/// longer than that stall.
+/// Timeout for a write request. It is long enough for a database cluster to evict a failed host and resume.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(4_800);
 
 /// The route label of requests that match no route.

@@ -29,9 +29,9 @@ const HEAD_ERROR_BODY: &[u8] = b"{\"error_message\": \"\"}";
 const MALFORMED: &str =
     "The server could not comply with the request since it is either malformed or otherwise incorrect.";
 
-/// A response that a handler built itself, unlike an [`ApiError`].
+/// The response that a handler returns in `Ok`. For failures, see [`ApiError`].
 ///
-/// Its status is usually 2xx. The web UI also uses it for redirects and error pages.
+/// The status is usually 2xx, but the web UI also uses this type for redirects and error pages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Success {
     status: StatusCode,
@@ -290,7 +290,7 @@ impl ResponseContext {
         to_json(&json!({"error_message": page}))
     }
 
-    /// Returns the fixed text that a routing error page has before and after the error's description.
+    /// Returns the texts to print before and after the description of a routing error.
     fn explanation(&self, status: StatusCode, line_break: &str) -> (String, &'static str) {
         match status {
             StatusCode::NOT_FOUND => ("The resource could not be found.".to_owned(), "\n\n"),
@@ -314,7 +314,7 @@ pub(crate) fn v1_method_not_allowed() -> ApiError {
     ApiError::resource(StatusCode::METHOD_NOT_ALLOWED, MALFORMED)
 }
 
-/// Renders a resource error: JSON text inside `error_message`.
+/// Renders an error in Ironic's format, where `error_message` is a string that itself contains JSON.
 pub(crate) fn resource_body(status: StatusCode, faultstring: &str) -> String {
     let faultcode = if status.is_server_error() { "Server" } else { "Client" };
     let fault = to_json(&json!({"faultcode": faultcode, "faultstring": faultstring, "debuginfo": null}));
@@ -326,7 +326,7 @@ fn keystone_body(status: StatusCode, message: &str) -> String {
     to_json(&json!({"error": {"code": status.as_u16(), "title": reason_phrase(status), "message": message}}))
 }
 
-/// Serializes a value that cannot fail to serialize.
+/// Serializes `value` as JSON. Errors are ignored, so use it only for types that always serialize.
 fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
     json::to_string(value).unwrap_or_default()
 }

@@ -1,14 +1,15 @@
 //! Parses paths into typed routes.
 //!
-//! No router library is used, because Ironic has unusual rules: an optional `v1`, one trailing slash, a
-//! `.json` suffix that old clients append, and different errors from the router and from resources. Source:
+//! No router library is used, because Ironic's routing is unusual. It accepts paths without `v1`, with one
+//! trailing slash, or with a `.json` suffix. Its routing errors also differ from its other errors. Source:
 //! tests/data/ironic/README.md section 1.5.
 
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-/// A route of the Bare Metal API. Idents are percent-decoded, but otherwise as the client wrote them.
+/// A route of the Bare Metal API. An `Ident` is a node's name or UUID, percent-decoded but otherwise
+/// unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Route {
     /// `/` and `//`
@@ -65,7 +66,7 @@ pub(crate) enum NoRoute {
     Unknown,
     /// 400: the ident is invalid.
     BadIdent(String),
-    /// 404 in the error format of handlers rather than that of the router. Used for `/v1/nodes/detail/`.
+    /// 404 for `/v1/nodes/detail/`. The response is formatted like a handler error, not a router error.
     NoResource,
 }
 

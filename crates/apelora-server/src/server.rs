@@ -96,7 +96,7 @@ impl Server {
         format!("{}://{}", self.listener.scheme(), self.listener.address)
     }
 
-    /// Serves requests until `shutdown` completes. Running requests may then finish within `stop_timeout`.
+    /// Serves requests until `shutdown` completes, then waits up to `stop_timeout` for those in progress.
     pub async fn serve(self, shutdown: impl Future<Output = ()>) {
         let Self { config, listener, api } = self;
         let address = listener.address;
@@ -120,7 +120,7 @@ impl Server {
     }
 }
 
-/// Logs in to Keystone before the first request, if Keystone is used. Then waits forever.
+/// Logs in to Keystone at startup, if Keystone is used. The future never completes.
 async fn log_in_to_keystone(api: &Api) {
     if let Some(tokens) = api.authenticator.keystone() {
         tokens.log_in().await;
@@ -156,7 +156,7 @@ async fn watch_policy(api: Arc<Api>, interval: Duration) {
     }
 }
 
-/// Builds the router for operational endpoints such as `/healthz`, the cluster API and the web UI.
+/// Builds the router for the cluster API, the web UI and endpoints such as `/healthz`.
 ///
 /// All other paths go to the Bare Metal API, which has its own path parser.
 fn router(api: Arc<Api>, open_pages: Arc<OpenPages>) -> Router {

@@ -62,12 +62,13 @@ impl Store {
         Ok(())
     }
 
-    /// Installs the flag guard: triggers that keep `nodes.maintenance` set while a node has a typed entry.
+    /// Installs the flag guard.
     ///
-    /// If the account lacks the privilege to create triggers, the inner `Err` holds the database's message.
+    /// Its triggers keep `nodes.maintenance` set while a node has an entry other than `legacy` or `fault`.
     ///
     /// # Errors
-    /// Returns the outer `Err` if the installation fails for any other reason.
+    /// Returns `Ok(Err(message))` if the database account may not create triggers, and `Err` for any other
+    /// failure.
     pub async fn install_guard(config: &StoreConfig) -> Result<Result<(), String>, ConnectError> {
         let pools = open_for_upgrade(config).await?;
         let install = async {
@@ -218,12 +219,13 @@ async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
 
 /// Returns idempotent statements that create the triggers of the flag guard.
 ///
-/// If another service clears the flag of a node with a typed entry, the trigger keeps the flag and its
-/// reason. It also sets `flag_cleared` on the entries, so that the next repair ends the `legacy` and `fault`
-/// entries. If the service sets the flag with a new reason before that repair, `flag_cleared` is reset.
+/// The triggers protect nodes that have an entry other than `legacy` or `fault`. If another service clears
+/// such a node's flag, they keep the flag and its reason, and set `flag_cleared` on the entries. The next
+/// repair then releases the `legacy` and `fault` entries. Setting the flag with a new reason resets
+/// `flag_cleared`.
 ///
-/// The triggers run in Ironic's transactions. So they contain nothing that can fail, and nothing that an old
-/// SQLite library cannot read. PostgreSQL gets no triggers, because Ironic does not run on it.
+/// The triggers run in Ironic's transactions, so they must never fail and must work with old SQLite
+/// libraries. PostgreSQL gets no triggers, because Ironic does not run on it.
 fn guard_statements(engine: Engine) -> Vec<String> {
     let has_typed_entry = |node: &str| {
         format!(

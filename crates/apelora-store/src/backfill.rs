@@ -40,7 +40,7 @@ pub struct BackfillReport {
     pub legacy_ended: u64,
     /// Fault entries ended because the flag or the fault was cleared.
     pub fault_ended: u64,
-    /// Flags set again because typed entries were still active.
+    /// The number of maintenance flags that were set again because the node still had typed entries.
     pub flags_raised: u64,
     /// Entries that were updated to match the node's reason or fault kind.
     pub amended: u64,
@@ -52,7 +52,7 @@ pub struct BackfillReport {
 ///
 /// The updates are idempotent, so they need no change id.
 pub(crate) enum UpdatePin {
-    /// The server started, with or without a pinned microversion.
+    /// The Apelora server started. `pinned` says whether `pin_max_microversion` is set.
     Start { pinned: bool },
     /// Only reads the row.
     Read,
@@ -147,7 +147,7 @@ async fn count(conn: &mut Conn, filter: Cond) -> Result<u64, DbError> {
     Ok(u64::try_from(count).unwrap_or(0))
 }
 
-/// Returns the row numbers of the next nodes to check.
+/// Returns the primary keys of the next nodes to check.
 pub(crate) async fn next_batch(conn: &mut Conn, after: i64, batch: u32) -> Result<Vec<i64>, DbError> {
     let select = Query::select()
         .column("id")
@@ -163,10 +163,10 @@ pub(crate) async fn next_batch(conn: &mut Conn, after: i64, batch: u32) -> Resul
 /// A batch of nodes to reconcile, each with the stamp (ids and time) of its change.
 pub(crate) struct ReconcileBatch<'a> {
     pub(crate) nodes: Vec<(i64, Stamp)>,
-    /// Counts of recent repairs, used to limit the history and audit rows written for repeated repairs.
+    /// Counts of recent repairs, or `None` in a backfill.
     ///
-    /// `None` in a backfill. With `Some`, the batch also skips locked nodes and leaves them to the next
-    /// repair run.
+    /// The counts limit how many history and audit rows repeated repairs write. If this is `Some`, nodes
+    /// locked by another transaction are left for the next repair run.
     pub(crate) repair_counts: Option<&'a RepairCounts>,
 }
 

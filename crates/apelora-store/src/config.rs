@@ -89,7 +89,7 @@ impl DatabaseUrl {
         self.engine
     }
 
-    /// The URL for the driver, with the password.
+    /// Returns the URL for the database driver, including the password.
     pub(crate) fn expose(&self) -> &str {
         self.url.expose_secret()
     }

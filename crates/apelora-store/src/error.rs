@@ -7,7 +7,8 @@ use crate::NodeColumn;
 
 /// The database's own error message, for the log only.
 ///
-/// It may contain statements and values. It is the `source` of the errors here and never part of their text.
+/// It may contain SQL statements and values, so the store's errors expose it through `source()` and never in
+/// their `Display` text.
 #[derive(thiserror::Error)]
 #[error(transparent)]
 pub struct DatabaseMessage(Box<dyn Error + Send + Sync>);
@@ -72,7 +73,7 @@ pub enum ChangeError<E> {
     Unknown(#[source] DatabaseMessage),
 }
 
-/// A unique value already belongs to another node.
+/// Another node already has a value that must be unique.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a node with {column} {value} already exists")]
 pub struct Conflict {
@@ -119,7 +120,7 @@ pub enum Unstorable {
         /// The column.
         column: NodeColumn,
     },
-    /// The caller tried to set a column that only the store may set.
+    /// The change sets a column that the store manages itself.
     #[error("{column} cannot be set")]
     NotSettable {
         /// The column.

@@ -18,7 +18,7 @@ pub struct LockedRow {
 pub struct NodeChange {
     /// New column values.
     pub fields: NodePatch,
-    /// A change of the entries. The maintenance flag, reason and fault follow from it.
+    /// The planned change to the node's maintenance entries. It also determines the flag, reason and fault.
     pub plan: Option<Plan>,
     /// Whether to delete the node with its entries and history. If true, `plan` must be the plan of
     /// `Operation::DeleteNode`.

@@ -10,7 +10,7 @@ pub enum CellKind {
     Int,
     /// Text.
     Text,
-    /// A boolean. The caller decides how to read null.
+    /// A boolean. The meaning of NULL is up to the code that reads the column.
     Bool,
     /// A UTC time without a zone.
     Time,

@@ -19,7 +19,7 @@ pub enum Cell {
     Text(String),
     /// A boolean.
     Bool(bool),
-    /// A UTC time. The store writes whole seconds; adopted databases may contain fractions.
+    /// A UTC time. Apelora writes whole seconds, but times written by Ironic may have fractions.
     Time(PrimitiveDateTime),
     /// The text of a JSON value, as stored.
     Json(String),

@@ -97,7 +97,7 @@ where
     }
 }
 
-/// Writes a plan for a locked node whose other columns stay unchanged, and adds it to the change feed.
+/// Writes `plan` and records the change in the change feed. The node's row must already be locked.
 pub(crate) async fn apply_plan(
     tx: &mut Conn,
     row: &mut NodeRow,
@@ -172,8 +172,9 @@ impl RetryableWrite for InsertNode<'_> {
         self.stamp.change
     }
 
-    /// Locks nothing, because the row does not exist yet. The unique uuid makes the insert wait for any
-    /// previous attempt that is still in progress.
+    /// Locks nothing, because the row does not exist yet.
+    ///
+    /// If an earlier attempt is still running, the unique index on `uuid` makes the insert wait.
     async fn lock(&mut self, _tx: &mut Conn) -> Result<(), DbError> {
         Ok(())
     }

@@ -50,7 +50,8 @@ pub struct NodeQuery {
     pub columns: Vec<NodeColumn>,
     /// Conditions; all must hold.
     pub filters: Vec<NodeFilter>,
-    /// The sort order. Equal values are sorted by row number in the same direction. Nulls sort before all values.
+    /// The sort column and direction. Ties are sorted by `id`, in the same direction. Null counts as the
+    /// lowest value.
     pub sort: (NodeColumn, Direction),
     /// The uuid of the last node on the previous page.
     pub marker: Option<String>,
@@ -74,7 +75,7 @@ impl NodeQuery {
 /// A sort column of `node_history`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum HistoryColumn {
-    /// The row number.
+    /// The integer primary key.
     Id,
     /// The record's id.
     Uuid,
@@ -144,7 +145,7 @@ impl HistoryColumn {
 /// Selects a page of one node's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// The sort order. Equal values are sorted by row number in the same direction.
+    /// The sort order. Ties are broken by primary key, in the same direction.
     pub sort: (HistoryColumn, Direction),
     /// The uuid of the last record on the previous page.
     pub marker: Option<String>,
@@ -170,7 +171,7 @@ pub struct EntryQuery {
 pub struct AuditQuery {
     /// The node's uuid.
     pub node_uuid: Option<String>,
-    /// The node's name when the row was written.
+    /// Only rows that were written while the node had this name.
     pub node_name: Option<String>,
     /// The cluster member.
     pub member: Option<String>,
@@ -184,7 +185,7 @@ pub struct AuditQuery {
     pub from: Option<PrimitiveDateTime>,
     /// The end of the time range (exclusive).
     pub until: Option<PrimitiveDateTime>,
-    /// The order of the sequence numbers; oldest first by default.
+    /// The sort direction; oldest row first by default.
     pub direction: Direction,
     /// The sequence number of the last row on the previous page.
     pub after: Option<i64>,

@@ -1,4 +1,4 @@
-//! Random retry delays and lock holder ids. Neither is secret, and neither is stored for long.
+//! Random values for retry delays and for the schema upgrade lock. They need not be cryptographically secure.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;

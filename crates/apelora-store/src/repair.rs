@@ -1,5 +1,4 @@
-//! Finds and repairs nodes whose flag, reason or fault was changed by another service running alongside
-//! Apelora.
+//! Finds and reconciles nodes whose maintenance columns were changed by another service, such as Ironic.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,13 +12,12 @@ use crate::engine::{Conn, DbError, Sql};
 /// Maximum number of nodes that are repaired in one transaction.
 pub(crate) const BATCH_SIZE: usize = 100;
 
-/// Builds the query for the next batch of nodes whose flag, reason or fault does not match their entries.
+/// Builds the query for the next batch of nodes to repair, ordered by primary key.
 ///
-/// The results are ordered by row number.
+/// A node needs repair if its flag, reason or fault does not match its entries. Only the start of each reason
+/// is compared, because `nodes.maintenance_reason` may be truncated.
 ///
-/// The first half of the query scans the few active entries and looks up their nodes by key. The second half
-/// uses the index on `nodes.maintenance`. Long reasons are compared by prefix, because the node's column is
-/// truncated to a byte limit.
+/// To stay fast, the query scans only the active entries and the index on `nodes.maintenance`.
 fn select_contradictions(engine: Engine, after: i64) -> Sql {
     let reasons = match engine {
         Engine::Sqlite => "group_concat(type || coalesce(': ' || reason, ''), '; ' ORDER BY asserted_at, id)",
@@ -58,8 +56,9 @@ fn select_contradictions(engine: Engine, after: i64) -> Sql {
     ))
 }
 
-/// Returns the row numbers of the next batch of nodes whose flag, reason or fault does not match their
-/// entries.
+/// Returns the ids of the next batch of nodes to reconcile.
+///
+/// These are nodes whose flag, reason or fault does not match their entries.
 pub(crate) async fn next_batch(conn: &mut Conn, after: i64) -> Result<Vec<i64>, DbError> {
     conn.fetch_ints("nodes", select_contradictions(conn.engine(), after)).await
 }
@@ -70,13 +69,14 @@ pub(crate) async fn explain(conn: &mut Conn) -> Result<String, DbError> {
     crate::table::explain(conn, query).await
 }
 
-/// Maximum number of identical repairs of one node that get history and audit rows within [`PERIOD`].
+/// How many identical repairs of a node are recorded in history and audit trail per [`PERIOD`].
 const MAX_RECORDED: u32 = 10;
 const PERIOD: Duration = Duration::DAY;
 
-/// Counts identical repairs of a node. This keeps history and audit trail short if another service undoes each repair.
+/// Counts identical repairs of each node, to limit how many are recorded.
 ///
-/// The map key is the repair's one-sentence description, which identifies the node.
+/// Otherwise a service that keeps undoing a repair would flood the history and the audit trail. The map key
+/// is the repair's description, which names the node.
 #[derive(Debug, Default)]
 pub(crate) struct RepairCounts(Mutex<HashMap<String, RepairCount>>);
 
@@ -90,7 +90,7 @@ struct RepairCount {
 }
 
 impl RepairCounts {
-    /// Returns what the counts for `repair` would be if it happened once more, at the time `at`.
+    /// Returns the counter for `repair` with one more occurrence added at the time `at`.
     fn incremented(
         repair_counts: &HashMap<String, RepairCount>,
         repair: &str,

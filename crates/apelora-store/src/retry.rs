@@ -38,7 +38,7 @@ const COMMIT_TIME: Duration = Duration::from_secs(1);
 pub(crate) trait RetryableWrite: Send {
     /// Whether [`Self::lock`] takes a lock, and thus blocks until any previous attempt has ended.
     const TAKES_LOCK: bool = true;
-    /// Whether the transaction runs under the leader's lease, which leaves little time.
+    /// Whether this is a transaction of the leader. Stricter time limits then apply.
     const UNDER_LEASE: bool = false;
     /// The rows that are read under the lock.
     type Locked: Send;
@@ -55,7 +55,8 @@ pub(crate) trait RetryableWrite: Send {
 
     /// Takes the lock that serializes transactions on the same rows.
     ///
-    /// Once it is granted, a previous attempt of this transaction has ended. If there is nothing to lock, `TAKES_LOCK` is false.
+    /// Holding the lock guarantees that any previous attempt has committed or rolled back. Implementations
+    /// that lock nothing must set `TAKES_LOCK` to `false`.
     fn lock(&mut self, tx: &mut Conn) -> impl Future<Output = Result<Self::Locked, DbError>> + Send;
 
     /// Runs the body of the transaction: decides what to change, based on the locked rows, and writes it.
@@ -71,7 +72,7 @@ pub(crate) trait RetryableWrite: Send {
 pub(crate) enum Abort<R> {
     /// The transaction decided to write nothing.
     Refused(R),
-    /// A unique value already exists, perhaps from a previous attempt whose commit was unanswered.
+    /// A unique constraint was violated. An earlier attempt may have committed the row and lost the response.
     Duplicate(R),
     /// Another transaction inserted a row that this transaction had just found missing. A retry will see the
     /// row.
@@ -122,7 +123,7 @@ pub(crate) struct RetryLimits {
     pub(crate) commit_budget: Duration,
 }
 
-/// Counters of unanswered commits, and of retries by cause.
+/// Counts retries by cause. Also counts COMMITs whose response was lost.
 #[derive(Debug, Default)]
 pub(crate) struct RetryCounters {
     deadlock: AtomicU64,
@@ -231,8 +232,9 @@ pub(crate) async fn transact<W: RetryableWrite>(
     }
 }
 
-/// Checks whether the COMMIT whose response was lost succeeded, and if so returns the transaction's output.
-/// Call this only after that COMMIT has ended.
+/// Returns the transaction's output if the unanswered COMMIT succeeded.
+///
+/// Call this only after the database has finished processing that COMMIT.
 async fn find_committed<W: RetryableWrite>(
     pools: &Pools,
     limits: RetryLimits,
@@ -302,7 +304,7 @@ async fn attempt<W: RetryableWrite>(
 enum Prepared<T> {
     /// All statements have run; only the COMMIT remains.
     Open(Conn, T),
-    /// There is nothing to do, because an unanswered commit succeeded.
+    /// An earlier attempt has already committed, although the response to its COMMIT was lost.
     Committed(T),
 }
 

@@ -47,9 +47,9 @@ pub struct StoreHealth {
     pub idle: u32,
     /// Retried transactions, by cause.
     pub retries: Retries,
-    /// Commits that the database did not answer.
+    /// The number of COMMIT statements that got no response from the database.
     pub unanswered_commits: u64,
-    /// Unanswered commits whose result could not be found out in time.
+    /// How many of the `unanswered_commits` had an outcome that could not be determined in time.
     pub unknown_commits: u64,
     /// Number of maintenance flags that another service cleared and [`Store::repair`](crate::Store::repair)
     /// set again.

@@ -51,7 +51,10 @@ struct StoreInner {
 }
 
 impl Store {
-    /// Opens the database. An SQLite file is created and upgraded; other engines must have the current schema.
+    /// Opens the database.
+    ///
+    /// An SQLite database is created or upgraded as needed. Any other database must already have the current
+    /// schema.
     ///
     /// # Errors
     /// Fails if the database cannot be used. The error names the command or setting that fixes the problem.
@@ -94,9 +97,10 @@ impl Store {
         Ok(store(pools, last_known))
     }
 
-    /// Returns a read-only store with the last known data, if the database is a Galera node without quorum.
+    /// Returns a read-only store if the connected Galera server has lost quorum.
     ///
-    /// A node without quorum refuses normal reads and all writes. The other nodes may have newer data.
+    /// Such a server refuses normal reads and all writes. The returned store reads its local data, which may
+    /// be out of date.
     pub async fn last_known(&self) -> Result<Option<Self>, StoreError> {
         let Some(store) = &self.inner.last_known else { return Ok(None) };
         let sql = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'");
@@ -218,7 +222,7 @@ impl Store {
 
     /// Creates a node. `fields` must contain the uuid.
     ///
-    /// An optional plan, made for the new node, creates its first entries.
+    /// If `plan` is given, it creates the node's initial entries.
     ///
     /// # Errors
     /// Fails like [`Self::change_node`], but never with `NotFound`, `Reserved` or `Refused`.
@@ -320,10 +324,10 @@ impl Store {
         Ok(audit::explain(&mut self.reader().await?, query).await?)
     }
 
-    /// Records that an Apelora server has started, and whether its microversion is pinned. Returns whether a
-    /// backfill is due.
+    /// Records at server startup whether the API is pinned to an older microversion.
     ///
-    /// A backfill is due on a new database, and on the first start after the pin was removed.
+    /// Returns whether a backfill is due. It is due at the first unpinned start on a new database, and at the
+    /// first start after a pin was removed.
     pub async fn record_pin(&self, pinned: bool) -> Result<bool, StoreError> {
         let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
         Ok(!pinned && pin.is_due())
@@ -362,14 +366,16 @@ impl Store {
         Ok(report)
     }
 
-    /// Reconciles the nodes that no longer match their entries after a change by another service.
+    /// Reconciles the nodes that another service has left inconsistent with their entries.
     ///
-    /// If there are none, this costs one short query. Several Apelora servers can do it at once, because each
-    /// skips the nodes that another one has locked. If another service keeps undoing a repair, Apelora
-    /// repeats the repair each time, but records it in history and audit trail at most ten times a day.
+    /// If there are none, this costs one short query. Several Apelora servers can repair concurrently,
+    /// because locked nodes are skipped.
+    ///
+    /// If another service keeps undoing a repair, Apelora keeps repeating it. The history and the audit trail
+    /// record that repair at most ten times a day.
     ///
     /// # Errors
-    /// Fails only on a database error. Committed repairs stay.
+    /// Fails only on a database error. Repairs committed before the error are kept.
     pub async fn repair(
         &self,
         next_stamp: &mut (dyn FnMut() -> Stamp + Send),

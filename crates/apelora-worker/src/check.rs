@@ -95,7 +95,7 @@ pub struct CheckFailure {
 pub struct CertificateRow {
     /// The SHA-256 fingerprint: hexadecimal bytes with colons.
     pub sha256: String,
-    /// The SHA-256 digest of the certificate's public key, in the same form.
+    /// The SHA-256 digest of the certificate's public key, formatted like `sha256`.
     pub key_sha256: Option<String>,
     /// Whether the BMC map pins the certificate. If so, its validity period is ignored.
     pub pinned: bool,
@@ -172,7 +172,7 @@ pub async fn check(
     Ok(rows)
 }
 
-/// Returns a target for each provider of the `selected` members, or of all members if none is selected.
+/// Returns the BMCs to check, one per member and provider. An empty `selected` means all members.
 ///
 /// # Errors
 /// Fails if a member in `selected` is not in `map`. The error lists all such members.
@@ -291,7 +291,7 @@ fn evaluate_reading(
     };
 }
 
-/// Adds session details and advice to the row.
+/// Adds details of the BMC session, and advice for the operator, to a check result.
 fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now: OffsetDateTime) {
     row.vendor = details.vendor.map(str::to_owned);
     row.suite = details.suite;

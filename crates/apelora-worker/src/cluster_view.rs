@@ -99,9 +99,9 @@ pub(crate) fn has_two_live_responders(answers: &[MemberListResponse]) -> bool {
     alive.len() >= 2
 }
 
-/// Chooses the member lists of two different members, whether or not the lists agree.
+/// Chooses two member lists that came from different members. The lists need not agree.
 ///
-/// Members that list themselves as Online are preferred. Among those, the earliest answers win.
+/// Prefers members that list themselves as Online, then those that answered first.
 pub(crate) fn choose_two_views(
     answers: &[MemberListResponse],
     problem: impl FnOnce() -> String,
@@ -133,8 +133,11 @@ pub(crate) fn healing(answers: &[MemberListResponse], attested_off: bool) -> Hea
 
 /// Finds the member that this worker runs on.
 ///
-/// The first of these that exists is chosen: the member that answers on the local Unix socket, the only
-/// member with an IP address of this host, or a member with a name of this host.
+/// The first match wins:
+///
+/// 1. The member that answers on the local Unix socket.
+/// 2. The member whose IP address is local, if there is exactly one.
+/// 3. A member whose name is in `host_names`.
 ///
 /// If no name matches exactly, case and domain are ignored. This errs on the safe side: a wrong match only
 /// prevents a power-off, while a missed match could switch off the worker's own host.

@@ -21,9 +21,10 @@ use crate::provider::ProviderSettings;
 pub struct WorkerConfig {
     /// Address of the HTTP endpoints for metrics and health (`APELORA_WORKER_LISTEN`).
     pub listen: SocketAddr,
-    /// Name of this service (`APELORA_HOST`). A member with this name counts as the worker's own host.
+    /// Name of this service (`APELORA_HOST`). If a member has this name, the worker assumes that it runs
+    /// there.
     pub host: String,
-    /// Host name of this server, if it differs from `host`.
+    /// The host name that the operating system reports. It may differ from `host`.
     pub node_name: Option<String>,
     /// Time limits of the fencing protocol, made by [`Limits::configured`].
     pub limits: Limits,

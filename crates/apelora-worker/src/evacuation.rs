@@ -138,7 +138,7 @@ async fn apply(
     Ok(if needs_request { EvacuationOutcome::Done } else { EvacuationOutcome::Unchanged })
 }
 
-/// Sends the request to the cluster and waits for its result.
+/// Asks the cluster to evacuate or restore `member`, and waits for the result.
 async fn request(
     client: &Client,
     member: &MemberName,

@@ -28,7 +28,7 @@ pub enum LeaseSource {
 pub struct LeaseReadings {
     /// The lockspaces that could be read completely.
     pub readings: Vec<LeaseReading>,
-    /// Why the other lockspaces could not be read.
+    /// The errors for lockspaces that could not be read.
     pub problems: Vec<LeaseProblem>,
 }
 
@@ -78,11 +78,10 @@ impl LeaseReadings {
     }
 }
 
-/// Returns an id for one run of the sanlock daemon in one lockspace.
+/// Returns an id that changes whenever the sanlock daemon restarts or rejoins the lockspace.
 ///
-/// The id changes when the daemon restarts, because observation of the storage leases must then start over.
-///
-/// The daemon's name alone is not enough, because a configured name stays the same across restarts.
+/// Earlier readings of the storage leases then no longer count. The daemon's name alone would not do, because
+/// it can stay the same across restarts.
 fn daemon_run_id(daemon: &DaemonStatus, lockspace: &Lockspace) -> String {
     let pid = daemon.pid.map_or_else(|| "unknown".to_owned(), |pid| pid.to_string());
     format!(
@@ -126,7 +125,7 @@ fn host_row(host: apelora_sanlock::LockspaceHost) -> HostRow {
     }
 }
 
-/// Why the file `APELORA_SANLOCK_HOSTS` cannot be used.
+/// Why the file named by `APELORA_SANLOCK_HOSTS` cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseHostsError {
     /// The file cannot be read.
@@ -151,7 +150,7 @@ pub enum LeaseHostsError {
     },
 }
 
-/// Loads the file `APELORA_SANLOCK_HOSTS`.
+/// Loads the file named by `APELORA_SANLOCK_HOSTS`.
 ///
 /// # Errors
 /// Fails if the file cannot be read or its content is invalid.

@@ -267,7 +267,7 @@ impl Metrics {
         }
     }
 
-    /// Removes the BMC gauges of each member that `should_keep` rejects, so that they raise no false alerts.
+    /// Removes a member's BMC gauges if `should_keep` returns false. Stale gauges would raise false alerts.
     fn retain_checks(&self, should_keep: impl Fn(&str) -> bool) {
         lock(&self.labels).members.retain(|member| {
             let keep = should_keep(member);
@@ -281,7 +281,7 @@ impl Metrics {
         });
     }
 
-    /// Sets the gauges of a BMC check. `at` is the time since the Unix epoch.
+    /// Records the result and time of a BMC check. `at` counts from the Unix epoch.
     pub(crate) fn record_bmc_check(&self, member: &MemberName, passed: bool, at: Duration) {
         let label = [("member", member.as_str().to_owned())];
         lock(&self.labels).members.insert(member.as_str().to_owned());
@@ -350,7 +350,7 @@ impl Metrics {
         self.may_run_twice.inc();
     }
 
-    /// Counts the end of an instance's restart.
+    /// Counts a finished instance restart, labelled with its outcome.
     pub(crate) fn record_restart(&self, outcome: RestartOutcome) {
         self.recoveries.get_or_create(&[("outcome", outcome.as_str())]).inc();
     }

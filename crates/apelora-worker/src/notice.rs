@@ -1,4 +1,4 @@
-//! Notices: events of the worker for operators, each logged as one sentence.
+//! Notices tell operators about events in the worker. Each is logged as one sentence.
 
 mod text;
 
@@ -108,7 +108,7 @@ pub enum Notice {
         /// Number of members in the map.
         members: usize,
     },
-    /// The map entry of a member is not trusted any more.
+    /// A member's BMC has become distrusted.
     Distrusted { member: MemberName },
     /// The cluster cannot be read.
     ClusterUnreadable { problem: String },

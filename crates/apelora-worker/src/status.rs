@@ -25,7 +25,7 @@ pub(crate) struct LastCheck {
     pub(crate) at: BootTime,
     /// Why a power-off would be refused; absent when the check succeeded.
     pub(crate) reason: Option<ReasonCode>,
-    /// What was read, or what is wrong.
+    /// A description of the BMC reading, or of the error.
     pub(crate) detail: String,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct LastCheck {
 pub(crate) struct StatusBuilder {
     /// The latest member list; absent when it could not be read.
     view: Option<ClusterView>,
-    /// The member whose list was compared with `view`.
+    /// The member that supplied a second member list, to cross-check `view`.
     second: Option<MemberName>,
     /// Why the member list could not be read.
     problem: Option<String>,

@@ -50,7 +50,7 @@ pub(crate) enum Command {
     Gateway(ConfigArgs<GatewayOptions>),
     /// Watch the cluster: switch failed servers off and restart their instances on other servers.
     Worker(Box<WorkerArgs>),
-    /// Manage the database: its schema, and nodes that older services changed.
+    /// Manage the database schema, and reconcile maintenance flags with entries.
     #[command(subcommand)]
     Db(DbCommand),
     /// Add typed maintenance to the database of a running Ironic, or remove it again.
@@ -81,7 +81,7 @@ pub(crate) enum Command {
     /// Check the management controllers (BMCs) of the servers.
     #[command(subcommand)]
     Bmc(Box<BmcCommand>),
-    /// Explain and repeat decisions about switching servers off.
+    /// Explain and replay decisions about switching servers off.
     #[command(subcommand)]
     Fence(Box<FenceCommand>),
     /// Show storage leases.
@@ -98,7 +98,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Write the other files of a package: sample configuration, manual pages and shell completions.
+    /// Generate the sample configuration, manual pages and shell completions for packaging.
     #[command(hide = true)]
     PackageFiles {
         /// Directory for the files. It is created if it is missing
@@ -123,7 +123,7 @@ pub(crate) enum DbCommand {
 /// Options of `adopt`.
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
-    /// URL of Ironic's API. From then on, nodes can only be created there
+    /// URL of Ironic's API. After adoption, nodes can only be created through Ironic
     #[arg(long, value_name = "URL", required_unless_present = "undo")]
     pub(crate) ironic_url: Option<String>,
     /// Also create a database trigger that keeps held nodes in maintenance, even if another program clears
@@ -140,7 +140,7 @@ pub(crate) struct AdoptArgs {
     pub(crate) database: DbArgs,
 }
 
-/// Explain and repeat decisions about switching servers off.
+/// Explain and replay decisions about switching servers off.
 #[derive(Debug, Subcommand)]
 pub(crate) enum FenceCommand {
     /// Repeat decisions from their stored inputs. Reads JSON lines and prints one JSON line for each.

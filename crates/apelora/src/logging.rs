@@ -25,7 +25,7 @@ pub(crate) fn log_settings(provenance: &Provenance) {
     }
 }
 
-/// Warns about each BMC password in the environment, for processes that never contact a BMC.
+/// Logs a warning for each BMC password in the environment. Used by processes that need no such passwords.
 pub(crate) fn warn_about_secrets(provenance: &Provenance) {
     for secret in &provenance.bmc_secrets {
         tracing::warn!(

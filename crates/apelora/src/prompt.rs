@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use crate::failure::Failure;
 
-/// Returns the reason from the command line, or asks for it.
+/// Returns the `--reason` argument, or prompts the user with `question` if it is missing.
 pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String, Failure> {
     match argument {
         Some(reason) => Ok(reason),

@@ -14,7 +14,7 @@ pub(super) struct RestartSummary<'a> {
     cannot_move: usize,
     /// Instances whose restart is not finished.
     in_progress: usize,
-    /// Instances for which no target was found: name and reason.
+    /// `(instance name, reason)` for each instance that has no target member.
     without_target: Vec<(&'a str, &'a str)>,
     given_up: Vec<&'a str>,
 }

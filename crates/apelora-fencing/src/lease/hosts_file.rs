@@ -1,4 +1,4 @@
-//! Parses the file of `APELORA_SANLOCK_HOSTS` as strict JSON and checks it.
+//! Parses and validates the JSON file that `APELORA_SANLOCK_HOSTS` names.
 
 use std::collections::BTreeMap;
 

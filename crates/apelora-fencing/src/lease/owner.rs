@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::LeaseConfig;
 use crate::name::MemberName;
 
-/// The maximum length of an owner's name in a lease, in bytes.
+/// The maximum length of the owner name in a storage lease, in bytes.
 const MAX_NAME_BYTES: usize = 48;
 /// The length of a UUID as text, in bytes.
 const UUID_BYTES: usize = 36;

@@ -1,6 +1,6 @@
 //! Explains what each storage lease proves, for `apelora lease check`.
 //!
-//! It uses the same [`LeaseWatch`] as a leader, so the report always agrees with what a leader would prove.
+//! The report and the leader both use [`LeaseWatch`], so they reach the same conclusions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,9 +57,9 @@ pub struct LeaseReportRow {
     pub owner_name: Option<String>,
     /// The generation in the lease.
     pub generation: Option<u64>,
-    /// How long ago the observer read the lease.
+    /// Seconds since the local sanlock daemon last read this lease.
     pub checked_s: Option<u64>,
-    /// How long the observer has seen the lease stay unchanged.
+    /// Seconds for which the local sanlock daemon has seen no change in the lease.
     pub unchanged_s: Option<u64>,
     /// How long the lease must stay unchanged before the host counts as dead.
     pub dead_after_s: Option<u64>,

@@ -36,7 +36,7 @@ pub enum AddressError {
         "has a host that is neither a name nor an IP address (write IPv6 as [fd00::1] or [fd00::1]:port)"
     )]
     Host,
-    /// The address cannot belong to a single BMC.
+    /// The IP address is unspecified, broadcast or multicast.
     #[error("cannot be one BMC's address: it is unspecified, broadcast or multicast")]
     NotUnicast,
 }

@@ -45,7 +45,7 @@ struct RawEntry {
     ca_file: Option<String>,
     /// A certificate fingerprint or a list of fingerprints.
     ///
-    /// Omitting the key disables certificate pinning. A JSON `null` is preserved, so that it cannot disable
+    /// Omitting this field disables certificate pinning. A JSON `null` is an error, so that it cannot disable
     /// pinning by accident.
     #[serde(default, deserialize_with = "keep_null")]
     certificate_sha256: Option<serde_json::Value>,
@@ -208,7 +208,7 @@ fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
     Some(pin)
 }
 
-/// Whether `s` is a path segment that needs no escaping and has no special meaning.
+/// Whether `s` is a URL path segment that needs no escaping and is not `.` or `..`.
 fn is_segment(s: &str) -> bool {
     !s.is_empty()
         && s.len() <= 255

@@ -78,7 +78,7 @@ pub struct StoredMember {
     pub proof: Option<StoredProof>,
     /// Whether the member has a power lock.
     pub power_locked: bool,
-    /// Whether the member's map entry is distrusted.
+    /// Whether the member's BMC is distrusted.
     pub distrusted: bool,
     /// The storage leases that the member held while it was Online.
     pub leases: Vec<RecordedLease>,
@@ -134,7 +134,7 @@ impl StoredMember {
         self.proof.as_ref().filter(|proof| is_proof_valid(proof.incarnation, self.incarnation, self.online))
     }
 
-    /// Why the stored state forbids a power-off, if it does.
+    /// Returns the reason to refuse a power-off, or `None` if the stored state allows one.
     pub(super) fn power_off_refusal(
         &self,
         incarnation: Incarnation,

@@ -21,7 +21,7 @@ pub(crate) struct Dialogue {
     pub(crate) last_reading: LastReading,
 }
 
-/// What the dialogue is waiting for. Each ticket identifies the BMC session.
+/// What the dialogue is waiting for. In every variant, the `Ticket` identifies the BMC session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DialogueStep {
     /// Waiting for a new session to open, in order to continue reading.
@@ -63,7 +63,7 @@ pub(crate) enum RequestState {
         attempts: u8,
         /// The latest request that may have reached the BMC.
         last: SendReport,
-        /// Whether the reading before the first request was Off.
+        /// Whether the BMC read Off before the first power-off request.
         was_off: bool,
         after: AfterRequest,
     },
@@ -128,7 +128,7 @@ impl Dialogue {
         Self { entry, step, request, last_reading: LastReading::None }
     }
 
-    /// Whether any leader sent, or may have sent, a request.
+    /// Whether this leader or an earlier one may have sent a power-off request.
     pub(crate) const fn may_have_sent(&self) -> bool {
         self.request.after().is_some()
     }
@@ -143,8 +143,9 @@ impl Dialogue {
         }
     }
 
-    /// Whether the BMC reported the expected identity, either in the latest reading or before this leader's
-    /// request.
+    /// Whether the BMC has reported the expected server identity.
+    ///
+    /// True if the latest reading succeeded, or if this leader has already sent the power-off request.
     pub(crate) const fn has_answered(&self) -> bool {
         matches!(self.request, RequestState::Sent { .. })
             || matches!(self.last_reading, LastReading::Power(_))

@@ -76,7 +76,7 @@ impl OneInstanceCluster {
         Some(result)
     }
 
-    /// Runs the restart to its end. The `permission` callback decides whether each next action is allowed.
+    /// Runs the restart to its end. Before each action, `permission` is called with the action's index.
     fn run(&mut self, restart: &mut Restart, mut permission: impl FnMut(usize) -> Permission) {
         for i in 0..2000 {
             let may = permission(i);

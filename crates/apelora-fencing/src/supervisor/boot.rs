@@ -1,7 +1,7 @@
 //! Detects members that may be booting.
 //!
-//! There are two signs of a boot: a BMC reads Off although Apelora sent no power-off, or the whole cluster
-//! was down.
+//! The leader expects a member to boot in two cases: its BMC read Off although Apelora sent no power-off, or
+//! the whole cluster was down.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,8 +62,8 @@ impl Supervisor {
         }
     }
 
-    /// Whether the member `listed` went down in a restart of the whole cluster, judging by the other members'
-    /// uptimes.
+    /// Whether the member went down because the whole cluster restarted. This is inferred from the other
+    /// members' uptimes.
     fn went_down_with_cluster(
         &self,
         pass: &Pass,
@@ -100,11 +100,10 @@ impl Supervisor {
         })
     }
 
-    /// Whether the member's BMC read Off after the member's last heartbeat, without the database recording
-    /// it.
+    /// Whether the BMC read Off after the member's last heartbeat, but that was not stored.
     ///
-    /// The leader does not store an Off reading while Incus still lists the member as alive. Nor does it
-    /// store one from a power-off that ended without a proof.
+    /// An Off reading is not stored if Incus still lists the member as alive, or if it belongs to a power-off
+    /// that ended without a proof.
     fn has_read_off(&self, view: &ClusterView, listed: &ListedMember, row: &MemberRow) -> bool {
         row.boot == Boot::No && self.is_after_heartbeat(view, listed, |tracked| tracked.off_at)
     }

@@ -35,9 +35,9 @@ pub enum Obstacle {
     /// The named member fell silent right after the power-off, so the wrong server may have been switched
     /// off.
     FellSilent(MemberName),
-    /// The named member is silent too, and the BMC map may have swapped its BMC with the failed member's.
+    /// The given member is also silent, and the two members' BMCs may be swapped in the BMC map.
     MayBeSwapped(MemberName),
-    /// The member's storage lease is not released yet.
+    /// The member still holds a storage lease.
     StorageLease,
     /// The member still answers requests sent directly to its address.
     Answers,

@@ -85,7 +85,7 @@ impl Supervisor {
 
     /// Whether the database belongs to another cluster.
     ///
-    /// Otherwise, if the stored cluster id is missing or outdated, this queues a write of the id from `pass`.
+    /// If it belongs to this cluster, also queues an update of a missing or outdated cluster id.
     fn is_other_cluster(&mut self, pass: &Pass) -> bool {
         let (Some(cluster), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
         if stored.belongs_to_other_cluster(cluster, &pass.reports) {
@@ -120,9 +120,9 @@ impl Supervisor {
         }
     }
 
-    /// Returns what must be stored about a member that is still not Online, if anything.
+    /// Returns the state change to store, if any, for a member that is still not Online.
     ///
-    /// `row` was read from the database no earlier than `read_at`.
+    /// `row` was read from the database at or after `read_at`.
     fn changes_while_away(
         &self,
         read_at: BootTime,
@@ -424,8 +424,9 @@ impl Supervisor {
     }
 }
 
-/// Whether `row` already shows that the member came back. This is the case if the commit succeeded but its
-/// reply was lost.
+/// Whether `state` is `WasBack` and `row` already reflects it.
+///
+/// This happens if an earlier write was committed, but the database's reply was lost.
 fn is_stored(state: &ObservedMember, row: &MemberRow) -> bool {
     let ObservedMember::WasBack(heartbeat) = state else { return false };
     !row.online && !row.is_proven_off() && row.heartbeat == heartbeat.map(|last| last.at)

@@ -19,8 +19,9 @@ use crate::world::HardwareMatch;
 use crate::write::{NewProof, ProofSource};
 
 impl Supervisor {
-    /// Starts and stops polling the BMCs of silent members as `decision` requires, and rereads the BMCs of
-    /// members that are proven off.
+    /// Starts and stops BMC watches as `decision` requires.
+    ///
+    /// Also rereads the BMCs of members that are proven off.
     pub(crate) fn update_watches(
         &mut self,
         now: BootTime,

@@ -57,7 +57,7 @@ impl Supervisor {
             .then(|| self.tracker.fell_silent_after(member, sent, view, now, &self.limits))?
     }
 
-    /// Whether `member` has been down for too long for the cause to be a brief glitch.
+    /// Whether `member` has been down long enough to rule out a brief glitch.
     fn stays_down(&self, now: BootTime, member: &MemberName, view: &ClusterView) -> bool {
         let Some(tracked) = self.tracker.members.get(member) else { return false };
         match (view.status(member), tracked.reachability) {
@@ -73,11 +73,11 @@ impl Supervisor {
         }
     }
 
-    /// Finds another member whose BMC may have been swapped with that of `member` in the BMC map.
+    /// Finds a member whose BMC may be swapped with `member`'s in the BMC map.
     ///
-    /// A swap can go unnoticed if neither member has a verified hardware UUID. A swap is ruled out if the
-    /// other member is running, and harmless if both BMCs read Off. The check needs no history, so it also
-    /// works after a change of leader.
+    /// Such a swap would switch off the wrong server, and can go unnoticed if neither member has a verified
+    /// hardware UUID. The other member is not a suspect if it is still running, or if it was also switched
+    /// off and its BMC reads Off. The check also works after a change of leader.
     pub(super) fn possibly_swapped_with<'a>(
         &self,
         member: &MemberName,
@@ -99,11 +99,10 @@ impl Supervisor {
         suspect.map(|other| &other.name)
     }
 
-    /// For each member that is proven off, remembers any other member whose BMC map entry may be swapped with
-    /// its own.
+    /// Remembers suspected mix-ups in the BMC map that involve a member that is proven off.
     ///
-    /// The suspicion remains even if the suspect comes back. Only a new Off reading for the proven member
-    /// clears it.
+    /// Suppose A is proven off, and its map entry may be swapped with that of B. The suspicion remains even
+    /// if B comes back. Only a new Off reading for A clears it.
     pub(super) fn remember_possible_swaps(&mut self, latest: &LatestPass) {
         if latest.view.is_none() {
             return;
@@ -115,7 +114,8 @@ impl Supervisor {
         }
     }
 
-    /// Whether `member` may have been off when another member was proven off, `proof_age` ago.
+    /// Whether `member` may have been off when another member was proven off. `proof_age` is the age of that
+    /// proof.
     fn may_be_off(&self, member: &MemberName, proof_age: Duration) -> bool {
         // The cluster needs time to notice a failure. Until then, only the member's own answer counts.
         let is_noticed = proof_age > self.limits.silent_after_send;

@@ -79,9 +79,9 @@ fn world() -> impl Strategy<Value = World> {
     )
 }
 
-/// Changes to the input that make switching off one member less safe.
+/// Changes that make it less safe to switch off the member at the given index.
 ///
-/// The only effect that a change may have on other members is to alter the number of Offline members.
+/// A change may affect other members only by altering the number of Offline members.
 const LESS_SAFE_CHANGES: [fn(&mut World, usize); 21] = [
     |w, i| w.members[i].offline_for = w.members[i].offline_for.map(|d| d / 2),
     |w, i| w.members[i].offline_for = None,

@@ -192,7 +192,7 @@ async fn no_certificate_and_another_one_are_refused() {
     }
 }
 
-/// The error gives the peer's reason even if the peer refused before the request was written.
+/// If the server rejects the TLS client before the first request, the error still says why.
 #[tokio::test]
 async fn a_refusal_before_the_first_request_keeps_its_reason() {
     let client = Pair::new();

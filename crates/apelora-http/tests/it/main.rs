@@ -75,8 +75,9 @@ async fn listen<S: Handler>(
     (server, listening, endpoint)
 }
 
-/// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
-/// idle.
+/// Connects to an in-process server over an in-memory pipe.
+///
+/// With a real socket, tokio's paused clock could advance while data is still in transit.
 struct Pipe<S>(Arc<HttpsServer<S>>);
 
 impl<S: Handler> Dial for Pipe<S> {

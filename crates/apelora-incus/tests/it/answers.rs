@@ -203,7 +203,7 @@ async fn an_instance_that_contradicts_the_contract_is_refused() {
     assert_eq!(actual, "not understood: metadata[1]: default/s1 is there twice");
 }
 
-/// By default, the JSON parser would silently use the last of several duplicate keys.
+/// Duplicate JSON keys are an error. By default, the parser would silently use the last value.
 #[tokio::test]
 async fn repeated_keys_are_refused() {
     let body = envelope(&json!([instance("s1")])).to_string();

@@ -1,4 +1,6 @@
-//! Tests peers that waste time or memory or impersonate another server, over a Unix socket and over TLS.
+//! Tests the client against hostile peers, over a Unix socket and over TLS.
+//!
+//! The peers try to waste its time or memory, or impersonate another server.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ const JSON: &str = "application/json";
 /// Maximum duration of a client call in these tests.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The result of requesting the member list (limit 8 MiB), and how many bytes the client accepted.
+/// The result of a failed request for the member list, whose size limit is 8 MiB.
 struct Outcome {
     transport: &'static str,
     error: IncusError,

@@ -184,13 +184,17 @@ impl Dial for PipeDial {
     }
 }
 
-/// A client that uses an in-memory pipe, so a paused clock advances only when both ends are idle.
+/// Creates a client that talks to `peer` over an in-memory pipe.
+///
+/// With a pipe, Tokio's paused clock advances only when client and peer are both idle.
 pub fn pipe_client(peer: &Arc<Peer>) -> Client {
     let dial = Arc::new(PipeDial(Arc::clone(peer), None));
     Client::with_dialer(dial, Endpoint::unix("/piped".as_ref()), Trust::SystemRoots, None)
 }
 
-/// Like `pipe_client`, but with TLS. The certificate is self-signed and names another host, as a cluster's does.
+/// Like `pipe_client`, but with TLS.
+///
+/// As in a real Incus cluster, the certificate is self-signed and does not match the endpoint's address.
 pub fn tls_pipe_client(peer: &Arc<Peer>) -> Client {
     let (identity, trust) = cluster_certificate();
     tls_pipe_client_with(peer, &identity, trust, None)
@@ -269,7 +273,7 @@ pub fn answer(status: u16, body: &Value) -> Reply {
     Reply::Keep(http_response(status, "application/json", body.to_string().as_bytes()))
 }
 
-/// A successful answer of Incus' type `sync`.
+/// Builds a successful Incus response with `"type": "sync"`.
 pub fn sync(metadata: &Value) -> Reply {
     answer(200, &envelope(metadata))
 }

@@ -29,8 +29,9 @@ enum Call {
     Wait,
 }
 
-/// Whether the client sends the same request as in the recording. If not, the test replays the recorded
-/// answer to the most similar client method.
+/// Whether the client can send the recorded request.
+///
+/// If it cannot, the test calls the most similar client method and gives it the recorded answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RequestMatch {
     Same,
@@ -45,7 +46,7 @@ const NO_QUORUM: &str = "Failed 503: Failed to begin transaction: failed to crea
 const TIMED_OUT: &str = "Failed 500: context deadline exceeded";
 const NO_LIST: &str = "not understood: metadata: invalid type: map, expected a sequence";
 
-/// Columns: recorded file, client call, whether the client sends that same request, expected result.
+/// Each row is `(recording, client call, whether the call sends the recorded request, expected result)`.
 const EXPECTED: [(&str, Call, RequestMatch, &str); 44] = [
     (
         "back-online-instances",

@@ -1,4 +1,4 @@
-//! Tests the certificates of server and client, and the errors about them.
+//! Tests the verification of server and client certificates, including its errors.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;

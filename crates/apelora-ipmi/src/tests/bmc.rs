@@ -39,9 +39,9 @@ pub(super) struct Bmc {
     pub(super) power_offs: u32,
     /// The number of Open Session Requests to refuse with "no session slot".
     pub(super) without_slot: u32,
-    /// The number of requests in a session to answer with "busy".
+    /// The number of in-session requests that the BMC will answer with "busy".
     pub(super) busy: u32,
-    /// Refuse power-offs until operator level is requested again.
+    /// Whether the BMC refuses power-offs until the client requests the Operator privilege level again.
     pub(super) demoted: bool,
     /// Refuse the operator level.
     pub(super) refuses_operator: bool,

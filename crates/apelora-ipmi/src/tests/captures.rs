@@ -1,4 +1,5 @@
-//! `contract_ipmi_captures`: recorded exchanges between other clients and BMCs decode and verify.
+//! Tests decoding and verifying packets recorded between other IPMI clients and BMCs
+//! (`contract_ipmi_captures`).
 
 use std::path::PathBuf;
 

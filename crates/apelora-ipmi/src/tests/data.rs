@@ -138,7 +138,7 @@ impl Recorded {
         Handshake::start_with_role(self.role, self.suite(), self.nonces(), self.credentials())
     }
 
-    /// Returns the handshake after it has processed the first `answers` recorded answers.
+    /// Returns a handshake in progress. `answers` is the number of recorded answers to feed it.
     pub(super) fn handshake(&self, answers: usize) -> Handshake {
         let (mut handshake, _) = self.opening();
         for packet in [&self.packets.open_response, &self.packets.rakp2].into_iter().take(answers) {

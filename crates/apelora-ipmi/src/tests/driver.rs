@@ -1,4 +1,6 @@
-//! Tests of the driver on an in-memory network in virtual time: messages, pauses, retries and timeouts.
+//! Tests of the IPMI client's messages, pauses, retries and timeouts.
+//!
+//! They use an in-memory network and virtual time.
 
 use std::io;
 use std::time::Duration;

@@ -222,10 +222,9 @@ fn a_session_exists_only_if_the_bmc_established_the_same_one() {
     }
 }
 
-/// Returns a packet and its altered copies.
+/// Returns `packet` and several tampered copies of it.
 ///
-/// Each copy has the other suite's algorithms, or a different session id, random number, role, GUID or
-/// status.
+/// Each copy changes one thing: the algorithms, session id, random number, role, GUID or status.
 fn alterations(packet: &[u8]) -> Vec<Vec<u8>> {
     let mut all = vec![packet.to_vec()];
     let mut with = |offset: usize, bytes: &[u8]| {

@@ -271,8 +271,7 @@ proptest! {
         }
     }
 
-    /// Tries any completion code and data length. Only success with three or four bytes yields a chassis
-    /// status.
+    /// An answer yields a chassis status only with completion code 0 and 3 or 4 data bytes.
     #[test]
     fn any_answer_under_a_good_code_is_what_it_says(completion in any::<u8>(), data in vec(any::<u8>(), 0..24)) {
         let vectors = vectors();

@@ -151,10 +151,7 @@ fn contract_ipmi_vectors_negatives_are_refused() {
     assert!(dropped > 0 && hints > 0 && answered > 0, "no packets to refuse were found");
 }
 
-/// Whether a packet may cause a fallback to suite 3.
-///
-/// The client must have proposed suite 17, and the packet must have one of the statuses below or offer suite
-/// 3.
+/// Whether the packet should make the client fall back from cipher suite 17 to 3.
 fn may_fall_back(recorded: &Recorded, negative: &Negative) -> bool {
     let refuses_suite = ["04", "05", "06", "07", "10", "11"]
         .iter()

@@ -37,7 +37,7 @@ enum Injection {
     AheadOfTheAnswer,
 }
 
-/// Which of the BMC's answers to ipmitool 1.8.19 carries the chassis status, counting from 1.
+/// The 1-based position of the chassis status among the BMC's answers to ipmitool 1.8.19.
 ///
 /// Nine answers precede it: two outside the session, three in the handshake, and four within the session.
 const ANSWER_TO_IPMITOOL: usize = 10;
@@ -95,7 +95,7 @@ async fn the_one_datagram_off_fools_ipmitool_and_not_this_client() {
     }
 }
 
-/// If only forgeries arrive, the client times out, whatever sequence numbers they carry.
+/// The client times out if it receives only forged packets, regardless of their sequence numbers.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn forgeries_alone_are_silence() {
@@ -200,8 +200,10 @@ async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
     assert!(matches!(error, IpmiError::SuiteRefused { suite: CipherSuite::Seventeen, .. }), "{error}");
 }
 
-/// Handshake errors are unauthenticated, so a forged error does not abort the handshake if the BMC's real
-/// answer follows. Refusals of the cipher suite are tested separately.
+/// A forged error must not abort the handshake if the BMC's real answer follows.
+///
+/// Anyone can forge handshake errors, because they are unauthenticated. Cipher suite refusals are tested
+/// separately.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn forged_errors_ahead_of_good_answers_do_not_stop_the_handshake() {

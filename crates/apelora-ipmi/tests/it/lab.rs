@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::peers::{OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, target};
 
-/// Short timeouts are enough, because only injected faults lose datagrams on loopback.
+/// Short timeouts. They suffice because loopback loses no datagrams unless a test injects a fault.
 const TIMERS: Timers = Timers { step: Duration::from_millis(100), ..Timers::DEFAULT };
 
 fn bmc() -> IpmiBmc {

@@ -1,6 +1,7 @@
-//! Tests bad networks: each datagram of a power-off is lost, repeated, delayed, reordered, cut or changed.
-//! The server must end up off, no wrong reading may be accepted, and each power-off needs a new reading of
-//! On.
+//! Tests power-offs over a network that loses, repeats, delays, reorders, truncates or corrupts datagrams.
+//!
+//! The server must end up off. The client must accept no wrong reading, and must read On before each
+//! power-off request.
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ pub(crate) const RFC: [u8; 16] = *b"\x4c\x4c\x45\x44\x00\x42\x4a\x10\x80\x38\xb4
 pub(crate) const SMBIOS: [u8; 16] = *b"\x44\x45\x4c\x4c\x42\x00\x10\x4a\x80\x38\xb4\xc0\x4f\x5a\x33\x32";
 pub(crate) const REVERSED: [u8; 16] = *b"\x32\x33\x5a\x4f\xc0\xb4\x38\x80\x10\x4a\x42\x00\x44\x45\x4c\x4c";
 
-/// The caller's identity check: accepts the test UUID in any of the three byte orders.
+/// Whether `guid` is the test UUID, in any of the three byte orders.
 pub(crate) fn is_mapped(guid: SystemGuid) -> bool {
     [RFC, SMBIOS, REVERSED].contains(&guid.0)
 }

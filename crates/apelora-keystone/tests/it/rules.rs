@@ -57,7 +57,7 @@ async fn an_empty_list_of_rules_allows_nothing() {
     assert_eq!(validate(&lab, "ruled", "GET", "/v1/nodes").await, refused);
 }
 
-/// Access rules apply to the user's original request, not to the request that a service forwards.
+/// A token's access rules are not enforced if the request also has a valid service token.
 #[tokio::test(start_paused = true)]
 async fn a_service_may_pass_on_what_the_rules_do_not_name() {
     let lab = Lab::new();

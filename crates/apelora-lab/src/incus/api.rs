@@ -32,7 +32,7 @@ pub(super) enum RequestStep {
     AwaitOperation(String, Option<UnixNanos>),
 }
 
-/// The next step for a request. `Err` is a step too: it lets a failed precondition return early with `?`.
+/// The next step for a request. A failed precondition returns its step as `Err`, so that `?` can be used.
 type StepResult = Result<RequestStep, RequestStep>;
 
 /// A request that is being processed.

@@ -150,7 +150,7 @@ impl Cluster {
         self.shared.lock_current().0.trusted.remove(&fingerprint(der));
     }
 
-    /// Serves an existing connection with TLS, for tests without a network.
+    /// Serves the API of `member` over TLS on `io`, for tests without a network.
     ///
     /// # Errors
     /// Fails if `member` is unknown, the handshake fails or the connection breaks.

@@ -130,7 +130,7 @@ impl Cluster {
         self.with_machine(member, |machine| machine.hides_instance_state = hides_instance_state)
     }
 
-    /// Sets whether the first answers after an election show healthy members as Offline.
+    /// Sets whether healthy members briefly appear Offline after Incus elects a new database leader.
     pub fn set_false_offline(&self, enabled: bool) {
         self.shared.lock_current().0.database.false_offline = enabled;
     }
@@ -185,7 +185,7 @@ impl Cluster {
         self.with_machine(member, |machine| machine.requests)
     }
 
-    /// The member that leads the database, if any.
+    /// The name of the Incus database leader, if any.
     #[must_use]
     pub fn leader(&self) -> Option<String> {
         let (state, _) = self.shared.lock_current();

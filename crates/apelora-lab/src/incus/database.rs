@@ -15,7 +15,7 @@ const QUORUM_RECOVERY_DURATION: i64 = 1_350 * MILLISECOND;
 ///
 /// Both values were measured: 0.5 s after a change of leader, and 2.6 s after a loss of quorum.
 const STALE_HEARTBEAT_DURATIONS: (i64, i64) = (500 * MILLISECOND, 2_600 * MILLISECOND);
-/// For this long after a member loses its database connection, its queries take longer to fail.
+/// How long a lost database connection counts as recent. During this time, queries take longer to fail.
 const RECENT_LOSS_WINDOW: i64 = 12 * SECOND;
 
 #[derive(Debug)]

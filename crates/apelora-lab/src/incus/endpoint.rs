@@ -240,7 +240,7 @@ impl MemberEndpoint {
 pub(super) enum Reaction {
     /// Send the given answer.
     Answer(Answer),
-    /// Send an answer that is not JSON.
+    /// Send the given HTTP status with a body that is not JSON.
     Garbage(u16),
     /// Send the response body once the awaited Incus operation has ended.
     AwaitOperation { call: Box<Call>, at: UnixNanos, operation: String, until: Option<UnixNanos>, boots: u32 },

@@ -62,7 +62,7 @@ pub enum EventKind {
         instance: InstanceName,
         /// The machine on which the start was attempted.
         host: String,
-        /// The machine that holds the lease of its volume.
+        /// The machine that holds the storage lease on the instance's volume.
         held_by: String,
     },
     /// An instance stopped.

@@ -34,7 +34,7 @@ pub(super) struct Instance {
     pub(super) was_running: bool,
     /// The machines on which the instance is actually running.
     pub(super) runs_on: BTreeSet<usize>,
-    /// The machine that holds the lease of its volume.
+    /// The index of the machine that holds the lease on the instance's storage volume.
     pub(super) lease: Option<usize>,
     /// Whether an evacuation stopped it.
     pub(super) evacuated: bool,

@@ -63,7 +63,7 @@ pub(super) struct Machine {
     pub(super) cut_since: Option<UnixNanos>,
     /// Whether its API is reachable from outside.
     pub(super) reachable: bool,
-    /// How far its wall clock is ahead, in nanoseconds.
+    /// How far the machine's wall clock is ahead of the correct time, in nanoseconds.
     pub(super) skew: i64,
     /// The number of boots.
     pub(super) boots: u32,

@@ -68,7 +68,7 @@ pub enum RedfishFault {
     Target(String),
     /// Reports the given UUID for each system.
     Impostor(String),
-    /// Accepts no connections, and closes existing ones without an announcement.
+    /// Accepts no connections, and closes existing ones without warning.
     Unreachable,
     /// Becomes unresponsive for the given duration after each reset request.
     Restarts(Duration),

@@ -39,7 +39,7 @@ pub struct Personality {
     pub(crate) collection: Value,
     /// The path and body of each system.
     pub(crate) systems: Vec<(String, Value)>,
-    /// The recorded answers to a `ForceOff`: the power state before it, the status and the body.
+    /// The recorded answers to `ForceOff` requests, as `(prior power state, HTTP status, body)`.
     pub(crate) answers: Vec<(String, u16, Value)>,
     /// Whether paths without a trailing slash are redirected, as in HPE iLO 5.
     pub(crate) requires_trailing_slash: bool,
@@ -51,10 +51,10 @@ impl Personality {
         RECORDINGS.iter().map(|(name, _)| *name)
     }
 
-    /// Returns a built-in recording.
+    /// Loads the built-in BMC recording called `name`.
     ///
     /// # Errors
-    /// Fails if there is no recording called `name`.
+    /// Fails if there is no such recording.
     pub fn named(name: &str) -> Result<Self, PersonalityError> {
         let (_, text) = RECORDINGS
             .iter()

@@ -112,7 +112,7 @@ impl MemberBmc {
         }
     }
 
-    /// The number of received power-offs, whether they were carried out or not.
+    /// The number of power-off requests received, including those that were not carried out.
     #[must_use]
     pub fn power_off_requests(&self) -> u32 {
         match &self.backend {
@@ -132,7 +132,7 @@ impl MemberBmc {
         }
     }
 
-    /// The address on which it listens: UDP for IPMI, else TCP.
+    /// The BMC's listening address. IPMI uses UDP; the other protocols use TCP.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.listener.address()

@@ -1,4 +1,4 @@
-//! Writes the worker's files, and derives names and secrets.
+//! Helpers for writing a worker's files and generating a simulated site's credentials.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};

@@ -62,7 +62,7 @@ pub enum BmcKind {
     Redfish,
     /// IPMI 2.0 over UDP.
     Ipmi,
-    /// A simulated MAAS that manages only this machine, over IPMI.
+    /// A simulated MAAS that manages only this machine and controls its power over IPMI.
     Maas,
 }
 

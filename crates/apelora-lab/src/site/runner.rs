@@ -198,7 +198,7 @@ impl Site {
         self.folder.join("incus-cluster.crt")
     }
 
-    /// The API addresses of the members in the order of the plan, for `APELORA_INCUS_URL`.
+    /// The members' API addresses, for `APELORA_INCUS_URL`. They are ordered as in the `SitePlan`.
     #[must_use]
     pub fn incus_urls(&self) -> Vec<String> {
         self.cluster.urls().to_vec()
@@ -268,7 +268,7 @@ impl Site {
         Ok(self.cluster.heal(member)?)
     }
 
-    /// The number of power-offs of all BMCs.
+    /// The total number of power-offs across all BMCs.
     #[must_use]
     pub fn power_offs(&self) -> u32 {
         self.bmcs.values().map(MemberBmc::power_offs).sum()

@@ -1,4 +1,4 @@
-//! Tests what a member reports about its machine, and what an operator can do by hand.
+//! Tests the hardware data that simulated members report, and manual operator actions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -17,8 +17,9 @@ use crate::support::{
 const MIGRATE: &str = "/1.0/instances/s3?target=m1";
 const START: &str = "/1.0/instances/s3/state";
 
-/// A simulated cluster set up to match a recording, plus the Incus operation that the request waits for, if
-/// any.
+/// A simulated cluster in the state that a recorded request expects.
+///
+/// `operation` is set if that request waits for an Incus operation.
 struct Scenario {
     cluster: Cluster,
     operation: Option<String>,

@@ -39,7 +39,7 @@ pub(crate) async fn recorded_cluster() -> Cluster {
     Cluster::start(recorded_plan()).await.unwrap()
 }
 
-/// Like [`recorded`], but with the given storage lease behaviour.
+/// Like [`recorded_cluster`], but with the given storage lease behaviour.
 pub(crate) async fn with_lease(lease: VolumeLocking) -> Cluster {
     Cluster::start(ClusterPlan { volume_locking: lease, ..recorded_plan() }).await.unwrap()
 }

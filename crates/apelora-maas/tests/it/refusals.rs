@@ -150,7 +150,7 @@ async fn a_maas_in_trouble() {
     }
 }
 
-/// The API key is sent only after the server has responded like MAAS.
+/// The API key is sent only after an unauthenticated request shows that the server is a MAAS.
 #[tokio::test]
 async fn the_key_goes_to_a_maas_only() {
     let lab = Lab::new().await;

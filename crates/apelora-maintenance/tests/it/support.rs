@@ -6,7 +6,7 @@ use apelora_maintenance::{
 use time::{Date, Duration, Month, PrimitiveDateTime, Time};
 use uuid::Uuid;
 
-/// An in-memory node with a manually advanced clock. Its entries are stored as `(row number, entry)`.
+/// An in-memory node with a manually advanced clock. `rows` holds `(primary key, entry)` pairs.
 pub struct Node {
     pub locked: LockedNode,
     rows: Vec<(u64, Entry)>,

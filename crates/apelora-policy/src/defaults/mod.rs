@@ -1,8 +1,7 @@
 //! The built-in rules. Policy files can override them.
 //!
-//! Names, texts and deprecated rules are those of Ironic 39.0, so that its policy files work unchanged.
-//! Apelora adds rules for typed maintenance entries, for the list of entries of all nodes, for hardware types
-//! and for the cluster.
+//! The rules, including deprecated ones, match Ironic 39.0, so Ironic's policy files work unchanged. Apelora
+//! adds rules for typed maintenance entries, hardware types and the cluster.
 
 mod actions;
 mod cluster;
@@ -12,7 +11,7 @@ mod nodes;
 
 use crate::built_in_rule::{BuiltInRule, DeprecatedRule, ScopeTypes};
 
-/// Returns all built-in rules: helpers first, then the others by group.
+/// Returns all built-in rules, starting with the helper rules that other rules refer to.
 pub fn all() -> impl Iterator<Item = BuiltInRule<'static>> {
     groups().flat_map(|(_, rules)| rules.iter().copied())
 }
@@ -29,7 +28,7 @@ pub(crate) fn groups() -> impl Iterator<Item = (&'static str, &'static [BuiltInR
     .into_iter()
 }
 
-/// Creates a rule for tokens of system or project scope, without a deprecated rule.
+/// Creates a rule for system-scoped and project-scoped tokens. The rule has no deprecated predecessor.
 const fn rule(
     name: &'static str,
     check: &'static str,
@@ -46,7 +45,7 @@ impl BuiltInRule<'static> {
         Self { deprecated: Some(DeprecatedRule { name, check }), ..self }
     }
 
-    /// Adds the deprecated text that this rule had under the same name.
+    /// Adds this rule's former default expression, which is now deprecated.
     const fn with_deprecated(self, check: &'static str) -> Self {
         self.replaces(self.name, check)
     }

@@ -67,13 +67,13 @@ fn contract_policy_cases() {
     assert_eq!(allowed + denied + rejected, cases.len());
 }
 
-/// Test cases with a cycle or an invalid check that oslo.policy never reaches, because it short-circuits.
+/// Test cases whose rules contain a cycle or invalid check that evaluation never reaches.
 ///
-/// Passed directly, their rules give the recorded result. In a policy file they are rejected, because files
-/// are validated in full.
+/// oslo.policy accepts these rules. Apelora rejects them in a policy file, because it validates the whole
+/// file.
 const MISTAKES_BEHIND_A_DECISION: [&str; 3] = ["cycle-be50110fac", "cycle-8fb58c5bc7", "fuzz-9005beb1f8"];
 
-/// Reruns the test cases that pass their rules directly, this time loading the rules from a policy file.
+/// Reruns the test cases that have inline rules, loading those rules as a policy file.
 #[test]
 fn contract_policy_cases_as_files() {
     let mut ran = 0;

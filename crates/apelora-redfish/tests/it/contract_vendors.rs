@@ -135,7 +135,7 @@ struct Expected {
     reset: Result<(), NoReset>,
 }
 
-/// The expected values for a recording: from `SYSTEMS`, or as stored in the file by `scripts/record-bmc`.
+/// Returns the expected values that `scripts/record-bmc` saved in a recording. Falls back to `SYSTEMS`.
 fn expected(name: &str, body: &Value) -> Vec<Expected> {
     let systems = body["system"].as_array().unwrap();
     let Some(recorded) = body["expected"].as_array() else {

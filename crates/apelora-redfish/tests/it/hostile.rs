@@ -17,7 +17,7 @@ use crate::support::{PASSWORD, USER, Wire, open, path, server, soon, target, wit
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-/// Maximum number of bytes that the client may read per answer: its head limit plus its body limit.
+/// Maximum number of bytes that the client may read per answer, headers and body combined.
 const BUDGET: u64 = (64 << 10) + (1 << 20);
 
 /// Allowance for bytes that the server has written but the client has not read when it disconnects.

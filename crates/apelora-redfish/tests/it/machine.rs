@@ -32,10 +32,10 @@ use uuid::Uuid;
 
 const VICTIM: &str = "s1";
 
-/// The number of initial passes in which all members are Online, including the member to be fenced.
+/// The number of passes before [`VICTIM`] goes Offline.
 ///
-/// That member then goes Offline. The test keeps it out of the BMC map for the grace period plus
-/// `SPARE_PASSES` passes. As a result, the BMC receives only the requests that belong to the power-off.
+/// It is added to the BMC map only after the grace period plus `SPARE_PASSES` passes. That way, no drill or
+/// watch reads its BMC before the power-off.
 const ONLINE_PASSES: u32 = 3;
 const SPARE_PASSES: u32 = 3;
 

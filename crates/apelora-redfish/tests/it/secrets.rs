@@ -11,7 +11,7 @@ use crate::support::{PASSWORD, open, path, server, soon, target};
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-/// Where the echoed request appears in an otherwise valid answer.
+/// The part of its answer into which the test BMC copies the request.
 #[derive(Clone, Copy, Debug)]
 enum Place {
     Nowhere,

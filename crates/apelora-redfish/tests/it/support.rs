@@ -158,7 +158,7 @@ pub(crate) fn within(time: Duration) -> Instant {
     Instant::now() + time
 }
 
-/// A deadline that never expires with a healthy BMC.
+/// Returns a deadline that leaves a healthy BMC enough time to answer.
 pub(crate) fn soon() -> Instant {
     within(Duration::from_secs(10))
 }

@@ -23,7 +23,7 @@ fn line<'a>(text: &'a str, key: &str) -> &'a str {
     text.lines().find_map(|l| l.trim().strip_prefix(key)?.strip_prefix('=')).unwrap()
 }
 
-/// The runs in a recording for which the output of all three `sanlock` commands was captured.
+/// Returns the names of the recorded runs that include `gets`, `status -D` and `host_status -D`.
 fn runs(commands: &Value) -> Vec<String> {
     let commands = commands.as_object().unwrap();
     let runs = commands.keys().filter_map(|k| k.strip_suffix("-host_status-D"));

@@ -128,7 +128,7 @@ pub(crate) fn lockspace(text: &str, host_id: u64, flags: u32) -> Vec<u8> {
     bytes
 }
 
-/// Encodes a state record with its text.
+/// Encodes a sanlock state record, followed by `text`.
 pub(crate) fn state(kind: u32, data32: u32, data64: u64, name_text: &str, text: &str) -> Vec<u8> {
     let mut bytes: Vec<u8> = [kind, 0, data32, 0].into_iter().flat_map(u32::to_ne_bytes).collect();
     bytes.extend(data64.to_ne_bytes());
@@ -157,7 +157,7 @@ pub(crate) fn counted(command: u32, records: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-/// Encodes an answer without a record count. The records extend to its end.
+/// Encodes an answer whose header has no record count. The client reads until the stream ends.
 pub(crate) fn streamed(command: u32, records: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = header(command, 32, 0, 0);
     bytes.extend(records.concat());

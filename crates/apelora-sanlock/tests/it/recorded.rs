@@ -87,8 +87,9 @@ fn blocks(output: &str) -> Vec<(&str, String)> {
 
 type Row = (u64, u64, u64, u32);
 
-/// Parses the output of `sanlock client gets` into lockspaces and, if available, hosts (id, generation,
-/// timestamp, state).
+/// Parses the lockspaces and hosts in the output of `sanlock client gets`.
+///
+/// Each host is `(id, generation, timestamp, state)`.
 fn gets(output: &str) -> (Vec<Vec<u8>>, Option<Vec<Row>>) {
     let mut spaces = Vec::new();
     let mut hosts = Some(Vec::new());

@@ -9,7 +9,7 @@ use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
 
-/// The number of entries per follow-up query, used when filtering has left the page incomplete.
+/// How many more entries to fetch at a time when filtering leaves too few for a page.
 const REFILL_LIMIT: u32 = 1_000;
 
 /// A page of entries, limited to what the caller may see.
@@ -25,7 +25,7 @@ pub(crate) struct EntryPage {
 pub(crate) struct VisibleEntry {
     pub(crate) node: EntryNode,
     pub(crate) redacted: RedactedEntry,
-    /// Whether the entry's project is neither owner nor lessee of the node any more.
+    /// Whether the project that asserted the entry no longer owns or leases the node.
     pub(crate) stale: bool,
     /// Whether the caller may release the entry.
     pub(crate) releasable: bool,

@@ -27,7 +27,7 @@ pub(crate) struct RedactedEntry {
     pub(crate) asserter_hidden: bool,
 }
 
-/// The changes of a node's entries that a caller may make.
+/// What an API caller may add to or release from a node's entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PermittedChanges {
     /// The types that the caller may add.
@@ -198,10 +198,10 @@ impl App {
     }
 }
 
-/// Returns the policy rule that `operation` needs in order to release `legacy` and `fault` entries.
+/// Returns the policy rule that authorises `operation` to release `legacy` and `fault` entries.
 ///
-/// Releasing one entry by id needs the rule for clearing the maintenance flag. Any other operation needs
-/// `rule`.
+/// For [`Operation::Release`], this is the rule for clearing the maintenance flag. For all other operations,
+/// the argument `rule` is returned.
 fn release_rule(operation: &Operation, rule: RuleName) -> RuleName {
     match operation {
         Operation::Release { .. } => authorise::MAINTENANCE_CLEAR,
@@ -211,7 +211,7 @@ fn release_rule(operation: &Operation, rule: RuleName) -> RuleName {
 
 /// Plans the operation, using the policy rules to decide which entries the caller may release.
 ///
-/// The caller's authority is computed from the given node, so pass the locked row for a real change.
+/// The caller's authority depends on `current`. If the plan will be stored, read `current` under a row lock.
 pub(super) fn plan_operation(
     caller: &Caller,
     operation: &Operation,

@@ -135,9 +135,7 @@ impl App {
         self.store.node(&key, columns).await.map_err(store_error)
     }
 
-    /// Locks a node's row and applies a change to it.
-    ///
-    /// Policy is checked again on the locked row. Then `decide` computes the change from this row.
+    /// Locks a node's row, rechecks the caller's access, and applies the change that `decide` returns.
     async fn change(
         &self,
         cx: RequestContext<'_>,

@@ -13,7 +13,7 @@ use crate::node::state_rules;
 use crate::route::Ident;
 
 impl App {
-    /// Returns a page of the nodes that the caller may see. `project_filter` is the project that the caller filters by.
+    /// Returns a page of the nodes that the caller may see, optionally filtered by project.
     pub(crate) async fn nodes(
         &self,
         cx: RequestContext<'_>,

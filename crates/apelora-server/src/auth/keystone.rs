@@ -18,7 +18,7 @@ pub(crate) const TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
 const STORAGE_TOKEN: HeaderName = HeaderName::from_static("x-storage-token");
 const SERVICE_TOKEN: HeaderName = HeaderName::from_static("x-service-token");
 
-/// Timeout for a validation in seconds. It is longer than the validator's own timeouts.
+/// Overall timeout for validating a token, in seconds. It exceeds the timeouts inside [`Validator`].
 const TIMEOUT_SECS: u64 = 60;
 
 /// Validates the tokens of requests.
@@ -34,7 +34,7 @@ pub(crate) struct TokenAuth {
 pub(crate) enum AuthFailure {
     /// The credentials are missing or invalid.
     InvalidCredentials,
-    /// The credentials could not be validated. Contains the reason, for the metrics.
+    /// It was not possible to check the credentials. The value is the reason, used as a metric label.
     Undecided(&'static str),
 }
 

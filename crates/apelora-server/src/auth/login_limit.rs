@@ -14,7 +14,7 @@ use crate::listener::ConnectionInfo;
 const BURST: u32 = 10;
 /// The interval between the attempts of a throttled client.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(6);
-/// Number of counters in the hash table. A collision only causes earlier throttling.
+/// Number of wrong-password counters. Clients whose hashes collide share a counter and are throttled sooner.
 const COUNTERS: usize = 4_096;
 
 /// Counts wrong passwords for each user name and client address.
@@ -25,7 +25,8 @@ pub(crate) struct LoginLimit {
     /// Whether to take the client's address from the `X-Forwarded-For` header set by a proxy.
     proxy_headers: bool,
     hasher: RandomState,
-    /// For each counter, the time at which it will have decayed to zero.
+    /// The wrong-password counters. They decrease over time, so each is stored as the time when it reaches
+    /// zero.
     expires_at: Mutex<Vec<Option<Instant>>>,
 }
 

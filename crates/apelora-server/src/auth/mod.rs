@@ -44,7 +44,7 @@ pub(crate) struct Caller {
 pub(crate) enum CallerKind {
     /// Not authenticated (`noauth`): everybody has system authority.
     NoAuth,
-    /// By user name and password: every user has system authority.
+    /// The caller sent a user name and password. Every such caller has system authority.
     HttpBasic,
     /// The caller sent a Keystone token. Policy rules apply.
     Keystone,
@@ -83,7 +83,7 @@ impl Caller {
     }
 }
 
-/// The user name of all requests with noauth.
+/// The user name given to every request in `noauth` mode.
 pub(crate) const NOAUTH_USER: &str = "noauth";
 
 /// User names that are reserved for the service itself.
@@ -191,7 +191,7 @@ impl Authenticator {
     }
 }
 
-/// Converts an identity from Keystone for the policy rules.
+/// Converts a Keystone identity to the type that policy rules use.
 fn policy_identity(identity: apelora_keystone::Identity) -> Identity {
     // Keystone returns no roles for an unscoped token. Drop them anyway, as a precaution. They would apply to
     // nodes without an owner, because policy rules treat a missing project as equal to a missing owner.

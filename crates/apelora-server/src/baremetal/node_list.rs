@@ -24,7 +24,7 @@ const fn text_filter(name: &'static str, column: NodeColumn, since: u16) -> Text
     TextFilter { name, column, since }
 }
 
-/// The filters that compare a column with a string, each with its first version.
+/// The query parameters that filter on a text column, with the microversion that introduced each.
 static TEXT_FILTERS: &[TextFilter] = &[
     text_filter("driver", NodeColumn::Driver, 16),
     text_filter("resource_class", NodeColumn::ResourceClass, 21),
@@ -172,7 +172,7 @@ impl ListArguments {
         })
     }
 
-    /// Builds the database query, without the columns to read.
+    /// Builds the database query. The columns to select are set later.
     fn query(&self, call: &RoutedRequest<'_>, args: &Args) -> Result<NodeQuery, ApiError> {
         let version = call.cx.version;
         let require_version = |minimum: Microversion| {
@@ -290,7 +290,7 @@ fn sort_column(key: &str, version: Microversion) -> Result<NodeColumn, ApiError>
     }
 }
 
-/// The parts of the `next` link that differ between the node lists.
+/// The parts of the `next` link that differ between `/v1/nodes` and `/v1/nodes/detail`.
 struct NextLink {
     path: &'static str,
     detail: bool,
@@ -354,7 +354,7 @@ fn next_link(base: &str, arguments: &ListArguments, next: &NextLink, marker: &st
     link
 }
 
-/// Returns the value of `sort_dir` in links.
+/// Formats `direction` as the value of the `sort_dir` query parameter.
 pub(super) fn direction_str(direction: Direction) -> &'static str {
     match direction {
         Direction::Ascending => "asc",

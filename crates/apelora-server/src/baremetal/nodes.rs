@@ -117,7 +117,7 @@ pub(super) async fn refuse_unsupported(call: &RoutedRequest<'_>) -> Result<Succe
     }
 }
 
-/// Returns a 404 that refers the client to the service that provides `resource`.
+/// Returns a 404 that tells the client to ask the provisioning service for `resource`.
 fn unsupported_resource(resource: &str) -> ApiError {
     ApiError::not_found(format!(
         "This service, Apelora, keeps nodes, their maintenance and their history, and no {resource}: ask the service \

@@ -16,7 +16,7 @@ pub(super) struct RoutedRequest<'a> {
     pub(super) cx: RequestContext<'a>,
     pub(super) request: &'a BufferedRequest,
     pub(super) route: &'a Route,
-    /// `http://host:port`, as the client addressed the service.
+    /// The base URL that the client used, such as `http://host:port`.
     pub(super) base: &'a str,
     /// The highest version that this service supports.
     pub(super) max: Microversion,
@@ -42,7 +42,7 @@ impl RoutedRequest<'_> {
         ])
     }
 
-    /// Returns the node ident in the path.
+    /// Returns the node's UUID or name from the request path.
     pub(super) fn ident(&self) -> Result<&Ident, ApiError> {
         match self.route {
             Route::Node(ident)
@@ -61,7 +61,7 @@ impl RoutedRequest<'_> {
 
     /// Returns the last path parameter, such as an entry's UUID or a driver's name.
     ///
-    /// The node ident does not count. The result is empty if the path has no other parameter.
+    /// Returns an empty string if the path has no parameter apart from the node's name or UUID.
     pub(super) fn last_parameter(&self) -> &str {
         match self.route {
             Route::MaintenanceEntry(_, last_parameter)

@@ -1,4 +1,4 @@
-//! Determines a member's condition from the leader's last report and newer database rows.
+//! Determines a member's condition from the leader's latest status report and any later database changes.
 
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::name::MemberName;

@@ -1,7 +1,8 @@
-//! Handlers for operators' confirmations about a member.
+//! Handlers through which an operator confirms one of these facts about a member:
 //!
-//! An operator can confirm that a member is off, that it hangs and does not boot, or that its entry in the BMC map is
-//! correct again.
+//! * It is off.
+//! * It is hung rather than booting.
+//! * Its entry in the BMC map is correct again.
 
 use apelora_api::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, OpenEnum, TrustAgain, Trusted};
 use apelora_fencing::ReasonCode;
@@ -103,7 +104,7 @@ fn conflict_if_running(
     )))
 }
 
-/// Confirms that a member hangs and does not boot, so that it may be switched off.
+/// Confirms that a member is hung rather than booting. Apelora may then switch it off.
 #[utoipa::path(
     post,
     path = "/apelora/v1/members/{member}/end-boot",

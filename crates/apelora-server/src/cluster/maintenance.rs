@@ -1,4 +1,4 @@
-//! Handlers that list the entries of all nodes, and that check whether a caller may release a node's entries.
+//! Handlers for listing the entries of all nodes, and for checking permission to release entries.
 
 use apelora_api::{MaintainedNode, NodeEntry, NodeEntryPage};
 use apelora_store::EntryNode;

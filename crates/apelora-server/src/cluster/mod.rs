@@ -1,7 +1,7 @@
-//! The cluster API below `/apelora/v1`: members and their fencing, the audit trail, the settings, all entries.
+//! The cluster API under `/apelora/v1`: members, fencing, audit trail, settings and maintenance entries.
 //!
-//! The API server never talks to a BMC or to the cluster. It shows what the database contains: the leader's
-//! report and stored rows. It writes only what operators confirm.
+//! The API server never contacts a BMC or Incus. These endpoints read from the database. Their only writes
+//! are operator confirmations, for example that a member is off.
 
 mod audit;
 mod condition;

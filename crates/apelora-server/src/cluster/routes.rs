@@ -47,7 +47,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
 enum RouteRules {
     /// The caller needs the given rule.
     Single(RuleName),
-    /// The handler checks the given rule for the node in the path.
+    /// The handler itself checks this rule, against the node named in the URL.
     CheckedByHandler(RuleName),
     /// A caller who passes the rule `all` sees every node. One who passes only `own` sees their project's
     /// nodes.
@@ -70,7 +70,7 @@ impl RouteRules {
         }
     }
 
-    /// The rule that the OpenAPI document names.
+    /// Returns the policy rule to list for this route in the OpenAPI document.
     const fn documented_rule(self) -> RuleName {
         match self {
             Self::Single(rule) | Self::CheckedByHandler(rule) | Self::Nodes { all: rule, .. } => rule,

@@ -39,7 +39,7 @@ pub(crate) struct ClusterSnapshot {
     lease: LeaseState,
     row: Option<StatusRow>,
     report: Option<Report>,
-    /// The error, if the stored report cannot be parsed.
+    /// Why the leader's status report could not be parsed, if parsing failed.
     parse_error: Option<String>,
     /// Whether the database has quorum. If not, the snapshot contains the last known state.
     has_majority: bool,
@@ -107,7 +107,7 @@ impl ClusterSnapshot {
         self.row.as_ref().map(|row| row.age)
     }
 
-    /// Converts an age in the leader's report to the age now, by adding the age of the report.
+    /// Returns the current age of an event that was `reported_ms` old when the leader reported it.
     pub(super) fn current_age(&self, reported_ms: u64) -> Option<Duration> {
         Some(self.report_age()?.saturating_add(Duration::from_millis(reported_ms)))
     }
@@ -117,7 +117,7 @@ impl ClusterSnapshot {
         self.current_age(self.pass()?.age_ms)
     }
 
-    /// Whether the latest pass is recent enough to describe the present.
+    /// Whether the leader's latest pass is recent and the database has quorum.
     pub(super) fn is_current(&self) -> bool {
         self.has_majority && self.pass_age().is_some_and(|age| age <= PASS_AGE_MAX)
     }
@@ -151,7 +151,7 @@ impl ClusterSnapshot {
         self.nodes.get(member)
     }
 
-    /// Returns the power locks that keep the member on.
+    /// Returns the power locks that prevent switching the member off.
     pub(super) fn power_locks(&self, member: &MemberName) -> &[EntryWithNode] {
         self.node(member).map(|node| node.power_locks.as_slice()).unwrap_or_default()
     }
@@ -281,9 +281,9 @@ mod tests {
 
     const HOLDER: HolderId = HolderId(Uuid::nil());
 
-    /// Creates a test snapshot with a report that is `age` old.
+    /// Creates a test snapshot whose leader report was written `age` ago.
     ///
-    /// `pass` is how old the leader's latest pass already was when the report was written.
+    /// `pass` is the time from the leader's latest pass to that report, in milliseconds.
     fn snapshot(age: Duration, pass: Option<u64>, has_leader: bool, report_epoch: u64) -> ClusterSnapshot {
         let world = json!({"members": [{"name": "s1", "status": "Online"}]});
         let pass = pass.map(|age_ms| {

@@ -124,7 +124,7 @@ impl Gateway {
         self.listener.address
     }
 
-    /// Forwards requests until `shutdown` completes. Running requests may then finish within `stop_timeout`.
+    /// Forwards requests until `shutdown` completes, then waits up to `stop_timeout` for those in progress.
     pub async fn serve(self, shutdown: impl Future<Output = ()>) {
         let Self { listener, limits, services } = self;
         let (address, ironic, apelora) = (listener.address, services.ironic.url(), services.apelora.url());
@@ -154,7 +154,7 @@ struct Services {
 /// An error response, which ends the handling of a request.
 type ErrorResponse = Box<Response<Body>>;
 
-/// The response of a service, or an error response. The client gets either one.
+/// The result of forwarding a request. Both `Ok` and `Err` hold a response for the client.
 type GatewayResult = Result<Response<Body>, ErrorResponse>;
 
 /// Forwards a request, then logs and counts it.
@@ -203,8 +203,9 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
 }
 
 impl Services {
-    /// Reads the body, then handles a request that involves Apelora. `path` is the path to request from
-    /// Apelora, or `None` for a DELETE or PATCH of a node.
+    /// Buffers the request body, then forwards the request to `path` on Apelora.
+    ///
+    /// If `path` is `None`, handles the request as a DELETE or PATCH of a node instead.
     async fn handle_buffered(self: Arc<Self>, request: Request<Body>, path: Option<String>) -> GatewayResult {
         let (parts, body) = request.into_parts();
         let deadline = Instant::now() + self.body_timeout;
@@ -304,8 +305,8 @@ fn with_path(client: &BufferedRequest, path: &str) -> Result<Request<Body>, Erro
 
 /// Returns a request with the client's headers and `body` as its JSON content.
 ///
-/// The client's content type is replaced, because its charset could make a service decode the body
-/// differently from the gateway.
+/// The client's `Content-Type` is replaced. Otherwise its charset could make the receiving service and the
+/// gateway decode the same body differently.
 fn with_json(
     client: &BufferedRequest,
     method: Method,
@@ -334,7 +335,7 @@ fn error_response(status: StatusCode, text: &str) -> ErrorResponse {
     Box::new(response)
 }
 
-/// 503: nothing was changed, and a retry is safe.
+/// Builds a 503 with `Retry-After`, for a request that changed nothing.
 fn unavailable(text: &str) -> ErrorResponse {
     let mut response = error_response(StatusCode::SERVICE_UNAVAILABLE, text);
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(app::RETRY_AFTER));

@@ -71,7 +71,7 @@ impl Services {
         prefix_error(changed, "The node is in maintenance now, but nothing else was changed").await
     }
 
-    /// Applies the rest of the patch, then clears the node's maintenance flag.
+    /// Applies the patch to all other fields first, then clears the node's maintenance flag.
     ///
     /// The order matters, because Ironic allows some changes only while the node is in maintenance.
     async fn clear_flag(&self, request: &BufferedRequest, uuid: &str, patch: &SplitPatch) -> GatewayResult {
@@ -139,7 +139,7 @@ async fn read_body(body: Body) -> Result<bytes::Bytes, ErrorResponse> {
     collected.map(Collected::to_bytes).map_err(|_| broken())
 }
 
-/// Prefixes the error message in `outcome`, if any, with `prefix`. That text tells the client what has already
+/// Prepends `prefix` to the error message in `outcome`, if any. The prefix tells the client what has already
 /// been changed.
 async fn prefix_error(outcome: GatewayResult, prefix: &str) -> GatewayResult {
     let refusal = match outcome {

@@ -24,8 +24,9 @@ pub(super) enum Destination {
     /// A DELETE or PATCH of a node. It can end the node's maintenance, so the gateway checks it before
     /// forwarding it to Ironic.
     Node,
-    /// Reject the request. The path is one that no real client sends, and Ironic might interpret it as a node
-    /// or as a node's maintenance resource.
+    /// Reject the request because of its unusual path or method.
+    ///
+    /// No real client sends such a request, and Ironic might apply it to a node or its maintenance.
     Reject,
 }
 
@@ -164,7 +165,8 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// No spelling of a maintenance path may be routed to Ironic, which would clear the flag unchecked.
+        /// However a maintenance path is encoded, it must not reach Ironic. Ironic would clear the flag
+        /// regardless of holds.
         #[test]
         fn no_path_to_maintenance_reaches_ironic(
             before in "(/|//)(v1(/|//))?", between in "(/|//|///)", after in "(|/|//|/x)", encode in 0_usize..11,

@@ -90,7 +90,9 @@ pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiE
     })
 }
 
-/// Whether a field counts as set for the microversion check. Null and an empty `conductor_group` do not.
+/// Whether the microversion check treats a field as set.
+///
+/// Null values count as unset, and so does an empty `conductor_group`.
 fn is_set(name: &str, value: &Value) -> bool {
     match value {
         Value::Null => false,

@@ -263,12 +263,13 @@ pub(crate) struct Redaction {
     field: &'static str,
     /// The rule that allows seeing the field.
     pub(crate) rule: &'static str,
-    /// The JSON text shown to readers who fail the rule.
+    /// The JSON placeholder that replaces the field's value if `rule` denies access.
     pub(crate) json: &'static str,
 }
 
-/// The fields that policy can hide, with Ironic's placeholders. Source: tests/data/policy/README.md section
-/// 2.3.
+/// The fields that policy can hide, and the text that Ironic shows in their place.
+///
+/// Source: tests/data/policy/README.md section 2.3.
 static REDACTIONS: &[Redaction] = &[
     Redaction {
         field: "last_error",

@@ -1,7 +1,7 @@
 //! Applies a JSON Patch (RFC 6902) to a node.
 //!
-//! Only add, replace and remove are supported. No library is used, because clients compare the error texts. Source:
-//! tests/data/ironic/README.md section 3.6.
+//! Only add, replace and remove are supported. The code is hand-written because its error messages must match
+//! Ironic's. Source: tests/data/ironic/README.md section 3.6.
 
 use serde_json::{Map, Value};
 
@@ -68,7 +68,7 @@ pub(crate) fn parse(body: &Value) -> Result<Vec<PatchOperation>, String> {
     members.into_iter().zip(items).map(|(members, source)| operation(members, source)).collect()
 }
 
-/// Maximum number of operations in a request. They are applied while the node is locked.
+/// Maximum number of operations in a patch. This limits how long the node's database row stays locked.
 const OPERATIONS_MAX: usize = 1_000;
 
 /// The valid values of `op`.
@@ -247,7 +247,7 @@ fn not_indexable(value: &str) -> String {
     format!("Document '{value}' does not support indexing, must be a mapping/sequence or support __getitem__")
 }
 
-/// Maximum length of a document in error messages, in bytes.
+/// Maximum length of a JSON value quoted in an error message, in bytes.
 const REPR_MAX: usize = 4_096;
 
 fn truncated_repr(value: &Value) -> String {

@@ -35,10 +35,10 @@ pub(crate) struct PatchChanges {
     pub(crate) maintenance: Option<bool>,
 }
 
-/// Parses the body.
+/// Parses a request body as a JSON patch for a node.
 ///
 /// # Errors
-/// Returns 400 for an invalid patch, and 406 if it needs a higher microversion.
+/// Returns 400 for an invalid patch, and 406 if the patch needs a higher microversion.
 pub(crate) fn parse(
     body: &Value,
     reset_interfaces: Option<bool>,
@@ -85,10 +85,10 @@ pub(crate) fn parse(
 }
 
 impl Patch {
-    /// Returns the policy rules that the caller must pass to apply the patch.
+    /// Returns the policy rules that must allow this patch.
     ///
-    /// Some fields have a dedicated rule, and all others need `rule`. The rules are evaluated against the
-    /// unpatched node. Source: Ironic's PATCH.
+    /// `rule` is used for fields that have no rule of their own. The rules are evaluated against the
+    /// unpatched node, as in Ironic.
     pub(crate) fn rules(&self, rule: RuleName) -> Vec<RuleName> {
         let mut rules = Vec::new();
         for operation in &self.operations {
@@ -207,7 +207,7 @@ fn document(row: &NodeRow, fields: &[&'static Field]) -> Map<String, Value> {
     fields.iter().map(|field| (field.name.to_owned(), value(field))).collect()
 }
 
-/// Whether the new value differs from the stored one. Most fields show a stored null as `false` or `{}`.
+/// Whether `new` differs from `old`. For most fields, a stored null counts as equal to `false` or `{}`.
 fn is_change(field: &Field, old: &Cell, new: &Cell) -> bool {
     match (old, new) {
         (Cell::Null, Cell::Bool(false)) => field.format == FieldFormat::OptionalBool,

@@ -18,7 +18,7 @@ pub(crate) struct RenderContext<'a> {
     /// The caller, whose permissions determine which fields are visible.
     pub(crate) caller: &'a Caller,
     pub(crate) version: Microversion,
-    /// `http://host:port`, as the client addressed the service.
+    /// The base URL that the client used, such as `http://host:port`.
     pub(crate) base: &'a str,
     /// This service's name.
     pub(crate) host: &'a str,
@@ -40,8 +40,8 @@ impl Selection {
 
     /// Selects the fields in `requested`, plus `links`.
     ///
-    /// `uuid` comes first and most fields keep the requested order. `links` is next, followed by any fields
-    /// for which `Field::after_links` is true.
+    /// The order is: `uuid`, the ordinary fields as requested, `links`, then the fields marked
+    /// `Field::after_links`.
     pub(crate) fn from_fields(requested: &[&'static Field], version: Microversion) -> Self {
         let requested = || requested.iter().copied().filter(|f| f.since <= version);
         let mut fields: Vec<&'static Field> = requested().filter(|f| f.name == "uuid").collect();
@@ -51,7 +51,7 @@ impl Selection {
         Self(fields)
     }
 
-    /// Selects the default fields of a list.
+    /// Selects the fields that a node list shows by default.
     pub(crate) fn list_default(version: Microversion) -> Self {
         let requested: Vec<_> = fields::LIST_DEFAULT.iter().filter_map(|name| fields::find(name)).collect();
         Self::from_fields(&requested, version)
@@ -207,7 +207,7 @@ fn write_bool(out: &mut Vec<u8>, value: bool) {
     out.extend_from_slice(if value { b"true" } else { b"false" });
 }
 
-/// Appends the two links to a resource, with and without `/v1`.
+/// Appends a resource's `self` link (with `/v1`) and `bookmark` link (without it).
 fn write_links(out: &mut Vec<u8>, base: &str, path: &[&str]) {
     let path = path.join("/");
     out.extend_from_slice(b"[{\"href\": ");

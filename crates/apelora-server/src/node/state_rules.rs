@@ -131,7 +131,7 @@ pub(crate) fn check_deletable(row: &NodeRow) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks new values against the node and each other, and adds dependent changes.
+/// Validates `changes` against the node, and extends them with the further changes that they imply.
 ///
 /// # Errors
 /// Returns 400 or 409 if a new value is not allowed.

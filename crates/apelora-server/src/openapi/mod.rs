@@ -24,7 +24,7 @@ use crate::endpoints::{ApiEndpoint, ApiOperation, ENDPOINTS};
 use crate::microversion::LEGACY_HEADER;
 use schemas::{Error, MaintenanceReason};
 
-/// Returns the document as JSON. `cluster` describes the cluster API.
+/// Returns the OpenAPI document as JSON, merged with the cluster API's document `cluster`.
 pub(crate) fn document(cluster: OpenApi) -> Bytes {
     let mut document = build();
     document.merge(cluster);

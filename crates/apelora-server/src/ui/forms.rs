@@ -1,4 +1,4 @@
-//! Form handlers of the web UI. Each calls the API as the same user, so policy and errors match the API's.
+//! Form handlers of the web UI. They call the API as the logged-in user, so the API's policy rules apply.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use crate::error::ApiError;
 use crate::request_pipeline::{RESERVATION_ATTEMPTS, RESERVATION_RETRY_DELAY};
 use crate::response::Success;
 
-/// The longest planned work that the form accepts, in hours.
+/// The maximum duration of planned work that the form accepts, in hours.
 const WORK_HOURS_MAX: i64 = 24 * 7;
 
 /// The result of submitting a form. `Ok(Some(_))` is a success with a notice for the user.
 type FormResult = Result<Option<FlashMessage>, ApiError>;
 
-/// Handles the simulation form on the Servers page, which only the demo has.
+/// Handles the demo-only form on the Servers page that simulates failures and repairs.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let Some(simulation) = page.pages.simulation.clone() else {
         return Err(ApiError::method_not_allowed("GET, HEAD"));
@@ -125,7 +125,7 @@ impl PageRequest {
 
     /// Sends a write request to the API on behalf of the page's user.
     ///
-    /// It is retried while another service holds the node's reservation, like every other request.
+    /// Retries a limited number of times if another service holds the node's reservation.
     async fn change(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Success, ApiError> {
         for _ in 1..RESERVATION_ATTEMPTS {
             match self.call(method.clone(), path, body).await {

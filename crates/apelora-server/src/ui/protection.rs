@@ -55,7 +55,7 @@ pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, n
     response
 }
 
-/// The CSRF check: whether the request only reads, or comes from the web UI itself.
+/// Whether the request passes the CSRF check. It must be read-only or come from the web UI.
 ///
 /// The check uses `Sec-Fetch-Site`. Browsers omit that header over plain HTTP, so `Origin` is the fallback.
 fn comes_from_own_page(request: &Request) -> bool {

@@ -330,8 +330,8 @@ async fn a_request_that_comes_back_is_refused() {
     ask(&via).await.expect(508);
 }
 
-/// After some errors, Ironic closes the connection without sending `Connection: close`, so it must not be
-/// reused.
+/// After some errors, Ironic closes the connection without warning. The gateway must not reuse that
+/// connection.
 #[tokio::test]
 async fn a_connection_is_not_used_again_after_an_error() {
     const FAILED: &[u8] = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n";

@@ -164,8 +164,9 @@ impl Conn {
         std::mem::replace(&mut self.is_idle, false)
     }
 
-    /// Restores the idle state from before a statement. A broken connection stays busy, so that drop closes
-    /// it.
+    /// Undoes [`Self::mark_busy`] after a statement.
+    ///
+    /// A broken connection stays marked as busy, so that it is closed when dropped.
     fn restore_idle<T>(&mut self, was_idle: bool, result: Result<T, DbError>) -> Result<T, DbError> {
         let answered = !matches!(&result, Err(error) if error.class == ErrorClass::Connection);
         self.is_idle = was_idle && answered;

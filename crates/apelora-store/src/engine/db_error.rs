@@ -163,7 +163,7 @@ fn classify_mariadb(number: u16, message: &str) -> ErrorClass {
     }
 }
 
-/// Extracts KEY from `Duplicate entry 'VALUE' for key 'KEY'`. VALUE comes from the caller and may contain anything.
+/// Extracts KEY from `Duplicate entry 'VALUE' for key 'KEY'`. VALUE is user input and may contain anything.
 fn mariadb_key(message: &str) -> &str {
     let key = message.rsplit_once(" for key '").map_or("", |(_, key)| key.trim_end_matches('\''));
     key.rsplit_once('.').map_or(key, |(_, key)| key)
@@ -188,7 +188,7 @@ fn classify_postgres(code: &str, constraint: Option<&str>) -> ErrorClass {
     }
 }
 
-/// Classifies an SQLite result code (*Result and Error Codes*). The low byte is the primary code.
+/// Classifies an SQLite result code. Source: SQLite documentation, *Result and Error Codes*.
 fn classify_sqlite(code: i32, message: &str) -> ErrorClass {
     match (code & 0xff, code) {
         (5 | 6, _) => ErrorClass::LockWait,

@@ -54,10 +54,10 @@ impl Engine {
 
     /// Filters by `column` in a way that makes the database use that column's index.
     ///
-    /// The index ends with the row number, so it also provides the sort order. With a plain equality,
-    /// PostgreSQL and MariaDB often scan the table by row number instead, which is slow for a rare value.
-    /// They get a range from `value` to `value`, and `column` as the first sort key. SQLite uses the index
-    /// only with a plain equality.
+    /// The index ends with the primary key, so it also provides the sort order. Given `column = value`,
+    /// PostgreSQL and MariaDB often scan by primary key instead, which is slow for a rare value. For them,
+    /// the query uses the range `value..=value` and sorts by `column` first. SQLite uses the index only with
+    /// `=`.
     pub(crate) fn primary_filter(
         self,
         select: &mut SelectStatement,
@@ -75,10 +75,10 @@ impl Engine {
         };
     }
 
-    /// Filters by a column in addition to a [`Self::primary_filter`].
+    /// Builds a further equality filter for a query that already has a [`Self::primary_filter`].
     ///
-    /// SQLite has no table statistics and may choose this column's index. A unary `+` before the column name
-    /// prevents that.
+    /// Without table statistics, SQLite might use the index of `column` instead of the primary filter's
+    /// index. A unary `+` before the column name prevents that.
     pub(crate) fn secondary_filter(self, column: &'static str, value: &str) -> SimpleExpr {
         match self {
             Self::Sqlite => Expr::cust_with_values(format!(r#"+"{column}" = ?"#), [value]),

@@ -17,10 +17,11 @@ use super::connection::DriverConn;
 use super::{Conn, DbError, ErrorClass};
 use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 
-/// Lock timeout on every engine, in seconds. It is shorter than the client's timeout, so that the database answers
-/// first.
+/// How long the database waits for a lock, in seconds.
+///
+/// This is short enough for the database to report the error before Apelora stops waiting.
 const LOCK_WAIT_SECS: u64 = 5;
-/// Seconds after which the server ends an idle transaction and frees its locks.
+/// Seconds after which the database server ends an idle transaction and frees its locks.
 const IDLE_IN_TRANSACTION_SECS: u64 = 10;
 const SQLITE_READERS: u32 = 4;
 /// Maximum number of connections for stale reads from a Galera node that has lost quorum.
@@ -41,10 +42,9 @@ pub(crate) enum Pools {
     MariaDb(MySqlPool),
 }
 
-/// The identity of an open SQLite file.
+/// Identifies the open SQLite file, to detect its removal or replacement.
 ///
-/// SQLite continues to use a file that was removed or replaced. Changes made after that would be lost at the
-/// next restart.
+/// SQLite would keep writing to the old file, and those changes would be lost at the next restart.
 #[derive(Debug, Clone)]
 pub(crate) struct SqliteFile {
     path: PathBuf,
@@ -114,14 +114,13 @@ impl Pools {
         }
     }
 
-    /// Creates a one-connection pool for renewals of the leader lease, so that they do not queue behind other
-    /// statements.
+    /// Creates a dedicated one-connection pool, so that other statements cannot delay leader lease renewals.
     ///
-    /// The connection opens on first use, and again after it broke. `timeout` is the timeout for connecting, for each
-    /// statement and for each lock.
+    /// The connection is opened and reopened on demand. `timeout` applies to connecting, to each statement
+    /// and to each lock wait.
     ///
-    /// On SQLite, renewals use the existing writer connection instead. A second connection would wait for the
-    /// same file lock, and the writer's queue guarantees the renewal its turn.
+    /// On SQLite, returns the existing pools. A second writer would only compete for the file lock, whereas
+    /// the existing writer serves requests in order.
     pub(crate) fn renewal_pool(&self, timeout: Duration) -> Self {
         let session = SessionSettings { statement: timeout, lock: timeout, last_known: false };
         match self {
@@ -198,8 +197,9 @@ pub(crate) async fn open(config: &StoreConfig) -> Result<Pools, ConnectError> {
     open_pools(config, config.statement_timeout).await
 }
 
-/// Opens the database for a schema upgrade. There is no statement timeout, because changes of adopted tables may take
-/// long.
+/// Opens the database for a schema upgrade.
+///
+/// There is no statement timeout, because altering Ironic's existing tables can be slow.
 pub(crate) async fn open_for_upgrade(config: &StoreConfig) -> Result<Pools, ConnectError> {
     let config = StoreConfig { connections: 2, ..config.clone() };
     open_pools(&config, Duration::ZERO).await

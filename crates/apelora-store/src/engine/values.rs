@@ -1,4 +1,4 @@
-//! Converts values between statements, rows and drivers.
+//! Converts statement parameters and result columns to and from the types of the SQL drivers.
 
 use sea_query::Value;
 use sqlx::mysql::{MySqlArguments, MySqlRow};
@@ -74,7 +74,7 @@ fn bind_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> DbE
     DbError::new(ErrorClass::Other, error)
 }
 
-/// Adds the column and the row to the error about an unreadable value.
+/// Adds the column name and the row's UUID to a decoding error.
 fn decode_error(column: &str, uuid: Option<String>, error: &DbError) -> DbError {
     let row = uuid.map_or_else(String::new, |uuid| format!(" of the row with uuid '{uuid}'"));
     DbError::corrupt(format!("column {column}{row} cannot be read: {}", error.cause()))
@@ -82,8 +82,8 @@ fn decode_error(column: &str, uuid: Option<String>, error: &DbError) -> DbError 
 
 /// Decodes the cells of a row as the expected types.
 ///
-/// The engines store some types under other names: booleans as TINYINT or INTEGER, times as text, text with a binary
-/// collation. The driver's checked getters refuse those, so the unchecked ones are used.
+/// Uses `try_get_unchecked`, because the driver's type check would reject some columns: booleans stored as
+/// integers, times stored as text, and text with a binary collation.
 macro_rules! cells {
     ($row:expr, $kinds:expr, $int:expr, $time:expr) => {{
         let mut cells = Vec::with_capacity($kinds.len());

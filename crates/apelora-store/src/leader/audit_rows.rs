@@ -36,7 +36,7 @@ pub(super) struct LeaderIdentity {
     pub(super) host: String,
 }
 
-/// The part of an audit row that [`AuditRow`] does not contain.
+/// Additional data that is stored with an [`AuditRow`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct AuditDetails {
     pub(super) summary: String,
@@ -61,7 +61,7 @@ impl LeaderIdentity {
         (self.epoch, self.holder)
     }
 
-    /// Creates the row for an event of `apelora_fencing`.
+    /// Converts an audit event from `apelora_fencing` to a row of the audit table.
     pub(super) fn row(
         &self,
         uuid: Uuid,
@@ -74,7 +74,7 @@ impl LeaderIdentity {
         NewAuditRow { reason_code: event.reason.map(ReasonCode::as_str), ..row }
     }
 
-    /// Creates the row for an action that `apelora_fencing` does not define.
+    /// Creates an audit row for any action name, including names that `apelora_fencing` does not define.
     pub(super) fn row_for_action(
         &self,
         uuid: Uuid,
@@ -136,18 +136,18 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
     }
 }
 
-/// Returns the database time to which the offsets of a record's evidence are added.
+/// Returns the base time for a record's evidence: each item is dated `base + offset`.
 ///
-/// This is normally the time when the record was opened or taken over. The offsets count from the worker's
-/// decision, which is slightly earlier. So the last observation could be dated after `now`, when the record
-/// closes. In that case an earlier time is returned.
+/// The base is normally the time when the record was opened or taken over. But the worker starts measuring
+/// offsets slightly before that. If necessary, the base is therefore moved back so that no item is dated
+/// after `now`.
 pub(super) fn evidence_base(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> DbTime {
     let base = record.times.adopted.unwrap_or(record.times.intent);
     let elapsed = final_record.evidence.iter().map(|item| item.offset).max().unwrap_or_default();
     base.min(now.before(elapsed))
 }
 
-/// Returns the times of a fence record's two Off readings. `now` is the time at which the record is closed.
+/// Returns the times of the two Off readings that prove the power-off. `now` is when the record is closed.
 pub(super) fn off_times(
     record: &StoredRecord,
     final_record: &FinalRecord,
@@ -249,7 +249,9 @@ pub(super) fn power_off_json(proof: &PowerOffProof) -> Value {
     })
 }
 
-/// Returns the JSON evidence for a proof that has no fence record, and the proof's hardware UUID, if any.
+/// Returns a proof's evidence as JSON, and the server's hardware UUID if the proof includes it.
+///
+/// Used for proofs that needed no power-off.
 pub(super) fn source_json(source: &ProofSource) -> (Value, Option<String>) {
     match source {
         ProofSource::Watched(proof) => {

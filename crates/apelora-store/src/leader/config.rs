@@ -16,7 +16,7 @@ pub struct LeaderConfig {
 }
 
 impl LeaderConfig {
-    /// Creates settings in which all registered power-locking entry types apply.
+    /// Creates the settings, taking `power_locking_types` from the registry of entry types.
     pub fn new(limits: Limits, host: impl Into<String>) -> Self {
         Self { limits, host: host.into(), power_locking_types: registry::power_locking_names() }
     }

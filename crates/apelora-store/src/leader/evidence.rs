@@ -95,7 +95,7 @@ fn truncate(detail: &str) -> &str {
     detail.get(..detail.floor_char_boundary(DETAIL_MAX_BYTES)).unwrap_or(detail)
 }
 
-/// Returns the time offsets of the two Off readings of a proof, as `(earlier, later)`.
+/// Returns the times of a proof's first and second Off reading, measured like [`Evidence::offset`].
 pub(super) fn off_readings(proof: &PowerOffProof, evidence: &[Evidence]) -> Option<(Duration, Duration)> {
     let second = evidence.iter().rev().find(|item| item.kind == EvidenceKind::Power(PowerState::Off))?.offset;
     let (first_off, second_off) = proof.readings();

@@ -1,9 +1,8 @@
 //! Asserts and releases the `fault` entry on the node of a failed member.
 //!
-//! The entry is changed like any other: lock the node, plan, write the plan. The node may be busy, that is,
-//! reserved by another service or locked by another transaction. The leader then commits the proof that the
-//! member is off without the entry, and the member's row records the pending change. The leader retries that
-//! change each time it publishes its status.
+//! The node may be busy: reserved by another service, or locked by another transaction. In that case, the
+//! leader still commits the member's proof, and marks the entry change as pending in the member's row. The
+//! leader retries pending changes each time it publishes its status.
 
 use std::time::Duration;
 
@@ -27,10 +26,10 @@ use crate::{NodeColumn, NodeKey, NodeRow};
 /// for operators are in `extra`, which tenants cannot read.
 const FAULT_REASON: &str = "the server failed and is out of service";
 
-/// Maximum number of attempts to lock a busy node. If all fail, the proof is committed without its `fault`
-/// entry.
+/// Maximum number of attempts to lock a node's row.
 ///
-/// Together, the attempts take longer than a normal API request holds the lock.
+/// Together, the attempts take longer than a normal API request holds that lock. If all fail, the proof is
+/// committed without creating the node's `fault` entry.
 const LOCK_ATTEMPTS: u32 = 10;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -54,7 +53,7 @@ pub(super) enum FaultEntryTask {
 }
 
 impl FaultEntryTask {
-    /// Returns the pending change of the `fault` entry that the member's row records, if any.
+    /// Returns the pending change to the member's `fault` entry, if any.
     pub(super) fn pending(member: &MemberWithProof) -> Option<Self> {
         let reference = member.fault.reference.clone()?;
         match member.fault.state? {
@@ -95,7 +94,7 @@ impl FaultEntryTask {
     }
 }
 
-/// A planned change of a `fault` entry. The node is locked.
+/// A change to a `fault` entry, planned while the node's database row is locked.
 pub(super) struct PlannedFaultEntry {
     /// The new state of the `fault` entry, to be stored in the member's row.
     pub(super) progress: FaultProgress,
@@ -103,7 +102,7 @@ pub(super) struct PlannedFaultEntry {
     change: Option<Box<NodeUpdate>>,
 }
 
-/// A locked node with its maintenance plan.
+/// A planned change to a node whose row this transaction has locked.
 struct NodeUpdate {
     row: NodeRow,
     plan: Plan,
@@ -122,7 +121,7 @@ enum TaskPlan {
 }
 
 impl PlannedFaultEntry {
-    /// Locks the node and plans the task. `before` is the member's row.
+    /// Locks the member's node and plans `task`. `before` is the member's row before the change.
     pub(super) async fn plan(
         tx: &mut FencingTx<'_>,
         member: &MemberName,

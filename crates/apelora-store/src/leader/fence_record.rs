@@ -198,7 +198,9 @@ pub(super) async fn sent_after(conn: &mut Conn, after: DbTime) -> Result<Vec<Sto
     fetch(conn, &select).await
 }
 
-/// Reads the fence record of the last power-off that was or may have been sent to a member or its hardware.
+/// Reads the record of the latest power-off that may have been sent to a server.
+///
+/// A record matches if it has the name `member` or the hardware UUID `uuid`.
 pub(super) async fn last_sent(
     conn: &mut Conn,
     member: &MemberName,
@@ -277,7 +279,7 @@ pub(super) async fn insert(
     tx.conn().execute(&insert_row(TABLE, cells)?).await.map(drop)
 }
 
-/// Marks a locked fence record as permitted. From now on a power-off may be sent.
+/// Stores the permit, after which the power-off may be sent. The record's row must already be locked.
 pub(super) async fn permit(tx: &mut LeaderTx<'_>, id: RecordId) -> Result<(), DbError> {
     let now = tx.now().0;
     let status = RecordStatus::Sent.as_str();
@@ -309,7 +311,7 @@ pub(super) struct RecordEnd<'a> {
     pub(super) readings: (u32, u32),
 }
 
-/// Closes a locked fence record. Another one can then be opened.
+/// Closes a fence record, so that another can be opened. Its row must already be locked.
 pub(super) async fn close(tx: &mut LeaderTx<'_>, id: RecordId, end: &RecordEnd<'_>) -> Result<(), DbError> {
     let values = [
         ("status", end.status.as_str().into()),

@@ -76,7 +76,7 @@ async fn store_observations(mut steps: WriteSteps<'_, '_>, observations: &[Obser
     steps.finish_with(committed, |steps, event| steps.ended_proof_details(event, None)).await
 }
 
-/// Stores a write that only changes members or their latest proofs, and is not audited.
+/// Stores changes to members or their latest proofs, without writing an audit row.
 async fn change_members(
     mut steps: WriteSteps<'_, '_>,
     members: impl IntoIterator<Item = &MemberName>,
@@ -143,7 +143,7 @@ async fn adopt_record(mut steps: WriteSteps<'_, '_>, id: RecordId) -> StoreResul
     steps.finish(committed).await
 }
 
-/// Closes a record, with its evidence and its proof.
+/// Closes a fence record, and stores its evidence and any proof.
 async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord) -> StoreResult {
     let record = steps.lock_member_and_record(final_record.record).await?;
     let now = steps.tx.now();
@@ -203,7 +203,7 @@ async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) 
     steps.finish_with(committed, details).await
 }
 
-/// Stores results of the regular BMC checks. A BMC that contradicts the cluster becomes distrusted.
+/// Stores the results of a drill. A BMC that read Off while its member was running becomes distrusted.
 async fn store_checks(mut steps: WriteSteps<'_, '_>, checks: &[Check]) -> StoreResult {
     let contradicted = checks.iter().filter(|check| check.finding == CheckFinding::Contradiction);
     steps.lock_members(contradicted.map(|check| &check.member)).await?;

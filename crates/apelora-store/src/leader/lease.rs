@@ -43,8 +43,9 @@ pub(super) async fn acquire(
     Ok(Some(read(conn, clock_offset).await?.epoch))
 }
 
-/// Caps the remaining time of the leader lease at `ttl`, without changing its holder. Otherwise, setting the
-/// database's clock back would delay a takeover by the same amount.
+/// Shortens the leader lease if it has more than `ttl` left.
+///
+/// That happens when the database's clock is set back, and would delay a takeover.
 pub(super) async fn cap_expiry(conn: &mut Conn, ttl: Duration, clock_offset: i64) -> Result<(), DbError> {
     let engine = conn.engine();
     let max_expiry = || engine.now(clock_offset).add(micros(ttl));

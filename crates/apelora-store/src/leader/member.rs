@@ -61,18 +61,18 @@ pub(super) struct FaultProgress {
     /// The `fault` entry's `extra.fence_record`. It is the id of the fence record, or of the proof if there
     /// is no record.
     pub(super) reference: Option<String>,
-    /// Whether the entry is asserted or a change is pending. `None` if neither applies.
+    /// The state of the `fault` entry; `None` if it is neither active nor waiting to be created.
     pub(super) state: Option<FaultState>,
 }
 
 /// Whether a `fault` entry is asserted or has a pending change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultState {
-    /// The entry has to be asserted; the node was busy.
+    /// The `fault` entry must still be asserted, because the node could not be locked earlier.
     Due,
     /// The entry is asserted.
     Asserted,
-    /// The entry has to be released; the node was busy.
+    /// The `fault` entry must still be released, because the node could not be locked earlier.
     ReleaseDue,
 }
 
@@ -234,7 +234,7 @@ pub(super) async fn update(
     transaction::update(tx.conn(), TABLE, has_name(name), values(member)).await
 }
 
-/// Stores whether a locked member may be booting.
+/// Stores a member's boot state. The member's row must already be locked.
 pub(super) async fn set_boot(
     tx: &mut FencingTx<'_>,
     name: &MemberName,
@@ -244,7 +244,7 @@ pub(super) async fn set_boot(
     transaction::update(tx.conn(), TABLE, has_name(name), values).await
 }
 
-/// Records that the BMC of a locked member is trusted.
+/// Marks a member's BMC as trusted again. The member's row must already be locked.
 pub(super) async fn clear_distrust(tx: &mut FencingTx<'_>, name: &MemberName) -> Result<(), DbError> {
     transaction::update(tx.conn(), TABLE, has_name(name), [("distrusted", false.into())]).await
 }

@@ -51,8 +51,8 @@ pub(super) fn key(member: &StoredMember) -> Option<NodeKey> {
 
 /// Whether a power lock on `node` applies to `member`.
 ///
-/// Unlike [`is_node_of`], this accepts any node that has one of the member's [`uuids`]. So a power lock stays
-/// effective if the BMC map changes or the node gets an owner during work on the machine.
+/// It applies if the node has any of the member's [`uuids`]. This is deliberately less strict than
+/// [`is_node_of`]: editing the BMC map or giving the node an owner must not disable a power lock.
 fn is_locked_by(member: &StoredMember, node: &EntryNode) -> bool {
     uuids(member).into_iter().flatten().any(|uuid| uuid.eq_ignore_ascii_case(&node.uuid))
 }
@@ -156,7 +156,7 @@ pub(super) async fn load_power_locks(
     Ok(())
 }
 
-/// A member's node, and the operators' entries on it.
+/// A member's node, with its power locks and maintenance state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberNode {
     /// The hardware UUID that the member reported when it was last online.

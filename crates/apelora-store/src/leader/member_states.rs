@@ -18,7 +18,7 @@ use crate::engine::{Conn, DbError, DbTime};
 const TABLE: &str = "apelora_member_state";
 /// How long a state's row is kept after the member has left that state.
 const RETENTION: Duration = Duration::from_secs(25 * 3_600);
-/// Maximum number of rows. Above it, the oldest ended states are deleted.
+/// Maximum number of rows. If there are more, the oldest past states are deleted.
 const MAX_ROWS: i64 = 20_000;
 /// If no leader publishes a status document for this long, the members' states during that gap count as
 /// unknown.
@@ -26,7 +26,9 @@ const MAX_PUBLISH_GAP: Duration = Duration::from_secs(60);
 /// Maximum number of members in one SQL statement.
 const CHUNK_SIZE: usize = 200;
 
-/// Stores the states that changed since the previous document, which was published at `previous`.
+/// Stores the member states that have changed in the status `document`.
+///
+/// `previous` is when the previous document was published.
 pub(super) async fn record_changes(
     tx: &mut LeaderTx<'_>,
     document: &str,
@@ -99,7 +101,8 @@ async fn delete_old(conn: &mut Conn, now: DbTime) -> Result<(), DbError> {
     conn.execute(&delete).await.map(drop)
 }
 
-/// Reads the recent states of one member or of all, oldest first. `within` is how far to look back.
+/// Reads the state history of `member`, or of all members if `None`, oldest first. `within` is how far to
+/// look back.
 pub(super) async fn list(
     conn: &mut Conn,
     member: Option<&MemberName>,

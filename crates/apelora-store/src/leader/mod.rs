@@ -106,10 +106,11 @@ impl LeaderHandle {
         BootTime::new(Duration::from_nanos(self.deadline.load(Ordering::Acquire)))
     }
 
-    /// Stores one write in one transaction, as [`apelora_fencing::memory_store::MemoryStore`] defines it.
+    /// Executes `write` in one transaction. [`apelora_fencing::memory_store::MemoryStore`] defines its
+    /// effect.
     ///
-    /// This method retries for a few seconds after a database error. If the response to the COMMIT is lost,
-    /// it returns [`CommitError::Unknown`] without a retry; [`Write::ReadBack`] then finds out the result.
+    /// Retries for a few seconds after a database error. If the response to the COMMIT is lost, returns
+    /// [`CommitError::Unknown`] without a retry. Use [`Write::ReadBack`] to learn the result.
     pub async fn commit(&self, write: Write) -> WriteResult {
         let write =
             fencing_write::FencingWrite { write: &write, identity: &self.identity, config: &self.config };
@@ -134,8 +135,8 @@ impl LeaderHandle {
 
     /// Renews the leader lease and returns the new local deadline. An expired lease cannot be renewed.
     ///
-    /// The renewal uses its own connection, so it does not wait for other statements. The statement timeout
-    /// limits the whole renewal. It is retried only if the connection was already broken.
+    /// The renewal uses its own connection, so it does not wait for other statements. It must finish within
+    /// `Limits::lease_statement`, and is retried only if the connection was already broken.
     ///
     /// # Errors
     /// Returns `Deposed` if the lease is lost. After `Unavailable` or `Unknown`, the deadline is unchanged.
@@ -167,7 +168,8 @@ impl LeaderHandle {
         Ok(self.deadline())
     }
 
-    /// Extends the leader lease, but leaves the commit to the caller. Returns `None` if the lease is lost.
+    /// Extends the leader lease and returns the still uncommitted transaction. Returns `None` if the lease is
+    /// lost.
     async fn prepare_renewal(&self) -> Result<Option<Conn>, DbError> {
         let mut conn = match self.begin_renewal().await {
             // The server closed the idle connection. The pool opens a new one.
@@ -213,7 +215,7 @@ impl LeaderHandle {
         self.retry_fault_entries(pending).await
     }
 
-    /// Stores the instances of a healthy member and replaces its previous inventory.
+    /// Replaces the stored list of a healthy member's instances.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
@@ -240,7 +242,7 @@ impl LeaderHandle {
 
     /// Gives up the leader lease, so that another worker can take it at once.
     ///
-    /// The leader is deposed even if the database cannot be reached.
+    /// This worker stops being the leader even if the database is unreachable.
     pub async fn resign(&self) {
         self.depose();
         if let Err(error) = self.run(self.config.limits.lease_statement, &lease::EndLease).await
@@ -250,7 +252,7 @@ impl LeaderHandle {
         }
     }
 
-    /// Time limit for all attempts of one write together. It does not apply to the commit.
+    /// Time limit for one write, including retries but excluding the final `COMMIT`.
     fn write_timeout(&self) -> Duration {
         self.config.limits.lease_statement * 2
     }
@@ -270,16 +272,19 @@ impl LeaderHandle {
     }
 }
 
-/// Returns the leader's deadline in nanoseconds since boot, for a lease that was requested at `started_at`.
+/// Returns when the leader must stop acting, in nanoseconds since boot.
+///
+/// `started_at` is the time at which the leader lease was requested.
 fn deadline_nanos(started_at: BootTime, limits: &Limits) -> u64 {
     let deadline = started_at + limits.lease_ttl.saturating_sub(limits.lease_margin);
     u64::try_from(deadline.since_boot().as_nanos()).unwrap_or(u64::MAX)
 }
 
 impl Store {
-    /// Takes the leader lease if it is free. Returns `None` if another worker holds or takes it.
+    /// Tries to take the leader lease. Returns `None` if another worker has it or wins the race.
     ///
-    /// `holder` identifies one start of one process. `clock` counts from the machine's boot; the local deadline uses it.
+    /// `holder` must be unique to this run of the process. `clock` is used to track the lease's expiry
+    /// locally.
     ///
     /// # Errors
     /// Fails only on a database error. If the response to the COMMIT was lost, the lease may have been taken;

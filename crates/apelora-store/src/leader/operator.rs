@@ -1,12 +1,12 @@
-//! Writes of an operator, which need no leader lease.
+//! Database writes that an operator requests. They need no leader lease.
 //!
 //! * Confirm that a member is off.
 //! * Trust a member's BMC again.
 //! * Declare that a member is hung rather than booting.
 //! * Record that the database was restored.
 //!
-//! The first three begin by locking the member's row. So they run entirely before or after any transaction of
-//! the leader on that member.
+//! The first three start by locking the member's row, so they never overlap with the leader's transactions on
+//! that member.
 
 use std::collections::BTreeSet;
 
@@ -92,13 +92,14 @@ impl From<WriteError<ReasonCode>> for OperatorWriteError {
 impl Store {
     /// Stores an operator's confirmation that a member is off. The member counts as proven off from then on.
     ///
-    /// The confirmation stays valid regardless of the result of a power-off in progress. `stamp` must be used
-    /// for this change only.
+    /// If a power-off is in progress, its result does not affect the confirmation. Do not reuse `stamp` for
+    /// another change.
     ///
     /// # Errors
-    /// Returns [`OperatorWriteError::Refused`] with `seen_online` if the member was online when a leader last
-    /// checked. The reason is `back_online` if the operator saw another incarnation. All other errors come
-    /// from the database.
+    /// Fails on a database error, or returns [`OperatorWriteError::Refused`] with one of these reasons:
+    ///
+    /// * `seen_online`: the member was Online when a leader last checked.
+    /// * `back_online`: `confirmation.incarnation` is not the member's current incarnation.
     pub async fn confirm_off(
         &self,
         confirmation: &OffConfirmation,
@@ -110,11 +111,11 @@ impl Store {
 
     /// Marks a member's BMC as trusted again. Returns whether the BMC had been distrusted.
     ///
-    /// `stamp` must be used for this change only.
+    /// Do not reuse `stamp` for another change.
     ///
     /// # Errors
-    /// Returns [`OperatorWriteError::Refused`] with `distrusted` while the latest stored check of the BMC
-    /// contradicts the cluster. All other errors come from the database.
+    /// Returns [`OperatorWriteError::Refused`] with `distrusted` if, at its latest stored check, the BMC read
+    /// Off while the cluster saw the server running. All other errors come from the database.
     pub async fn trust_bmc(
         &self,
         member: &MemberName,
@@ -155,11 +156,11 @@ impl Store {
 
     /// Makes a database safe to use after it was restored from a backup. Returns the number of members.
     ///
-    /// The backup does not contain later power-offs, and members may have returned since. So this does more than
-    /// [`Self::record_history_gap`]:
+    /// Members may have been switched off or come back since the backup. Unlike [`Self::record_history_gap`],
+    /// this method therefore also:
     ///
-    /// * It ends the stored incarnation of every member, which invalidates all proofs.
-    /// * It starts a new epoch without a holder, so that a running worker can no longer write.
+    /// * ends every member's incarnation, which invalidates all proofs;
+    /// * starts a new epoch with no leader, so that a running worker can no longer write.
     pub async fn record_restore(&self) -> Result<u64, StoreError> {
         Ok(self.transact(&mut RecordRestore { clock_offset: self.clock_offset() }).await?)
     }
@@ -183,7 +184,7 @@ pub(super) struct LockedMember {
     members: MemberMap,
 }
 
-/// Locks a member's row and reads the clock. With `create`, a missing row is inserted.
+/// Locks a member's row and reads the database clock. With `create`, a missing row is inserted.
 async fn lock_member(
     conn: &mut Conn,
     name: &MemberName,
@@ -324,7 +325,7 @@ impl PowerOffBlock {
         }
     }
 
-    /// Returns the audit action that is recorded when an operator clears this state.
+    /// Returns the audit action to record when an operator clears this block.
     const fn action(self) -> &'static str {
         match self {
             Self::Distrusted => "cluster.bmc.trusted",
@@ -388,7 +389,7 @@ impl RetryableWrite for ClearBlock<'_> {
     }
 }
 
-/// The transaction that invalidates lease and proofs after a restore from a backup.
+/// The transaction that invalidates the leader lease and all proofs after a backup was restored.
 struct RecordRestore {
     clock_offset: i64,
 }
@@ -398,7 +399,7 @@ impl RetryableWrite for RecordRestore {
     type Output = u64;
     type Refusal = std::convert::Infallible;
 
-    /// Locks the lease before the members, in the usual lock order.
+    /// Revokes the leader lease. This comes first, because its row must be locked before any member row.
     async fn lock(&mut self, conn: &mut Conn) -> Result<(), DbError> {
         lease::revoke(conn).await
     }

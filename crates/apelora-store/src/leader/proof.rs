@@ -156,8 +156,8 @@ pub(super) async fn list(conn: &mut Conn, query: &ProofQuery) -> Result<Vec<Stor
 
 /// Stores a proof and makes it the member's latest. The member's row must already be locked.
 ///
-/// A previous proof for the same incarnation becomes void. One for an earlier incarnation only loses its
-/// `latest` mark.
+/// Clears the `latest` column of `previous`. If both proofs are for the same incarnation, also marks
+/// `previous` as void.
 pub(super) async fn store(
     tx: &mut FencingTx<'_>,
     new: &NewProofRow<'_>,
@@ -181,7 +181,7 @@ pub(super) async fn store(
     tx.conn().execute(&insert_row(TABLE, cells)?).await.map(drop)
 }
 
-/// Withdraws the latest proof of a locked member.
+/// Withdraws a member's latest proof. The member's row must already be locked.
 pub(super) async fn withdraw(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> Result<(), DbError> {
     retire(tx, proof, Some("withdrawn")).await
 }
@@ -203,7 +203,7 @@ pub(super) async fn start_recovery(tx: &mut LeaderTx<'_>, proof: &StoredProofRow
     update(tx.conn(), TABLE, ("seq", proof.seq.into()), [("recovery_started", true.into())]).await
 }
 
-/// Records in a valid proof's evidence that the member was seen alive.
+/// Adds a "member was seen alive" mark to the evidence of a valid proof.
 pub(super) async fn set_seen_alive(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> Result<(), DbError> {
     let mut evidence = proof.parse_evidence()?;
     evidence.insert(SEEN_ALIVE.to_owned(), true.into());

@@ -12,15 +12,15 @@ use super::retry::{IdGenerator, LeaderWrite};
 use super::transaction::{LeaderAbort, LeaderTx};
 use super::{LeaderHandle, Warning, member, member_states, status_tables};
 
-/// Maximum number of `fault` entries to retry after each publication.
+/// Maximum number of pending `fault` entry changes to retry after publishing a status document.
 const MAX_RETRIED_ENTRIES: u64 = 16;
 
-/// Total time limit for the `fault` entry retries that follow one publication.
+/// Total time limit for retrying pending `fault` entry changes after publishing a status document.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Replaces the status document, and stores the states of members that changed.
+/// A write that replaces the status document and records changes in member states.
 ///
-/// The output lists the members whose `fault` entry has a pending change.
+/// Returns the members whose `fault` entry still has to be asserted or released.
 pub(super) struct PublishStatus<'a> {
     pub(super) document: &'a str,
     pub(super) author: (Epoch, HolderId),

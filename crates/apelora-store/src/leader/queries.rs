@@ -18,7 +18,8 @@ use crate::engine::{Conn, DbError, DbTime, clock};
 use crate::{Store, StoreError};
 
 impl Store {
-    /// Reads everything that the worker needs for a pass, in one snapshot. Ages are on the database's clock.
+    /// Reads all data for one pass from a single database snapshot. Ages are measured by the database's
+    /// clock.
     pub async fn persisted(&self, config: &LeaderConfig) -> Result<Persisted, StoreError> {
         let mut conn = self.snapshot().await?;
         let read = async {
@@ -95,7 +96,7 @@ impl Store {
         Ok(records.into_iter().map(|record| record.row).collect())
     }
 
-    /// Reads a fence record with its evidence, in order.
+    /// Reads a fence record and its ordered list of evidence.
     pub async fn fence_record(
         &self,
         id: RecordId,
@@ -110,7 +111,7 @@ impl Store {
         result
     }
 
-    /// Reads the restarts of instances, of one member or of all, oldest first.
+    /// Reads the instance restarts of `member`, oldest first. `None` selects all members.
     pub async fn recoveries(&self, member: Option<&MemberName>) -> Result<Vec<StoredRecovery>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;

@@ -1,4 +1,5 @@
-//! Restarts of instances, table `apelora_recovery`, and the instances of healthy members, table `apelora_inventory`.
+//! Stores instance restarts (`apelora_recovery`) and the instance lists of healthy members
+//! (`apelora_inventory`).
 
 use std::collections::BTreeMap;
 
@@ -77,7 +78,7 @@ fn parse_step(text: &str) -> Result<RestartStep, DbError> {
         .ok_or_else(|| DbError::corrupt(format!("{RECOVERY}: '{text}' is not a step")))
 }
 
-/// Reads the restarts of one member or of all, oldest first.
+/// Reads the instance restarts for `member`, oldest first. `None` selects all members.
 pub(super) async fn list(
     conn: &mut Conn,
     member: Option<&MemberName>,
@@ -88,7 +89,7 @@ pub(super) async fn list(
     fetch(conn, select.order_by("seq", Order::Asc), now).await
 }
 
-/// Stores the state of an instance's restart. When the restart ends, it also writes an audit row.
+/// Stores the state of an instance's restart, plus an audit row if the restart has just ended.
 pub(super) struct StoreRecovery<'a> {
     pub(super) row: &'a RecoveryRow,
     pub(super) identity: &'a LeaderIdentity,
@@ -170,10 +171,11 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
 
 /// Builds the SQL condition for restart rows that may be deleted.
 ///
-/// The restart must have ended earlier than `before`, and its member must have a proof for a later
-/// incarnation. Without such a proof the rows are still needed, even if the member is back. The worker uses
-/// them to avoid a second restart, and to report what runs elsewhere when a member turns out to be alive
-/// (apelora-worker, `recovery`).
+/// The restart must have ended earlier than `before`, and its member must have been proven off again in a
+/// later incarnation.
+///
+/// Until then, the worker needs the rows to avoid restarting an instance twice. If the member turns out to be
+/// alive, they also show which of its instances now run elsewhere (apelora-worker, `recovery`).
 fn is_obsolete(before: DbTime) -> Cond {
     let column = |name: &'static str| Expr::col((RECOVERY, name));
     let later_proof = Query::select()
@@ -275,8 +277,9 @@ impl LeaderWrite for StoreInventory<'_> {
     }
 }
 
-/// Reads the instances of one member or of all. If an instance has moved between members, only its newest row
-/// is returned.
+/// Reads the stored instances of `member`, or of all members if `None`.
+///
+/// If an instance appears under several members, the newest row wins.
 pub(super) async fn inventory(
     conn: &mut Conn,
     member: Option<&MemberName>,

@@ -1,7 +1,7 @@
-//! Runs the leader's transactions under the leader lease. [`crate::retry`] retries them.
+//! Runs the leader's transactions, each of which first locks the leader lease. [`crate::retry`] retries them.
 //!
 //! If the response to a COMMIT is lost, the caller gets [`CommitError::Unknown`] at once. The next
-//! transaction finds out whether the commit succeeded, and reports its audit rows.
+//! transaction checks whether that commit succeeded. If so, it also returns the audit rows of that commit.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -29,8 +29,10 @@ pub(super) trait LeaderWrite: Send + Sync {
         ids: &mut IdGenerator,
     ) -> impl Future<Output = Result<Self::Output, LeaderAbort>> + Send;
 
-    /// Returns the audit rows to count in the metrics. If the response to the COMMIT is lost, the leader
-    /// keeps them in memory until the outcome is known.
+    /// Returns the audit rows that this write created, for the metrics.
+    ///
+    /// If the response to the COMMIT is lost, the leader keeps the rows until it learns whether the commit
+    /// succeeded.
     fn audit_rows(&self, _output: &Self::Output) -> Vec<AuditRow> {
         Vec::new()
     }
@@ -65,7 +67,7 @@ impl IdGenerator {
     }
 }
 
-/// A transaction whose commit was unanswered, with its audit rows.
+/// The change id and audit rows of a transaction whose COMMIT got no response.
 #[derive(Debug, Clone)]
 pub(super) struct UnansweredWrite {
     change: Uuid,
@@ -75,11 +77,11 @@ pub(super) struct UnansweredWrite {
 /// The result of a committed transaction.
 pub(super) struct CommittedWrite<T> {
     pub(super) output: T,
-    /// Audit rows of earlier unanswered commits that turned out to have succeeded.
+    /// Audit rows of earlier transactions that did commit, although the answer to their COMMIT was lost.
     pub(super) recovered_audit: Vec<AuditRow>,
 }
 
-/// A transaction that locks the lease and then runs a [`LeaderWrite`].
+/// A transaction that locks the row of the leader lease, then runs a [`LeaderWrite`].
 struct UnderLease<'a, W> {
     leader: &'a LeaderHandle,
     write: &'a W,
@@ -91,8 +93,7 @@ struct UnderLease<'a, W> {
 impl<W: LeaderWrite> RetryableWrite for UnderLease<'_, W> {
     const UNDER_LEASE: bool = true;
     type Locked = Option<LockedLease>;
-    /// The output of the write, and for each earlier unanswered commit its change id and whether it
-    /// succeeded.
+    /// The write's output, and a `(change id, committed)` pair for each earlier COMMIT whose answer was lost.
     type Output = (W::Output, Vec<(Uuid, bool)>);
     type Refusal = CommitError;
 
@@ -123,10 +124,10 @@ impl<W: LeaderWrite> RetryableWrite for UnderLease<'_, W> {
 }
 
 impl LeaderHandle {
-    /// Runs a transaction under the leader lease, with retries. All writes of the leader except renewals use
-    /// it.
+    /// Runs a transaction under the leader lease, with retries.
     ///
-    /// `total` limits the time for all attempts together, but does not apply to the COMMIT.
+    /// Every leader write except lease renewal goes through this method. `total` is the time limit, including
+    /// retries but excluding the final `COMMIT`.
     pub(super) async fn run<W: LeaderWrite>(
         &self,
         total: Duration,

@@ -1,6 +1,6 @@
 //! Public types of fencing data: query filters, rows and write results.
 //!
-//! Ages are on the database's clock at the time of the query. Times are UTC on the same clock.
+//! All times are in UTC and come from the database's clock. Ages are relative to the time of the query.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use uuid::Uuid;
 pub struct LeaseState {
     /// The last holder. `None` before the first leader, and after a restore from a backup.
     pub holder: Option<HolderId>,
-    /// The host name of the holder's service.
+    /// The host name of the worker that last acquired the leader lease.
     pub host: String,
     /// Grows with every acquisition; 0 before the first leader.
     pub epoch: Epoch,
@@ -43,11 +43,11 @@ pub struct StatusRow {
 /// The result of a write of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteResult {
-    /// The answer, or why the write failed.
+    /// The outcome of the committed write, or why it failed.
     pub result: Result<Committed, CommitError>,
     /// The audit rows that were written, for metrics.
     ///
-    /// The list starts with the rows of earlier unanswered commits that turned out to have succeeded.
+    /// If an earlier COMMIT got no response but is now known to have succeeded, its rows come first.
     pub audit: Vec<AuditRow>,
     /// Problems to log.
     pub warnings: Vec<Warning>,
@@ -58,7 +58,8 @@ pub struct WriteResult {
 pub enum Warning {
     /// The member has no node, so no `fault` entry was asserted.
     NoNode(MemberName),
-    /// The node is busy, so its `fault` entry could not be changed yet. The leader retries the change.
+    /// The `fault` entry was not changed, because the node is reserved or its row is locked. The leader will
+    /// retry.
     NodeBusy {
         /// The member.
         member: MemberName,
@@ -148,7 +149,8 @@ pub struct ProofDetails {
     pub age: Duration,
     /// Whether a restart relies on the proof.
     pub recovery_started: bool,
-    /// Why the proof was voided, if it was. The end of an incarnation does not set this.
+    /// Whether the proof was withdrawn or replaced. This stays `None` if the member merely starts a new
+    /// incarnation.
     pub voided: Option<VoidReason>,
 }
 
@@ -217,7 +219,7 @@ pub struct FenceRecord {
     pub sent: Option<bool>,
     /// The name of the power provider, such as `redfish`.
     pub provider: String,
-    /// The address of the BMC, without the user.
+    /// The address of the BMC, without the login name.
     pub target: String,
     /// The SHA-256 digest of the BMC map.
     pub mapping_sha256: String,
@@ -229,25 +231,25 @@ pub struct FenceRecord {
     pub members_offline: u32,
     /// Remaining time of the leader lease.
     pub lease_remaining: Duration,
-    /// The member that answered the first cluster query.
+    /// The member from which the leader read the member list.
     pub responder: MemberName,
-    /// The member that answered the second cluster query.
+    /// The member from which the leader read a second member list, as a cross-check.
     pub second_responder: Option<MemberName>,
     /// When the member last came online before this record was opened.
     pub last_online_at: Option<PrimitiveDateTime>,
-    /// The previous power-off of the member or its hardware.
+    /// When the member was last switched off, matched by name or hardware UUID.
     pub last_power_off_at: Option<PrimitiveDateTime>,
     /// The leader that created the record.
     pub created_by: (Epoch, HolderId),
-    /// The leader that last took the record over.
+    /// The last leader that took over this record from an earlier leader, if any.
     pub adopted_by: Option<(Epoch, HolderId)>,
     /// When the intent was committed.
     pub intent_at: PrimitiveDateTime,
     /// When the permit was committed.
     pub permit_at: Option<PrimitiveDateTime>,
-    /// When the record was last taken over.
+    /// When a new leader last took over the record.
     pub adopted_at: Option<PrimitiveDateTime>,
-    /// The time of the first Off reading of the proof.
+    /// The time of the first Off reading that counts towards the proof.
     pub first_off_at: Option<PrimitiveDateTime>,
     /// When the record was closed.
     pub final_at: Option<PrimitiveDateTime>,
@@ -258,7 +260,7 @@ pub struct FenceRecord {
 /// One observation during a power-off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EvidenceRow {
-    /// When the observation was made: the time of the intent or takeover, plus `offset`.
+    /// When the observation was made, computed from `offset`.
     pub at: PrimitiveDateTime,
     /// Time since the record was opened or taken over, on the worker's boot-time clock.
     pub offset: Duration,
@@ -286,6 +288,6 @@ pub struct StoredRecovery {
 pub struct StoredInstance {
     /// The instance.
     pub instance: Instance,
-    /// Time since the instance was seen in the stored state.
+    /// Time since this data was written to the database.
     pub age: Duration,
 }

@@ -99,16 +99,16 @@ pub(super) async fn checks(
     .collect()
 }
 
-/// Reads when the database was last restored or lost commits.
+/// Returns when the database last lost commits or was restored from a backup.
 pub(super) async fn history_gap(conn: &mut Conn) -> Result<Option<DbTime>, DbError> {
     let select = Query::select().column("at").from(HISTORY_GAP).and_where(Expr::col("id").eq(1)).take();
     let mut rows = conn.fetch_rows(HISTORY_GAP, &select, &[CellKind::Int]).await?;
     Ok(rows.next().and_then(|mut row| row.opt_int()).map(DbTime))
 }
 
-/// Records that the database has just been restored or lost commits.
+/// Records that the database was just restored from a backup or has lost commits.
 ///
-/// This needs no leader lease, because it can only delay power-offs.
+/// This write needs no leader lease, because its only effect is to delay power-offs.
 pub(super) async fn set_history_gap(conn: &mut Conn, clock_offset: i64) -> Result<(), DbError> {
     let now = conn.engine().now(clock_offset);
     update(conn, HISTORY_GAP, ("id", 1.into()), [("at", now)]).await

@@ -27,17 +27,17 @@ pub(super) enum LockLevel {
     Member,
     /// Fence records.
     Record,
-    /// Nodes, sorted by the name of their member.
+    /// Node rows, which are locked in order of member name.
     Node,
 }
 
-/// A transaction on the fencing tables, with or without the leader lease.
+/// A transaction on the fencing tables, by the leader or by an operator.
 ///
-/// An operator's transaction has no lease. It locks the member's row, so it runs before or after the leader's
-/// transactions on that member.
+/// An operator's transaction needs no leader lease. The lock on the member's row serializes it with the
+/// leader's transactions.
 pub(super) struct FencingTx<'a> {
     conn: &'a mut Conn,
-    /// The level of the most recent lock, to check the lock order.
+    /// The kind of row that was locked last. It is used to check the lock order.
     level: LockLevel,
     now: DbTime,
 }
@@ -60,20 +60,20 @@ impl<'a> FencingTx<'a> {
         self.conn
     }
 
-    /// Returns the connection for reads, and for writes to locked or new rows.
+    /// Returns the connection. Use it only to read, to insert, or to change rows that are already locked.
     pub(super) fn conn(&mut self) -> &mut Conn {
         self.conn
     }
 }
 
-/// A transaction of the leader that has locked the lease.
+/// A transaction in which the leader has locked the row of the leader lease.
 pub(super) struct LeaderTx<'a> {
     tx: FencingTx<'a>,
     expires_at: DbTime,
 }
 
 impl<'a> LeaderTx<'a> {
-    /// Wraps the transaction that has locked the lease.
+    /// Wraps a transaction that has already locked the row of the leader lease.
     pub(super) fn new(conn: &'a mut Conn, lease: LockedLease) -> Self {
         Self { tx: FencingTx::without_lease(conn, lease.now), expires_at: lease.expires_at }
     }

@@ -31,9 +31,9 @@ pub(super) struct WriteSteps<'a, 'b> {
     write: &'a Write,
     pub(super) identity: &'a LeaderIdentity,
     pub(super) config: &'a LeaderConfig,
-    /// The locked members, as they were before the write.
+    /// The member rows that this transaction has locked, as they were before the write.
     pub(super) members: MemberMap,
-    /// The locked fence record, as it was before the write.
+    /// The fence record as it was before the write. This transaction has locked its row.
     pub(super) record: Option<StoredRecord>,
     /// An in-memory store, loaded with the rows that the write affects.
     pub(super) model: MemoryStore,
@@ -43,7 +43,7 @@ pub(super) struct WriteSteps<'a, 'b> {
     fault_tasks: BTreeMap<MemberName, FaultEntryTask>,
 }
 
-/// What a new proof is based on, for its row and its audit row.
+/// The data about a new proof that goes into the proof table and the audit trail.
 pub(super) struct ProofBasis {
     kind: ProofKind,
     incarnation: Incarnation,
@@ -53,14 +53,14 @@ pub(super) struct ProofBasis {
 }
 
 impl ProofBasis {
-    /// Creates the basis of a proof that has no fence record.
+    /// Collects the data to store for a proof that has no fence record.
     pub(super) fn from_source(new: &NewProof) -> Self {
         let (evidence, hardware_uuid) = audit_rows::source_json(&new.source);
         let (kind, incarnation) = (new.source.kind(), new.incarnation);
         Self { kind, incarnation, record: None, hardware_uuid, evidence }
     }
 
-    /// Creates the basis of a proof from a power-off. `now` is the time at which the fence record is closed.
+    /// Collects the data to store for a `power-off` proof. `now` is when the fence record is closed.
     pub(super) fn from_record(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> Self {
         let row = &record.row;
         let mut evidence = final_record.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
@@ -107,7 +107,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         }
     }
 
-    /// Locks and reads members. Unknown ones are left out.
+    /// Locks and reads the rows of the given members, skipping members that have no row.
     pub(super) async fn lock_members(
         &mut self,
         names: impl IntoIterator<Item = &MemberName>,
@@ -116,7 +116,8 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         Ok(())
     }
 
-    /// Locks the member of a fence record, then the record. Refuses the write if there is no such record.
+    /// Locks the member's row, then the row of fence record `id`. Refuses the write if there is no such
+    /// record.
     pub(super) async fn lock_member_and_record(&mut self, id: RecordId) -> Result<StoredRecord, LeaderAbort> {
         // The member of a record never changes, so it can be read without a lock.
         if let Some(record) = fence_record::read(self.tx.conn(), id).await? {
@@ -126,8 +127,9 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.record.clone().ok_or(LeaderAbort::Refused(CommitError::Refused(ReasonCode::LeaderChanged)))
     }
 
-    /// Reads whether the member has a power lock. Locks the row of its node, so that no power lock is added
-    /// meanwhile.
+    /// Loads the member's `power_locked` field from the database.
+    ///
+    /// Also locks the node's row, so that nobody can add a power lock during this transaction.
     pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
@@ -168,8 +170,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         Ok(())
     }
 
-    /// Saves the proofs that the write created, withdrew or used for a restart. Queues the resulting changes
-    /// of `fault` entries.
+    /// Saves this write's changes to proofs, and queues the resulting changes to `fault` entries.
     async fn store_proofs(&mut self, basis: Option<&ProofBasis>) -> Result<(), DbError> {
         for (name, new) in &self.model.members {
             let Some(old) = self.members.get(name) else { continue };
@@ -233,7 +234,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         Ok(())
     }
 
-    /// Stores the changes of `fault` entries, the audit rows and the change feed.
+    /// Updates the `fault` entries, and appends to the audit trail and the change feed.
     ///
     /// `details` is called once for each audit event, in order.
     pub(super) async fn finish_with(
@@ -278,7 +279,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.finish_with(committed, |_, event| AuditDetails::new(event, json!({}))).await
     }
 
-    /// The latest proof of the event's member before this write.
+    /// Returns the latest proof that `event.member` had before this write.
     fn latest_proof(&self, event: &AuditRow) -> Option<&StoredProofRow> {
         self.members.get(&event.member)?.proof.as_ref()
     }

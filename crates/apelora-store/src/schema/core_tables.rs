@@ -165,8 +165,8 @@ pub(super) fn audit() -> TableDef {
 
 /// Adds an index for each filter of the audit trail.
 ///
-/// Each index ends with the row number, so a filtered page needs no sorting and reads no other rows. On PostgreSQL
-/// the row number must be named in the index; the old indexes without it are dropped.
+/// Each index ends with the primary key `seq`, so a filtered page needs no sorting. SQLite and MariaDB append
+/// it implicitly. PostgreSQL does not, so its older indexes are replaced.
 pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
     const TABLE: &str = "apelora_audit";
     let mut statements = Vec::new();
@@ -188,7 +188,9 @@ pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
     statements
 }
 
-/// The change feed: a log of committed changes. Also used to find out whether an unanswered commit succeeded.
+/// The change feed: a log of committed changes.
+///
+/// If the reply to a `COMMIT` is lost, this table shows whether the commit succeeded.
 pub(super) fn change() -> TableDef {
     TableDef {
         name: "apelora_change",
@@ -270,8 +272,8 @@ pub(crate) const MAINTENANCE_INDEX: &str = "apelora_nodes_maintenance_idx";
 
 /// Returns the SQLite trigger that deletes a node's entries when the node is deleted.
 ///
-/// Services that share the file may disable foreign keys, as Ironic does, and SQLite may reuse the row number of a
-/// node. Without this trigger, a new node could get the entries of a deleted one.
+/// A foreign key is not enough, because Ironic disables foreign keys on SQLite. SQLite may reuse a deleted
+/// node's id, so a new node could inherit leftover entries.
 pub(super) fn cascade_trigger(engine: Engine) -> Vec<String> {
     if engine != Engine::Sqlite {
         return Vec::new();

@@ -8,10 +8,10 @@ use super::table_sql::{ColumnDef, RowNumber, TableDef, add_column, create_tables
 use crate::Engine;
 use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 
-/// The name of the lease's only row.
+/// The name that identifies the only row of the leader lease table.
 pub(crate) const LEASE_NAME: &str = "supervisor";
 
-/// A row number that is never reused.
+/// An auto-increment primary key whose values are never reused.
 const SEQ: Option<RowNumber> = Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true });
 
 /// Defines a table without foreign keys.
@@ -19,7 +19,7 @@ fn table(name: &'static str, columns: Vec<ColumnDef>) -> TableDef {
     TableDef { name, columns, ..TableDef::default() }
 }
 
-/// Creates the tables of migration 4 and their fixed rows.
+/// Returns the SQL of migration 4, which creates the fencing tables and their initial rows.
 pub(super) fn create(engine: Engine) -> Vec<String> {
     let tables = [
         leader_lease(),

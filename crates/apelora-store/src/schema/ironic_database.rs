@@ -30,9 +30,10 @@ const CHILD_TABLES: &[&str] = &[
 /// Which of Ironic's node-related tables exist in this database.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AdoptedTables {
-    /// Tables with a `node_id`. Their rows are deleted before the node.
+    /// Tables with a `node_id` column. Deleting a node first deletes its rows in these tables.
     pub(crate) children: Vec<&'static str>,
-    /// Whether the `allocations` table exists. Its rows are deleted after the node.
+    /// Whether the `allocations` table exists. When a node is deleted, its allocations are deleted
+    /// afterwards.
     pub(crate) allocations: bool,
 }
 
@@ -60,9 +61,10 @@ pub(crate) async fn ironic_url(conn: &mut Conn) -> Result<Option<String>, DbErro
     Ok(conn.fetch_texts(&Query::select().column("ironic_url").from("apelora_pin").take()).await?.pop())
 }
 
-/// Refuses the database if its tables lack a column that this program uses.
+/// Fails if the database's tables lack a column that Apelora uses.
 ///
-/// A later schema of Ironic usually only adds columns. So an unknown revision only causes a warning.
+/// An unknown revision of Ironic's schema only causes a warning, because new revisions usually just add
+/// columns.
 pub(crate) async fn check_columns(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
     let revision = revision(conn).await?;
     for table in [core_tables::nodes(), core_tables::node_history()] {

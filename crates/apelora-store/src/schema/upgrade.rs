@@ -14,7 +14,7 @@ use crate::{ConnectError, Engine, random};
 const LOCK_SECS: u32 = 60;
 /// Poll interval while another process holds the lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of polls. Together they last 30 s longer than [`LOCK_SECS`].
+/// Maximum number of attempts to take the migration lock. They span [`LOCK_SECS`] plus 30 s.
 const LOCK_ATTEMPTS: u32 = 4 * (LOCK_SECS + 30);
 /// SQLite's error message for a column that already exists.
 const DUPLICATE_COLUMN: &str = "duplicate column name";

@@ -119,12 +119,12 @@ pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Resu
     Ok(())
 }
 
-/// Builds the query for a page of the trail.
+/// Builds the query for a page of the audit trail.
 fn select_page(engine: Engine, query: &AuditQuery) -> SelectStatement {
     let AuditQuery { from, until, direction, after, limit, .. } = query;
     let mut select = Query::select();
     select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    // Each column has an index that ends with the row number. The first filter selects the index, so the most
+    // Each column has an index that ends with the primary key. The first filter selects the index, so the most
     // selective columns come first. Nearly all rows have the outcome `success`, so that column is last.
     let mut filters = [
         ("node_uuid", &query.node_uuid),

@@ -12,8 +12,9 @@ pub(crate) const TABLE: &str = "apelora_change";
 
 /// Kind of feed row: a node was created, changed or deleted. The row's subject is the node's uuid.
 pub(crate) const NODE: &str = "node";
-/// Kind of feed row: a backfill batch was committed. The row's subject is empty; each changed node gets its
-/// own row.
+/// Kind of feed row: a backfill batch was committed. The row's subject is empty.
+///
+/// Each node that the batch changed gets a separate feed row.
 pub(crate) const BACKFILL: &str = "backfill";
 
 /// Kind of feed row: data about a cluster member changed. The row's subject is the member's name.
@@ -43,7 +44,7 @@ pub(crate) async fn exists(conn: &mut Conn, change: Uuid) -> Result<bool, DbErro
     Ok(!conn.fetch(&select, &[CellKind::Int]).await?.is_empty())
 }
 
-/// Returns the number of the newest row. `None` if the feed is empty.
+/// Returns the sequence number of the newest row, or `None` if the feed is empty.
 pub(crate) async fn newest(conn: &mut Conn) -> Result<Option<i64>, DbError> {
     let select = Query::select().column("seq").from(TABLE).order_by("seq", Order::Desc).limit(1).take();
     Ok(conn.fetch_ints(TABLE, &select).await?.pop())

@@ -229,7 +229,9 @@ pub(crate) async fn apply(
     Ok(())
 }
 
-/// Checks the number of affected rows, so that no entry silently stays active after the flag is cleared.
+/// Fails unless a statement affected exactly `expected` rows.
+///
+/// Without this check, a release could clear the maintenance flag but leave an entry active.
 fn check_row_count(rows: u64, expected: usize) -> Result<(), DbError> {
     if usize::try_from(rows).is_ok_and(|rows| rows == expected) {
         return Ok(());

@@ -1,4 +1,6 @@
-//! Node history, table `node_history`, and the visibility of its authors, table `apelora_history_author`.
+//! The tables `node_history` and `apelora_history_author`.
+//!
+//! The second table determines who may see the author of a history record.
 
 use std::collections::HashMap;
 
@@ -116,8 +118,8 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<HistoryR
 
 /// Reads, for each history record, the lowest scope that may see its author.
 ///
-/// This is a separate query rather than a join, because the two tables use different character sets in an
-/// adopted database.
+/// A join is avoided because, in Ironic's database, the history and author tables have different character
+/// sets.
 async fn author_scopes(
     conn: &mut Conn,
     records: &[HistoryRecord],
@@ -179,8 +181,7 @@ pub(crate) async fn read(
     Ok(fetch(conn, &select).await?.pop())
 }
 
-/// Finds nodes with more than `max` history records. Returns the row number of each, and the number of
-/// surplus records.
+/// Returns `(node id, number of excess records)` for each node with more than `max` history records.
 pub(crate) async fn above_limit(conn: &mut Conn, max: u32) -> Result<Vec<(i64, i64)>, DbError> {
     let max = i64::from(max);
     let select = Query::select()

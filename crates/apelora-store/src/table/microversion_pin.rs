@@ -1,10 +1,9 @@
-//! The microversion pin, table `apelora_pin`.
+//! The table `apelora_pin`, which tracks the setting `pin_max_microversion`.
 //!
-//! The table records whether the most recently started Apelora server pinned the microversion, and whether a
-//! backfill is due.
+//! The table records whether the most recently started Apelora server had this setting. The first start
+//! without the setting requests a new backfill.
 //!
-//! Removing the pin requests a new backfill. The table counts requested and completed backfills, so that a
-//! backfill that was already running does not satisfy the new request.
+//! Requests are numbered, so that a backfill that is already running cannot satisfy a later request.
 
 use sea_query::{Expr, ExprTrait, LockType, Query};
 
@@ -19,7 +18,7 @@ pub(crate) struct Pin {
     pub(crate) pinned: bool,
     /// How many backfills were requested so far.
     pub(crate) requested: i64,
-    /// How many of the requests a finished backfill has satisfied.
+    /// How many of the backfill requests have been fulfilled.
     pub(crate) completed: i64,
 }
 

@@ -1,4 +1,4 @@
-//! Statements and rows, one module for each table.
+//! SQL statements and row decoding, with one module per table.
 
 pub(crate) mod audit;
 pub(crate) mod change_feed;

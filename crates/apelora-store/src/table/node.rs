@@ -68,7 +68,7 @@ pub(crate) async fn try_lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<No
     Ok(fetch(conn, &select, NodeColumn::ALL).await?.pop())
 }
 
-/// Locks nodes in the order of their row numbers, and reads every column.
+/// Locks and reads the nodes with the given ids, in ascending id order.
 ///
 /// With `skip_locked`, nodes that another transaction has locked are left out.
 pub(crate) async fn lock_all(
@@ -216,7 +216,7 @@ pub(crate) async fn update(
     Ok(())
 }
 
-/// Deletes the rows of `table` in which `column` equals `id`, the node's row number.
+/// Deletes the rows of `table` in which `column` equals the node's primary key `id`.
 pub(crate) async fn delete_where(
     conn: &mut Conn,
     table: &'static str,
@@ -227,7 +227,7 @@ pub(crate) async fn delete_where(
     conn.execute(&delete).await.map(drop)
 }
 
-/// Returns the row number of a node.
+/// Returns a node's primary key, `nodes.id`.
 pub(crate) fn id(row: &NodeRow) -> i64 {
     row.int(NodeColumn::Id).unwrap_or_default()
 }

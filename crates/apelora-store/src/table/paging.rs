@@ -1,7 +1,7 @@
-//! Keyset pagination: sorts by `(sort column, row number)` and starts after a marker row.
+//! Keyset pagination: sorts by `(sort column, id)` and starts after a marker row.
 //!
-//! Nulls come first when ascending and last when descending, on every engine. Equal values are sorted by row number
-//! in the same direction.
+//! Both columns are sorted in the same direction. Nulls come first when ascending and last when descending,
+//! on every engine.
 
 use sea_query::{Cond, Expr, ExprTrait, SelectStatement};
 

@@ -91,9 +91,11 @@ fn random_change(rng: &mut SeededRng, known: &Mutex<Vec<Uuid>>, second: i64) -> 
     RequestedChange { operation, actor, stamp }
 }
 
-/// Reads four values in one statement: the flag, whether entries exist, and two differences of row counts.
+/// Reads four values in one statement:
 ///
-/// In a consistent database, the first two are equal and both differences are 0.
+/// * the flag and whether entries exist, which must be equal;
+/// * asserted entries minus released and active ones, which must be 0;
+/// * history rows minus audit rows, which must be 0.
 async fn consistency_summary(lab: &Lab) -> Vec<String> {
     let concat = |parts: [&str; 4]| match lab.engine {
         apelora_store::Engine::MariaDb => format!("CONCAT_WS(' ', {})", parts.join(", ")),

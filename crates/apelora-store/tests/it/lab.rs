@@ -172,7 +172,7 @@ async fn texts(engine: Engine, url: &str, query: &str) -> Vec<String> {
     }
 }
 
-/// Returns the path of recorded data in `tests/data`, or in the folder that the environment names.
+/// Resolves `path` relative to `tests/data`, or to `APELORA_TEST_DATA` if that is set.
 pub fn data(path: &str) -> PathBuf {
     let folder = env_var("APELORA_TEST_DATA").map(PathBuf::from).unwrap_or_else(|| {
         let mut folder = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -168,7 +168,7 @@ async fn filters_of_indexed_columns_use_their_indexes() {
             let is_used = plan.contains(&index) || plan.contains("after reading const tables");
             assert!(is_used, "{}: {index} for {:?}:\n{plan}", lab.engine, query.filters);
         }
-        // The default list uses the row numbers, so a late page is as fast as the first.
+        // The default list uses the primary key, so a late page is as fast as the first.
         let all = store.nodes(&NodeQuery::new(&[NodeColumn::Uuid], 10_000)).await.unwrap();
         let deep = all[all.len() - 200].text(NodeColumn::Uuid).unwrap().to_owned();
         for marker in [None, Some(deep)] {

@@ -17,9 +17,9 @@ pub enum CommitFault {
     Before,
     /// The server commits, but its answer is discarded.
     After,
-    /// The connection closes at once, and the server receives the COMMIT some time later.
+    /// The proxy disconnects the client at once, but forwards the COMMIT after a delay.
     Later,
-    /// Like `After`, but afterwards the server is unreachable.
+    /// The database server commits, its answer is discarded, and it then becomes unreachable.
     AfterAndUnreachable,
     /// The database server does not receive the COMMIT, and the client gets a serialization failure. Galera
     /// sends this error when it aborts a transaction, as does PostgreSQL at the SERIALIZABLE level.

@@ -208,7 +208,7 @@ async fn what_belongs_to_a_node_goes_with_it_whoever_deletes_it() {
         lab.sql(&format!("{pragma}{history}; DELETE FROM nodes WHERE name = 'n2'")).await;
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 2);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_history_author").await, 2);
-        // A row number is never reused, even if the last row was deleted.
+        // A primary key is never reused, even if the last row was deleted.
         let uuid = make_node(&store, "n3").await;
         operate(&store, &uuid, &set("y"), &system(), &stamp()).await.unwrap();
         assert!(lab.number("SELECT MAX(id) FROM node_maintenance").await > last);

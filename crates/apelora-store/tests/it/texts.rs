@@ -1,4 +1,4 @@
-//! Tests with texts that are difficult to store.
+//! Tests storing awkward strings, such as quotes, control characters and emoji.
 
 use apelora_maintenance::{EXTRA_MAX_BYTES, Operation, REASON_MAX_BYTES, Scope};
 use apelora_store::{Cell, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery};

@@ -143,7 +143,7 @@ const COMBINED_FILTERS: [&[Filter]; 5] = [
     ],
 ];
 
-/// Asserts that the query plan seeks to the start of the page in the filter's index, and does not sort.
+/// Asserts that the query plan uses the filtered column's index to find the page, without sorting.
 fn assert_seeks(engine: Engine, plan: &str, (column, wanted): Filter, after: Option<i64>) {
     let end = if engine == Engine::Postgres { "seq_idx" } else { "idx" };
     let index = format!("apelora_audit_{column}_{end}");

@@ -11,11 +11,12 @@ use serde_json::value::RawValue;
 
 const PIN_KEY: &str = "certificate_sha256";
 
-/// Returns the map text with `fingerprint` pinned in the entry of `member`. If `in_second` is set, the pin
-/// goes into the entry's second provider.
+/// Returns the BMC map's text with the certificate `fingerprint` pinned for `member`.
 ///
-/// The pin replaces an earlier pin or the `ca_file`. Returns `None` if the entry does not exist. The caller
-/// must validate `map` first, because duplicate keys are not detected here.
+/// The pin replaces an earlier pin or `ca_file`. If `in_second` is set, it applies to the fallback provider
+/// (`second`). Returns `None` if the entry does not exist.
+///
+/// `map` must already be validated, because this function does not detect duplicate keys.
 #[must_use]
 pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &str) -> Option<String> {
     let mut entry = field_value(field_value(map, "members")?, member.as_str())?;

@@ -156,8 +156,9 @@ mod tests {
         BmcMap::parse(text.as_bytes(), &[]).unwrap()
     }
 
-    /// Returns the failure, if any, for each map entry. `own` lists the server number that each member
-    /// reports.
+    /// Returns the mismatch message, if any, for each map entry.
+    ///
+    /// `own` lists the hardware UUIDs that the members report. In both arguments, a number stands for a UUID.
     fn mismatches(own: &[(&str, Option<u8>)], entries: &[(&str, u8)]) -> Vec<Option<String>> {
         let own = own.iter().map(|(member, server)| (MemberName::from(*member), server.map(uuid)));
         let own = ReportedHardware(own.collect());

@@ -11,7 +11,7 @@ use crate::provider::{ProviderSession, Providers};
 
 /// Opens sessions with BMCs.
 pub(crate) trait BmcConnector: Send + Sync {
-    /// Opens a session with the BMC of `target`. `ticket` identifies the session in its readings.
+    /// Opens a session with the BMC of `target`. The session's readings are tagged with `ticket`.
     fn open<'a>(
         &'a self,
         ticket: Ticket,
@@ -32,7 +32,7 @@ pub(crate) trait BmcSession: Send {
         clock: &'a dyn Clock,
         deadline: Instant,
     ) -> BoxFuture<'a, SendReport>;
-    /// When the BMC's certificate expires, as Unix time; `None` if it is pinned or there is none.
+    /// When the BMC's certificate expires, as Unix time; `None` if the certificate is pinned or absent.
     fn certificate_expiry(&self) -> Option<i64> {
         None
     }

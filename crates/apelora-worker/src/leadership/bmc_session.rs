@@ -1,4 +1,6 @@
-//! BMC sessions of the leader loop. Each runs as a task that opens the session, reads power, and may send one power-off.
+//! The leader's BMC sessions.
+//!
+//! Each session is a task that connects, reads the power state, and may send one power-off.
 
 use std::sync::Arc;
 use std::time::Duration;

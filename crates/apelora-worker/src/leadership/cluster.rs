@@ -28,7 +28,7 @@ const CONCURRENT_REQUESTS: usize = 3;
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for reading the member list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for all requests of one reading.
+/// Time limit for one reading of the cluster, including all its requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a reading may overrun [`READ_TIMEOUT`] before it is cancelled.
 const READ_SLACK: Duration = Duration::from_millis(500);
@@ -55,7 +55,10 @@ pub(crate) trait ClusterSource: Send + Sync {
         view: &'a ClusterView,
         probe_all: bool,
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>>;
-    /// Clears the cached reports: members may reboot while the cluster cannot be read.
+    /// Clears the members' cached hardware UUIDs and uptimes.
+    ///
+    /// Called when the member list is unreadable. A member could then reboot unnoticed, which would make its
+    /// cached values wrong.
     fn clear_member_reports(&self);
     /// Whether the member answers at its own address. `false` does not prove that the member is off.
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool>;
@@ -93,7 +96,7 @@ pub(crate) struct IncusCluster {
 #[derive(Default)]
 struct EndpointTable {
     endpoints: Vec<KnownEndpoint>,
-    /// The addresses of each member: from member lists, and endpoints at which it answered.
+    /// Each member's known addresses, learned from member lists and from the member's own responses.
     addresses: BTreeMap<MemberName, Vec<Endpoint>>,
     /// The member that answers at this host's Unix socket.
     socket_member: Option<MemberName>,
@@ -221,8 +224,8 @@ impl IncusCluster {
         }
     }
 
-    /// Adds the members' own addresses as endpoints. Does nothing if the worker has no client certificate,
-    /// because it could not use them.
+    /// Adds the members' addresses as endpoints, if the worker has a client certificate for connecting to
+    /// them.
     fn discover_endpoints(&self, lists: &[View]) {
         let Some(list) = lists.first().filter(|_| self.identity.is_some()) else { return };
         let address =

@@ -52,7 +52,7 @@ pub(crate) trait DatabaseReader: Send + Sync {
     ) -> ReadFuture<'a, BTreeSet<MemberName>>;
 }
 
-/// The leader lease, with all writes that need it.
+/// A held leader lease. It provides the writes that only the leader may make.
 pub(crate) trait LeaderLease: Send + Sync {
     /// The epoch of this leader.
     fn epoch(&self) -> Epoch;
@@ -149,7 +149,7 @@ impl DatabaseReader for StoreDatabase {
     }
 }
 
-/// Extracts who locked the power, why and since when from a `power_lock` entry.
+/// Extracts the author, reason and creation time from a `power_lock` entry.
 fn power_lock(entry: &Entry) -> PowerLock {
     let since = entry.asserted_at.assume_utc().unix_timestamp();
     PowerLock {

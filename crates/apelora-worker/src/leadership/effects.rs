@@ -74,7 +74,9 @@ impl LeaderLoop {
         }
     }
 
-    /// Sends the power-off, if there is a permit for the current power-off record and the session's BMC map.
+    /// Sends the power-off request if there is a matching permit.
+    ///
+    /// The permit must name the open record, and the BMC map with which the session was opened.
     fn power_off(&mut self, ticket: Ticket, reading: Reading, deadline: BootTime) {
         let deadline = self.context.instant(deadline);
         let record = self.supervisor.in_progress().map(|(_, record)| record);

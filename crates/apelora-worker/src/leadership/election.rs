@@ -152,7 +152,7 @@ impl Follower {
         self.context.health.set_not_ready(format!("it stopped leading: {reason}"));
     }
 
-    /// Waits until the next campaign, or until the worker is stopped.
+    /// Waits until the next attempt to become leader, or until the worker is stopped.
     async fn pause(&self, stop: &mut watch::Receiver<bool>) {
         tokio::select! {
             biased;

@@ -123,13 +123,12 @@ async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>
     }
 }
 
-/// Copies the stored settings of each moved instance to the inventory of its new member.
+/// Copies the stored settings of each moved instance to the inventory of the destination member.
 ///
-/// This must succeed before the old member's inventory is replaced. Otherwise the settings would be lost if
-/// the new member has failed and cannot report them.
+/// This must succeed before the source member's inventory is overwritten. If the destination has failed, that
+/// inventory is the worker's only source for the settings.
 ///
-/// `cache` holds the inventory last written for each member. The entries of the new members are removed from
-/// it.
+/// `cache` holds the inventory last written for each member. It is invalidated for each destination.
 async fn copy_moved_instances(
     context: &WorkerContext,
     lease: &dyn LeaderLease,

@@ -29,8 +29,9 @@ use super::term::LeaderTerm;
 use crate::notice::{Notice, StepDownReason};
 use crate::recovery::{self, RecoveryHandle};
 
-/// Longest sleep of the loop. It is short because timers stop during a suspend while the leader lease keeps
-/// running out.
+/// The longest time that the leader loop sleeps.
+///
+/// Timers stop while the host is suspended, so a long sleep could miss the expiry of the leader lease.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// Shortest sleep of the loop: the resolution of timers.
 const MIN_SLEEP: Duration = Duration::from_millis(1);
@@ -54,7 +55,7 @@ pub(super) struct LeaderLoop {
     /// The member that this worker runs on.
     own_host: Option<MemberName>,
     pub(super) supervisor: Supervisor,
-    /// End of the lease on the local clock.
+    /// The deadline of the leader lease, on the local clock.
     deadline: BootTime,
     /// Sends messages to this loop. Each task gets a clone.
     pub(super) sender: LoopSender,

@@ -20,8 +20,7 @@ const STUCK_AFTER_PASSES: u32 = 3;
 /// How far ahead of schedule the worker renews the leader lease, to allow for timer delays and database
 /// latency.
 const MARGIN: Duration = Duration::from_secs(1);
-/// Pause before retrying a renewal of the leader lease. It applies after a failure, and while the leader loop
-/// is stuck.
+/// Delay before the next attempt to renew the leader lease, after a failed or skipped renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// When the leader loop last made progress, in milliseconds of the boot clock.

@@ -19,17 +19,17 @@ use crate::sync::lock;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a request to a member that the cluster lists as up.
 ///
-/// The limit is longer than [`ANSWER_TIMEOUT`]: if a busy member were mistaken for silent after a power-off,
-/// all restarts would stop.
+/// It is longer than [`ANSWER_TIMEOUT`] to allow for busy members. A timeout just after a power-off suggests
+/// that the wrong server was switched off, and blocks all restarts.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of members asked for a report in one pass.
 const REPORTS_PER_PASS: usize = 16;
-/// How long a complete report is cached.
+/// How long a member's report of its hardware and uptime is cached, if complete.
 const REPORT_LIFETIME: Duration = Duration::from_secs(900);
-/// Delay before a member whose report was incomplete is asked again.
+/// Delay before asking a member again for its hardware and uptime after an incomplete answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The latest report of a member that is Online.
+/// The hardware UUID and boot time that an Online member last reported.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CachedReport {
     read_at: BootTime,
@@ -44,14 +44,14 @@ impl CachedReport {
     }
 }
 
-/// The result of one request: a probe of the member's address, or its hardware and uptime.
+/// The result of probing a member, or of reading its hardware UUID and uptime.
 enum ReportPart {
     Answers(MemberName, bool),
     Report(MemberName, CachedReport),
 }
 
 impl IncusCluster {
-    /// Refreshes the stale reports of members that are up, and returns all reports.
+    /// Returns each member's [`MemberReport`], after refreshing the outdated ones of members that are up.
     pub(super) async fn read_reports(
         &self,
         clock: &Arc<dyn Clock>,

@@ -1,4 +1,4 @@
-//! Messages from the tasks of a leadership to the leader loop.
+//! Messages that the leader's background tasks send to the leader loop.
 
 use apelora_fencing::event::{BmcError, ReadDone};
 use apelora_fencing::proof::{SendPermit, SendReport};
@@ -16,7 +16,7 @@ pub(crate) enum LoopMessage {
     PassRead(Box<PassReading>),
     /// A database write has finished. The last field holds the audit rows that were written with it.
     WriteEnded(Ticket, Box<Write>, Result<Committed, CommitError>, Vec<AuditRow>),
-    /// The write of a power-off permit ended.
+    /// An attempt to store a power-off permit has finished.
     PermitEnded(Ticket, Result<SendPermit, CommitError>, Vec<AuditRow>),
     /// A BMC session was opened, or failed to open.
     BmcOpened(Ticket, Result<(), BmcError>),
@@ -30,11 +30,11 @@ pub(crate) enum LoopMessage {
     LeaseRenewed(BootTime),
     /// Another worker holds the leader lease.
     LeaseLost,
-    /// Asks whether restarts for a fenced member may continue.
+    /// Asks whether the worker may continue to restart a fenced member's instances.
     MayRecover {
         /// The fenced member.
         member: MemberName,
-        /// The member's incarnation that is proven off.
+        /// The incarnation for which the member's proof is valid.
         incarnation: Incarnation,
         /// Receives the answer.
         reply: oneshot::Sender<Permission>,
@@ -51,9 +51,10 @@ impl LoopSender {
         (Self(sender), receiver)
     }
 
-    /// Sends a message, unless the loop has ended.
+    /// Sends a message, unless the leader loop has ended.
     ///
-    /// The channel needs no bound: tasks send one message per effect, lease renewal or permission request.
+    /// An unbounded channel is safe here: each effect, lease renewal or `MayRecover` query sends only one
+    /// message.
     pub(crate) fn send(&self, message: LoopMessage) {
         let _ = self.0.send(message);
     }

@@ -1,4 +1,4 @@
-//! Turns events of a leadership into notices, metrics, and facts for the status document.
+//! Reports the leader's activity through notices, metrics and the status document.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use crate::status::{LastCheck, StatusBuilder, StatusInput};
 
 /// Remembers the last reported state, so that only changes are reported.
 ///
-/// The reporter outlives a leadership, so a re-elected worker does not repeat its notices.
+/// The worker keeps its reporter when it stops leading, so it does not repeat notices after re-election.
 #[derive(Debug, Default)]
 pub(super) struct Reporter {
     status: StatusBuilder,
@@ -76,7 +76,7 @@ impl Reporter {
         status
     }
 
-    /// Sends a notice if a member's condition has changed in anything but the elapsed time.
+    /// Sends a notice if the `state`, `reason` or `needs_person` of a member's condition changed.
     fn report_condition(&mut self, context: &WorkerContext, member: &MemberName, condition: &Condition) {
         // A read failure has its own notice, so it is not repeated for each member.
         let is_unreadable = condition.state == MemberState::Unknown && condition.reason.is_some();
@@ -128,8 +128,9 @@ impl Reporter {
         self.status.record_pass(reading);
     }
 
-    /// Reports members that a person confirmed off. Apelora's API service stores confirmations without
-    /// involving the worker.
+    /// Reports members that a person has newly confirmed to be off.
+    ///
+    /// The worker learns of these confirmations only from the database.
     fn report_confirmations(&mut self, context: &WorkerContext, stored: &Persisted) {
         for (member, row) in &stored.members {
             let by_person = row.valid_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
@@ -282,10 +283,10 @@ impl Reporter {
         context.notices.send(notice);
     }
 
-    /// Returns the kind of proof that a `Fenced` audit row announces; `None` for other rows.
+    /// Returns the proof kind for a `Fenced` audit row, or `None` for other rows.
     ///
-    /// The row does not name the kind. It is derived from the power-off record, from `write`, or from an
-    /// earlier write whose reply was lost.
+    /// Audit rows do not store the kind. If the row refers to a fence record, the kind is `PowerOff`.
+    /// Otherwise it comes from `write`, or from an earlier write whose reply was lost.
     fn proof_kind(&mut self, row: &AuditRow, write: Option<&Write>) -> Option<ProofKind> {
         if row.action != AuditAction::Fenced {
             return None;

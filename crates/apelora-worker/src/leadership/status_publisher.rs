@@ -18,7 +18,7 @@ use crate::status::change_key;
 /// Maximum time between two published documents.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The leader loop's handle to the task that writes the document.
+/// The leader loop's handle to the task that stores the status document.
 pub(super) struct StatusPublisher {
     /// The next document to write. A newer document replaces one that is still waiting.
     newest: watch::Sender<Option<Arc<str>>>,
@@ -27,13 +27,13 @@ pub(super) struct StatusPublisher {
 }
 
 impl StatusPublisher {
-    /// Returns the handle, and the task that writes the document.
+    /// Returns the publisher and the task that writes status documents to the database.
     pub(super) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
         let (newest, documents) = watch::channel(None);
         (Self { newest, last: None }, write_documents(term, documents))
     }
 
-    /// Whether a new document should be made now.
+    /// Whether it is time to build a new status document.
     pub(super) fn is_due(&self, now: BootTime, status_changed: bool) -> bool {
         status_changed || self.last.as_ref().is_none_or(|(at, _)| now.since(*at) >= INTERVAL)
     }

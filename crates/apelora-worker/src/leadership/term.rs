@@ -1,4 +1,4 @@
-//! The handles that the background tasks of one leadership share.
+//! The handles that background tasks share while this worker is the leader.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::context::WorkerContext;
 use super::database::LeaderLease;
 use super::messages::LoopSender;
 
-/// Handles for the background tasks of one leadership. Each task gets a clone.
+/// Handles that background tasks need while this worker is the leader. Each task gets a clone.
 #[derive(Clone)]
 pub(crate) struct LeaderTerm {
     pub(crate) context: Arc<WorkerContext>,

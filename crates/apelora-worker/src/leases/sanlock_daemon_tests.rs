@@ -1,7 +1,7 @@
 //! Tests with real sanlock daemons, one for each simulated host (tests/labs/sanlock.sh).
 //!
-//! With the I/O timeout of 1 s, a host counts as dead after 68 s. The tests need root and loop devices. `scripts/test sanlock`
-//! runs them.
+//! Run them with `scripts/test sanlock`; they need root and loop devices. They set the I/O timeout to 1 s, so
+//! a host counts as dead after 68 s.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -69,7 +69,7 @@ impl Clock for TestClock {
     }
 }
 
-/// Observes leases through one daemon, like a leader.
+/// Polls storage leases from one sanlock daemon, as the leader does.
 struct LeaseObserver {
     source: LeaseSource,
     watch: LeaseWatch,

@@ -35,7 +35,7 @@ label_values! {
         Failed = "failed",
         /// Another worker leads.
         Deposed = "deposed",
-        /// Not tried, because the leader loop was stuck.
+        /// No renewal was attempted, because the leader loop was stuck.
         Withheld = "withheld",
     }
 }
@@ -55,7 +55,7 @@ label_values! {
 }
 
 label_values! {
-    /// Result of a pass: what could be read.
+    /// Whether a pass could read the cluster and the database.
     enum PassResult {
         Complete = "complete",
         ClusterUnreadable = "cluster_unreadable",

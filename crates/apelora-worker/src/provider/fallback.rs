@@ -14,19 +14,17 @@ use super::{ProtocolSession, Providers};
 /// The second provider that a session uses, and why.
 #[derive(Debug)]
 pub(super) struct Fallback {
-    /// The BMC map entry of the second provider.
+    /// The BMC map entry for the fallback way of reaching the BMC.
     pub(super) entry: Arc<MapEntry>,
     /// Why the first provider is not used.
     reason: String,
 }
 
 impl Providers {
-    /// Opens a session through the BMC map entry's first provider, or through its second if the first does
-    /// not answer.
+    /// Opens a session with the primary provider, falling back to `second` after a temporary failure.
     ///
-    /// The first provider gets half of the time to open a session and read once. The second is tried only if
-    /// the first is temporarily unavailable. There is no fallback after a wrong certificate, password or
-    /// identity, because an operator must fix those.
+    /// The primary provider gets half of the time until `deadline` to connect and take one reading. A wrong
+    /// certificate, password or server identity causes no fallback, because an operator must fix it.
     pub(super) async fn open_with_fallback(
         &self,
         target: &Target,
@@ -64,11 +62,11 @@ impl Providers {
 }
 
 impl Fallback {
-    /// Checks the server identity that the second provider reported, and converts it to the first provider's
+    /// Verifies the server identity from the fallback provider, and converts it to the primary provider's
     /// format.
     ///
-    /// The state machine compares every reading with the identity configured for the first provider, but
-    /// providers report identities differently: Redfish as text, IPMI as bytes in one of three orders.
+    /// The state machine expects that format in every reading. Redfish reports the identity as text, IPMI as
+    /// bytes in one of three orders.
     pub(super) fn translate(&self, first: &MappedIdentity, reported: Reported) -> Result<Reported, BmcError> {
         let second = describe(&self.entry);
         if let Err(err) = self.entry.identity.check(&reported.identity) {

@@ -1,8 +1,8 @@
 //! The Lima provider, for a lab without BMCs: stops a VM with `limactl stop --force`.
 //!
 //! It is disabled unless `APELORA_BMC_ALLOW_LAB=1`. It only stops VMs whose names begin with `apelora-`, and
-//! never those that provide the shared storage. The command runs without a shell, with two environment
-//! variables, a deadline, and limited output.
+//! never those that provide the shared storage. `limactl` runs without a shell, and its environment holds
+//! only `PATH` and `HOME`. Its run time and output size are limited.
 
 use std::fmt;
 use std::io;

@@ -19,9 +19,9 @@ use super::send_gate::SendGate;
 use super::session_details::SessionDetails;
 use crate::secret::SecretSource;
 
-/// How long an On reading is cached before a power-off.
+/// How long an On reading is reused instead of asking MAAS again.
 ///
-/// The cache must outlast a reading of the member list, which takes at most 15 s.
+/// It must exceed the 15 s that fetching the member list can take.
 const ON_CACHE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// An open MAAS session for one machine.
@@ -29,8 +29,9 @@ pub(super) struct MaasSession {
     client: Conversation,
     /// When the cached On reading was taken; `None` if nothing is cached.
     ///
-    /// A power-off must begin within seconds of reading the cluster, and MAAS may take just as long to query
-    /// the BMC. Caching On is harmless, because On never proves anything. Off is never cached.
+    /// A power-off must be sent within seconds of fetching the member list, and another BMC query through
+    /// MAAS could take too long. A stale On is harmless, because proofs use only Off readings, which are
+    /// never cached.
     read_on_at: Option<Instant>,
     /// Whether a power-off may have been sent. From then on, readings are not cached.
     power_off_sent: bool,

@@ -1,9 +1,10 @@
-//! BMC providers: read and switch off servers through Redfish, IPMI, MAAS or, in a lab, Lima.
+//! BMC providers: Redfish, IPMI, MAAS and, for labs, Lima.
 //!
 //! A provider opens a session, reads the server's identity and power state, sends the power-off, and closes
-//! the session. All decisions are made by `apelora-fencing`. This module does what all providers share: it
-//! checks the permit, the reading and the boot clock directly before a power-off is sent
-//! ([`ProviderSession::force_off`]), and removes secrets from error texts ([`redact::Redactor`]).
+//! the session. All decisions are made by `apelora-fencing`. All providers share two safeguards:
+//!
+//! * [`ProviderSession::force_off`] checks the BMC reading, the permit and its expiry just before sending.
+//! * [`redact::Redactor`] removes secrets from error messages.
 
 mod error;
 mod fallback;
@@ -87,7 +88,7 @@ impl Providers {
         Ok(ProviderSession { id, target: target.clone(), latest: None, session, second })
     }
 
-    /// Opens a session through the provider of `target`, without falling back to a second one.
+    /// Opens a session with the BMC of `target`, without trying a fallback provider.
     async fn open_protocol(&self, target: &Target, deadline: Instant) -> Result<ProtocolSession, BmcError> {
         use ProtocolSession::{Ipmi, Lima, Maas, Redfish};
         let secrets = &*self.secrets;
@@ -116,7 +117,7 @@ pub(crate) struct ProviderSession {
     /// The latest reading; `None` after a failed reading or a power-off.
     latest: Option<Reported>,
     session: ProtocolSession,
-    /// Set if the session uses the entry's second provider.
+    /// Set if the session uses the fallback provider of the BMC map entry.
     second: Option<Fallback>,
 }
 
@@ -189,7 +190,7 @@ impl ProviderSession {
         SendReport { began: gate.checked_at.unwrap_or(called_at), ended: clock.boot(), answer, detail }
     }
 
-    /// Checks that permit and reading are valid for this session.
+    /// Checks that `permit` and `reading` are valid for this BMC session.
     fn check_permit(
         &self,
         permit: &SendPermit,

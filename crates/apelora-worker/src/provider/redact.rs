@@ -70,7 +70,7 @@ impl Redactor {
         self.redact_and_truncate(text, MAX_DETAIL)
     }
 
-    /// Like [`text`](Self::text), cut to 200 characters: for a BMC's answer to a power-off.
+    /// Redacts a BMC's answer to a power-off request, and truncates it to 200 characters.
     pub(crate) fn answer(&self, text: impl Display) -> String {
         self.redact_and_truncate(text, MAX_ANSWER)
     }

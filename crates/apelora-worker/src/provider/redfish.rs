@@ -120,7 +120,7 @@ pub async fn fetch_certificate(entry: &MapEntry, timeout: Duration) -> Result<Ce
         .map_err(|err| err.to_string())
 }
 
-/// Returns the target for the Redfish client, and the password.
+/// Builds the Redfish client's target from a BMC map entry. Also returns the BMC password.
 fn client_target(
     target: &Target,
     secrets: &dyn SecretSource,
@@ -149,8 +149,9 @@ fn client_target(
     Ok((apelora_redfish::Target { endpoint, trust, user: user.clone(), system }, password))
 }
 
-/// Converts a reason string of the Redfish client to the reason code of that name. A test checks that every
-/// such string has a code.
+/// Parses a reason string from the Redfish client as a [`ReasonCode`].
+///
+/// A test checks that all of the client's strings are valid codes.
 pub(super) fn reason_code(name: &str) -> ReasonCode {
     name.parse().unwrap_or(ReasonCode::Protocol)
 }

@@ -1,4 +1,4 @@
-//! What a provider can tell about an open session.
+//! Diagnostic details about an open BMC session.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! State that all restart tasks of one leadership share.
+//! State shared by all restart tasks while this worker is the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -110,10 +110,10 @@ impl RecoveryContext {
         }
     }
 
-    /// Stores that a fenced member was seen alive despite `proof`, so that the next leader knows too.
+    /// Stores that `member` was seen alive despite `proof`, so that the next leader knows too.
     ///
-    /// Does nothing if `proof` is already marked. A failed write is only logged, because the next refused
-    /// restart step calls this method again.
+    /// Does nothing if `proof.seen_alive` is already set. A failed write is only logged: it is retried the
+    /// next time a restart step is refused.
     pub(super) async fn store_seen_alive(&self, member: &MemberName, proof: &ValidProof) {
         if proof.seen_alive {
             return;
@@ -140,7 +140,7 @@ impl RecoveryContext {
         lock(&self.liveness_obstacles).get(&fenced).cloned()
     }
 
-    /// Whether the instance has a newer restart, because its target was fenced too.
+    /// Whether a newer restart replaces `row` because the target member was also proven off.
     pub(super) fn is_superseded(&self, row: &RecoveryRow) -> bool {
         let Some(target) = row.target.as_ref().filter(|target| **target != row.member) else { return false };
         let Some(proof) = self.proof(target) else { return false };
@@ -224,7 +224,9 @@ impl RestartRows {
         lock(&self.0).iter().filter(|(key, _)| key.fenced == *fenced).map(|(_, row)| row.clone()).collect()
     }
 
-    /// Returns the latest restart of this instance away from this member, up to the incarnation in `key`.
+    /// Returns the latest restart with the same instance and failed member as `key`.
+    ///
+    /// Ignores incarnations later than the one in `key`.
     pub(super) fn latest(&self, key: &RestartKey) -> Option<RecoveryRow> {
         let rows = lock(&self.0);
         // A member's rows are sorted by incarnation, so the last match is the latest.
@@ -235,8 +237,8 @@ impl RestartRows {
 
     /// Whether the instance may still be running on a member other than the one in `key`.
     ///
-    /// That is so if a restart away from the other member is unfinished, or was abandoned when that member
-    /// lost its proof.
+    /// True if the instance's recovery from another member is unfinished or ended in
+    /// [`RestartStep::ProofLost`].
     pub(super) fn may_run_elsewhere(&self, key: &RestartKey) -> bool {
         let rows = lock(&self.0);
         let same = rows.values().filter(|row| key.is_same_instance(row));
@@ -244,7 +246,8 @@ impl RestartRows {
         elsewhere.any(|row| !row.step.is_final() || row.step == RestartStep::ProofLost)
     }
 
-    /// Returns the members that the instance came from, by following its incomplete restarts backwards.
+    /// Returns the members from which earlier, incomplete restarts moved the instance, directly or
+    /// indirectly.
     fn origins(&self, key: &RestartKey) -> Vec<MemberIncarnation> {
         let rows = lock(&self.0);
         let mut origins = vec![key.fenced.clone()];
@@ -271,7 +274,7 @@ impl RestartRows {
     }
 }
 
-/// What the leader loop knew after one pass, for the restart tasks.
+/// The results of one pass, which the leader loop shares with the restart tasks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PassSnapshot {
     /// When the pass was evaluated.
@@ -303,7 +306,7 @@ pub(super) struct ValidProof {
     pub(super) seen_alive: bool,
 }
 
-/// A proof that ended when the member returned.
+/// A proof that is no longer valid because the member came back.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EndedProof {
     /// The incarnation of the member that was proven off.

@@ -24,8 +24,7 @@ use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
 use crate::sync::{lock, send_if_changed};
 
-/// Interval for listing the instances on a fenced member again, in case somebody has moved an instance onto
-/// it.
+/// How often a fenced member's instances are listed again, to notice any that were moved there.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for reading the stored restarts.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +39,7 @@ struct Coordinator {
     planner: TargetPlanner,
     returned: ReturnedMembers,
     stalled: StalledRestarts,
-    /// Whether the restarts of earlier leaders were read.
+    /// Whether the instance restarts that earlier leaders stored have been loaded from the database.
     loaded: bool,
     tasks: JoinSet<RestartKey>,
     /// The running restart tasks, each with a channel for sending it a new target member.
@@ -51,8 +50,7 @@ struct Coordinator {
     listed_at: BTreeMap<MemberIncarnation, BootTime>,
     /// Members whose instances could not be listed, kept so that the failure is logged only once.
     listing_failed: BTreeSet<MemberIncarnation>,
-    /// Whether restarts were waiting for inventory or capacity data in the last pass. This avoids repeated
-    /// warnings.
+    /// Whether restarts lacked inventory or capacity data in the last pass. Used to warn only once.
     lacks_data: bool,
     /// Members whose instances are being restarted and whose final summary notice has not been sent yet.
     pending_summaries: BTreeSet<MemberIncarnation>,
@@ -148,7 +146,8 @@ impl Coordinator {
         self.loaded
     }
 
-    /// Returns the time before which the planner's cached data counts as stale; `None` if any age will do.
+    /// Returns how fresh the planner's cache must be: data read before this time is stale. `None` means no
+    /// requirement.
     fn data_needed_since(&self, snapshot: &PassSnapshot) -> Option<BootTime> {
         let unfinished = self.context.rows.unfinished();
         let needs_target = |row: &RecoveryRow| !self.has_task(row) || self.has_lost_target(snapshot, row);
@@ -164,7 +163,7 @@ impl Coordinator {
         new.max()
     }
 
-    /// Continues restarts of an earlier leader, and ends those that are no longer permitted.
+    /// Resumes the restarts that an earlier leader left unfinished, or ends them if no longer permitted.
     async fn resume(&mut self, snapshot: &PassSnapshot) {
         for row in self.context.rows.unfinished() {
             let key = RestartKey::from_row(&row);
@@ -274,7 +273,7 @@ impl Coordinator {
         rows.filter_map(|row| self.planner.instance_at(&(row.project, row.instance), &fenced.0)).collect()
     }
 
-    /// Lists the instances on a fenced member that have no restart yet.
+    /// Lists a fenced member's instances for which no restart has been recorded yet.
     async fn find_new_instances(
         &mut self,
         fenced: &MemberIncarnation,
@@ -314,10 +313,10 @@ impl Coordinator {
         Ok(new)
     }
 
-    /// Returns a new restart row for an instance that an earlier restart moved but never started.
+    /// Returns a new restart row for an instance that was moved but never started.
     ///
-    /// The earlier restart was abandoned when the member lost its proof, because the instance might still
-    /// have been running on that member.
+    /// This happens if the failed member's proof became invalid during an earlier restart. Starting was then
+    /// unsafe, because the instance might still have been running on that member.
     fn restart_for_stranded(&self, key: &RestartKey, listed: &ListedInstance) -> Option<RecoveryRow> {
         let InstanceLocation::At { member: at, running: false } = &listed.location else { return None };
         let is_stranded = |row: &RecoveryRow| {
@@ -442,7 +441,7 @@ impl Coordinator {
         }
     }
 
-    /// Updates the plans in the status document. They show what would happen if a member were fenced now.
+    /// Publishes, for each member, what would happen to its instances if it were fenced now.
     fn publish_plans(&self, snapshot: &PassSnapshot) {
         let Some(view) = &snapshot.view else { return };
         let unfinished = self.context.rows.unfinished();

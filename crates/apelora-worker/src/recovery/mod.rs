@@ -63,7 +63,8 @@ impl RecoveryHandle {
         report::instances(&self.context, member)
     }
 
-    /// Returns the sign of life, if any, that blocks the restart of a fenced member's instances.
+    /// Returns any evidence that a fenced member is still running. Such evidence blocks restarting its
+    /// instances.
     pub(crate) fn obstacle(&self, member: &MemberName) -> Option<Obstacle> {
         self.context.liveness_obstacle(member)
     }
@@ -74,10 +75,10 @@ impl RecoveryHandle {
     }
 }
 
-/// Decides whether a restart may continue.
+/// Decides whether an instance's restart may continue.
 ///
-/// `allowed` is the supervisor's answer, and `stored` holds the database rows that the latest pass read. The
-/// permission ends permanently when the member has a newer incarnation or has lost its proof.
+/// `allowed` says whether the supervisor currently allows restarts for `member`. Returns `Revoked` if
+/// `stored` shows that the member has a newer incarnation or is no longer proven off.
 pub(crate) fn permission(
     allowed: bool,
     stored: &Persisted,

@@ -1,5 +1,6 @@
-//! Probes that run before each move and start. They locate the instance and check that its old member does
-//! not answer.
+//! Checks that run before an instance is moved or started.
+//!
+//! They locate the instance and verify that its old member does not answer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,20 +20,20 @@ use crate::sync::lock;
 
 /// Time limit for asking Incus about one instance.
 ///
-/// Incus forwards this request to the instance's member. If that member is down, the request hangs for 10 s,
-/// even up to half a minute after Incus lists the member as Offline. The worker therefore gives up early and
-/// lists all instances instead, which returns immediately during that time.
+/// Incus forwards the request to the instance's member, and hangs for 10 s if that member is down. This can
+/// still happen 30 s after the member is listed as Offline. So the worker gives up early and lists all
+/// instances instead, which is fast during those 30 s.
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for listing all instances (tests/data/incus/README.md section 6).
 const LIST_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long the result of probing a member is cached, so that concurrent restart tasks share it.
 const PROBE_CACHE_LIFETIME: Duration = Duration::from_millis(500);
-/// Time window for the first probe after a person has confirmed that a member is off.
+/// How soon the first probe must follow a person's confirmation that a member is off.
 ///
-/// If the member answers that probe within the window, it is assumed to have been answering ever since the
-/// confirmation.
+/// If the member answers such an early probe, it is assumed never to have stopped answering. The confirmation
+/// then overrules the answer.
 const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
-/// Minimum time between a member's last sign of life and a new proof, for the proof to count.
+/// A proof counts only if made at least this long after the member's last sign of life.
 ///
 /// The margin is needed because a proof's time is only accurate to a few seconds.
 const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
@@ -63,8 +64,9 @@ pub(super) struct ListedInstance {
 pub(super) struct InstanceLocator {
     /// Counts the calls of [`Self::list`].
     requests: AtomicU64,
-    /// The latest list, and the value of `requests` just before it was read. All calls counted by then may
-    /// share the list.
+    /// The latest instance list, with the value that `requests` had when the list was requested.
+    ///
+    /// Calls of [`Self::list`] that began before that moment can reuse the list.
     latest: Mutex<Option<(u64, Arc<InstanceList>)>>,
 }
 
@@ -127,27 +129,26 @@ fn location(instance: &apelora_incus::Instance) -> InstanceLocation {
     InstanceLocation::At { member, running }
 }
 
-/// Checks whether a fenced member answers at its own address.
+/// Checks whether a fenced member answers a request sent directly to its address.
 ///
-/// The member list alone is too slow. A booting member stays listed as Offline until the next round of
-/// heartbeats (3 s as measured, up to 10 s by default), although it already starts its instances. But its own
-/// address answers about a second before they start. So the worker probes that address immediately before
-/// each move and each start. A missing answer does not prove that the member is off.
+/// The worker probes immediately before it moves or starts an instance, because the member list lags behind.
+/// A booting member can start its instances while still listed as Offline, until the next heartbeat round
+/// (measured: 3 s; up to 10 s by default). It answers probes about a second before it starts them. A missing
+/// answer does not prove that the member is off.
 ///
-/// Once the member has answered, it may be running its remaining instances, even if it falls silent again.
-/// The worker marks the proof accordingly, so that the next leader knows too. Restarts then wait until the
-/// member is listed as Online, is proven off again, or is confirmed off by a person.
+/// A member that has answered once may be running instances, even if it stops answering. The worker stores
+/// this with the proof, so that the next leader knows too. Restarts then wait until the member is listed as
+/// Online, is proven off again, or is confirmed off by a person.
 ///
-/// If a person has confirmed the member off and its address has answered continuously since then, the answers
-/// are ignored. But if the address falls silent after the confirmation and later answers, the member counts
-/// as alive (PROOF-PERSON-WINS in tests/data/fencing/README.md).
+/// After a person confirms that the member is off, answers are ignored until a probe goes unanswered. Any
+/// later answer means that the member is alive (PROOF-PERSON-WINS in tests/data/fencing/README.md).
 #[derive(Default)]
 pub(super) struct LivenessProbe(SyncMutex<BTreeMap<MemberName, Arc<Mutex<ProbeHistory>>>>);
 
 /// Result of a [`LivenessProbe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Liveness {
-    /// The member has not answered since it was proven off, or a person's confirmation overrules its answers.
+    /// The member has not answered since it was proven off, or a person confirmed it off despite its answers.
     Silent,
     /// The member answers now.
     Answers,
@@ -176,7 +177,9 @@ impl ProbeHistory {
         self
     }
 
-    /// Whether a person's confirmation overrules the member's answers.
+    /// Whether to ignore that the member answers probes, because a person confirmed it off.
+    ///
+    /// This holds only if the member has answered every probe since the confirmation.
     fn is_overruled(&mut self, now: BootTime, proof: &ValidProof, answers: bool) -> bool {
         if proof.kind != ProofKind::Person {
             return false;

@@ -20,11 +20,11 @@ const WARNING_DELAY: Duration = Duration::from_secs(60);
 const URGENT_WARNING_DELAY: Duration = Duration::from_secs(10);
 /// Time limit for asking a member for its uptime.
 const UPTIME_TIMEOUT: Duration = Duration::from_secs(5);
-/// Attempts to read a member's uptime before a warning is sent without it.
+/// Maximum number of attempts to read a member's uptime. If all fail, the warning omits the uptime.
 const UPTIME_ATTEMPTS: u32 = 3;
 
-/// Returns the status of each of `member`'s instances: its restart's progress, or its plan if no restart has
-/// begun.
+/// Returns the restart status of each instance on `member`. For a restart that has not begun, the status
+/// describes the plan.
 pub(super) fn instances(context: &RecoveryContext, member: &MemberName) -> Vec<InstanceStatus> {
     let planned = lock(&context.plans).get(member).cloned();
     let fenced = context.proof(member).map(|proof| (member.clone(), proof.incarnation));
@@ -90,7 +90,7 @@ fn restart_status(row: &RecoveryRow) -> InstanceStatus {
     }
 }
 
-/// Warns once when the restarts of a member have been waiting for a long time.
+/// Warns once if a member's instance restarts have been blocked for a long time.
 #[derive(Default)]
 pub(super) struct StalledRestarts(BTreeMap<MemberIncarnation, Stall>);
 
@@ -122,15 +122,14 @@ impl StalledRestarts {
     }
 }
 
-/// Warns when a member that has come back may still be running instances that were restarted elsewhere.
+/// Warns if a member that has come back may still run instances that were restarted elsewhere.
 ///
-/// It only warns and never stops an instance. The wrapped map counts the attempts to read each member's
-/// uptime.
+/// No instance is ever stopped. The field counts the attempts to read each member's uptime.
 #[derive(Default)]
 pub(super) struct ReturnedMembers(BTreeMap<MemberIncarnation, u32>);
 
 impl ReturnedMembers {
-    /// Warns about each returned member that may not have rebooted since it was proven off.
+    /// Warns about members that were proven off but came back, possibly without a reboot.
     pub(super) async fn check(&mut self, context: &RecoveryContext, snapshot: &PassSnapshot) {
         self.0.retain(|(member, incarnation), _| {
             snapshot.returned.get(member).is_some_and(|proof| proof.incarnation == *incarnation)
@@ -182,8 +181,7 @@ async fn uptime(context: &RecoveryContext, member: &MemberName) -> Option<Durati
     u64::try_from(state.uptime).ok().map(Duration::from_secs)
 }
 
-/// Returns an explanation if `uptime` shows that the server has not rebooted since its proof, otherwise
-/// `None`.
+/// Returns an explanation if the server has not rebooted since it was proven off.
 fn missed_reboot_reason(uptime: Duration, proof_age: Duration) -> Option<String> {
     (uptime >= proof_age).then(|| {
         format!(

@@ -27,16 +27,18 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 const UNREADABLE_WARNING_DELAY: Duration = Duration::from_secs(60);
 /// Delay before retrying a database write or probing the fenced member again.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
-/// Longest sleep between two checks of the boot clock. Timers stop during a suspend; that clock does not.
+/// Longest sleep between two checks of the boot-time clock.
+///
+/// A single long sleep could end too late, because timers stop while the host is suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Restarts one instance, as a task of its own.
 pub(super) struct RestartTask {
     context: Arc<RecoveryContext>,
     restart: Restart,
-    /// Receives a new target if the old one fails.
+    /// Receives a new target member for the instance if the current target fails.
     target: watch::Receiver<Option<MemberName>>,
-    /// Receives the members whose restarts may continue, after each pass.
+    /// The members whose instance restarts may continue. Updated after each pass.
     ready: watch::Receiver<BTreeSet<MemberName>>,
     /// When the member was proven off, if known.
     proven_at: Option<BootTime>,
@@ -48,7 +50,7 @@ pub(super) struct RestartTask {
     reported: BTreeSet<String>,
 }
 
-/// Why a series of steps was interrupted.
+/// Why a restart task has stopped executing steps.
 enum Pause {
     /// The state machine wants to wait.
     Wait(Duration),
@@ -105,7 +107,7 @@ impl RestartTask {
         }
     }
 
-    /// Carries out steps until one has to wait.
+    /// Runs the restart's steps until it ends or has to wait.
     async fn run_steps(&mut self) -> Pause {
         let mut client = None;
         let (member, incarnation) = RestartKey::from_row(self.restart.row()).fenced;
@@ -204,10 +206,10 @@ impl RestartTask {
             && self.context.rows.get(&RestartKey::from_row(row)).is_none_or(|stored| stored.step < row.step)
     }
 
-    /// Returns why the instance must not be moved or started now, or `None` if that is safe.
+    /// Returns the reason not to move or start the instance now, if there is one.
     ///
-    /// It is unsafe if the fenced member shows signs of life, or if the instance may still run on an earlier
-    /// server.
+    /// A restart is unsafe if the fenced member shows signs of life, or if the instance may still be running
+    /// on a server that hosted it earlier.
     async fn liveness_refusal(&self, member: &MemberName, incarnation: Incarnation) -> Option<String> {
         let RecoveryContext { worker, liveness, .. } = &*self.context;
         let Some(proof) = self.context.proof(member).filter(|proof| proof.incarnation == incarnation) else {
@@ -287,7 +289,7 @@ impl RestartTask {
         self.unreadable_reported = false;
     }
 
-    /// Reports `reason` once the cluster has been unreadable for [`UNREADABLE_WARNING_DELAY`].
+    /// Reports `reason` after the cluster has been unreadable for [`UNREADABLE_WARNING_DELAY`].
     ///
     /// Each outage is reported only once, even if the reason changes.
     fn report_unreadable(&mut self, reason: &str) {

@@ -31,7 +31,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
 const ALL_MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for reading which nodes are in maintenance.
 const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of members that are asked at the same time.
+/// Maximum number of concurrent requests for the members' free memory.
 const CONCURRENT_REQUESTS: usize = 8;
 
 /// Plans restarts. Caches the stored inventory and the capacity of each member.
@@ -101,12 +101,12 @@ impl TargetPlanner {
         self.inventory.as_ref()?.1.by_name.get(name)
     }
 
-    /// Returns a stored instance with `member` as its location. The stored location may be outdated.
+    /// Returns a copy of a cached instance, replacing its possibly outdated location with `member`.
     pub(super) fn instance_at(&self, name: &InstanceName, member: &MemberName) -> Option<Instance> {
         Some(Instance { member: member.clone(), ..self.instance(name)?.clone() })
     }
 
-    /// Returns the stored instances of a member, in start order.
+    /// Returns a member's instances from the cached inventory, in start order.
     pub(super) fn instances_on(&self, member: &MemberName) -> &[Instance] {
         let instances = self.inventory.as_ref().and_then(|(_, all)| all.by_member.get(member));
         instances.map_or(&[], Vec::as_slice)

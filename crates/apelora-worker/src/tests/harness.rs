@@ -30,12 +30,12 @@ const VICTIM: &str = "s1";
 
 /// Number of initial passes in which all members are Online.
 const ONLINE_PASSES: u32 = 3;
-/// Number of passes between the end of the grace period and the first pass with a BMC map.
+/// Number of passes for which the test still withholds the BMC map after the grace period.
 ///
-/// The map is withheld until then, so that only the power-off opens a BMC session.
+/// Withholding the map ensures that only the power-off opens a BMC session.
 const SPARE_PASSES: u32 = 3;
 
-/// A boot clock that the test sets.
+/// A [`Clock`] whose time the test sets manually.
 #[derive(Default)]
 pub(super) struct ManualClock(AtomicU64);
 
@@ -94,7 +94,8 @@ struct PowerOffRun<'a> {
     sends: Vec<SendReport>,
     record: Option<FinalRecord>,
     on_event: Box<dyn FnMut(PowerOffEvent) + 'a>,
-    /// Real time to sleep for each jump of the simulated clock after the power-off.
+    /// How long to sleep in real time before each advance of the simulated clock. Applies only after a
+    /// power-off was sent.
     pace: Duration,
 }
 
@@ -114,7 +115,7 @@ pub(super) async fn fence_with_events<'a>(
         .await
 }
 
-/// Like [`fence`], for a BMC that needs real time to switch off its server.
+/// Like [`fence`], but adds real pauses of `pace`, so that the BMC has time to act.
 pub(super) async fn fence_in_real_time(
     providers: &Providers,
     map: &Arc<BmcMap>,

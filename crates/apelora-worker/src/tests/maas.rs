@@ -61,8 +61,10 @@ async fn a_server_that_is_off_gets_the_power_off_too() {
     assert_eq!(lab.maas().power_off_requests(), 1);
 }
 
-/// A power-off must begin within seconds of reading the cluster, so the provider reads the power in advance
-/// and caches an On reading. An Off reading is never cached, because it can be part of a proof.
+/// The provider queries the power state when the session opens, and caches the result if it is On.
+///
+/// This saves time: a power-off must begin within seconds after the member list was read. Off is never
+/// cached, because proofs need fresh readings.
 #[tokio::test]
 async fn an_on_may_come_from_the_opening_and_no_off_does() {
     let factory = BmcFactory::new();

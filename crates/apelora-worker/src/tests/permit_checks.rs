@@ -90,7 +90,7 @@ async fn a_permit_that_has_ended_sends_nothing() {
     assert_eq!(both.power_offs(), 0);
 }
 
-/// A clock that jumps between two calls, as in a suspend.
+/// A clock that jumps forward after its first reading, as if the host had been suspended.
 struct JumpingClock {
     to: BootTime,
     looks: std::sync::atomic::AtomicU32,
@@ -214,7 +214,7 @@ async fn suite_3_is_not_accepted_from_a_bmc_that_spoke_17() {
     providers.open(Ticket(1), &other, soon()).await.unwrap().close().await;
 }
 
-/// A BMC that has just restarted may report Off although its server is running.
+/// The power-off is sent despite an Off reading, because a freshly restarted BMC may wrongly report Off.
 #[tokio::test]
 async fn a_reading_of_off_permits_one_request() {
     let both = BmcPair::new().await;

@@ -33,7 +33,7 @@ pub(crate) const API_KEY: &str = "consumerkey0123456:tokenkey0123456789:tokensec
 /// The system id of the machine in the simulated MAAS.
 pub(crate) const SYSTEM_ID: &str = "4y3h7n";
 
-/// The bytes of [`UUID`], in printed order.
+/// The bytes of [`UUID`], in the same order as in its string form.
 pub(crate) const UUID_BYTES: [u8; 16] =
     [0x5d, 0x1c, 0x0f, 0x6e, 0x3b, 0x7a, 0x4c, 0x02, 0x9a, 0x41, 0x0c, 0x4d, 0xe9, 0x9a, 0x1b, 0x27];
 
@@ -160,7 +160,7 @@ pub(crate) async fn serve_ipmi(bmc: ipmi::IpmiBmc) -> Ipmi {
     Ipmi { bmc, entry, _listening: listening }
 }
 
-/// Returns the entry with one key changed.
+/// Returns a copy of a BMC map entry with `key` set to `value`.
 pub(crate) fn with_key(entry: &Value, key: &str, value: impl Into<Value>) -> Value {
     let mut entry = entry.clone();
     entry[key] = value.into();

@@ -36,7 +36,7 @@ impl Clock for VirtualClock {
     }
 }
 
-/// Advances the virtual time at a fixed speed during real I/O. Dropping this value stops the time lapse.
+/// A background task that advances Tokio's paused clock at a multiple of real time. It stops when dropped.
 pub(crate) struct TimeLapse(Arc<AtomicU32>, JoinHandle<()>);
 
 /// Lets the virtual time pass `factor` times as fast as real time.

@@ -74,7 +74,7 @@ pub(crate) struct WorkStopArgs {
     /// Why it is safe to release another person's lock. It is written to the audit trail
     #[arg(long, value_name = "TEXT")]
     pub(crate) note: Option<String>,
-    /// Release the lock even if the member is not Online. The member is then switched off
+    /// Release the power lock even if the member is not Online. The member is then switched off
     #[arg(long)]
     pub(crate) switch_off: bool,
     /// Also end an evacuation that `member work start` did not begin
@@ -103,10 +103,10 @@ pub(crate) struct ConfirmOffArgs {
     #[arg(long, value_name = "MEMBER")]
     pub(crate) yes: Option<String>,
     /// The member's incarnation, as shown by `member show`. The confirmation is refused if the member has
-    /// been Online since
+    /// come back in the meantime
     #[arg(long, value_name = "NUMBER", requires = "yes")]
     pub(crate) incarnation: Option<u64>,
-    /// Confirm it even though the BMC reads On, because you see that the server is off
+    /// Confirm although the BMC reads On. Use this only if you can see that the server is off
     #[arg(long)]
     pub(crate) although_it_reads_on: bool,
     #[command(flatten)]
@@ -141,7 +141,7 @@ pub(crate) enum BmcCommand {
     ///
     /// Correct the addresses, then run `bmc check`.
     Map(BmcMapArgs),
-    /// Trust a member's BMC again. Refused while it still contradicts the cluster.
+    /// Trust a member's BMC again. Refused if it still reports the running server as off.
     Trust(BmcTrustArgs),
 }
 

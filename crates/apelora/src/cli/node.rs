@@ -101,7 +101,7 @@ pub(crate) struct NodeFieldArgs {
     /// Resource class, by which schedulers select the node
     #[arg(long, value_name = "CLASS")]
     pub(crate) resource_class: Option<String>,
-    /// Physical properties: KEY=VALUE, where VALUE may be JSON, or a JSON object. Can be repeated
+    /// Physical properties, as a JSON object or as KEY=VALUE (VALUE may be JSON). Can be repeated
     #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = parse_key_values)]
     pub(crate) property: Vec<KeyValues>,
     /// Settings of the driver, in the same format as --property
@@ -168,7 +168,7 @@ pub(crate) struct MaintenanceSetArgs {
     pub(crate) common: ClientArgs,
 }
 
-/// Selects nodes by a file or by their fields.
+/// Options that select nodes, from a list in a file or by filtering on node fields.
 #[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct NodeSelectionArgs {
     /// Read more nodes from this file (- is standard input): one name or UUID in each line, comments after #
@@ -191,7 +191,7 @@ pub(crate) struct MaintenanceAddArgs {
     /// Why the node is out of service
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
-    /// Additional data: KEY=VALUE, where VALUE may be JSON, or a JSON object. Can be repeated
+    /// Additional data, as a JSON object or as KEY=VALUE (VALUE may be JSON). Can be repeated
     #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = parse_key_values)]
     pub(crate) extra: Vec<KeyValues>,
     #[command(flatten)]
@@ -222,7 +222,7 @@ pub(crate) struct MaintenanceListArgs {
 /// Options of `node maintenance remove`.
 #[derive(Debug, Args)]
 pub(crate) struct MaintenanceRemoveArgs {
-    /// Names or UUIDs of the nodes. Without --all and --reason: one node and the UUID of its entry
+    /// One node, followed by the UUID of the entry. With --all or --reason: a list of node names or UUIDs
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]

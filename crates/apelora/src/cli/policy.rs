@@ -8,7 +8,7 @@ use crate::config::PolicyOptions;
 /// Check policy files, and explain who may do what.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Check the policy files. If rules are given, explain whether they allow a caller to use a node.
+    /// Check the policy files. If rules are named, explain why each allows or denies access.
     Check(Box<PolicyCheckArgs>),
     /// Print all built-in rules with their descriptions, as a policy file.
     Sample,

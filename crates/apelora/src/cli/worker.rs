@@ -9,7 +9,7 @@ use crate::config::{BmcCheckOptions, LeaseCheckOptions, WorkerOptions};
 /// Options of `worker`.
 #[derive(Debug, Args)]
 pub(crate) struct WorkerArgs {
-    /// Only decide and write the audit trail: nothing is switched off and nothing is restarted
+    /// Make decisions and record them in the audit trail, but switch nothing off and restart nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub(crate) struct BmcCheckArgs {
 pub(crate) struct BmcCertificateArgs {
     /// Name of the member in the cluster
     pub(crate) member: String,
-    /// The fingerprint shown in the BMC's web interface. Skips the confirmation prompt
+    /// Skip the prompt by giving the expected fingerprint, as shown in the BMC's web interface
     #[arg(long, value_name = "FINGERPRINT")]
     pub(crate) yes: Option<String>,
     /// Replace the certificate that the BMC map pins now
@@ -56,7 +56,7 @@ pub(crate) struct BmcMapArgs {
     pub(crate) config: ConfigArgs<IncusConfig>,
 }
 
-/// The protocols that `bmc map` can write.
+/// The BMC protocols for which `bmc map` can generate entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum MapProvider {
     /// Redfish over HTTPS.

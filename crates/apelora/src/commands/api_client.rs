@@ -22,7 +22,7 @@ pub(super) fn block_on<T>(requests: impl Future<Output = Result<T, ClientError>>
     Ok(single_thread_runtime()?.block_on(requests)?)
 }
 
-/// Prints the result of a change: the escaped `sentence` for text output, or else `json`.
+/// Prints `sentence` (escaped for the terminal) or `json`, depending on `format`.
 pub(super) fn print_result(format: Format, sentence: &str, json: &impl Serialize) -> Result<(), Failure> {
     print(format, &printable(sentence), json)
 }

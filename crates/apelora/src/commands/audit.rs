@@ -138,7 +138,7 @@ fn table(rows: &[AuditRow]) -> String {
         .render(terminal_width())
 }
 
-/// A run of repeated rows: the oldest row, the count and the newest row.
+/// A group of `count` repeated audit rows. `row` is the oldest and `last` the newest.
 struct RowRun<'a> {
     row: &'a AuditRow,
     count: usize,

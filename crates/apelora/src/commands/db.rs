@@ -173,8 +173,7 @@ fn status_text(status: &SchemaStatus, database: &str) -> String {
     )
 }
 
-/// Formats the nodes whose maintenance flag was changed by another service, with a hint on how to reconcile
-/// them.
+/// Lists the nodes whose flag contradicts their entries, and suggests running the backfill.
 fn contradictions_text(found: &Contradictions) -> String {
     let mut text = String::new();
     for (problem, nodes) in [

@@ -4,7 +4,7 @@ use apelora_client::api::Evidence;
 
 use crate::table::{Fit, Table};
 
-/// Formats the table. `max_width` is the width of the terminal, if there is one.
+/// Formats `evidence` as a table. `max_width` is the terminal's width, or `None` without a terminal.
 pub(super) fn render(evidence: &[Evidence], max_width: Option<usize>) -> String {
     let is_same =
         |a: &Evidence, b: &Evidence| (&a.kind, &a.outcome, &a.detail) == (&b.kind, &b.outcome, &b.detail);

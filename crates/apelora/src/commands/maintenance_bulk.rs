@@ -242,8 +242,7 @@ impl BulkChange {
     }
 }
 
-/// Creates a maintenance entry, and returns it with `true`. If an identical entry already exists, returns
-/// that entry with `false`.
+/// Creates a maintenance entry unless an identical one exists. Returns the entry and whether it is new.
 ///
 /// # Errors
 /// Returns a [`ClientError`] if the request fails. The status is 409 if a different entry of the same type

@@ -120,8 +120,9 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
     print(format, &lines.join("\n"), &json)
 }
 
-/// Creates a power lock on the member's node. If somebody else has already locked the member, adds an
-/// explanation to the error.
+/// Creates a power lock on the member's node.
+///
+/// If another person already holds a power lock, the error advises talking to them.
 async fn assert_lock(
     client: &Client,
     member: &str,
@@ -220,10 +221,9 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
     api_client::print_result(format, &text, &json)
 }
 
-/// Releases those of `locks` that the caller may release without a note, and returns them.
+/// Releases each power lock that the user may release without a note. Returns the released locks.
 ///
-/// If the member's only power lock belongs to another person, tries to release that lock with `note`, if one
-/// is given.
+/// `note` is used only if there is exactly one lock and releasing it without a note is refused.
 async fn release_locks<'l>(
     client: &Client,
     locks: &'l [PowerLock],

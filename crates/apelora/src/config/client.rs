@@ -17,11 +17,11 @@ settings! {
         /// Address of the API (default: OS_ENDPOINT, else the address in Keystone's catalog; without Keystone
         /// http://127.0.0.1:6385)
         endpoint: Option<String> = Example("https://apelora.example.org:6385"), "URL", RawValues::optional;
-        /// PEM file with the only certificates to trust for the API and Keystone, and for the services behind the gateway
-        /// (default: OS_CACERT for commands, else the system's)
+        /// PEM file with the only certificates to trust. Applies to the API, Keystone and the services behind
+        /// the gateway (default: the system's certificates; client commands use OS_CACERT if it is set)
         ca_file: Option<String> = Example("/etc/apelora/ca.pem"), "FILE", RawValues::optional;
-        /// The value 1 allows http to other hosts: anybody on the network path can then read passwords and tokens, and change
-        /// responses
+        /// If 1, plain HTTP to other hosts is allowed. Anybody on the network path can then read passwords
+        /// and tokens, and change responses
         plain_http: bool = Default("0"), "0|1", RawValues::flag;
         /// Timeout of a request in seconds (1 to 3600)
         request_timeout_secs: u32 = Default("60"), "SECONDS", number(1..=3_600);

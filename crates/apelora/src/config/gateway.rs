@@ -19,7 +19,7 @@ settings! {
         gateway_listen: SocketAddr = Default("127.0.0.1:6384"), "ADDRESS:PORT", RawValues::address;
         /// Address of Ironic's API
         gateway_ironic_url: ServiceAddress = Default("http://127.0.0.1:6385"), "URL", service;
-        /// Address of `apelora server` for the gateway
+        /// Address at which the gateway reaches `apelora server`
         gateway_apelora_url: ServiceAddress = Default("http://127.0.0.1:6386"), "URL", service;
     }
 }

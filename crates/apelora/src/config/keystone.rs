@@ -37,8 +37,8 @@ settings! {
         keystone_project_domain_name: String = Default("Default"), "NAME", RawValues::text;
         /// PEM file with the only certificates to trust for Keystone (default: the system's)
         keystone_ca_file: Option<PathBuf> = Example("/etc/apelora/keystone-ca.pem"), "FILE", RawValues::readable_file;
-        /// The value 1 allows http to a Keystone on another host: anybody on the network path can then read the password and all
-        /// tokens
+        /// Set to 1 to allow unencrypted HTTP to a remote Keystone. Anybody on the network path can then read
+        /// the password and all tokens
         keystone_plain_http: bool = Default("0"), "0|1", RawValues::flag;
         /// Seconds for which a valid token is cached. A revoked token can remain usable for that long (0 to
         /// 3600; 0 disables the cache)

@@ -13,18 +13,20 @@ use super::setting::{SettingSpec, settings};
 settings! {
     /// The settings of the authorization policy.
     struct PolicySettings {
-        /// Policy file: YAML, from rule names to rules. Files in the directory `policy.d` next to it are applied after it
+        /// Policy file: a YAML map of rule names to rules. Files in the adjacent directory `policy.d`
+        /// override it
         policy_file: Option<PathBuf> = Example("/etc/apelora/policy.yaml"), "FILE", RawValues::readable_file;
-        /// The value 0 also accepts callers that the older default rules accept, and treats project administrators as operators
+        /// If 0, the older default rules also grant access, and project administrators count as operators
         enforce_new_defaults: bool = Default("1"), "0|1", RawValues::flag;
-        /// The value 0 gives project administrators the authority of operators, as in older deployments
+        /// If 0, project administrators get the authority of operators, as in older deployments
         enforce_scope: bool = Default("1"), "0|1", RawValues::flag;
-        /// The value 1 treats callers with the role `service` in the project service_project as operators
+        /// If 1, callers count as operators if they have the role `service` in the project named by
+        /// service_project
         service_role_elevated: bool = Default("0"), "0|1", RawValues::flag;
         /// Name of the project for service_role_elevated
         service_project: String = Default("service"), "NAME", RawValues::text;
-        /// Users that are programs, separated by commas: user names with http_basic, user ids with keystone. They can
-        /// release only legacy entries, not the holds of people
+        /// Comma-separated accounts used by programs: user names with http_basic, user ids with keystone.
+        /// These accounts can release only legacy entries, not holds created by people
         machine_accounts: Vec<String> = Example("metal3"), "USER,…", RawValues::list;
     }
 }

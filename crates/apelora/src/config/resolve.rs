@@ -256,12 +256,12 @@ fn without_password(url: &str) -> String {
     DatabaseUrl::parse(url).map_or_else(|_| HIDDEN.to_owned(), |url| url.to_string())
 }
 
-/// Finds a setting by its file key.
+/// Finds a setting by its name in the configuration file.
 pub(super) fn find(specs: &[&'static SettingSpec], name: &str) -> Option<&'static SettingSpec> {
     specs.iter().copied().find(|setting| setting.name == name)
 }
 
-/// Whether a key in the file names a BMC secret, in any spelling.
+/// Whether a configuration file key names a BMC secret, ignoring case and any `APELORA_` prefix.
 fn is_bmc_secret(key: &str) -> bool {
     env_name(key).starts_with(BMC_SECRET_PREFIX)
 }

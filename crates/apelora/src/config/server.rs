@@ -27,19 +27,21 @@ settings! {
         /// Address of the API for links in responses, with the path prefix if a proxy adds one (default: the address that the
         /// client used)
         public_endpoint: Option<String> = Example("https://cloud.example.org/baremetal"), "URL", public_endpoint;
-        /// The value 1 takes the address for links from the headers Forwarded or X-Forwarded-Proto, -Host and -Prefix. Set it
-        /// only behind a proxy that sets these headers itself
+        /// If 1, links in responses are built from the headers Forwarded or X-Forwarded-Proto, -Host and
+        /// -Prefix. Enable it only behind a proxy that sets these headers itself
         proxy_headers: bool = Default("0"), "0|1", RawValues::flag;
-        /// Highest API version to serve while older services use the same database, 1.1 to 1.115. The first start without
-        /// it runs the backfill again
+        /// Highest API version to serve while older services use the same database, 1.1 to 1.115. After this
+        /// setting is removed, the next start runs the backfill again
         pin_max_microversion: Option<Microversion> = Example("1.115"), "VERSION", pin;
-        /// The microversion of the Bare Metal API that adds typed maintenance: 1.116, off, or auto (off after apelora
-        /// adopt, else 1.116). If it is off, clients request typed maintenance by its own version
+        /// Bare Metal API microversion that adds typed maintenance: 1.116, off or auto. auto means off after
+        /// `apelora adopt`, otherwise 1.116. If off, clients must request the API version
+        /// `baremetal-maintenance 1.0` instead
         maintenance_microversion: Option<bool> = Default("auto"), "VERSION", choice(&[
             ("auto", None), ("1.116", Some(true)), ("off", Some(false)),
         ]);
-        /// Whether this server looks every second for nodes whose maintenance another service changed, and repairs
-        /// them: on, off, or auto (on if the database is Ironic's and pin_max_microversion is not set)
+        /// Whether to check every second for maintenance flags changed by another service, and update the
+        /// entries to match: on, off, or auto (on if the database is Ironic's and pin_max_microversion is not
+        /// set)
         reconcile: Reconcile = Default("auto"), "MODE", choice(&[
             ("auto", Reconcile::Auto), ("on", Reconcile::On), ("off", Reconcile::Off),
         ]);
@@ -49,10 +51,10 @@ settings! {
         history_min_days: u32 = Default("0"), "DAYS", number(0..=36_500);
         /// Seconds between two clean-ups of the history (1 to 31536000)
         history_cleanup_interval_secs: u32 = Default("86400"), "SECONDS", number(1..=31_536_000);
-        /// History records that are deleted in one transaction (0 to 1000000; 0 disables the clean-up)
+        /// Number of history records to delete per transaction (0 to 1000000; 0 disables the clean-up)
         history_cleanup_batch: u32 = Default("1000"), "COUNT", number(0..=1_000_000);
-        /// Days for which audit rows and finished restarts of instances are kept. The restarts after a member's latest
-        /// failure are always kept (0 to 36500; 0 keeps everything)
+        /// How many days to keep audit rows and finished instance restarts (0 to 36500; 0 keeps everything).
+        /// Restarts caused by a member's latest failure are always kept
         audit_min_days: u32 = Default("0"), "DAYS", number(0..=36_500);
     }
 }
@@ -60,7 +62,7 @@ settings! {
 settings! {
     /// Settings of all processes that serve clients over HTTPS.
     struct TlsSettings {
-        /// Certificate for HTTPS: a PEM file with the server's certificate, then its issuers'. It is read again when it
+        /// PEM file with the HTTPS certificate, followed by its issuer chain. The file is read again when it
         /// changes
         tls_cert: Option<PathBuf> = Example("/etc/apelora/tls.crt"), "FILE", RawValues::readable_file;
         /// Private key of tls_cert, as PEM. It is read again when it changes

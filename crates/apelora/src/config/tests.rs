@@ -18,7 +18,7 @@ thread_local! {
     static FOLDER: tempfile::TempDir = tempfile::tempdir().unwrap();
 }
 
-/// Finds a setting by its file key.
+/// Finds a setting by its key in the configuration file.
 pub(super) fn find(name: &str) -> Option<&'static SettingSpec> {
     resolve::find(&SETTINGS, name)
 }

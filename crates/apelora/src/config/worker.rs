@@ -17,17 +17,18 @@ use super::setting::{SettingSpec, settings};
 settings! {
     /// Settings that only the worker reads.
     struct WorkerSettings {
-        /// Address and port of the worker's metrics and health checks. They need no authentication. Port 0 takes a free
-        /// port
+        /// Address and port for the worker's metrics and health checks, served without authentication. Port 0
+        /// picks a free port
         worker_listen: SocketAddr = Default("127.0.0.1:9642"), "ADDRESS:PORT", RawValues::address;
         /// Seconds for which a member must be Offline without interruption before it is switched off (20 to 3600)
         bmc_fence_after_secs: u32 = Default("30"), "SECONDS", number(SHORTEST_FENCE_AFTER..=3_600);
         /// Longest boot time of a server in seconds. A server whose power came back by itself is not switched off before
         /// that time has passed (60 to 3600)
         bmc_boot_secs: u32 = Default("1200"), "SECONDS", number(60..=3_600);
-        /// The value 1 switches off only members whose own hardware UUID was compared with the BMC map
+        /// If 1, a member is switched off only if it has reported a hardware UUID that matches the BMC map
         bmc_require_verified: bool = Default("0"), "0|1", RawValues::flag;
-        /// The value 1 sends no power-off while all members of a failure domain with two or more members are Offline
+        /// If 1, a member is not switched off while its whole failure domain is Offline. Does not apply to
+        /// domains with only one member
         failure_domain_rule: bool = Default("0"), "0|1", RawValues::flag;
         /// Seconds between two polls of the cluster (1 to 10). After a gap of more than two intervals, the
         /// grace period of an Offline member restarts from zero
@@ -38,15 +39,15 @@ settings! {
 settings! {
     /// The connection to the cluster.
     struct IncusSettings {
-        /// Incus cluster: unix:///PATH or https://HOST (default port 8443). Several members, separated by commas, confirm
-        /// each other's view
+        /// Incus cluster: unix:///PATH or https://HOST (default port 8443). Give several URLs, separated by
+        /// commas, to cross-check the member list
         incus_url: Vec<String> = Default("unix:///var/lib/incus/unix.socket"), "URL,...", incus_urls;
         /// PEM file with the worker's certificate for Incus over HTTPS
         incus_client_cert: Option<PathBuf> = Example("/etc/apelora/incus-client.crt"), "FILE", RawValues::readable_file;
         /// Private key of incus_client_cert, as PEM
         incus_client_key: Option<PathBuf> = Example("/etc/apelora/incus-client.key"), "FILE", RawValues::readable_file;
-        /// PEM file with the only server certificate to trust for Incus over HTTPS (`cluster.crt`), or with both
-        /// certificates during a change. The word `system` trusts the system's authorities instead
+        /// PEM file with the Incus server certificate to trust (`cluster.crt`). During a rotation, include
+        /// the old and the new certificate. The value `system` trusts the system's CAs instead
         incus_server_cert: Option<PathBuf> = Example("/etc/apelora/incus-cluster.crt"), "FILE", server_cert;
     }
 }
@@ -54,13 +55,14 @@ settings! {
 settings! {
     /// Facts about the cluster that the operator vouches for.
     struct IncusAttestations {
-        /// The value 1 attests that one endpoint is enough: no second member confirms that a member has failed
+        /// Set to 1 to trust one member's view of the cluster. Failures are then not cross-checked with a
+        /// second member
         incus_single_view: bool = Default("0"), "0|1", RawValues::flag;
-        /// The value 1 attests that cluster.healing_threshold is 0. Used only if the worker's certificate is not
-        /// allowed to read that value
+        /// Set to 1 to confirm that cluster.healing_threshold is 0 in Incus. Used only if the worker is not
+        /// allowed to read that Incus setting
         incus_healing_off: bool = Default("0"), "0|1", RawValues::flag;
-        /// Attests that all members can access these storage pools. Used only if the worker's certificate is
-        /// not allowed to read their drivers
+        /// Storage pools that you guarantee are accessible to all members. Used only if Incus does not let
+        /// the worker read the pools' drivers
         incus_shared_pools: Vec<String> = Example("shared"), "POOL,...", RawValues::list;
     }
 }
@@ -72,7 +74,8 @@ settings! {
         /// BMC map (JSON): which members may be switched off, and through which BMC. Without it, nothing is ever switched
         /// off
         bmc_map: Option<PathBuf> = Example("/etc/apelora/bmc.json"), "FILE", RawValues::readable_file;
-        /// The value 1 allows the provider `lima`, which stops virtual machines of this host. For labs, never in production
+        /// Set to 1 to allow the power provider `lima`, which stops virtual machines on this host. For test
+        /// labs only
         bmc_allow_lab: bool = Default("0"), "0|1", RawValues::flag;
         /// Virtual machines that the provider `lima` never stops, separated by commas
         lab_san_vms: Vec<String> = Default("apelora-san"), "NAME,...", RawValues::list;
@@ -82,8 +85,8 @@ settings! {
 settings! {
     /// Settings for reading the members' storage leases.
     struct LeaseSettings {
-        /// Storage leases (JSON): the lockspaces, and for each member its host ids and whether its watchdog is attested.
-        /// Without it, no lease is read
+        /// JSON file that lists the sanlock lockspaces and each member's host ids, and says which members
+        /// have a watchdog. If unset, storage leases are not read
         sanlock_hosts: Option<PathBuf> = Example("/etc/apelora/sanlock-hosts.json"), "FILE", RawValues::readable_file;
     }
 }
@@ -127,9 +130,10 @@ impl Configuration for WorkerOptions {
     }
 }
 
-/// Commands such as `member work` and `bmc check` get flags only for the connection settings.
+/// The Incus settings of commands such as `member work` and `bmc check`.
 ///
-/// The [`IncusAttestations`] are still read from the file and the environment.
+/// Only the connection settings have command-line flags. The [`IncusAttestations`] come from the
+/// configuration file or the environment.
 impl Configuration for IncusConfig {
     fn settings() -> Vec<&'static SettingSpec> {
         IncusSettings::settings()

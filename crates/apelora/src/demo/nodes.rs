@@ -52,7 +52,7 @@ pub(crate) static NODES: &[DemoNode] = &[
 /// The names of the cluster's servers.
 pub(crate) const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 
-/// Creates the authority that asserts an entry.
+/// Builds the [`Authority`] for the author of a demo entry.
 fn authority(scope: Scope, user: &str, project: &str) -> Authority {
     Authority { scope: Some(scope), user: user.to_owned(), project: project.to_owned() }
 }
@@ -61,7 +61,7 @@ fn hold(entry_type: &str, reason: &str) -> Operation {
     Operation::Add { entry_type: entry_type.to_owned(), reason: Some(reason.to_owned()), extra: None }
 }
 
-/// Returns the maintenance entries: node, age in hours, operation and author. Each node's oldest entry comes first.
+/// Returns the demo's entries as `(node, age in hours, operation, author)`, oldest first per node.
 pub(crate) fn entries() -> Vec<(&'static str, i64, Operation, Authority)> {
     let operator = || authority(Scope::System, "dc-operator", "operations");
     let finance = || authority(Scope::Owner, "finance-admin", "finance");

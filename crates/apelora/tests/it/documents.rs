@@ -108,7 +108,7 @@ fn with_present_output(text: &str) -> String {
     })
 }
 
-/// Like [`with_present_output`], for a part of a document that uses a single demo.
+/// Like [`with_present_output`], but for one part of a document. All commands in the part share one demo.
 fn part_with_present_output(text: &str) -> String {
     if !text.contains(MARK) {
         return text.to_owned();

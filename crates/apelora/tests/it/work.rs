@@ -1,4 +1,4 @@
-//! Tests `apelora member work`, which locks a member's power during planned work.
+//! Tests `apelora member work`, which sets a power lock on a member for planned work.
 
 use serde_json::json;
 

@@ -81,8 +81,7 @@ fn a_schema_that_is_not_known_is_refused() {
 
 /// Counts the leader leases that were not released.
 ///
-/// An unreleased lease is recognized by its expiry time, which is still 30 s after its last renewal. The
-/// database stores these times in microseconds.
+/// Such a lease expires at least 30 s after its last renewal. The database stores times in microseconds.
 fn unreleased_leases(database: &Path) -> i64 {
     let url = format!("sqlite://{}", database.display());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

@@ -108,13 +108,13 @@ pub(crate) struct Exploration {
     /// Whether the BMC map entries of the first two members are swapped. In that case, the model provides no
     /// hardware UUIDs that could reveal the swap.
     pub(crate) swapped: bool,
-    /// Whether the cluster reports the last heartbeat of a member that is away.
+    /// Whether the cluster reports the last heartbeat of a member that is down.
     pub(crate) reports_heartbeats: bool,
     /// Whether all operations except power-off requests and boots complete instantly.
     pub(crate) quick: bool,
     /// How many ticks a boot takes. With 0, servers boot instantly, so no BMC reading can observe the boot.
     pub(crate) boots: u32,
-    /// Whether two states count as equal if they differ only in which member has which role.
+    /// Whether states count as equal if they differ only by a renaming of members or workers.
     pub(crate) symmetric: bool,
     pub(crate) names: Vec<MemberName>,
     pub(crate) maps: [MapState; 2],
@@ -122,7 +122,7 @@ pub(crate) struct Exploration {
 }
 
 impl Exploration {
-    /// Makes all operations except power-off requests and boots complete instantly.
+    /// Makes operations instantaneous, except for power-off requests and server boots.
     ///
     /// A boot lasts longer than the gap between two BMC readings, so it cannot go unnoticed.
     pub(crate) fn quick(mut self) -> Self {
@@ -181,9 +181,9 @@ pub(super) struct Server {
     pub(super) bmc_mute: bool,
     /// For how many more ticks the BMC reads Off regardless of the real power state.
     pub(super) lies: u8,
-    /// Whether the BMC's last reading was a false Off.
+    /// Whether the BMC's last reading wrongly reported Off.
     pub(super) read_false_off: bool,
-    /// After the server has come back: the ticks left until the cluster may list it as Online.
+    /// The number of ticks until the cluster may list a recovered server as Online again.
     pub(super) ticks_until_listed: Option<u8>,
     /// Whether the server's power was off since it was last Online.
     ///
@@ -236,7 +236,7 @@ pub(super) enum Operation {
     Open(Ticket, usize),
     Read(Ticket, usize),
     Send(Ticket, usize),
-    /// The permit was checked, but the first byte is not sent yet.
+    /// The permit was checked, but sending the power-off request has not begun.
     Stalled(Ticket, usize),
     /// The power-off request was sent, but its result is held back while the worker's loop is frozen.
     Report(Ticket, usize, SendReport),
@@ -250,7 +250,7 @@ pub(super) struct Task {
     pub(super) late: bool,
 }
 
-/// What a pass found. `offline` has one bit for each member.
+/// The result of a pass. `offline` is a bit mask of the Offline members.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PassSnapshot {
     pub(super) requested_at: BootTime,

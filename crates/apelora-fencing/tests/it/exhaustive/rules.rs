@@ -1,7 +1,7 @@
 //! Exhaustive tests of the rules that prevent an instance from running on two servers at once.
 //!
-//! Here only power-off requests and boots take time. That shrinks the state space, so much longer sequences
-//! of external events can be explored.
+//! In this model, everything except power-off requests and boots happens instantly. That shrinks the state
+//! space, so much longer sequences of external events can be explored.
 
 use super::model::{Budget, Exploration};
 use super::{NO_FAULTS, assert_invariants};

@@ -1,4 +1,4 @@
-//! Carries out the effects of the two supervisors, and lets time pass.
+//! Executes the effects of the two simulated workers, and advances simulated time.
 
 use super::model::*;
 use std::time::Duration;
@@ -88,10 +88,13 @@ impl Exploration {
         }
     }
 
-    /// Immediately carries out the operations that the search need not branch on.
+    /// Runs pending operations immediately if the search does not need to branch on them.
     ///
-    /// These are BMC readings and passes outside a power-off, and writes whose outcome cannot vary or does
-    /// not matter. In a `quick` exploration, they are all operations except power-off requests.
+    /// This applies to:
+    ///
+    /// * passes and BMC readings that are not part of a power-off;
+    /// * writes whose outcome is fixed or irrelevant;
+    /// * everything except power-off requests, if `quick` is set.
     pub(super) fn run_instant_operations(&self, s: &mut State, w: usize) {
         let Some(supervisor) = &s.workers[w].supervisor else { return };
         let in_progress = supervisor.in_progress().map(|(member, _)| self.index(member));

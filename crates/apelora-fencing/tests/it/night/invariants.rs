@@ -18,7 +18,7 @@ use apelora_fencing::{MemberName, ReasonCode, RecordId};
 use super::server::{BmcAnswer, BmcBehaviour};
 use super::site::Site;
 
-/// The latest readable member list that a worker received.
+/// The last member list that a worker read successfully.
 #[derive(Clone, Debug, Default)]
 struct LastView {
     requested_at: u64,
@@ -102,7 +102,7 @@ impl Invariants {
         }
     }
 
-    /// Forgets what the worker `w` read but could not store before its leadership ended.
+    /// Forgets the Off readings that worker `w` had not stored when its leadership ended.
     pub(crate) fn on_step_down(&mut self, w: usize, site: &Site, store: &MemoryStore) {
         let is_stored = |n: usize| {
             let row = store.members.get(&site.servers[n].name);

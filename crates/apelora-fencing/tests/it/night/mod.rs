@@ -250,7 +250,8 @@ fn nights_that_once_broke_a_rule() {
 
 /// Simulates planned work during which a BMC falsely reads Off for minutes.
 ///
-/// The member is locked and cut off from the cluster. Only its answers to the worker show that it is running.
+/// The member has a power lock and is cut off from the cluster. Its only sign of life is that it answers the
+/// worker's direct requests.
 #[test]
 fn nights_with_a_long_false_off() {
     for seed in 0..100 {

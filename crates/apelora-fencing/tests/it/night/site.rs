@@ -147,7 +147,7 @@ impl Site {
         }
     }
 
-    /// Returns the two member lists for a request that was sent at `requested_at` and is answered at `now`.
+    /// Returns the member list at `now`, a second list for cross-checking, and the healing setting.
     pub(crate) fn views(
         &self,
         requested_at: BootTime,
@@ -194,7 +194,7 @@ impl Site {
     }
 }
 
-/// The uptime of all servers at the start of a simulation run.
+/// The uptime of each server at the start of a simulation run, in milliseconds.
 const INITIAL_UPTIME: u64 = 1_000_000_000;
 
 impl Server {

@@ -209,7 +209,7 @@ fn an_off_that_was_read_before_a_refused_send_is_remembered() {
     assert_eq!(rig.store.members[&rig.names[0]].boot.as_str(), Some("since"));
 }
 
-/// The database is unavailable when the member falls silent and its BMC reads Off.
+/// The leader remembers an Off reading that it could not store during a database outage.
 #[test]
 fn an_off_that_could_not_be_stored_at_once_is_remembered_without_heartbeats() {
     let mut rig = Rig::with_drill(3);

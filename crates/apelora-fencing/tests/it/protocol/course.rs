@@ -12,10 +12,10 @@ use apelora_fencing::write::CommitError;
 use super::rig::{Rig, bmc_error, power};
 use crate::data::lab_map;
 
-/// Creates three members; `m000` has just failed.
+/// Creates a rig with three members, of which `m000` has just failed.
 ///
-/// The `power_state` callback supplies the power state of `m000`. It receives the number of readings so far,
-/// and the number of readings since the power-off request, if one was sent.
+/// `power_state` returns each BMC reading of `m000`. Its arguments count the readings so far: in total, and
+/// since the power-off request (`None` before the request).
 pub(super) fn with_failed_member(
     mut power_state: impl FnMut(usize, Option<usize>) -> PowerState + 'static,
 ) -> Rig {

@@ -1,4 +1,4 @@
-//! Tests how long a proof remains valid if no leader watched the member.
+//! Tests whether a proof stays valid after a period in which no leader could observe the member.
 
 use apelora_fencing::map::MapState;
 use apelora_fencing::proof::PowerState;
@@ -125,8 +125,8 @@ fn a_return_is_noted_before_the_database_can_take_it() {
     assert_eq!(rig.store.members[&rig.names[0]].incarnation.0, 2);
 }
 
-/// While the BMC map is invalid, the leader cannot know whether the member has a BMC that it must read again
-/// before restarting instances.
+/// The leader must recheck a member's BMC before restarting instances. With an invalid BMC map, it cannot
+/// tell whether the member has a BMC.
 #[test]
 fn the_next_leader_restarts_nothing_while_the_map_is_invalid() {
     let mut rig = fenced(|_| false);

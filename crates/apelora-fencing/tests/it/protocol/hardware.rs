@@ -225,8 +225,8 @@ fn the_return_of_the_neighbour_does_not_make_an_old_off_count() {
     assert_eq!(obstacle(&rig), Some(Obstacle::MayBeSwapped("m001".into())));
 }
 
-/// Each map entry points to the next member's server, and only `m002` reports its UUID. This shows that the
-/// entry of `m001` is wrong, but says nothing about the entry of `m000`.
+/// Each BMC map entry wrongly points to the next member's server. Only `m002` reports its UUID, so the leader
+/// knows that the entry of `m001` is wrong, but cannot verify the entry of `m000`.
 #[test]
 fn a_neighbour_with_a_wrong_entry_may_be_swapped_too() {
     let rig = with_silent_neighbour([None, None, Some(2)]);

@@ -10,7 +10,7 @@ use apelora_fencing::{MemberName, ReasonCode};
 
 use super::rig::{Rig, bmc_error, power};
 
-/// Half of the members are Offline, so no power-off is allowed.
+/// Creates a rig in which half the members are Offline, too many to allow a power-off.
 fn half_dead(members: usize, power_state: PowerState) -> Rig {
     let mut rig = Rig::new(members);
     (0..members / 2).for_each(|m| rig.set_status(m, "Offline"));
@@ -295,14 +295,13 @@ fn a_bmc_that_says_off_of_an_online_member_is_distrusted_after_two_minutes() {
     assert_eq!(distrusted(u64::MAX, Some(112_000)), None, "not Online all along");
 }
 
-/// Returns the times, starting at `from`, at which the periodic BMC check found that the BMC of `m000`
-/// contradicts the cluster.
+/// Returns the times since `from` at which a BMC became distrusted.
 fn contradictions(rig: &Rig, from: u64) -> Vec<u64> {
     let rows = rig.audit.iter().filter(|(at, r)| *at >= from && r.action == AuditAction::BmcDistrusted);
     rows.map(|(at, _)| *at).collect()
 }
 
-/// The number of drill results for `m000` since `from` that were not contradictions.
+/// Counts the drill results for `m000` since `from` that did not make its BMC distrusted.
 fn other_findings(rig: &Rig, from: u64) -> usize {
     let of_it = |action| {
         let rows = rig.audit.iter();

@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 use super::server::Server;
 
-/// A recorded call, with its time in milliseconds since the election.
+/// An operation that the supervisor requested, such as a BMC reading. `at` is in milliseconds since the
+/// election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) at: u64,

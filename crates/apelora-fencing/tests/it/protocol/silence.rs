@@ -195,8 +195,8 @@ fn an_evacuated_member_that_stays_silent_ends_the_proof() {
     assert_eq!(withdrawn(&rig), [Some(ReasonCode::AnotherFellSilent)]);
 }
 
-/// An evacuated member that never answered this leader may have been off for days, so its silence does not
-/// suggest that the wrong server was switched off.
+/// If an evacuated member never answered this leader, it may have been off for days. Its silence is therefore
+/// no sign that the wrong server was switched off.
 #[test]
 fn an_evacuated_member_that_never_answered_this_leader_ends_no_proof() {
     let mut rig = with_switched_off_member();

@@ -24,13 +24,13 @@ const DEFAULT_LIFETIME: u32 = 3600;
 pub(crate) struct RealKeystone {
     folder: PathBuf,
     manifest: Value,
-    /// A file lock that lets only one test run at a time, even across processes, because tests stop or
-    /// suspend the shared Keystone.
+    /// A file lock that serializes the tests across processes. Some tests stop or suspend the shared
+    /// Keystone.
     _lock: File,
 }
 
 impl RealKeystone {
-    /// Acquires the lock, and starts Keystone unless it is already running.
+    /// Waits for exclusive use of the shared Keystone, and starts it if necessary.
     pub(crate) fn acquire() -> Self {
         let folder =
             PathBuf::from(env("APELORA_TEST_KEYSTONE").expect("APELORA_TEST_KEYSTONE, as the suite sets it"));

@@ -223,8 +223,9 @@ async fn real_expired_tokens_and_our_own_short_one() {
     assert!(validate_with_retries(&validator, &fresh).await.is_ok());
 }
 
-/// Returns a short-lived token that `validator` has accepted once, and its expiry time. By that time, the
-/// validator's own token has expired too.
+/// Returns a short-lived token, already validated once, and its expiry time.
+///
+/// The validator's own service token also expires by that time.
 async fn short_token(real: &RealKeystone, validator: &Validator) -> (String, OffsetDateTime) {
     // Retry with longer lifetimes: under load, tokens may expire before two logins and a validation finish.
     for lifetime in [10, 30, 90] {

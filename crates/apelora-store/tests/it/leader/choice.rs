@@ -1,4 +1,4 @@
-//! Generates random writes. Half of them are the next step of a power-off.
+//! Generates random leader writes. Half of them advance a power-off by one step.
 
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::name::{Incarnation, MemberName, RecordId};

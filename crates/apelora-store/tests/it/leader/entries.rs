@@ -22,7 +22,7 @@ async fn fence(leader: &LeaderHandle, member: &str, incarnation: u64) -> Vec<War
     commit(leader, Write::Final(success(record))).await.warnings
 }
 
-/// Returns the type of each entry of `node`. A `fault` entry comes with the id of its fence record or proof.
+/// Returns the type and the `extra.fence_record` value of each entry of `node`.
 async fn entries(store: &Store, node: &str) -> Vec<(String, Value)> {
     let locked = store.entries(&by_uuid(node)).await.unwrap().unwrap();
     crate::lab::assert_invariants(&locked);

@@ -26,10 +26,9 @@ use crate::lab::{
 pub const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 /// Members that have a node of the same name.
 const NODES: [&str; 2] = ["a", "b"];
-/// How far the clock advances in one jump.
+/// How far the test advances the clock at a time.
 ///
-/// No time limit is a multiple of this step, and the step is much longer than the test's run time. So the
-/// real time that elapses during the test never causes a limit to be crossed.
+/// Its multiples stay well clear of every time limit, so the test's real run time cannot affect the result.
 const CLOCK_JUMP: Duration = secs(300);
 const TOLERANCE: Duration = secs(100);
 

@@ -113,8 +113,7 @@ async fn a_transaction_that_the_database_gave_up_is_run_again() {
     .await;
 }
 
-/// Returns settings with a one-second statement timeout. A stalled proxy never answers, so only timeouts end
-/// a call.
+/// Returns settings with a one-second statement timeout, so that calls through a stalled proxy fail quickly.
 fn short_timeout_config() -> LeaderConfig {
     let limits = Limits { lease_statement: secs(1), ..Limits::PRODUCTION };
     LeaderConfig::new(limits, "w1")

@@ -34,7 +34,7 @@ pub fn map_sha(other: bool) -> MapSha {
     map(other).sha()
 }
 
-/// Returns a permit request for `record`, based on the BMC map `map(other_map)`.
+/// Returns a permit request for `record`. `other_map` selects which of the two test BMC maps it uses.
 pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
     let limits = Limits::PRODUCTION;
     let far = BootTime::new(Duration::from_secs(1_000_000));

@@ -261,7 +261,7 @@ impl NodeLockGuard {
         Self { release, task }
     }
 
-    /// Ends the change and frees the lock.
+    /// Ends the transaction that holds the node's row lock.
     pub async fn unlock(self) {
         self.release.send(()).unwrap();
         self.task.await.unwrap();

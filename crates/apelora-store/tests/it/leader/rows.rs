@@ -58,7 +58,7 @@ pub fn instance(name: &str, member: &str) -> Instance {
     }
 }
 
-/// Whether the member's valid proof is marked to show that the member was later seen alive.
+/// Whether `seen_alive` is set on the member's valid proof.
 async fn is_marked_alive(store: &Store, member: &str) -> bool {
     let stored = store.persisted(&config()).await.unwrap();
     stored.members[&member.into()].valid_proof().unwrap().seen_alive
@@ -74,8 +74,10 @@ fn confirmation(member: &str, shown: u64) -> OffConfirmation {
     }
 }
 
-/// Evidence times are offsets from the power-off decision, but the fence record opens only when the intent is
-/// stored. Even if storing is slow, no evidence may be dated later than the closing of the record.
+/// No evidence may be dated after its fence record was closed.
+///
+/// This could happen if storing the intent is slow: evidence offsets count from the decision, but the record
+/// opens later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nothing_is_seen_after_the_end_of_its_record() {
     on_every_engine(|lab| async move {
@@ -421,7 +423,7 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
     .await;
 }
 
-/// A backup contains only the failures that were known when it was made.
+/// A proof from a backup may be outdated: the member may have come back since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
     on_every_engine(|lab| async move {

@@ -41,7 +41,7 @@ impl VirtualClock {
         Self { start: Instant::now(), suspended_ms: AtomicU64::new(0) }
     }
 
-    /// Simulates a suspend: the clock advances, timers do not.
+    /// Simulates a system suspend: advances this clock, but not tokio's timers.
     pub(crate) fn suspend(&self, secs: u64) {
         self.suspended_ms.fetch_add(secs * 1_000, Ordering::Relaxed);
     }

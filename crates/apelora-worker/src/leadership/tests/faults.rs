@@ -314,8 +314,8 @@ async fn a_member_that_returns_while_the_request_is_on_its_way_is_recorded_as_se
     worker.assert_metrics_match(&harness);
 }
 
-/// If the worker cannot list the instances, it cannot restart them later. It must warn operators of that
-/// before a server fails.
+/// The worker warns operators when it cannot list the instances. It needs that list to restart them after a
+/// server failure.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_does_not_tell_what_runs_where_is_told_once_and_when_it_does_again() {
     let harness = Harness::new();

@@ -76,7 +76,7 @@ async fn healing_that_is_switched_on_in_the_middle_is_told_and_waited_out() {
     lab.assert_restarted("default", "db", "s3");
 }
 
-/// A restart that merely polled for permission could miss every window in which it is allowed.
+/// A pass must wake a waiting restart. Polling could miss the short periods in which restarting is allowed.
 #[tokio::test(start_paused = true)]
 async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
     for delay in (0..5_000).step_by(1_000) {
@@ -118,8 +118,8 @@ async fn what_goes_on_from_a_second_dead_member_is_not_called_left_to_somebody()
     lab.assert_never_twice();
 }
 
-/// The member's BMC reads On between the instance's move and its start. Then a person confirms the member
-/// off.
+/// The proof is withdrawn after the instance is moved but before it starts. A person then confirms that the
+/// member is off.
 #[tokio::test(start_paused = true)]
 async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_proof() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {

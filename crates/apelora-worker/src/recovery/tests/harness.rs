@@ -26,7 +26,7 @@ pub(super) fn plan(name: &str, member: &str) -> InstancePlan {
     InstancePlan::new("default", name, member)
 }
 
-/// A [`Harness`] whose workers use the simulated Incus cluster instead of the fake one.
+/// A [`Harness`] whose workers connect to the Incus simulator of `apelora-lab`.
 pub(super) struct RecoveryHarness {
     pub(super) harness: Harness,
     pub(super) cluster: Arc<incus::Cluster>,

@@ -78,7 +78,7 @@ impl Database {
         rest.split('/').next()
     }
 
-    /// The URL for connecting through the proxy at `address`. TLS is off so that the proxy can delay traffic.
+    /// The URL for connecting through the proxy at `address`, without TLS.
     pub(crate) fn proxy_url(&self, address: &str) -> String {
         let plain = if self.engine == Engine::Postgres { "sslmode=disable" } else { "ssl-mode=DISABLED" };
         let user = self.url.split_once('@').unwrap().0;

@@ -1,4 +1,4 @@
-//! A child process in a failure scenario: reads its log and sends it signals.
+//! Helpers that read the log of a child process and send it signals.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command};

@@ -64,7 +64,7 @@ const SQLITE_LOCK_TIME: Duration = Duration::from_secs(40);
 /// Maximum number of attempts to inject a fault at the targeted step.
 const TRIES: u32 = 3;
 
-/// Runs a scenario, retrying if the fault missed its step.
+/// Runs a scenario. Retries if the fault could not be injected during `step`.
 pub(crate) async fn run(engine: Engine, fault: Fault, step: Step, number: u32) {
     // Alternate between Redfish and IPMI, so that every step is tested with both.
     let turn = number + fault as u32 + step as u32 + engine as u32;
@@ -73,7 +73,7 @@ pub(crate) async fn run(engine: Engine, fault: Fault, step: Step, number: u32) {
     retry_until_hit(&name, async || run_once(engine, fault, step, bmc).await).await;
 }
 
-/// Repeats a scenario until its fault is injected at the targeted step.
+/// Runs a scenario, and retries it if its fault injection missed the intended step.
 pub(super) async fn retry_until_hit(name: &str, scenario: impl AsyncFn() -> Result<String, StepMissed>) {
     for _ in 0..TRIES {
         let began = Instant::now();
@@ -220,10 +220,10 @@ async fn verify_step(fixture: &Fixture, step: Step) -> Result<(), StepMissed> {
     if is_hit { Ok(()) } else { Err(StepMissed) }
 }
 
-/// Holds SQLite's write lock to simulate a cut connection. With other engines, takes no lock.
+/// Simulates a lost connection to SQLite by holding its write lock.
 ///
-/// Returns `(step_lock, write_lock)`. With SQLite, an existing `step_lock` already is the write lock, so it
-/// moves to the second position.
+/// Returns `(None, Some(write_lock))`, reusing `step_lock` as the write lock if there is one. With other
+/// database engines, does nothing and returns `(step_lock, None)`.
 async fn block_sqlite_writes(
     fixture: &Fixture,
     step_lock: Option<DatabaseLock>,

@@ -72,8 +72,9 @@ impl Setup {
         setup
     }
 
-    /// Sets up servers with Redfish BMCs, the minimum offline threshold, and storage that lets an instance
-    /// run twice.
+    /// Sets up the named servers, with Redfish BMCs and the lowest offline threshold that Incus allows.
+    ///
+    /// Volumes are not locked, so an instance could run on two servers at once.
     pub(super) fn set_servers(&mut self, names: &[String]) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         self.site = SitePlan::new(&names, Path::new("")).with_bmc_kind(BmcKind::Redfish);

@@ -19,7 +19,7 @@ pub(super) enum Check {
     Command { command: Command, says: bool, text: String },
 }
 
-/// The phrases for checks, each with its parser.
+/// The sentence patterns that a scenario can use as checks, each with its parser.
 pub(super) const CHECKS: &[Phrase<Check>] = &[
     ("SERVER is on", |f| Ok(Check::Power { servers: f.servers[0].clone(), on: true })),
     ("SERVER is off", |f| Ok(Check::Power { servers: f.servers[0].clone(), on: false })),

@@ -1,4 +1,4 @@
-//! The phrases after `given`, which describe the site before the scenario starts.
+//! The phrases allowed in a scenario's `given` lines. They describe the initial state of the site.
 
 use apelora_lab::incus::{InstancePlan, OfflineMessage, VolumeLocking};
 use apelora_lab::site::{BmcKind, SitePlan};

@@ -51,7 +51,7 @@ struct Worker {
     process: Option<Process>,
     /// The log lines from before the worker was last restarted.
     earlier: Vec<String>,
-    /// The number of log lines written before the latest step.
+    /// The number of log lines at the last call of [`Harness::mark`].
     mark: usize,
 }
 

@@ -7,7 +7,7 @@ use apelora_lab::https::{CertificateAuthority, CertificatePlan, HttpsServer, Lis
 use apelora_lab::keystone::Keystone;
 use serde_json::Value;
 
-/// Token validation responses for the two users, recorded from a real Keystone.
+/// A real Keystone's recorded response to validating the operator's token.
 const OPERATOR: &str = include_str!("../../../../../tests/data/policy/keystone/token-system-admin.json");
 const TENANT: &str = include_str!("../../../../../tests/data/policy/keystone/token-owner-a-admin.json");
 

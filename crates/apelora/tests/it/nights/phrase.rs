@@ -40,7 +40,7 @@ pub(super) struct Names {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Servers {
     pub(super) names: Vec<String>,
-    /// Whether a check passes if it holds for any one of the servers.
+    /// If true, a check only needs to pass for one of the servers.
     pub(super) any: bool,
 }
 

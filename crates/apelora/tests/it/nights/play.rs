@@ -17,7 +17,7 @@ use super::stopwatch::Stopwatch;
 
 /// Interval between repeated checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Interval between repeated checks that run a command.
+/// Polling interval for checks that have to run a command.
 const COMMAND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The factor by which a check may exceed its time limit before it fails. A check that passes during this
@@ -30,7 +30,8 @@ const TIMEOUT_FACTOR: u32 = 3;
 /// Limits the number of concurrent scenarios. If the machine has spare CPU capacity, a running scenario
 /// returns its semaphore permit early, so that more scenarios can run.
 static SLOTS: Semaphore = Semaphore::const_new(12);
-/// How long a scenario must run without CPU starvation before it lets another scenario start.
+/// The period over which a scenario measures CPU load. If there is spare capacity, another scenario may
+/// start.
 const LOAD_WINDOW: Duration = Duration::from_secs(5);
 
 /// The outcome of a scenario.

@@ -184,7 +184,7 @@ fn site(change: impl Fn(&Site) -> Result<(), SiteError> + Send + Sync + 'static)
     Ok(Step::Site(Box::new(change)))
 }
 
-/// Builds a step that applies `change` to each server captured by the phrase's first server placeholder.
+/// Builds a step that calls `change` for each server in `captures.servers[0]`.
 fn each(
     captures: &Captures,
     change: impl Fn(&Site, &str) -> Result<(), SiteError> + Send + Sync + 'static,

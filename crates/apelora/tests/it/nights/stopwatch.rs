@@ -1,4 +1,4 @@
-//! Measures elapsed time excluding CPU wait, so that scenario time limits also work on a busy machine.
+//! A stopwatch that ignores time spent waiting for a CPU, so that busy machines do not fail tests.
 
 use std::fs;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 /// Measures elapsed time, excluding the time that this thread waited for a CPU.
 ///
-/// Each scenario runs on its own thread. That thread's waiting time is an estimate of how long the scenario's
-/// worker processes waited.
+/// The aim is to discount the CPU wait of the worker processes. The wait of the scenario's own thread serves
+/// as an estimate of it.
 pub(super) struct Stopwatch {
     began: Instant,
     waited: Duration,
