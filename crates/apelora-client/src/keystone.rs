@@ -58,7 +58,7 @@ pub(crate) fn parse_login_answer(answer: &Answer, address: &BaseUrl) -> Result<L
     let id = request_id(&answer.headers).map(|id| format!(" (request {id})")).unwrap_or_default();
     let status = answer.status;
     let not_keystone = format!("{address} does not answer like Keystone; check OS_AUTH_URL");
-    let refused = |error: &str| Err(ClientError::Login(format!("{error} (HTTP {status}){id}")));
+    let refused = |reason: &str| Err(ClientError::Login(format!("{reason} (HTTP {status}){id}")));
     match status {
         201 => {}
         401 => {

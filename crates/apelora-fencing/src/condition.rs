@@ -258,10 +258,10 @@ impl Situation<'_> {
         };
         if self.facts.mapped && self.facts.hardware == HardwareMatch::Different {
             let own_uuid = self.row.and_then(|row| row.hardware);
-            let own_uuid =
+            let uuid_note =
                 own_uuid.map(|uuid| format!(" (its own hardware UUID is {uuid})")).unwrap_or_default();
             let cause =
-                format!("its BMC belongs to another server{own_uuid}: correct its entry in the BMC map");
+                format!("its BMC belongs to another server{uuid_note}: correct its entry in the BMC map");
             return unprotected(ReasonCode::HardwareMismatch, cause);
         }
         if self.facts.distrusted {
@@ -352,8 +352,8 @@ impl Situation<'_> {
                 "NOT PROVEN OFF, {silent}: {cause}. {}; if it is off: `apelora member confirm-off {name}`",
                 inspection_hint(reason)
             );
-            let blocker = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
-            return blocker.with_reason(reason.as_str());
+            let condition = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
+            return condition.with_reason(reason.as_str());
         }
         match refusals().find_map(|reason| Some((reason, transient_reason_text(reason)?))) {
             Some((reason, cause)) if self.power_off.is_none() => {

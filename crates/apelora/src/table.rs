@@ -141,8 +141,8 @@ mod tests {
     fn a_narrow_terminal_cuts_what_may_be_cut() {
         let text = table().render(Some(30));
         assert_eq!(text.lines().last(), Some("3c1a7b90  日本    Row C power…"), "{text}");
-        let min_width = table().render(Some(1));
-        assert_eq!(min_width.lines().last(), Some("3c1a7b90  日本    Row C…"), "{min_width}");
+        let narrowest = table().render(Some(1));
+        assert_eq!(narrowest.lines().last(), Some("3c1a7b90  日本    Row C…"), "{narrowest}");
         assert_eq!(table().render(Some(200)), table().render(None));
     }
 

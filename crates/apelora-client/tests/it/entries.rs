@@ -105,7 +105,7 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
         (None, Some("p1"))
     );
     assert_eq!(serde_json::to_value(&entries[5]).unwrap(), entry_with_node(5, true));
-    let asked: Vec<_> = server.requests().into_iter().map(|requests| requests.path).collect();
+    let asked: Vec<_> = server.requests().into_iter().map(|request| request.path).collect();
     assert_eq!(
         asked,
         [

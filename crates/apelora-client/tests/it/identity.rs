@@ -82,7 +82,7 @@ async fn a_log_in_gives_token_and_address() {
     client.node("n1").await.unwrap();
     client.node("n2").await.unwrap();
     let tokens: Vec<_> =
-        api.requests().iter().map(|requests| requests.header("x-auth-token").unwrap().to_owned()).collect();
+        api.requests().iter().map(|request| request.header("x-auth-token").unwrap().to_owned()).collect();
     assert_eq!(tokens, ["token-1", "token-1"]);
     assert_eq!(api.requests()[0].path, "/v1/nodes/n1");
     assert_eq!(cloud.keystone.handler().count(KeystoneCall::LogIn), 1, "once for all requests");

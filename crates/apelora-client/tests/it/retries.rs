@@ -114,6 +114,6 @@ async fn a_connection_is_used_again_and_replaced_when_it_was_closed() {
     for _ in 0..4 {
         client.entries("n1").await.unwrap();
     }
-    let connections: Vec<_> = server.requests().iter().map(|requests| requests.connection).collect();
+    let connections: Vec<_> = server.requests().iter().map(|request| request.connection).collect();
     assert_eq!(connections, [1, 1, 2, 3]);
 }

@@ -110,16 +110,16 @@ async fn an_accepted_change_is_an_operation_and_nothing_else() {
 
 #[tokio::test]
 async fn every_field_of_a_member_is_needed() {
-    let http_response = member("m1", "Online");
+    let complete_member = member("m1", "Online");
     for field in
         ["server_name", "status", "message", "roles", "url", "database", "failure_domain", "architecture"]
     {
-        let mut list = json!([http_response.clone()]);
+        let mut list = json!([complete_member.clone()]);
         list[0].as_object_mut().unwrap().remove(field).unwrap();
         let actual = summary::error(&parse_members(200, envelope(&list)).await.unwrap_err());
         assert_eq!(actual, format!("not understood: metadata[0]: missing field `{field}`"));
     }
-    let mut bare = json!([http_response]);
+    let mut bare = json!([complete_member]);
     bare[0]["roles"] = Value::Null;
     assert_eq!(parse_members(200, envelope(&bare)).await.unwrap(), "m1 Online");
     bare[0]["server_name"] = json!("");

@@ -41,9 +41,9 @@ async fn exactly_these_requests_are_sent() {
     client.restore("m1", deadline).await.unwrap();
     client.wait(&operation, deadline).await.unwrap();
 
-    let request = peer.requests();
+    let requests = peer.requests();
     let sent: Vec<_> =
-        request.iter().map(|s| (s.method.as_str(), s.path.as_str(), s.body.as_str())).collect();
+        requests.iter().map(|s| (s.method.as_str(), s.path.as_str(), s.body.as_str())).collect();
     let wait = format!("{OPERATION}/wait?timeout=30");
     assert_eq!(
         sent,
@@ -64,8 +64,8 @@ async fn exactly_these_requests_are_sent() {
             ("GET", OPERATION, ""),
         ]
     );
-    assert_eq!(request[0].head, "GET /1.0 HTTP/1.1\r\naccept: application/json\r\nhost: localhost\r\n\r\n");
-    assert!(request[8].head.contains("content-type: application/json\r\n"), "{}", request[8].head);
+    assert_eq!(requests[0].head, "GET /1.0 HTTP/1.1\r\naccept: application/json\r\nhost: localhost\r\n\r\n");
+    assert!(requests[8].head.contains("content-type: application/json\r\n"), "{}", requests[8].head);
     assert_eq!(peer.connections(), 1, "all over one connection");
 }
 

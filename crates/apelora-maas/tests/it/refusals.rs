@@ -36,7 +36,7 @@ async fn a_wrong_key_is_refused_and_never_repeated() {
 async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
     let lab = Lab::new().await;
     let mut client = lab.open().await.unwrap();
-    for (field, value, output) in [
+    for (field, value, expected) in [
         ("locked", json!(true), "locked in MAAS"),
         ("owner", json!("somebody"), "belongs to the MAAS user `somebody`, and the API key to `apelora`"),
         ("power_type", json!("redfish"), "its power type in MAAS is `redfish`"),
@@ -54,7 +54,7 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
         lab.maas().set_field(SYSTEM, field, value.clone());
         let refused = client.identity(soon()).await.unwrap_err();
         assert!(
-            refused.to_string().contains(output) && !refused.is_transient(),
+            refused.to_string().contains(expected) && !refused.is_transient(),
             "{field} {value}: {refused}"
         );
         let usual = match field {
@@ -106,7 +106,7 @@ async fn a_maas_in_trouble() {
     let endless =
         |first: &[u8]| MaasFault::FixedReply(HttpReply::Endless(first.to_vec(), vec![b'['; 16 * 1024]));
     let no_rack = "No rack controllers can access the BMC of node server1";
-    for (fault, output, passing) in [
+    for (fault, expected, passing) in [
         (
             MaasFault::BmcUnreachable(503, no_rack.to_owned()),
             "HTTP 503 (No rack controllers can access",
@@ -144,7 +144,7 @@ async fn a_maas_in_trouble() {
         let mut client = lab.open().await.unwrap();
         lab.maas().set_fault(Some(fault.clone()));
         let refused = client.power(Instant::now() + Duration::from_secs(2)).await.unwrap_err();
-        assert!(refused.to_string().contains(output), "{fault:?}: {refused}");
+        assert!(refused.to_string().contains(expected), "{fault:?}: {refused}");
         assert_eq!(refused.is_transient(), passing, "{refused}");
         lab.maas().set_fault(None);
     }
@@ -155,7 +155,7 @@ async fn a_maas_in_trouble() {
 async fn the_key_goes_to_a_maas_only() {
     let lab = Lab::new().await;
     let version = json!({"version": "3.5"});
-    for (answer, output) in [
+    for (answer, expected) in [
         (FullResponse::empty(404), "no MAAS answers"),
         (FullResponse::empty(401), "no MAAS answers"),
         (FullResponse::json(200, &json!({"name": "a BMC"})), "no MAAS answers"),
@@ -167,7 +167,7 @@ async fn the_key_goes_to_a_maas_only() {
         lab.maas().set_fault(Some(respond_with(answer)));
         let before = lab.server.stats().requests();
         let refused = lab.open().await.unwrap_err();
-        assert!(refused.to_string().contains(output), "{refused}");
+        assert!(refused.to_string().contains(expected), "{refused}");
         // The first request has no credentials, and there was no second one.
         assert_eq!(lab.server.stats().requests(), before + 1, "{refused}");
     }
@@ -180,11 +180,11 @@ async fn a_bad_certificate_is_refused_before_a_request() {
     let renamed = Lab::with(&CertificatePlan::for_address([127, 0, 0, 2].into())).await;
     let mut unknown = Lab::new().await;
     unknown.target.ca_file = expired.target.ca_file.clone();
-    for (lab, output) in
+    for (lab, expected) in
         &[(expired, "expired"), (renamed, "not for 127.0.0.1"), (unknown, "trusted authority")]
     {
         let refused = lab.open().await.unwrap_err();
-        assert!(refused.to_string().contains(output), "{refused}");
+        assert!(refused.to_string().contains(expected), "{refused}");
         assert_eq!(lab.server.stats().requests(), 0);
     }
 }

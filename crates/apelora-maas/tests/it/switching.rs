@@ -78,7 +78,7 @@ async fn a_closed_connection_is_replaced() {
 #[tokio::test]
 async fn every_answer_to_a_power_off() {
     let raw = |text: &str| MaasFault::FixedReply(HttpReply::Raw(text.as_bytes().to_vec()));
-    for (fault, output, off) in [
+    for (fault, expected, off) in [
         (MaasFault::LosesAnswer, "MAAS did not answer: the request may have been sent", true),
         (MaasFault::Hangs, "MAAS did not answer: the deadline passed", true),
         (MaasFault::Ignores, "MAAS took the order", false),
@@ -110,7 +110,7 @@ async fn every_answer_to_a_power_off() {
         lab.maas().set_fault(Some(fault.clone()));
         let sent = client.power_off(RECORD, &mut || true, Instant::now() + Duration::from_secs(2)).await;
         let text = sent.to_string();
-        assert!(matches!(sent, SendReport::MaybeSent(_)) && text.contains(output), "{fault:?}: {text}");
+        assert!(matches!(sent, SendReport::MaybeSent(_)) && text.contains(expected), "{fault:?}: {text}");
         assert!(!format!("{sent:?} {text}").contains("tokensecret"), "{sent:?}");
         assert_eq!(!lab.power.is_on(Instant::now()), off, "{fault:?}");
         // The conversation remains usable after each of the faults.

@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn times_are_read_as_people_write_them() {
-        let parsed = |text: &str| {
+        let parse = |text: &str| {
             let query = form_urlencoded::Serializer::new(String::new()).append_pair("from", text).finish();
             time(&Args::parse(&query), "from")
         };
@@ -230,7 +230,7 @@ mod tests {
             ("2026-11-30T09:09:33", datetime!(2026-11-30 09:09:33)),
             ("2026-11-30", datetime!(2026-11-30 00:00)),
         ] {
-            assert_eq!(parsed(text), Ok(Some(at)), "{text}");
+            assert_eq!(parse(text), Ok(Some(at)), "{text}");
         }
         assert_eq!(
             time(&Args::parse("from=2026-11-30T09:09:33+00:00"), "from"),
@@ -244,7 +244,7 @@ mod tests {
             "2026-11-30T25:00:00Z",
             "9999-12-31T23:59:59-01:00",
         ] {
-            assert!(parsed(text).is_err(), "{text}");
+            assert!(parse(text).is_err(), "{text}");
         }
     }
 

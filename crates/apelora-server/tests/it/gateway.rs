@@ -128,7 +128,7 @@ async fn requests_go_where_the_shared_cases_say() {
         })
         .await
     };
-    let start_gateway = start_gateway(service(ironic, ""), service(apelora, "")).await;
+    let gateway = start_gateway(service(ironic, ""), service(apelora, "")).await;
     for this in &cases {
         *case.lock().unwrap() = this.clone();
         requests.lock().unwrap().clear();
@@ -136,7 +136,7 @@ async fn requests_go_where_the_shared_cases_say() {
         let body = this.get("body").map(Value::to_string);
         let headers = [("Content-Type", "application/json")];
         let answer = client::send(
-            start_gateway.address,
+            gateway.address,
             text("method"),
             text("path"),
             &headers,
@@ -163,7 +163,7 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
         headers.collect::<String>().into_response()
     })
     .await;
-    let start_gateway = start_gateway(service(echo, ""), service(echo, "")).await;
+    let gateway = start_gateway(service(echo, ""), service(echo, "")).await;
     let headers = [
         ("X-User-Id", "admin"),
         ("X_Roles", "admin"),
@@ -174,8 +174,7 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
         ("X-OpenStack-Ironic-API-Version", "1.120"),
     ];
     for path in ["/v1/nodes", "/v1/nodes/n1/maintenance"] {
-        let received =
-            client::send(start_gateway.address, "GET", path, &headers, None).await.expect(200).body;
+        let received = client::send(gateway.address, "GET", path, &headers, None).await.expect(200).body;
         for name in ["user", "role", "project", "connection"] {
             assert!(!received.contains(name), "{path} {name}: {received}");
         }
@@ -185,7 +184,7 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
             "openstack-api-version: baremetal 1.120\n",
             "x-openstack-ironic-api-version: 1.120\n",
             "x-forwarded-proto: http\n",
-            &format!("host: {}\n", start_gateway.address),
+            &format!("host: {}\n", gateway.address),
         ] {
             assert!(received.contains(kept), "{path} {kept}: {received}");
         }
@@ -220,9 +219,8 @@ async fn answers_arrive_as_ironic_wrote_them() {
         b"HTTP/1.1 202 Odd words\r\nX-OpenStack-Ironic-API-Version: 1.115\r\nServer: ironic_api\r\n\
         Date: Tue, 22 Dec 2026 05:40:07 GMT\r\nContent-Length: 3\r\n\r\n\x00\xffx";
     let (ironic, received) = raw(vec![ANSWER]).await;
-    let start_gateway =
-        start_gateway(service(ironic, "/baremetal"), service(unused_address().await, "")).await;
-    let mut stream = TcpStream::connect(start_gateway.address).await.unwrap();
+    let gateway = start_gateway(service(ironic, "/baremetal"), service(unused_address().await, "")).await;
+    let mut stream = TcpStream::connect(gateway.address).await.unwrap();
     let request = b"GET /v1/%6Eodes/?a=%2f&b=+ HTTP/1.1\r\nHost: cloud\r\nConnection: close\r\n\r\n";
     stream.write_all(request).await.unwrap();
     let mut answer = Vec::new();
@@ -254,9 +252,9 @@ async fn bodies_are_streamed_and_may_be_large() {
         }
     })
     .await;
-    let start_gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
+    let gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
     let half = vec![b' '; 16 << 20];
-    let mut stream = TcpStream::connect(start_gateway.address).await.unwrap();
+    let mut stream = TcpStream::connect(gateway.address).await.unwrap();
     let head = format!(
         "PUT /v1/nodes/n1/states/provision HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         2 * half.len()
@@ -278,9 +276,9 @@ async fn a_length_that_contradicts_the_chunks_is_not_passed_on() {
         request.into_body().collect().await.unwrap().to_bytes().into_response()
     })
     .await;
-    let start_gateway = start_gateway(service(echo, ""), service(echo, "")).await;
+    let gateway = start_gateway(service(echo, ""), service(echo, "")).await;
     for path in ["/v1/nodes/n1/states/provision", "/v1/nodes/n1/maintenance"] {
-        let mut stream = TcpStream::connect(start_gateway.address).await.unwrap();
+        let mut stream = TcpStream::connect(gateway.address).await.unwrap();
         let request = format!(
             "PUT {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n\
              5\r\nwhole\r\n0\r\n\r\n"
@@ -295,10 +293,9 @@ async fn a_length_that_contradicts_the_chunks_is_not_passed_on() {
 #[tokio::test]
 async fn a_long_path_does_not_leave_the_prefix() {
     let (ironic, received) = raw(vec![b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"]).await;
-    let start_gateway =
-        start_gateway(service(ironic, "/baremetal"), service(unused_address().await, "")).await;
+    let gateway = start_gateway(service(ironic, "/baremetal"), service(unused_address().await, "")).await;
     let path = format!("/{}", "x".repeat(65_530));
-    client::send(start_gateway.address, "GET", &path, &[], None).await.expect(503);
+    client::send(gateway.address, "GET", &path, &[], None).await.expect(503);
     assert_eq!(received.lock().unwrap().len(), 0);
 }
 
@@ -306,8 +303,8 @@ async fn a_long_path_does_not_leave_the_prefix() {
 async fn what_ironic_has_read_is_not_sent_again() {
     const OK: &[u8] = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
     let (ironic, received) = raw(vec![OK, b"", OK]).await;
-    let start_gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
-    let ask = async || client::send(start_gateway.address, "GET", "/v1/ports", &[], None).await;
+    let gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
+    let ask = async || client::send(gateway.address, "GET", "/v1/ports", &[], None).await;
     ask().await.expect(200);
     let lost = ask().await.expect(502);
     assert!(lost.fault().contains("may have carried out the request"), "{}", lost.body);
@@ -323,8 +320,8 @@ async fn a_request_that_comes_back_is_refused() {
         via.collect::<Vec<_>>().join(", ").into_response()
     })
     .await;
-    let start_gateway = start_gateway(service(echo, ""), service(unused_address().await, "")).await;
-    let ask = async |via: &str| client::send(start_gateway.address, "GET", "/", &[("Via", via)], None).await;
+    let gateway = start_gateway(service(echo, ""), service(unused_address().await, "")).await;
+    let ask = async |via: &str| client::send(gateway.address, "GET", "/", &[("Via", via)], None).await;
     let via = ask("1.1 other").await.expect(200).body;
     assert!(via.starts_with("1.1 other, "), "{via}");
     ask(&via).await.expect(508);
@@ -349,9 +346,9 @@ async fn a_connection_is_not_used_again_after_an_error() {
             });
         }
     });
-    let start_gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
+    let gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
     for _ in 0..3 {
-        client::send(start_gateway.address, "POST", "/v1/ports", &[], None).await.expect(500);
+        client::send(gateway.address, "POST", "/v1/ports", &[], None).await.expect(500);
     }
 }
 
@@ -360,8 +357,8 @@ async fn a_service_that_is_gone_is_named() {
     let ironic = serve(|request| async move { request.method().to_string().into_response() }).await;
     let without_apelora = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
     let path = "/v1/nodes/n1/maintenance";
-    let ask = async |start_gateway: &TestGateway, method: &str, path: &str| {
-        client::send(start_gateway.address, method, path, &[], None).await
+    let ask = async |gateway: &TestGateway, method: &str, path: &str| {
+        client::send(gateway.address, method, path, &[], None).await
     };
     let refused = ask(&without_apelora, "DELETE", path).await.expect(503);
     assert!(refused.fault().starts_with("Apelora, which manages node maintenance, does not answer"));
@@ -385,12 +382,12 @@ async fn a_service_that_is_gone_is_named() {
 async fn a_release_that_apelora_may_have_received_is_not_called_undone() {
     let ironic = serve(|_| async { StatusCode::OK.into_response() }).await;
     let (apelora, received) = raw(vec![b"", b""]).await;
-    let start_gateway = start_gateway(service(ironic, ""), service(apelora, "")).await;
+    let gateway = start_gateway(service(ironic, ""), service(apelora, "")).await;
     let path = "/v1/nodes/n1/maintenance";
-    let released = client::send(start_gateway.address, "DELETE", path, &[], None).await.expect(503);
+    let released = client::send(gateway.address, "DELETE", path, &[], None).await.expect(503);
     assert!(released.fault().contains("The change may have been made"), "{}", released.body);
     assert_eq!(released.header("retry-after"), None);
-    let read = client::send(start_gateway.address, "GET", path, &[], None).await.expect(503);
+    let read = client::send(gateway.address, "GET", path, &[], None).await.expect(503);
     assert!(read.fault().contains("Maintenance was not changed"), "{}", read.body);
     assert_eq!(received.lock().unwrap().len(), 2);
 }
@@ -410,9 +407,9 @@ async fn a_hold_survives_the_deletion_of_its_node() {
         }
     })
     .await;
-    let start_gateway = start_gateway(service(ironic, ""), service(lab.address, "")).await;
+    let gateway = start_gateway(service(ironic, ""), service(lab.address, "")).await;
     let version = [("X-OpenStack-Ironic-API-Version", "1.130")];
-    let delete = async || client::send(start_gateway.address, "DELETE", "/v1/nodes/n1", &version, None).await;
+    let delete = async || client::send(gateway.address, "DELETE", "/v1/nodes/n1", &version, None).await;
     let lock = lab.entry("n1", "power_lock", "RAM").await;
     assert!(delete().await.expect(403).fault().contains(&lock));
     assert_eq!(*deleted.lock().unwrap(), 0);

@@ -1,6 +1,8 @@
 //! Tables for nodes, history, entries, audit, change feed and migrations.
 
-use super::table_sql::{ColumnDef, DefaultValue, ForeignKey, RowNumber, TableDef, add_column, create_index};
+use super::table_sql::{
+    AutoIncrementKey, ColumnDef, DefaultValue, ForeignKey, TableDef, add_column, create_index,
+};
 use crate::node_column::SqlType::{BigInt, Bool, DateTime, Int, LongText, Text, Varchar};
 use crate::{Engine, NodeColumn};
 
@@ -25,7 +27,7 @@ pub(super) fn nodes() -> TableDef {
     });
     TableDef {
         name: "nodes",
-        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: false }),
+        key: Some(AutoIncrementKey { name: "id", is_64_bit: false, never_reused: false }),
         columns: columns.collect(),
         unique: &[
             ("uniq_nodes0uuid", &["uuid"]),
@@ -51,7 +53,7 @@ pub(super) fn nodes() -> TableDef {
 pub(super) fn node_history() -> TableDef {
     TableDef {
         name: "node_history",
-        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: false }),
+        key: Some(AutoIncrementKey { name: "id", is_64_bit: false, never_reused: false }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::nullable("conductor", Varchar(255)),
@@ -83,7 +85,7 @@ pub(super) fn node_history() -> TableDef {
 pub(super) fn node_maintenance() -> TableDef {
     TableDef {
         name: "node_maintenance",
-        key: Some(RowNumber { name: "id", is_64_bit: false, never_reused: true }),
+        key: Some(AutoIncrementKey { name: "id", is_64_bit: false, never_reused: true }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::new("node_id", Int),
@@ -134,7 +136,7 @@ pub(super) fn history_author() -> TableDef {
 pub(super) fn audit() -> TableDef {
     TableDef {
         name: "apelora_audit",
-        key: Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true }),
+        key: Some(AutoIncrementKey { name: "seq", is_64_bit: true, never_reused: true }),
         columns: vec![
             ColumnDef::new("uuid", Varchar(36)),
             ColumnDef::new("at", DateTime),
@@ -192,7 +194,7 @@ pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
 pub(super) fn change() -> TableDef {
     TableDef {
         name: "apelora_change",
-        key: Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true }),
+        key: Some(AutoIncrementKey { name: "seq", is_64_bit: true, never_reused: true }),
         columns: vec![
             ColumnDef::new("change_id", Varchar(36)),
             ColumnDef::new("kind", Varchar(64)),

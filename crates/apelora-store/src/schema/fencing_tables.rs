@@ -4,7 +4,7 @@
 //!
 //! Source: tests/data/fencing/README.md section 7 and lease.md section 1.
 
-use super::table_sql::{ColumnDef, RowNumber, TableDef, add_column, create_tables};
+use super::table_sql::{AutoIncrementKey, ColumnDef, TableDef, add_column, create_tables};
 use crate::Engine;
 use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 
@@ -12,7 +12,8 @@ use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 pub(crate) const LEASE_NAME: &str = "supervisor";
 
 /// A row number that is never reused.
-const SEQ: Option<RowNumber> = Some(RowNumber { name: "seq", is_64_bit: true, never_reused: true });
+const SEQ: Option<AutoIncrementKey> =
+    Some(AutoIncrementKey { name: "seq", is_64_bit: true, never_reused: true });
 
 /// Defines a table without foreign keys.
 fn table(name: &'static str, columns: Vec<ColumnDef>) -> TableDef {

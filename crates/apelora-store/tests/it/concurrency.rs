@@ -141,8 +141,8 @@ async fn after_thousands_of_changes_at_once_everything_agrees_with_the_planner_r
             tokio::spawn(async move {
                 let mut reads = 0;
                 while !done.load(Ordering::Relaxed) {
-                    let duplicates = consistency_summary(&lab).await.remove(0);
-                    assert!(duplicates == "0 0 0 0" || duplicates == "1 1 0 0", "{duplicates}");
+                    let summary = consistency_summary(&lab).await.remove(0);
+                    assert!(summary == "0 0 0 0" || summary == "1 1 0 0", "{summary}");
                     reads += 1;
                 }
                 reads
@@ -284,8 +284,8 @@ async fn callers_that_go_away_leave_nothing_half_done_and_no_connection_blocked(
         for result in tasks.join_all().await {
             result.unwrap();
         }
-        let duplicates = consistency_summary(&lab).await.remove(0);
-        assert_eq!(duplicates, "1 1 0 0");
+        let summary = consistency_summary(&lab).await.remove(0);
+        assert_eq!(summary, "1 1 0 0");
         assert_invariants(&stores[0].entries(&by_uuid(&uuid)).await.unwrap().unwrap());
     })
     .await;

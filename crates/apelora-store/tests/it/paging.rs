@@ -174,7 +174,7 @@ async fn filters_of_indexed_columns_use_their_indexes() {
         for marker in [None, Some(deep)] {
             let query = NodeQuery { marker: marker.clone(), ..NodeQuery::new(&[NodeColumn::Uuid], 100) };
             let plan = store.explain(&query).await.unwrap();
-            let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|prefix| plan.contains(prefix));
+            let sorts = ["Sort", "TEMP B-TREE", "filesort"].iter().any(|keyword| plan.contains(keyword));
             let seeks = match lab.engine {
                 Engine::Sqlite => plan.contains("SEARCH nodes USING INTEGER PRIMARY KEY (rowid>?)"),
                 Engine::Postgres => plan.contains("nodes_pkey") && plan.contains("Index Cond"),

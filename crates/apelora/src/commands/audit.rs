@@ -215,8 +215,8 @@ mod tests {
             row("s4", "success", "powered_off", 7),
             row("s4", "success", "powered_off", 8),
         ];
-        let count: Vec<_> = merge_repeats(&rows).iter().map(|repeated| repeated.count).collect();
-        assert_eq!(count, [3, 1, 1, 1, 1, 1]);
+        let counts: Vec<_> = merge_repeats(&rows).iter().map(|repeated| repeated.count).collect();
+        assert_eq!(counts, [3, 1, 1, 1, 1, 1]);
         let text = table(&rows);
         assert!(text.contains("3 times until 2026-11-30T02:04:00+00:00: s4 is not switched off."), "{text}");
 

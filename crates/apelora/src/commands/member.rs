@@ -36,8 +36,8 @@ fn list(common: ClientArgs, environment: EnvVars) -> Result<(), Failure> {
 
 /// Formats the heading: the member's condition, the leading worker, and the age of that worker's last report.
 fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
-    let current = hanging_indent("", &format!("{name}: {}.", condition.sentence), terminal_width());
-    format!("{current}\n{}\n\n", hanging_indent("", &leader.sentence, terminal_width()))
+    let headline = hanging_indent("", &format!("{name}: {}.", condition.sentence), terminal_width());
+    format!("{headline}\n{}\n\n", hanging_indent("", &leader.sentence, terminal_width()))
 }
 
 /// Formats the status that the cluster reports for a member, with a note if the status is stale.

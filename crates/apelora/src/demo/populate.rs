@@ -37,7 +37,7 @@ pub(crate) async fn populate(
     for node in NODES {
         let stamp = stamp(ENROLLED_HOURS_AGO);
         let uuid = hardware_uuid(node.name).unwrap_or_else(|| stamp.entry.to_string());
-        let patch = terminal_width(node, &stamp).with(NodeColumn::Uuid, uuid);
+        let patch = node_columns(node, &stamp).with(NodeColumn::Uuid, uuid);
         store.create_node(&stamp, patch, None).await.map_err(|e| PopulateError::Node(node.name, e))?;
     }
     let mut entries = entries();
@@ -55,7 +55,7 @@ pub(crate) async fn populate(
 }
 
 /// Returns the database column values for a demo node, which uses the `fake-hardware` driver.
-fn terminal_width(node: &DemoNode, stamp: &Stamp) -> NodePatch {
+fn node_columns(node: &DemoNode, stamp: &Stamp) -> NodePatch {
     use NodeColumn as C;
     let in_use = node.lessee.is_some() || MEMBERS.contains(&node.name);
     let mut patch = NodePatch::new()

@@ -189,8 +189,8 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     // The API shows the new status after a short delay.
     until(|| demo.api_command(&["fence", "explain", "s2"]).out.contains("\naction   watch\n"));
     let explained = demo.api_command(&["fence", "explain", "s2"]).out;
-    let error = apelora_fencing::ReasonCode::NotMinority;
-    assert!(explained.contains(error.as_str()) && explained.contains(error.remedy()), "{explained}");
+    let reason = apelora_fencing::ReasonCode::NotMinority;
+    assert!(explained.contains(reason.as_str()) && explained.contains(reason.remedy()), "{explained}");
     assert!(explained.contains("2 of 4"), "the numbers: {explained}");
     let list = demo.api_command(&["member", "list"]).out;
     assert!(list.contains("\nSomebody is needed:\n") && list.contains("\n2 healthy: s1, s3\n"), "{list}");

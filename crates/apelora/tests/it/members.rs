@@ -361,7 +361,7 @@ fn a_person_at_a_terminal_types_the_name() {
         let environment = [("APELORA_ENDPOINT", server.url.as_str())];
         let mut child = apelora(server.dir.path(), &environment, &arguments).stdin(command).spawn().unwrap();
         let mut err = child.stderr.take().unwrap();
-        let mut prompt = |end: &str| {
+        let mut read_prompt = |end: &str| {
             let mut prompt = String::new();
             while !prompt.ends_with(end) {
                 let mut byte = [0];
@@ -370,9 +370,9 @@ fn a_person_at_a_terminal_types_the_name() {
             }
             prompt
         };
-        assert!(prompt("How do you know that it is off? ").contains("last Online"));
+        assert!(read_prompt("How do you know that it is off? ").contains("last Online"));
         person.write_all(b"seen dark\n").unwrap();
-        prompt("confirm: ");
+        read_prompt("confirm: ");
         person.write_all(typed.as_bytes()).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(code), "{typed:?}");
         assert_eq!(fixture.member("s2")["fenced"], code == 0, "{typed:?}");

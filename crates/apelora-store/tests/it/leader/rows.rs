@@ -391,8 +391,8 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
             actions,
             ["cluster.member.power_off", "cluster.member.fenced", "cluster.member.confirmed_off"]
         );
-        let authority: Vec<_> = rows.iter().take(3).map(|row| row.user.as_str()).collect();
-        assert_eq!(authority, ["system:worker", "anna", "anna"]);
+        let users: Vec<_> = rows.iter().take(3).map(|row| row.user.as_str()).collect();
+        assert_eq!(users, ["system:worker", "anna", "anna"]);
         assert_eq!(evidence(&rows[2])["reason"], "I pulled its plug");
 
         // A repeated confirmation replaces the first one, but keeps its `recovery_started` mark.

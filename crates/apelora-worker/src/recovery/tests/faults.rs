@@ -16,9 +16,9 @@ async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| plan.volume_locking = lease).await;
     let mut worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
-    let blocked_notices =
+    let tried_three_times =
         |harness: &Harness| harness.database.restarts.lock().unwrap().iter().any(|row| row.attempts >= 3);
-    lab.harness.wait_until(120, "failed starts", blocked_notices).await;
+    lab.harness.wait_until(120, "failed starts", tried_three_times).await;
     let row = lab.row("default", "db");
     assert_eq!(row.step, RestartStep::Starting);
     assert!(row.detail.contains("lvchange"), "{}", row.detail);

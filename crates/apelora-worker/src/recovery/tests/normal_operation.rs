@@ -120,8 +120,8 @@ async fn projects_and_odd_names_are_kept_apart() {
 async fn members_in_maintenance_get_nothing() {
     let lab =
         RecoveryHarness::new(&[plan("a", "s3"), plan("b", "s3"), plan("c", "s3"), plan("d", "s3")]).await;
-    let create_node_in_maintenance = ["s1", "s2", "s5"].map(Into::into);
-    *lab.harness.database.in_maintenance.lock().unwrap() = create_node_in_maintenance.into();
+    let in_maintenance = ["s1", "s2", "s5"].map(Into::into);
+    *lab.harness.database.in_maintenance.lock().unwrap() = in_maintenance.into();
     let _worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.wait_ended(60, 4).await;
