@@ -8,7 +8,7 @@ use crate::node_column::SqlType;
 pub(super) struct TableDef {
     pub(super) name: &'static str,
     /// The auto-increment primary key, if the table has one.
-    pub(super) key: Option<RowNumber>,
+    pub(super) key: Option<AutoIncrementKey>,
     pub(super) columns: Vec<ColumnDef>,
     pub(super) primary_key: Option<&'static str>,
     pub(super) unique: &'static [(&'static str, &'static [&'static str])],
@@ -29,7 +29,7 @@ pub(super) enum DefaultValue {
 }
 
 /// The generated key of a table.
-pub(super) struct RowNumber {
+pub(super) struct AutoIncrementKey {
     pub(super) name: &'static str,
     pub(super) is_64_bit: bool,
     /// Whether SQLite must never reuse the key of a deleted row. Ironic's tables allow reuse.
@@ -65,7 +65,7 @@ impl TableDef {
     fn create(&self, engine: Engine) -> String {
         let mut parts = Vec::new();
         if let Some(key) = &self.key {
-            parts.push(row_number(engine, key));
+            parts.push(auto_increment_column(engine, key));
         }
         parts.extend(self.columns.iter().map(|column| self::column(engine, column)));
         if engine == Engine::MariaDb
@@ -125,7 +125,7 @@ pub(super) fn add_column(engine: Engine, table: &str, new: &ColumnDef) -> String
     format!("ALTER TABLE {} ADD COLUMN {if_not_exists}{}", quote(engine, table), column(engine, new))
 }
 
-fn row_number(engine: Engine, key: &RowNumber) -> String {
+fn auto_increment_column(engine: Engine, key: &AutoIncrementKey) -> String {
     let name = quote(engine, key.name);
     match (engine, key.is_64_bit) {
         (Engine::Sqlite, _) if key.never_reused => format!("{name} INTEGER PRIMARY KEY AUTOINCREMENT"),
