@@ -1,8 +1,12 @@
 //! The audit trail: `GET /apelora/v1/audit`.
 
+use apelora_fencing::write::RecordOutcome;
+use apelora_maintenance::Scope;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
+
+use crate::OpenEnum;
 
 /// A page of the audit trail.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -30,13 +34,15 @@ pub struct AuditRow {
     /// The user's project. Empty if there is none.
     pub project: String,
     /// The user's authority for this action: `system`, `owner` or `lessee`. Empty if the user had none.
-    pub scope: String,
+    #[schema(value_type = String)]
+    pub scope: OpenEnum<Scope>,
     /// The leader's epoch, if the action was taken by a worker.
     pub epoch: Option<i64>,
     /// The action, for example `cluster.member.power_off`.
     pub action: String,
     /// `success`, `failed` or `refused`.
-    pub outcome: String,
+    #[schema(value_type = String)]
+    pub outcome: OpenEnum<RecordOutcome>,
     /// The reason code of the outcome.
     pub reason_code: Option<String>,
     /// The UUID of the node.

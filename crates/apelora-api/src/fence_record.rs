@@ -1,6 +1,7 @@
 //! Response types for listing fence records (`GET /apelora/v1/fence/records`) and for reading one record.
 
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::map::Provider;
+use apelora_fencing::record::{EvidenceTopic, RecordStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -38,7 +39,8 @@ pub struct FenceRecord {
     /// Whether a power-off was sent, or may have been sent. Null while the fence record is open.
     pub sent: Option<bool>,
     /// The protocol: `redfish`, `ipmi`, `maas` or `lima`.
-    pub provider: String,
+    #[schema(value_type = String)]
+    pub provider: OpenEnum<Provider>,
     /// The address of the BMC.
     pub target: String,
     /// SHA-256 digest of the BMC map that was used, in hex.
@@ -93,7 +95,8 @@ pub struct Evidence {
     /// the takeover.
     pub offset_secs: f64,
     /// `incus`, `identity`, `power` or `send`.
-    pub kind: String,
+    #[schema(value_type = String)]
+    pub kind: OpenEnum<EvidenceTopic>,
     /// The result: a power state, a response or a reason code.
     pub outcome: String,
     /// The explanation of the outcome if it is a reason code.

@@ -13,11 +13,12 @@ mod fence_record;
 mod maintenance;
 mod member;
 mod member_detail;
-mod open_enum;
 mod service;
 mod settings;
 mod state_history;
 
+pub use apelora_fencing::OpenEnum;
+pub use apelora_fencing::record::VoidReason;
 pub use audit::{AuditRow, AuditTrail};
 pub use confirmation::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, TrustAgain, Trusted};
 pub use fence_record::{Evidence, FenceRecord, FenceRecords};
@@ -28,10 +29,69 @@ pub use member::{
     BmcMap, Check, Condition, InstanceCounts, Leader, LeaderState, Member, MemberVerdict, Members,
     OpenFenceRecord, Power, PowerLock, Proof, Reason,
 };
-pub use member_detail::{
-    Explanation, GuardOutcome, Instance, MapEntry, MemberDetail, Recovery, StoredProof, VoidReason,
-};
-pub use open_enum::OpenEnum;
+pub use member_detail::{Explanation, GuardOutcome, Instance, MapEntry, MemberDetail, Recovery, StoredProof};
 pub use service::{MaintenanceApi, Service};
 pub use settings::{Setting, Settings};
 pub use state_history::{PastState, PastStates};
+
+#[cfg(test)]
+mod tests {
+    use apelora_fencing::ReasonCode;
+    use apelora_fencing::decide::Action;
+    use apelora_fencing::map::Provider;
+    use apelora_fencing::proof::PowerState;
+    use apelora_fencing::record::{EvidenceTopic, ProofKind, RecordStatus};
+    use apelora_fencing::recovery::RestartStep;
+    use apelora_fencing::restart_plan::PlanKind;
+    use apelora_fencing::write::RecordOutcome;
+    use apelora_maintenance::Scope;
+    use serde::Serialize;
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+
+    /// Asserts that each value in `known` serializes to the string that `text` returns, and parses back.
+    fn assert_round_trip<T>(known: impl IntoIterator<Item = T>, text: fn(T) -> &'static str)
+    where
+        T: Copy + std::fmt::Debug + PartialEq + Serialize + DeserializeOwned,
+    {
+        for value in known {
+            let wrapped = OpenEnum::Known(value);
+            assert_eq!(wrapped.to_string(), text(value));
+            assert_eq!(OpenEnum::<T>::from(text(value)), wrapped);
+            let json = serde_json::to_string(&wrapped).unwrap();
+            assert_eq!(json, format!("\"{}\"", text(value)));
+            assert_eq!(serde_json::from_str::<OpenEnum<T>>(&json).unwrap(), wrapped);
+        }
+        let newer = serde_json::from_str::<OpenEnum<T>>("\"of a newer version\"").unwrap();
+        assert_eq!(newer, OpenEnum::<T>::Other("of a newer version".to_owned()));
+        assert_eq!(newer, OpenEnum::<T>::from("of a newer version"));
+        assert_eq!(serde_json::to_string(&newer).unwrap(), "\"of a newer version\"");
+    }
+
+    #[test]
+    fn words_are_the_stable_names_and_unknown_ones_survive() {
+        use PowerState::{Off, On, Paused, PoweringOff, PoweringOn, Unknown};
+        assert_round_trip(RecordStatus::ALL.iter().copied(), RecordStatus::as_str);
+        assert_round_trip(ProofKind::ALL.iter().copied(), ProofKind::as_str);
+        assert_round_trip(RestartStep::ALL.iter().copied(), RestartStep::as_str);
+        assert_round_trip(ReasonCode::ALL.iter().copied(), ReasonCode::as_str);
+        assert_round_trip(
+            [Provider::Redfish, Provider::Ipmi, Provider::Maas, Provider::Lima],
+            Provider::as_str,
+        );
+        assert_round_trip(
+            [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused],
+            RecordOutcome::as_str,
+        );
+        assert_round_trip([VoidReason::Withdrawn, VoidReason::Replaced], Into::into);
+        assert_round_trip(
+            [EvidenceTopic::Incus, EvidenceTopic::Identity, EvidenceTopic::Power, EvidenceTopic::Send],
+            Into::into,
+        );
+        assert_round_trip([PlanKind::Restart, PlanKind::Move, PlanKind::Stay], Into::into);
+        assert_round_trip(Scope::ALL, Scope::as_str);
+        assert_round_trip([Action::Intent, Action::Watch, Action::Refuse], Action::as_str);
+        assert_round_trip([On, Off, PoweringOn, PoweringOff, Paused, Unknown], PowerState::as_str);
+    }
+}

@@ -3,9 +3,11 @@
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::{self, MemberState};
 use apelora_fencing::decide::Action;
+use apelora_fencing::map::Provider;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::{ProofKind, RecordStatus};
 use apelora_fencing::status::{MapCondition, MapStatus};
+use apelora_fencing::view::{EvacuationStatus, ListedStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -31,7 +33,8 @@ pub struct Member {
     pub condition: Condition,
     /// The member's current status in the cluster. Null if it is unknown, or if the cluster does not list the
     /// member.
-    pub status: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub status: Option<ListedStatus>,
     /// The leader's current decision about the member, or null if unknown.
     ///
     /// One of `intent` (begin a power-off), `watch` (only read the BMC) and `refuse` (no power-off).
@@ -54,7 +57,8 @@ pub struct Member {
     /// The protocol that switches the member off: `redfish`, `ipmi`, `maas` or `lima`.
     ///
     /// Null if the BMC map has no entry for the member.
-    pub provider: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub provider: Option<OpenEnum<Provider>>,
     /// The latest reading of the member's BMC.
     pub check: Option<Check>,
     /// The power state, if the latest reading returned one.
@@ -71,6 +75,18 @@ pub struct Member {
     pub node_uuid: Option<String>,
     /// How many of the member's instances would restart elsewhere, move or stay if the member failed.
     pub instances: InstanceCounts,
+}
+
+impl Member {
+    /// Whether the cluster lists the member as Offline. Falls back on `online` if the status is unknown.
+    pub fn is_offline(&self) -> bool {
+        self.status.as_ref().map_or(!self.online, |status| *status == ListedStatus::Offline)
+    }
+
+    /// Whether the cluster lists the member as Evacuated.
+    pub fn is_evacuated(&self) -> bool {
+        self.status == Some(ListedStatus::Moved(EvacuationStatus::Evacuated))
+    }
 }
 
 /// A member's condition, as a summary for people.
@@ -97,7 +113,8 @@ pub struct MemberVerdict {
     /// The age of the decision in seconds.
     pub age_secs: f64,
     /// The member's status in the cluster at that time.
-    pub status: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub status: Option<ListedStatus>,
     /// The decided action: `intent` (begin a power-off), `watch` (only read the BMC) or `refuse`.
     #[schema(value_type = String)]
     pub action: OpenEnum<Action>,
@@ -272,9 +289,8 @@ pub struct Reason {
     pub remedy: Option<String>,
 }
 
-impl From<&str> for Reason {
-    fn from(code: &str) -> Self {
-        let code = OpenEnum::<ReasonCode>::from(code);
+impl From<OpenEnum<ReasonCode>> for Reason {
+    fn from(code: OpenEnum<ReasonCode>) -> Self {
         let known = code.known();
         Self {
             code,

@@ -1,8 +1,10 @@
 //! A single member: `GET /apelora/v1/members/{member}` and `.../explain`.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::map::Provider;
+use apelora_fencing::record::{ProofKind, VoidReason};
 use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{GuardStatus, MappedStatus};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -43,23 +45,14 @@ pub struct MapEntry {
     /// The name of the member.
     pub member: String,
     /// The protocol: `redfish`, `ipmi`, `maas` or `lima`.
-    pub provider: String,
+    #[schema(value_type = String)]
+    pub provider: OpenEnum<Provider>,
     /// The address of the BMC.
     pub target: String,
     /// The hardware UUID of the member's machine. Null for the test provider `lima`.
     pub uuid: Option<String>,
     /// The names of the secrets that the entry uses.
     pub secrets: Vec<String>,
-}
-
-/// Why a proof is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum VoidReason {
-    /// The BMC read On afterwards.
-    Withdrawn,
-    /// A later proof replaced it.
-    Replaced,
 }
 
 /// The result of a guard. A guard is a check that can prevent a power-off.
@@ -116,7 +109,8 @@ pub struct Instance {
     pub name: String,
     /// The plan for the instance if its member fails: `restart`, `move` or `stay`. Null if the leader's
     /// report does not contain the instance.
-    pub plan: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub plan: Option<OpenEnum<PlanKind>>,
     /// The member that the instance restarts on or moves to.
     pub target: Option<String>,
     /// A sentence that explains why the instance stays on its member, or how far its restart has progressed.
@@ -176,7 +170,7 @@ impl From<&GuardStatus> for GuardOutcome {
         Self {
             guard: guard.guard.clone(),
             holds: guard.reason.is_none(),
-            reason: guard.reason.as_deref().map(OpenEnum::from),
+            reason: guard.reason.clone(),
             sentence: guard.sentence.clone(),
             remedy: guard.remedy.clone(),
         }

@@ -10,6 +10,7 @@ mod restarts;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr, VariantArray};
 
 use crate::decide::Verdict;
 use crate::reason::ReasonCode;
@@ -23,8 +24,10 @@ use crate::world::{HardwareMatch, MemberFacts, World};
 use reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
 use restarts::RestartSummary;
 
-/// The state of a member.
+/// The state of a member. The variants are ordered by urgency, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(EnumString, VariantArray, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum MemberState {
     /// The member has been silent for too long and is not proven off. Its instances are down.
     NotProvenOff,
@@ -54,43 +57,17 @@ pub enum MemberState {
 
 impl MemberState {
     /// All states, most urgent first.
-    pub const ALL: [Self; 12] = [
-        Self::NotProvenOff,
-        Self::ProvenOff,
-        Self::RestartingElsewhere,
-        Self::BeingSwitchedOff,
-        Self::Silent,
-        Self::Booting,
-        Self::Locked,
-        Self::Unprotected,
-        Self::Evacuated,
-        Self::Unknown,
-        Self::NotAMember,
-        Self::Healthy,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The stable name.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::NotProvenOff => "not_proven_off",
-            Self::ProvenOff => "proven_off",
-            Self::RestartingElsewhere => "restarting_elsewhere",
-            Self::BeingSwitchedOff => "being_switched_off",
-            Self::Silent => "silent",
-            Self::Booting => "booting",
-            Self::Locked => "locked",
-            Self::Unprotected => "unprotected",
-            Self::Evacuated => "evacuated",
-            Self::Unknown => "unknown",
-            Self::NotAMember => "not_a_member",
-            Self::Healthy => "healthy",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// Parses the name of a member state. Returns `Unknown` if this version of Apelora does not know the
     /// name.
     pub fn from_name(name: &str) -> Self {
-        Self::ALL.into_iter().find(|state| state.as_str() == name).unwrap_or(Self::Unknown)
+        name.parse().unwrap_or(Self::Unknown)
     }
 }
 
@@ -276,7 +253,7 @@ impl Situation<'_> {
             let cause = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state));
             return unprotected(ReasonCode::IncusHealingOn, cause);
         }
-        let check_error = self.check.and_then(|check| check.reason.as_deref()?.parse().ok());
+        let check_error = self.check.and_then(|check| check.reason.as_ref()?.known());
         if let Some((reason, cause)) =
             check_error.and_then(|reason| Some((reason, persistent_reason_text(reason)?)))
         {

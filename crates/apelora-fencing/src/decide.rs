@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
+
 use crate::guard::{Finding, GUARDS, Guard, GuardInput, MemberCounts};
 use crate::limits::Limits;
 use crate::name::MemberName;
@@ -9,8 +12,9 @@ use crate::reason::ReasonCode;
 use crate::world::World;
 
 /// What to do about one member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Action {
     /// Switch the member off: every guard holds.
     Intent,
@@ -25,12 +29,8 @@ pub enum Action {
 
 impl Action {
     /// The action's name, as used in stored decisions and on the web pages.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Intent => "intent",
-            Self::Watch => "watch",
-            Self::Refuse => "refuse",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use strum::IntoStaticStr;
+
 use crate::limits::Limits;
 use crate::reason::ReasonCode;
 use crate::record::ProofKind;
@@ -11,7 +13,8 @@ use crate::view::{Healing, ListedStatus, dead_domains};
 use crate::world::{HardwareMatch, MemberFacts, World};
 
 /// A condition for switching a member off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Guard {
     /// The configured grace period is long enough.
     Configuration,
@@ -40,6 +43,7 @@ pub enum Guard {
     /// The member is not yet proven off.
     Proof,
     /// The member's node has no power lock.
+    #[strum(serialize = "held")]
     PowerLock,
     /// The member has been seen Online at least once.
     EverOnline,
@@ -61,31 +65,8 @@ pub enum Guard {
 
 impl Guard {
     /// The guard's name, as used in stored decisions and on the web pages.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Configuration => "configuration",
-            Self::View => "view",
-            Self::Member => "member",
-            Self::Offline => "offline",
-            Self::Minority => "minority",
-            Self::Single => "single",
-            Self::Loop => "loop",
-            Self::History => "history",
-            Self::Lease => "lease",
-            Self::Mapping => "mapping",
-            Self::Lab => "lab",
-            Self::OwnHost => "own_host",
-            Self::Proof => "proof",
-            Self::PowerLock => "held",
-            Self::EverOnline => "ever_online",
-            Self::SecondView => "second_view",
-            Self::Healing => "healing",
-            Self::Trust => "trust",
-            Self::Hardware => "hardware",
-            Self::Boot => "boot",
-            Self::FailureDomain => "failure_domain",
-            Self::BmcPause => "bmc_pause",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -7,6 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use thiserror::Error;
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
@@ -18,8 +19,9 @@ use crate::reason::ReasonCode;
 pub struct SystemUuid([u8; 16]);
 
 /// The byte order in which a BMC sends its system GUID.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum ByteOrder {
     /// The bytes are in the same order as in the UUID's text form (RFC 4122).
     Rfc4122,
@@ -34,12 +36,8 @@ impl ByteOrder {
     pub const ALL: [Self; 3] = [Self::Rfc4122, Self::Smbios, Self::Reversed];
 
     /// The byte order's name, as used in logs and evidence.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Rfc4122 => "rfc4122",
-            Self::Smbios => "smbios",
-            Self::Reversed => "reversed",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 use crate::name::MemberName;
 use crate::time::BootTime;
@@ -103,7 +104,8 @@ pub struct LeaseReading {
 }
 
 /// A reason not to trust a reading of the storage leases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum DistrustReason {
     /// The observer is joining or leaving the lockspace.
     NotJoined,
@@ -114,8 +116,10 @@ pub enum DistrustReason {
     /// The observer cannot renew its lease.
     RenewFail,
     /// The observer read a corrupt lease.
+    #[strum(serialize = "corrupt_result")]
     Corrupt,
     /// The observer's last renewal failed.
+    #[strum(serialize = "renewal_last_result")]
     RenewalResult,
     /// The observer's last successful renewal is too old.
     OwnRenewalOld,
@@ -127,18 +131,8 @@ pub enum DistrustReason {
 
 impl DistrustReason {
     /// Returns the reason's stable name, which is sanlock's own term where one exists.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::NotJoined => "not_joined",
-            Self::SpaceDead => "space_dead",
-            Self::KillingPids => "killing_pids",
-            Self::RenewFail => "renew_fail",
-            Self::Corrupt => "corrupt_result",
-            Self::RenewalResult => "renewal_last_result",
-            Self::OwnRenewalOld => "own_renewal_old",
-            Self::RowCheckOld => "row_check_old",
-            Self::NoOtherLive => "no_other_live",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

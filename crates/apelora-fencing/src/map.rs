@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -49,8 +51,9 @@ impl fmt::Debug for MapSha {
 }
 
 /// The protocol used to control a member's power.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Provider {
     /// DMTF Redfish over HTTPS.
     Redfish,
@@ -64,13 +67,8 @@ pub enum Provider {
 
 impl Provider {
     /// The provider's name, as used in the BMC map, audit rows and metrics.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Redfish => "redfish",
-            Self::Ipmi => "ipmi",
-            Self::Maas => "maas",
-            Self::Lima => "lima",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -7,6 +7,9 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr};
+
 use crate::identity::{IdentityError, IdentityMatch, MappedIdentity, RawIdentity};
 use crate::limits::Limits;
 use crate::map::MapSha;
@@ -15,7 +18,8 @@ use crate::reason::ReasonCode;
 use crate::time::BootTime;
 
 /// The power state that a BMC reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, EnumString, IntoStaticStr)]
 pub enum PowerState {
     /// On.
     On,
@@ -34,26 +38,12 @@ pub enum PowerState {
 impl PowerState {
     /// Parses a Redfish `PowerState`. The match is case-sensitive.
     pub fn from_redfish(name: Option<&str>) -> Self {
-        match name {
-            Some("On") => Self::On,
-            Some("Off") => Self::Off,
-            Some("PoweringOn") => Self::PoweringOn,
-            Some("PoweringOff") => Self::PoweringOff,
-            Some("Paused") => Self::Paused,
-            _ => Self::Unknown,
-        }
+        name.and_then(|name| name.parse().ok()).unwrap_or(Self::Unknown)
     }
 
     /// The state's name, as stored in the evidence of a power-off.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::On => "On",
-            Self::Off => "Off",
-            Self::PoweringOn => "PoweringOn",
-            Self::PoweringOff => "PoweringOff",
-            Self::Paused => "Paused",
-            Self::Unknown => "Unknown",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// Whether a server in this power state could still be running.

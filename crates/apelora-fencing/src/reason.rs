@@ -293,6 +293,12 @@ reasons! {
         "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
 }
 
+impl From<ReasonCode> for &'static str {
+    fn from(reason: ReasonCode) -> Self {
+        reason.as_str()
+    }
+}
+
 impl fmt::Display for ReasonCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())

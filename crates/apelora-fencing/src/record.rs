@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr, VariantArray};
 use uuid::Uuid;
 
 use crate::event::MemberReport;
@@ -14,8 +15,10 @@ use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId}
 use crate::view::HeartbeatTime;
 
 /// The status of a fence record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum RecordStatus {
     /// Open: a power-off is being prepared, nothing was sent.
     Intent,
@@ -33,19 +36,11 @@ pub enum RecordStatus {
 
 impl RecordStatus {
     /// All statuses.
-    pub const ALL: [Self; 6] =
-        [Self::Intent, Self::Sent, Self::Fenced, Self::Failed, Self::Refused, Self::Superseded];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The stable name, as stored and shown.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Intent => "intent",
-            Self::Sent => "sent",
-            Self::Fenced => "fenced",
-            Self::Failed => "failed",
-            Self::Refused => "refused",
-            Self::Superseded => "superseded",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// Whether the power-off record is open. Only one record can be open at a time.
@@ -76,8 +71,10 @@ pub struct OpenRecord {
 }
 
 /// The kind of proof that a member is off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum ProofKind {
     /// The member's storage leases are dead.
     LeaseDead,
@@ -89,16 +86,38 @@ pub enum ProofKind {
 
 impl ProofKind {
     /// All kinds.
-    pub const ALL: [Self; 3] = [Self::LeaseDead, Self::Person, Self::PowerOff];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The stable name, as stored and shown.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::LeaseDead => "lease-dead",
-            Self::Person => "person",
-            Self::PowerOff => "power-off",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
+}
+
+/// Why a proof no longer counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, EnumString, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum VoidReason {
+    /// Later evidence contradicted the proof: the BMC read On, or another member fell silent.
+    Withdrawn,
+    /// A later proof replaced it.
+    Replaced,
+}
+
+/// What a stored piece of evidence is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum EvidenceTopic {
+    /// The cluster's state that led to the power-off.
+    Incus,
+    /// Opening a BMC session, or a wrong hardware UUID.
+    Identity,
+    /// A reading of the power state, or a failed attempt to read it.
+    Power,
+    /// The power-off request.
+    Send,
 }
 
 /// A stored proof.

@@ -16,6 +16,9 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr, VariantArray};
+
 use crate::name::{Incarnation, MemberName};
 
 /// How many times a move or start is tried before a person must step in.
@@ -27,8 +30,10 @@ pub const MAX_ATTEMPTS: u32 = 64;
 const MAX_STARTS_WITHOUT_EFFECT: u32 = 3;
 
 /// The progress of an instance's restart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum RestartStep {
     /// The instance must be moved.
     Planned,
@@ -51,34 +56,11 @@ pub enum RestartStep {
 
 impl RestartStep {
     /// All steps.
-    pub const ALL: [Self; 8] = [
-        Self::Planned,
-        Self::Moving,
-        Self::Moved,
-        Self::Starting,
-        Self::Done,
-        Self::Stays,
-        Self::GaveUp,
-        Self::ProofLost,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The stable name.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Planned => "planned",
-            Self::Moving => "moving",
-            Self::Moved => "moved",
-            Self::Starting => "starting",
-            Self::Done => "done",
-            Self::Stays => "stays",
-            Self::GaveUp => "gave_up",
-            Self::ProofLost => "proof_lost",
-        }
-    }
-
-    /// Parses a stable name.
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|step| step.as_str() == name)
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// Whether the restart has ended.

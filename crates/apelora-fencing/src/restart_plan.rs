@@ -7,6 +7,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
+
 use crate::name::MemberName;
 
 /// The instance's `cluster.evacuate` setting.
@@ -84,7 +87,8 @@ pub struct MemberCapacity {
 }
 
 /// Why an instance is not moved.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum StayReason {
     /// The instance's member is not proven off.
     NotFenced,
@@ -95,6 +99,7 @@ pub enum StayReason {
     /// A device binds the instance to its server.
     LocalDevice,
     /// The instance's `cluster.evacuate` setting forbids a move.
+    #[strum(serialize = "evacuate_stop")]
     Evacuate,
     /// The instance has backups, so Incus refuses to move it.
     Backups,
@@ -108,18 +113,8 @@ pub enum StayReason {
 
 impl StayReason {
     /// The stable name.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::NotFenced => "not_fenced",
-            Self::Ephemeral => "ephemeral",
-            Self::LocalStorage => "local_storage",
-            Self::LocalDevice => "local_device",
-            Self::Evacuate => "evacuate_stop",
-            Self::Backups => "backups",
-            Self::Architecture => "architecture",
-            Self::NoTarget => "no_target",
-            Self::NoRoom => "no_room",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// Explains the reason in one sentence, with what to do about it.
@@ -149,6 +144,19 @@ pub enum RestartPlan {
     Move(MemberName),
     /// Do not move the instance.
     Stay(StayReason),
+}
+
+/// A [`RestartPlan`] without its target or reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum PlanKind {
+    /// The instance is moved and started.
+    Restart,
+    /// The instance is moved and left stopped.
+    Move,
+    /// The instance is not moved.
+    Stay,
 }
 
 /// Sorts instances into start order: highest priority first, then by project and name.

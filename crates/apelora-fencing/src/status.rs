@@ -6,10 +6,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::condition::Condition;
-use crate::decide::{Decision, Verdict};
+use crate::decide::{Action, Decision, Verdict};
 use crate::guard::Finding;
+use crate::map::Provider;
 use crate::name::{MemberName, RecordId};
+use crate::proof::PowerState;
+use crate::recovery::RestartStep;
+use crate::restart_plan::PlanKind;
 use crate::world::World;
+use crate::{OpenEnum, ReasonCode};
 
 /// The status document.
 ///
@@ -90,7 +95,7 @@ pub struct MappedStatus {
     /// The member.
     pub member: MemberName,
     /// The protocol: `redfish`, `ipmi`, `maas` or `lima`.
-    pub provider: String,
+    pub provider: OpenEnum<Provider>,
     /// The BMC's address.
     pub target: String,
     /// The server's hardware UUID; `None` for a lab VM.
@@ -108,7 +113,7 @@ pub struct MemberStatus {
     #[serde(default)]
     pub condition: Option<Condition>,
     /// `intent`, `watch` or `refuse`.
-    pub action: String,
+    pub action: OpenEnum<Action>,
     /// The verdict as one sentence.
     pub sentence: String,
     /// The results of all guards, in order.
@@ -131,7 +136,7 @@ pub struct GuardStatus {
     /// The name of the guard.
     pub guard: String,
     /// The reason code if the guard refuses.
-    pub reason: Option<String>,
+    pub reason: Option<OpenEnum<ReasonCode>>,
     /// The guard's result as one sentence that includes the measured values.
     pub sentence: String,
     /// What to do if the guard refuses.
@@ -144,7 +149,7 @@ pub struct CheckStatus {
     /// How long ago the reading was made.
     pub age_ms: u64,
     /// The reason code of a problem that would prevent a power-off, if any.
-    pub reason: Option<String>,
+    pub reason: Option<OpenEnum<ReasonCode>>,
     /// What was read, or what went wrong.
     pub detail: String,
 }
@@ -155,7 +160,7 @@ pub struct PowerStatus {
     /// How long ago it was read.
     pub age_ms: u64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
-    pub state: String,
+    pub state: OpenEnum<PowerState>,
 }
 
 /// The plan for one instance, or the progress of its restart.
@@ -166,13 +171,12 @@ pub struct InstanceStatus {
     /// Its name.
     pub name: String,
     /// `restart`, `move` or `stay`.
-    pub plan: String,
+    pub plan: OpenEnum<PlanKind>,
     /// The target member; `None` if the instance stays.
     pub target: Option<MemberName>,
-    /// The progress of the instance's restart, as [`crate::recovery::RestartStep::as_str`]; `None` before the
-    /// restart begins.
+    /// The progress of the instance's restart; `None` before the restart begins.
     #[serde(default)]
-    pub step: Option<String>,
+    pub step: Option<OpenEnum<RestartStep>>,
     /// Why the instance stays, or the progress of its restart.
     pub sentence: String,
 }
@@ -198,7 +202,7 @@ impl MemberStatus {
         Self {
             member: verdict.member.clone(),
             condition: None,
-            action: verdict.action.as_str().to_owned(),
+            action: OpenEnum::Known(verdict.action),
             sentence: verdict.sentence(),
             guards: verdict.findings.iter().map(GuardStatus::from_finding).collect(),
             check: None,
@@ -213,7 +217,7 @@ impl GuardStatus {
     fn from_finding(finding: &Finding) -> Self {
         Self {
             guard: finding.guard.as_str().to_owned(),
-            reason: finding.refusal.map(|reason| reason.as_str().to_owned()),
+            reason: finding.refusal.map(OpenEnum::Known),
             sentence: finding.to_string(),
             remedy: finding.refusal.map(|reason| reason.remedy().to_owned()),
         }

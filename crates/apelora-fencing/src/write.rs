@@ -9,6 +9,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 use uuid::Uuid;
 
 use crate::identity::{OwnUuid, SystemUuid};
@@ -212,7 +214,9 @@ pub struct Intent {
 }
 
 /// The outcome of a power-off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr, Serialize, Deserialize)]
+#[strum(serialize_all = "snake_case")]
+#[serde(rename_all = "snake_case")]
 pub enum RecordOutcome {
     /// The member is proven off.
     Success,
@@ -224,12 +228,8 @@ pub enum RecordOutcome {
 
 impl RecordOutcome {
     /// The outcome's name, as used in audit rows and in the metric `apelora_bmc_power_offs_total`.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Success => "success",
-            Self::Failed => "failed",
-            Self::Refused => "refused",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Builds a change's history rows, which all readers of the node see, and its audit rows for operators.
 
 use serde_json::{Value, json};
+use strum::{EnumString, IntoStaticStr};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
@@ -49,30 +50,29 @@ impl HistoryEvent {
 }
 
 /// The action in the audit row of a maintenance change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, EnumString, IntoStaticStr)]
 pub enum MaintenanceAction {
     /// An entry was created.
+    #[strum(serialize = "maintenance.asserted")]
     Asserted,
     /// An entry's reason or extra changed.
+    #[strum(serialize = "maintenance.amended")]
     Amended,
     /// An entry was released.
+    #[strum(serialize = "maintenance.released")]
     Released,
     /// Flag and entries were reconciled.
+    #[strum(serialize = "maintenance.reconciled")]
     Reconciled,
     /// A node was deleted with its entries.
+    #[strum(serialize = "node.deleted")]
     NodeDeleted,
 }
 
 impl MaintenanceAction {
     /// The value of `apelora_audit.action`.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Asserted => "maintenance.asserted",
-            Self::Amended => "maintenance.amended",
-            Self::Released => "maintenance.released",
-            Self::Reconciled => "maintenance.reconciled",
-            Self::NodeDeleted => "node.deleted",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

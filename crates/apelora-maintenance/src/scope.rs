@@ -1,13 +1,16 @@
 //! The scope of an entry or a caller.
 
-use std::fmt;
 use std::str::FromStr;
+
+use strum::{Display, IntoStaticStr};
 
 /// The rank of an entry, or of a caller on a node. From highest to lowest: `System`, `Owner`, `Lessee`.
 ///
 /// Source: `docs/maintenance.md`, *Who may release what*.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(serde::Serialize, serde::Deserialize, Display, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Scope {
     /// A member of the project in `nodes.lessee`.
     Lessee,
@@ -22,18 +25,8 @@ impl Scope {
     pub const ALL: [Self; 3] = [Self::Lessee, Self::Owner, Self::System];
 
     /// The name in the database and in the API.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Lessee => "lessee",
-            Self::Owner => "owner",
-            Self::System => "system",
-        }
-    }
-}
-
-impl fmt::Display for Scope {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Describes rows of the audit trail in plain language.
 
 use apelora_api::AuditRow;
-use apelora_maintenance::CONDUCTOR;
+use apelora_fencing::write::{AuditAction, RecordOutcome};
+use apelora_maintenance::{CONDUCTOR, MaintenanceAction};
 use maud::{Markup, html};
 
 use crate::holds::type_name;
@@ -16,10 +17,10 @@ const MAX_ROWS: usize = 8;
 pub(crate) fn describe(row: &AuditRow) -> String {
     let entry = row.evidence.as_ref().map(|evidence| &evidence["entry"]);
     let entry_type = entry.and_then(|entry| entry["type"].as_str());
-    let verb = match row.action.as_str() {
-        "maintenance.asserted" => "added",
-        "maintenance.amended" => "changed",
-        "maintenance.released" => "released",
+    let verb = match row.action.parse() {
+        Ok(MaintenanceAction::Asserted) => "added",
+        Ok(MaintenanceAction::Amended) => "changed",
+        Ok(MaintenanceAction::Released) => "released",
         // The summary already begins with the server's name.
         _ if row.member.is_some() => return row.summary.clone(),
         _ => return sentence(&row.summary),
@@ -33,12 +34,12 @@ pub(crate) fn describe(row: &AuditRow) -> String {
 /// Shows the outcome if it was not a success.
 pub(crate) fn outcome_badge(row: &AuditRow) -> Markup {
     html! {
-        @match row.outcome.as_str() {
-            "success" => {}
+        @match row.outcome.known() {
+            Some(RecordOutcome::Success) => {}
             // No label if Apelora itself chose not to act, for example by leaving an instance in place.
-            "refused" if actor(&row.user) == APELORA => {}
-            "refused" => { (badge(Tone::Wait, "refused")) " " }
-            other => { (badge(Tone::Wrong, other)) " " }
+            Some(RecordOutcome::Refused) if actor(&row.user) == APELORA => {}
+            Some(RecordOutcome::Refused) => { (badge(Tone::Wait, "refused")) " " }
+            _ => { (badge(Tone::Wrong, row.outcome.as_str())) " " }
         }
     }
 }
@@ -71,7 +72,7 @@ pub(crate) fn actor(user: &str) -> &str {
 
 /// Whether a row only reports a periodic check that found no problem.
 fn is_routine(row: &AuditRow) -> bool {
-    row.action == "cluster.bmc.checked" && row.outcome == "success"
+    row.action == AuditAction::BmcChecked.as_str() && row.outcome == RecordOutcome::Success
 }
 
 /// Renders the latest audit rows, newest first. Periodic BMC checks that found no problem are omitted.

@@ -1,9 +1,11 @@
 //! Renders the timeline of a server failure, with its evidence.
 
-use apelora_api::{FenceRecord, Instance, MemberDetail, StoredProof};
+use apelora_api::{FenceRecord, Instance, MemberDetail, OpenEnum, StoredProof};
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::record::{ProofKind, RecordStatus};
+use apelora_fencing::map::Provider;
+use apelora_fencing::record::{EvidenceTopic, ProofKind, RecordStatus};
 use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::PlanKind;
 use maud::{Markup, html};
 
 use crate::text::{prose, sentence, server_url, url_encode};
@@ -127,7 +129,7 @@ fn restart_step(detail: &MemberDetail) -> FailureStep {
     let steps: Vec<Option<RestartStep>> = detail
         .instances
         .iter()
-        .filter(|instance| instance.plan.as_deref() != Some("stay"))
+        .filter(|instance| instance.plan.as_ref().and_then(OpenEnum::known) != Some(PlanKind::Stay))
         .filter_map(|instance| instance.recovery.as_ref().filter(current))
         .map(|recovery| recovery.step.known())
         .filter(|step| *step != Some(RestartStep::Stays))
@@ -135,7 +137,9 @@ fn restart_step(detail: &MemberDetail) -> FailureStep {
     let (done, total) = (steps.iter().filter(|step| **step == Some(RestartStep::Done)).count(), steps.len());
     let note = Some(html! { (done) " of " (total) " done" });
     let state = detail.member.condition.state;
-    let will_move = |instance: &Instance| matches!(instance.plan.as_deref(), Some("restart" | "move"));
+    let will_move = |instance: &Instance| {
+        matches!(instance.plan.as_ref().and_then(OpenEnum::known), Some(PlanKind::Restart | PlanKind::Move))
+    };
     // The first restart is recorded a few seconds after the server is proven off.
     let is_expected = state == MemberState::RestartingElsewhere
         || (state != MemberState::ProvenOff && detail.instances.iter().any(will_move));
@@ -177,13 +181,13 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
 }
 
 /// Returns the display name of a BMC protocol.
-pub(crate) fn protocol_name(provider: &str) -> &str {
+pub(crate) fn protocol_name(provider: &OpenEnum<Provider>) -> &str {
     match provider {
-        "redfish" => "Redfish",
-        "ipmi" => "IPMI",
-        "maas" => "MAAS",
-        "lima" => "Lima",
-        other => other,
+        OpenEnum::Known(Provider::Redfish) => "Redfish",
+        OpenEnum::Known(Provider::Ipmi) => "IPMI",
+        OpenEnum::Known(Provider::Maas) => "MAAS",
+        OpenEnum::Known(Provider::Lima) => "Lima",
+        OpenEnum::Other(name) => name,
     }
 }
 
@@ -228,12 +232,12 @@ fn outcome_label(record: &FenceRecord) -> &'static str {
     }
 }
 
-fn observation_label(kind: &str) -> &str {
+fn observation_label(kind: &OpenEnum<EvidenceTopic>) -> &str {
     match kind {
-        "incus" => "Cluster",
-        "identity" => "Controller's identity",
-        "power" => "Power",
-        "send" => "Power-off sent",
-        other => other,
+        OpenEnum::Known(EvidenceTopic::Incus) => "Cluster",
+        OpenEnum::Known(EvidenceTopic::Identity) => "Controller's identity",
+        OpenEnum::Known(EvidenceTopic::Power) => "Power",
+        OpenEnum::Known(EvidenceTopic::Send) => "Power-off sent",
+        OpenEnum::Other(name) => name,
     }
 }

@@ -3,7 +3,6 @@
 use apelora_api::{Member, Members};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::view::ListedStatus;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
@@ -42,9 +41,9 @@ fn obstacle(members: &Members, member: &Member) -> Option<String> {
     if let Some(reason) = member.check.as_ref().and_then(|check| check.reason.as_ref()) {
         return Some(reason.sentence.clone().unwrap_or_else(|| reason.code.to_string()));
     }
-    let statuses =
-        || members.members.iter().filter_map(|member| member.status.as_deref()).map(ListedStatus::from_name);
-    let (total, silent) = (statuses().count(), statuses().filter(ListedStatus::counts_offline).count() + 1);
+    let statuses = || members.members.iter().filter_map(|member| member.status.as_ref());
+    let (total, silent) =
+        (statuses().count(), statuses().filter(|status| status.counts_offline()).count() + 1);
     // If half or more of the servers are silent, the network may be at fault, so none is switched off.
     (2 * silent >= total).then(|| format!("{silent} of {total} servers would be silent, so a person decides"))
 }

@@ -4,6 +4,7 @@
 //! user's input.
 
 use maud::{Markup, html};
+use strum::{EnumString, IntoStaticStr, VariantArray};
 
 use crate::member_state::Tone;
 use crate::text::prose;
@@ -40,7 +41,8 @@ impl Form {
 }
 
 /// The action that a submitted form requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, VariantArray, IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum FormAction {
     /// Add a hold to a node.
     Add,
@@ -61,34 +63,14 @@ pub enum FormAction {
 }
 
 impl FormAction {
-    const ALL: [Self; 8] = [
-        Self::Add,
-        Self::Release,
-        Self::ConfirmOff,
-        Self::Trust,
-        Self::EndBoot,
-        Self::StartWork,
-        Self::EndWork,
-        Self::Simulate,
-    ];
-
     /// The action's identifier, used in forms and in the URL of the success page.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Add => "add",
-            Self::Release => "release",
-            Self::ConfirmOff => "confirm-off",
-            Self::Trust => "trust",
-            Self::EndBoot => "end-boot",
-            Self::StartWork => "start-work",
-            Self::EndWork => "end-work",
-            Self::Simulate => "simulate",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// Parses an action identifier.
     pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|action| action.as_str() == name)
+        name.parse().ok()
     }
 
     const fn success_message(self) -> &'static str {
@@ -176,7 +158,7 @@ mod tests {
         assert_eq!(form.get_all("hold").collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!((form.get("note"), form.get("other")), ("it is safe", ""));
         assert_eq!(Form::parse(b"action=explode").action(), None);
-        for action in FormAction::ALL {
+        for &action in FormAction::VARIANTS {
             assert_eq!(FormAction::parse(action.as_str()), Some(action));
         }
     }

@@ -72,7 +72,7 @@ pub(crate) fn was_switched_off(member: &Member) -> bool {
 
 /// Whether the cluster receives the member's heartbeats.
 pub(crate) fn is_alive(member: &Member) -> bool {
-    member.status.as_deref().is_some_and(|status| ListedStatus::from_name(status).is_alive())
+    member.status.as_ref().is_some_and(ListedStatus::is_alive)
 }
 
 /// Whether the member has failed, or may have.

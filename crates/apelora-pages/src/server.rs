@@ -1,9 +1,10 @@
 //! The page of one server.
 
-use apelora_api::{Instance, Member, MemberDetail, PastState, PowerLock};
+use apelora_api::{Instance, Member, MemberDetail, OpenEnum, PastState, PowerLock};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::PlanKind;
 use apelora_maintenance::registry::POWER_LOCK;
 use maud::{Markup, html};
 
@@ -298,8 +299,7 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
 
 /// Whether Apelora would switch `member` off as soon as its power lock is released.
 pub fn is_switched_off_on_release(member: &Member) -> bool {
-    let is_offline = member.status.as_deref().map_or(!member.online, |status| status == "Offline");
-    is_offline && !member.fenced
+    member.is_offline() && !member.fenced
 }
 
 fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
@@ -443,14 +443,14 @@ fn recovery_status(instance: &Instance, member: &Member) -> Markup {
     };
     let step = instance.recovery.as_ref().filter(|recovery| recovery.incarnation == member.incarnation);
     html! {
-        @match (step.and_then(|recovery| recovery.step.known()), instance.plan.as_deref()) {
+        @match (step.and_then(|recovery| recovery.step.known()), instance.plan.as_ref().and_then(OpenEnum::known)) {
             (Some(RestartStep::Done), _) => { (badge(Tone::Fine, "moved")) " to " (target) }
             (Some(RestartStep::GaveUp | RestartStep::ProofLost), _) => { (badge(Tone::Wrong, "given up")) }
             (Some(RestartStep::Planned), _) if instance.target.is_none() => { (badge(Tone::Wrong, "waits")) }
-            (Some(RestartStep::Stays), _) | (_, Some("stay")) => { "stays on " (member.name) }
+            (Some(RestartStep::Stays), _) | (_, Some(PlanKind::Stay)) => { "stays on " (member.name) }
             (Some(_), _) => { (badge(Tone::Wait, "restarting")) " on " (target) }
-            (None, Some("restart")) => { "restarts on " (target) }
-            (None, Some("move")) => { "moves to " (target) ", stays stopped" }
+            (None, Some(PlanKind::Restart)) => { "restarts on " (target) }
+            (None, Some(PlanKind::Move)) => { "moves to " (target) ", stays stopped" }
             (None, _) => { "nothing planned" }
         }
     }
@@ -458,5 +458,5 @@ fn recovery_status(instance: &Instance, member: &Member) -> Markup {
 
 /// Whether an instance would simply restart elsewhere, so that nothing needs an explanation.
 fn is_plain_restart(instance: &Instance) -> bool {
-    instance.recovery.is_none() && instance.plan.as_deref() == Some("restart")
+    instance.recovery.is_none() && instance.plan.as_ref().and_then(OpenEnum::known) == Some(PlanKind::Restart)
 }

@@ -123,7 +123,7 @@ fn failed_server() -> MemberDetail {
     let record = detail.records.first_mut().unwrap();
     record.incarnation = 3;
     record.status = "fenced".into();
-    record.reason = Some("powered_off".into());
+    record.reason = Some(OpenEnum::from("powered_off").into());
     record.sent = Some(true);
     record.hardware_uuid = Some("88195826-02ab-4a39-8c71-d1e0c2f635fa".to_owned());
     record.offline_for_secs = 30.0;

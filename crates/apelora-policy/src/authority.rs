@@ -2,13 +2,16 @@
 //!
 //! Source: `docs/maintenance.md`, *Who may release what*. The algorithm is in `docs/policy.md`, *Authority*.
 
+use strum::IntoStaticStr;
+
 use crate::creds::Creds;
 
 /// A caller's rank on one node.
 ///
 /// This mirrors `Scope` in `apelora-maintenance`, to avoid depending on that crate. The API server converts
 /// between the two.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Rank {
     /// The caller's project is the node's lessee.
     Lessee,

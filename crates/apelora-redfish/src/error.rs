@@ -1,5 +1,6 @@
 //! Errors from connecting to or reading a BMC, with advice for the operator.
 
+use apelora_fencing::ReasonCode;
 use apelora_http::{Cause, HttpError, TlsRefusal, in_brackets};
 use uuid::Uuid;
 
@@ -102,23 +103,23 @@ pub enum RedfishError {
 impl RedfishError {
     /// A stable code for logs and audit.
     #[must_use]
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
             Self::Http(error) => http_reason(error),
-            Self::Auth { .. } => "http_auth",
-            Self::Status { .. } => "http_status",
-            Self::Redirect { .. } => "redirect",
-            Self::BadJson { .. } => "bad_json",
-            Self::SystemPath { .. } => "system_path_mismatch",
-            Self::NoSystem => "no_system",
-            Self::TooManySystems(_) => "too_many_systems",
-            Self::ForeignMember => "target_foreign",
+            Self::Auth { .. } => ReasonCode::Credential,
+            Self::Status { .. } => ReasonCode::HttpStatus,
+            Self::Redirect { .. } => ReasonCode::Redirect,
+            Self::BadJson { .. } => ReasonCode::BadJson,
+            Self::SystemPath { .. } => ReasonCode::SystemPathMismatch,
+            Self::NoSystem => ReasonCode::NoSystem,
+            Self::TooManySystems(_) => ReasonCode::TooManySystems,
+            Self::ForeignMember => ReasonCode::TargetForeign,
             Self::UuidNotFound { found: seen, .. } if seen.iter().all(|(_, uuid)| uuid.is_none()) => {
-                "uuid_missing"
+                ReasonCode::UuidMissing
             }
-            Self::UuidNotFound { .. } => "uuid_mismatch",
-            Self::Ambiguous(_) => "uuid_ambiguous",
-            Self::User | Self::Password => "mapping_invalid",
+            Self::UuidNotFound { .. } => ReasonCode::UuidMismatch,
+            Self::Ambiguous(_) => ReasonCode::UuidAmbiguous,
+            Self::User | Self::Password => ReasonCode::MappingInvalid,
         }
     }
 
@@ -129,7 +130,7 @@ impl RedfishError {
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::Http(error) if http_reason(error) == "bmc_protocol" => false,
+            Self::Http(error) if http_reason(error) == ReasonCode::Protocol => false,
             Self::Http(HttpError::NotSent(_) | HttpError::MaybeSent { .. } | HttpError::Deadline { .. }) => {
                 true
             }
@@ -143,30 +144,30 @@ impl RedfishError {
 
 /// Returns the stable reason code for an HTTP error. Certificate details are only in the error message.
 #[must_use]
-pub fn http_reason(error: &HttpError) -> &'static str {
+pub fn http_reason(error: &HttpError) -> ReasonCode {
     match error {
         HttpError::Tls(refusal) => tls_reason(refusal),
-        HttpError::Deadline { .. } => "deadline",
-        HttpError::TooLarge { .. } => "body_too_large",
+        HttpError::Deadline { .. } => ReasonCode::Deadline,
+        HttpError::TooLarge { .. } => ReasonCode::BodyTooLarge,
         HttpError::NotSent(Cause::Protocol(_)) | HttpError::MaybeSent { cause: Cause::Protocol(_), .. } => {
-            "bmc_protocol"
+            ReasonCode::Protocol
         }
-        HttpError::NotSent(_) | HttpError::MaybeSent { .. } => "bmc_unreachable",
+        HttpError::NotSent(_) | HttpError::MaybeSent { .. } => ReasonCode::BmcUnreachable,
     }
 }
 
-fn tls_reason(refusal: &TlsRefusal) -> &'static str {
+fn tls_reason(refusal: &TlsRefusal) -> ReasonCode {
     match refusal {
-        TlsRefusal::Expired(_) => "tls_expired",
-        TlsRefusal::NotYetValid(_) => "tls_not_yet_valid",
+        TlsRefusal::Expired(_) => ReasonCode::TlsExpired,
+        TlsRefusal::NotYetValid(_) => ReasonCode::TlsNotYetValid,
         TlsRefusal::WrongName { .. }
         | TlsRefusal::NoAlternativeName
-        | TlsRefusal::AddressAsDnsName { .. } => "tls_name",
-        TlsRefusal::UnknownIssuer | TlsRefusal::AuthorityAsServer => "tls_issuer",
-        TlsRefusal::NotPinned(_) => "tls_pin",
-        TlsRefusal::SharedKey(_) => "tls_shared_key",
-        TlsRefusal::TrustFile { .. } | TlsRefusal::NoSystemRoots => "tls_ca_file",
-        _ => "tls_failed",
+        | TlsRefusal::AddressAsDnsName { .. } => ReasonCode::TlsName,
+        TlsRefusal::UnknownIssuer | TlsRefusal::AuthorityAsServer => ReasonCode::TlsIssuer,
+        TlsRefusal::NotPinned(_) => ReasonCode::TlsPin,
+        TlsRefusal::SharedKey(_) => ReasonCode::TlsSharedKey,
+        TlsRefusal::TrustFile { .. } | TlsRefusal::NoSystemRoots => ReasonCode::TlsCaFile,
+        _ => ReasonCode::Tls,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use apelora_fencing::ReasonCode;
 use apelora_http::{HttpError, in_brackets, one_line};
 
 use crate::NoReset;
@@ -70,13 +71,13 @@ pub enum NotSent {
 impl NotSent {
     /// A stable code for logs and audit.
     #[must_use]
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> ReasonCode {
         match self {
-            Self::UnknownPower(_) => "power_state_unknown",
-            Self::NoReset(NoReset::Foreign) => "target_foreign",
-            Self::NoReset(NoReset::NotOffered | NoReset::NotAllowed) => "reset_not_offered",
+            Self::UnknownPower(_) => ReasonCode::PowerStateUnknown,
+            Self::NoReset(NoReset::Foreign) => ReasonCode::TargetForeign,
+            Self::NoReset(NoReset::NotOffered | NoReset::NotAllowed) => ReasonCode::ResetNotOffered,
             // A stale or consumed reading is reported like an expired permit: neither allows a power-off.
-            Self::Withdrawn | Self::NotFresh => "permit_expired",
+            Self::Withdrawn | Self::NotFresh => ReasonCode::PermitExpired,
             Self::Http(error) => http_reason(error),
         }
     }
@@ -121,12 +122,12 @@ pub enum ResetAnswer {
 impl ResetAnswer {
     /// A stable code for an answer that refuses the request.
     #[must_use]
-    pub fn reason(&self) -> Option<&'static str> {
+    pub fn reason(&self) -> Option<ReasonCode> {
         match self {
             Self::Accepted { .. } | Self::None(_) => None,
-            Self::Denied { .. } => Some("http_auth"),
-            Self::Redirected { .. } => Some("redirect"),
-            Self::Rejected { .. } => Some("reset_rejected"),
+            Self::Denied { .. } => Some(ReasonCode::Credential),
+            Self::Redirected { .. } => Some(ReasonCode::Redirect),
+            Self::Rejected { .. } => Some(ReasonCode::ResetRejected),
         }
     }
 }

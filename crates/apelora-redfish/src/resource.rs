@@ -353,7 +353,7 @@ mod tests {
             (format!(r#"{{"Members":[{one}],"Members":[]}}"#), "bad_json"),
             (r#"{"Members":[{"@odata.id":"/redfish/v1/Chassis/1"}]}"#.to_owned(), "target_foreign"),
         ] {
-            assert_eq!(found(&body).unwrap_err().reason(), reason, "{body}");
+            assert_eq!(found(&body).unwrap_err().reason().as_str(), reason, "{body}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Filters, sort orders and pages of queries.
 
+use strum::{EnumString, IntoStaticStr, VariantArray};
 use time::PrimitiveDateTime;
 
 use crate::{Cell, NodeColumn};
@@ -72,7 +73,8 @@ impl NodeQuery {
 }
 
 /// A sort column of `node_history`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, EnumString, VariantArray, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum HistoryColumn {
     /// The row number.
     Id,
@@ -105,39 +107,11 @@ pub enum HistoryColumn {
 
 impl HistoryColumn {
     /// All sort columns.
-    pub const ALL: [Self; 13] = [
-        Self::Id,
-        Self::Uuid,
-        Self::CreatedAt,
-        Self::UpdatedAt,
-        Self::Conductor,
-        Self::EventType,
-        Self::Severity,
-        Self::Event,
-        Self::User,
-        Self::Project,
-        Self::State,
-        Self::TargetProvisionState,
-        Self::DurationSeconds,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
     /// The column's name in the database.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Id => "id",
-            Self::Uuid => "uuid",
-            Self::CreatedAt => "created_at",
-            Self::UpdatedAt => "updated_at",
-            Self::Conductor => "conductor",
-            Self::EventType => "event_type",
-            Self::Severity => "severity",
-            Self::Event => "event",
-            Self::User => "user",
-            Self::Project => "project",
-            Self::State => "state",
-            Self::TargetProvisionState => "target_provision_state",
-            Self::DurationSeconds => "duration_seconds",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

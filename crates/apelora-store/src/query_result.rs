@@ -1,5 +1,7 @@
 //! Rows that queries return: history, audit trail and entries.
 
+use apelora_fencing::OpenEnum;
+use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{Entry, Scope};
 use time::PrimitiveDateTime;
 
@@ -48,13 +50,13 @@ pub struct AuditRecord {
     /// The user's project; empty if there is none.
     pub project: String,
     /// The scope of the user's authority; empty if there is none.
-    pub scope: String,
+    pub scope: OpenEnum<Scope>,
     /// The leader epoch, if a worker acted.
     pub epoch: Option<i64>,
     /// The action, such as `maintenance.asserted`.
     pub action: String,
     /// The outcome: `success`, `failed` or `refused`.
-    pub outcome: String,
+    pub outcome: OpenEnum<RecordOutcome>,
     /// The reason code.
     pub reason_code: Option<String>,
     /// The node's uuid.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{Authority, LockedNode, MaintenanceAction, Plan, Stamp};
 
 use crate::backfill::UpdatePin;
@@ -419,7 +420,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         let actor = Authority { scope: None, user: user.to_owned(), project: String::new() };
         let row = audit::NewAuditRow {
-            outcome: "refused",
+            outcome: RecordOutcome::Refused,
             summary: format!("{requests} requests of {user} were refused, the last one because: {reason}"),
             evidence: format!("{{\"requests\": {requests}}}"),
             ..audit::NewAuditRow::new(stamp.change, stamp.at, &actor, MaintenanceAction::Released.as_str())

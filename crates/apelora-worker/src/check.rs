@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
-use apelora_fencing::map::{Access, BmcMap, CipherSuite, MapEntry};
+use apelora_fencing::map::{Access, BmcMap, CipherSuite, MapEntry, Provider};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
@@ -41,7 +41,7 @@ pub struct CheckRow {
     /// The member.
     pub member: MemberName,
     /// `redfish`, `ipmi`, `maas` or `lima`.
-    pub provider: String,
+    pub provider: Provider,
     /// The address of the BMC.
     pub target: String,
     /// Why a power-off would fail; absent if the check succeeded.
@@ -64,7 +64,7 @@ pub struct CheckRow {
     /// The power state; absent if it was not read.
     ///
     /// The value is `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
-    pub power: Option<String>,
+    pub power: Option<PowerState>,
     /// The BMC's certificate (Redfish).
     pub certificate: Option<CertificateRow>,
     /// The cipher suite of the session (IPMI).
@@ -132,7 +132,7 @@ impl CheckRow {
     fn new(target: &Target) -> Self {
         Self {
             member: target.member.clone(),
-            provider: target.entry.provider().as_str().to_owned(),
+            provider: target.entry.provider(),
             target: target.entry.target(),
             failure: None,
             advice: Vec::new(),
@@ -281,7 +281,7 @@ fn evaluate_reading(
         Ok(IdentityMatch::Uuid(_, order)) => row.byte_order = Some(order),
         Ok(IdentityMatch::LabName(_)) => {}
     }
-    row.power = Some(reported.power.as_str().to_owned());
+    row.power = Some(reported.power);
     row.failure = match obstacle {
         Some((reason, detail)) => Some(CheckFailure::new(reason, detail)),
         None if reported.power == PowerState::Unknown => {

@@ -20,6 +20,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry, Unit};
+use strum::VariantNames as _;
 
 use crate::sync::lock;
 pub(crate) use label::{BmcOperation, PassResult, RenewalResult, RestartOutcome};
@@ -187,15 +188,16 @@ impl Metrics {
         let refusals: Vec<_> = ReasonCode::ALL.iter().map(|reason| reason.as_str()).collect();
         create_counters(&self.power_offs, "outcome", &outcomes.map(RecordOutcome::as_str));
         create_counters(&self.refusals, "reason", &refusals);
-        create_counters(&self.proofs, "kind", &ProofKind::ALL.map(ProofKind::as_str));
+        let proof_kinds: Vec<_> = ProofKind::ALL.iter().map(|kind| kind.as_str()).collect();
+        create_counters(&self.proofs, "kind", &proof_kinds);
         create_counters(&self.withdrawn, "reason", &withdrawals.map(ReasonCode::as_str));
-        create_counters(&self.recoveries, "outcome", RestartOutcome::ALL);
-        create_counters(&self.renewals, "result", RenewalResult::ALL);
-        create_counters(&self.passes, "result", PassResult::ALL);
+        create_counters(&self.recoveries, "outcome", RestartOutcome::VARIANTS);
+        create_counters(&self.renewals, "result", RenewalResult::VARIANTS);
+        create_counters(&self.passes, "result", PassResult::VARIANTS);
         for provider in
             [Provider::Redfish, Provider::Ipmi, Provider::Maas, Provider::Lima].map(Provider::as_str)
         {
-            for &operation in BmcOperation::ALL {
+            for &operation in BmcOperation::VARIANTS {
                 let (provider, operation) = (("provider", provider), ("operation", operation));
                 drop(self.request_seconds.get_or_create(&[provider, operation]));
                 drop(self.requests.get_or_create(&[provider, operation, ("result", "ok")]));
@@ -235,7 +237,7 @@ impl Metrics {
         failure: Option<ReasonCode>,
         duration: Duration,
     ) {
-        let (provider, operation) = (("provider", provider.as_str()), ("operation", operation.as_str()));
+        let (provider, operation) = (("provider", provider.as_str()), ("operation", operation.into()));
         let result = ("result", failure.map_or("ok", ReasonCode::as_str));
         self.requests.get_or_create(&[provider, operation, result]).inc();
         self.request_seconds.get_or_create(&[provider, operation]).observe(duration.as_secs_f64());
@@ -318,12 +320,12 @@ impl Metrics {
 
     /// Counts a renewal of the leader lease.
     pub(crate) fn record_renewal(&self, result: RenewalResult) {
-        self.renewals.get_or_create(&[("result", result.as_str())]).inc();
+        self.renewals.get_or_create(&[("result", result.into())]).inc();
     }
 
     /// Counts a pass.
     pub(crate) fn record_pass(&self, result: PassResult) {
-        self.passes.get_or_create(&[("result", result.as_str())]).inc();
+        self.passes.get_or_create(&[("result", result.into())]).inc();
     }
 
     /// Sets, for each lockspace, the time since this host last renewed its own storage lease.
@@ -352,7 +354,7 @@ impl Metrics {
 
     /// Counts the end of an instance's restart.
     pub(crate) fn record_restart(&self, outcome: RestartOutcome) {
-        self.recoveries.get_or_create(&[("outcome", outcome.as_str())]).inc();
+        self.recoveries.get_or_create(&[("outcome", outcome.into())]).inc();
     }
 
     /// Records the time from a proof until an instance runs again.

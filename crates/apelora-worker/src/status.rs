@@ -13,7 +13,7 @@ use apelora_fencing::status::{
     StatusDocument,
 };
 use apelora_fencing::view::{ClusterView, SecondView};
-use apelora_fencing::{BootTime, MemberName, ReasonCode, Supervisor, World};
+use apelora_fencing::{BootTime, MemberName, OpenEnum, ReasonCode, Supervisor, World};
 
 use crate::config::WorkerConfig;
 use crate::leadership::PassReading;
@@ -117,7 +117,7 @@ impl StatusBuilder {
             status.check = self.checks.get(&status.member).map(|check| check.status(now));
             status.power = self.powers.get(&status.member).map(|(at, power)| PowerStatus {
                 age_ms: millis(now.since(*at)),
-                state: power.as_str().to_owned(),
+                state: OpenEnum::Known(*power),
             });
             status.answers = supervisor.answers(&status.member);
             status.instances = input.recovery.instances(&status.member);
@@ -210,7 +210,7 @@ impl LastCheck {
     fn status(&self, now: BootTime) -> CheckStatus {
         CheckStatus {
             age_ms: millis(now.since(self.at)),
-            reason: self.reason.map(|reason| reason.as_str().to_owned()),
+            reason: self.reason.map(OpenEnum::Known),
             detail: self.detail.clone(),
         }
     }
@@ -219,7 +219,7 @@ impl LastCheck {
 fn mapped_status(member: &MemberName, entry: &MapEntry) -> MappedStatus {
     MappedStatus {
         member: member.clone(),
-        provider: entry.provider().as_str().to_owned(),
+        provider: OpenEnum::Known(entry.provider()),
         target: entry.target(),
         uuid: entry.identity.uuid().map(|uuid| uuid.to_string()),
         secrets: entry.secrets().map(|name| name.as_str().to_owned()).collect(),

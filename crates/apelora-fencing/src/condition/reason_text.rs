@@ -113,23 +113,8 @@ pub(super) const fn transient_reason_text(reason: ReasonCode) -> Option<&'static
 
 impl Obstacle {
     /// The stable name.
-    pub const fn as_str(&self) -> &'static str {
-        match self {
-            Self::NotLeading => "not_leading",
-            Self::NotProven => "not_proven",
-            Self::Unreadable => "unreadable",
-            Self::NotListed => "not_listed",
-            Self::Listed(_) => "listed",
-            Self::NotWatched => "not_watched",
-            Self::Healing(_) => "healing",
-            Self::NotReadAgain => "not_read_again",
-            Self::InvalidMap => "invalid_map",
-            Self::FellSilent(_) => "fell_silent",
-            Self::MayBeSwapped(_) => "may_be_swapped",
-            Self::StorageLease => "storage_lease",
-            Self::Answers => "answers",
-            Self::WasAlive => "was_alive",
-        }
+    pub fn as_str(&self) -> &'static str {
+        self.into()
     }
 
     /// Explains what the restarts wait for, and what a person can do.

@@ -1,6 +1,8 @@
 //! Summarizes the restarts of a failed member's instances.
 
+use crate::OpenEnum;
 use crate::recovery::RestartStep;
+use crate::restart_plan::PlanKind;
 use crate::status::InstanceStatus;
 
 /// Counts a failed member's instances by the state of their restart.
@@ -29,14 +31,13 @@ impl<'a> RestartSummary<'a> {
     }
 
     fn add(&mut self, instance: &'a InstanceStatus) {
-        if instance.plan == "stay" {
+        if instance.plan == PlanKind::Stay {
             self.cannot_move += 1;
             return;
         }
-        // An instance with the plan `move` is moved but stays stopped.
-        let should_restart = instance.plan == "restart";
+        let should_restart = instance.plan == PlanKind::Restart;
         self.to_restart += usize::from(should_restart);
-        match instance.step.as_deref().and_then(RestartStep::from_name) {
+        match instance.step.as_ref().and_then(OpenEnum::known) {
             Some(RestartStep::Done) => self.restarted += usize::from(should_restart),
             Some(RestartStep::GaveUp | RestartStep::ProofLost) => self.given_up.push(&instance.name),
             Some(RestartStep::Planned) if instance.target.is_none() => {

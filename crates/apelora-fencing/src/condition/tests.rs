@@ -101,9 +101,9 @@ impl MemberCase {
         self.instances.push(InstanceStatus {
             project: "default".to_owned(),
             name: name.to_owned(),
-            plan: "restart".to_owned(),
+            plan: "restart".into(),
             target: target.map(MemberName::from),
-            step: step.map(|step| step.as_str().to_owned()),
+            step: step.map(|step| step.as_str().into()),
             sentence: sentence.to_owned(),
         });
         self
@@ -163,7 +163,7 @@ fn a_member_that_runs() {
     let mut case = MemberCase::new("Online");
     assert_condition(&case, Healthy, false, "healthy");
     case.check =
-        Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".to_owned()), detail: String::new() });
+        Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
     let unreachable = "running, but if it fails, it cannot be switched off: its BMC cannot be reached. On the worker's host, \
                        `apelora bmc check s4` says more";
     assert_condition(&case, Unprotected, true, unreachable);
@@ -308,7 +308,7 @@ fn a_member_that_is_off() {
         "proven off 40 s ago, 2 of 3 instances run elsewhere, mail was given up",
     );
     let mut tied = both().with_instance("disk", None, None, "A volume is on a local pool.");
-    tied.instances[2].plan = "stay".to_owned();
+    tied.instances[2].plan = "stay".into();
     assert_condition(
         &tied,
         ProvenOff,
@@ -348,7 +348,7 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
         assert_eq!(failed.condition().needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
         let mut checked = MemberCase::new("Online");
         checked.check =
-            Some(CheckStatus { age_ms: 0, reason: Some(reason.as_str().to_owned()), detail: String::new() });
+            Some(CheckStatus { age_ms: 0, reason: Some(reason.as_str().into()), detail: String::new() });
         assert_eq!(checked.condition().needs_person, persistent_reason_text(*reason).is_some(), "{reason}");
     }
     assert!(sentences.len() > 30, "{sentences:?}");
@@ -374,7 +374,7 @@ fn every_obstacle_and_every_proof_has_its_sentence() {
         Obstacle::Answers,
         Obstacle::WasAlive,
     ];
-    for kind in ProofKind::ALL {
+    for &kind in ProofKind::ALL {
         for obstacle in listed.iter().chain(&others) {
             let mut case =
                 MemberCase::new("Offline").proven(kind).with_instance("web", None, Some("s1"), "It moves.");
@@ -426,7 +426,7 @@ fn what_is_old_is_not_shown_as_current() {
 
 #[test]
 fn states_of_another_version_are_read() {
-    for state in MemberState::ALL {
+    for &state in MemberState::ALL {
         let text = serde_json::to_string(&state).unwrap();
         assert_eq!(serde_json::from_str::<MemberState>(&text).unwrap(), state);
     }

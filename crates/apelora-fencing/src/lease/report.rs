@@ -5,13 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
+use strum::Display;
 
 use super::{DistrustReason, HostRow, HostState, LeaseConfig, LeaseReading, LeaseWatch, RecordedLease};
 use crate::name::MemberName;
 
 /// What the readings of one lease prove so far.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum ProofProgress {
     /// The readings prove nothing.
     Nothing,

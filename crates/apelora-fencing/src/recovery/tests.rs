@@ -335,8 +335,8 @@ fn what_runs_at_home_is_not_moved() {
 
 #[test]
 fn words_of_steps_are_their_own() {
-    for step in RestartStep::ALL {
-        assert_eq!(RestartStep::from_name(step.as_str()), Some(step));
+    for &step in RestartStep::ALL {
+        assert_eq!(step.as_str().parse::<RestartStep>().ok(), Some(step));
     }
-    assert_eq!(RestartStep::from_name("else"), None);
+    assert_eq!("else".parse::<RestartStep>().ok(), None);
 }

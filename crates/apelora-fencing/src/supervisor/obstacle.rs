@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use strum::IntoStaticStr;
+
 use crate::map::MapState;
 use crate::name::MemberName;
 use crate::record::ProofKind;
@@ -10,7 +12,8 @@ use crate::time::BootTime;
 use crate::view::{Healing, ListedStatus};
 
 /// Why instances of a member may not be restarted elsewhere now.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Obstacle {
     /// This worker does not lead, or has not finished a pass yet.
     NotLeading,

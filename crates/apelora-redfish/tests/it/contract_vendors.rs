@@ -273,7 +273,7 @@ async fn a_missing_resource_is_told_in_the_bmc_s_own_words() {
     let server = server(Recording { body, reset: FullResponse::empty(204) }, TlsVersion::V12);
     let mut conversation = open(&server, &target(path("/redfish/v1/Systems/sysem0"))).await.unwrap();
     let error = conversation.read(soon()).await.unwrap_err();
-    assert_eq!(error.reason(), "http_status");
+    assert_eq!(error.reason().as_str(), "http_status");
     assert!(
         error.to_string().contains("HTTP 404 (Base.1.16.0.ResourceNotFound: The requested resource"),
         "{error}"
@@ -287,7 +287,7 @@ async fn a_refused_account_is_told_in_the_bmc_s_own_words() {
         Refusing(u16::try_from(refusal["status"].as_u64().unwrap()).unwrap(), refusal["body"].clone());
     let server = server(refused, TlsVersion::V12);
     let error = open(&server, &target(path(SYSTEM))).await.unwrap().read(soon()).await.unwrap_err();
-    assert_eq!(error.reason(), "http_auth");
+    assert_eq!(error.reason().as_str(), "http_auth");
     assert!(error.to_string().contains("Base.1.14.AccessDenied"), "{error}");
 }
 

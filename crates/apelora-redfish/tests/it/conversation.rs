@@ -216,7 +216,7 @@ async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
     assert!(conversation.force_off(&reported, &mut || true, soon()).await.may_have_been_sent());
     // The BMC is now restarting.
     let error = conversation.read(soon()).await.unwrap_err();
-    assert!(error.reason() == "bmc_unreachable" && error.is_transient(), "{error}");
+    assert!(error.reason().as_str() == "bmc_unreachable" && error.is_transient(), "{error}");
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off);
 }
@@ -237,7 +237,7 @@ async fn several_systems_behind_one_bmc() {
 
     bmc.set_uuid(0, right);
     let error = open(&server, &target(SystemChoice::ByUuid(right.parse().unwrap()))).await.unwrap_err();
-    assert_eq!(error.reason(), "uuid_ambiguous");
+    assert_eq!(error.reason().as_str(), "uuid_ambiguous");
 }
 
 /// A BMC that closes its connections: with `Connection: close`, silently, or HTTP/1.0 style.
@@ -274,7 +274,7 @@ async fn a_wrong_password_is_one_request() {
     let mut conversation =
         Conversation::open_with(wire, &target(path(DELL)), &"wrong".into(), soon()).await.unwrap();
     let error = conversation.read(soon()).await.unwrap_err();
-    assert!(error.reason() == "http_auth" && !error.is_transient(), "{error}");
+    assert!(error.reason().as_str() == "http_auth" && !error.is_transient(), "{error}");
     assert!(error.to_string().contains("Operator role") && error.to_string().contains("lock"), "{error}");
     assert_eq!(server.stats().requests(), 1);
 }
@@ -294,7 +294,7 @@ async fn a_refused_account_ends_the_reading_at_once() {
         let server = server(Always(status), TlsVersion::V13);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let error = conversation.read(soon()).await.unwrap_err();
-        assert!(error.reason() == "http_auth" && !error.is_transient(), "{status}: {error}");
+        assert!(error.reason().as_str() == "http_auth" && !error.is_transient(), "{status}: {error}");
         assert_eq!(server.stats().requests(), 1);
     }
 }
@@ -306,5 +306,5 @@ async fn a_slow_bmc_is_waited_for_until_the_deadline() {
     server.handler().set_fault(Some(RedfishFault::Slow(Duration::from_secs(9))));
     assert!(conversation.read(within(Duration::from_secs(10))).await.is_ok());
     let error = conversation.read(within(Duration::from_secs(8))).await.unwrap_err();
-    assert!(error.reason() == "deadline" && error.is_transient(), "{error}");
+    assert!(error.reason().as_str() == "deadline" && error.is_transient(), "{error}");
 }

@@ -100,8 +100,8 @@ async fn bombs_are_cut_off() {
         let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
         let error = conversation.read(soon()).await.unwrap_err();
         let (accepted, written) = (conversation.traffic().received, server.stats().bytes_written());
-        println!("{name}: {} after {accepted} bytes", error.reason());
-        assert_eq!(error.reason(), reason, "{name}: {error}");
+        println!("{name}: {} after {accepted} bytes", error.reason().as_str());
+        assert_eq!(error.reason().as_str(), reason, "{name}: {error}");
         assert!(accepted <= BUDGET + 64 * 1024, "{name}: {accepted} bytes accepted");
         assert!(written <= BUDGET + IN_FLIGHT, "{name}: {written} bytes written");
         assert_eq!(began.elapsed(), Duration::ZERO, "{name}: cut off by counting, not by waiting");
@@ -181,7 +181,7 @@ async fn a_byte_a_second_ends_at_the_deadline() {
     let mut conversation = open(&server, &at_dell()).await.unwrap();
     let began = Instant::now();
     let error = conversation.read(within(Duration::from_secs(10))).await.unwrap_err();
-    assert_eq!((error.reason(), began.elapsed()), ("deadline", Duration::from_secs(10)));
+    assert_eq!((error.reason().as_str(), began.elapsed()), ("deadline", Duration::from_secs(10)));
 }
 
 /// A peer that sends everything at one byte per second.
@@ -219,7 +219,7 @@ async fn a_byte_a_second_in_the_handshake_ends_at_the_connect_limit() {
             within(Duration::from_secs(deadline)),
         )
         .await;
-        assert_eq!(opened.unwrap_err().reason(), "deadline");
+        assert_eq!(opened.unwrap_err().reason().as_str(), "deadline");
         assert_eq!(began.elapsed(), Duration::from_secs(expected));
     }
 }
@@ -243,7 +243,10 @@ async fn an_address_that_never_answers_ends_at_the_connect_limit() {
         within(Duration::from_secs(60)),
     )
     .await;
-    assert_eq!((opened.unwrap_err().reason(), began.elapsed()), ("deadline", Duration::from_secs(5)));
+    assert_eq!(
+        (opened.unwrap_err().reason().as_str(), began.elapsed()),
+        ("deadline", Duration::from_secs(5))
+    );
 }
 
 #[tokio::test]
@@ -269,7 +272,7 @@ async fn redirects_elsewhere_are_not_followed() {
         let mut conversation =
             Conversation::open_with(dial, &at_dell(), &PASSWORD.into(), soon()).await.unwrap();
         let error = conversation.read(soon()).await.unwrap_err();
-        assert_eq!((error.reason(), error.is_transient()), ("redirect", false), "{to}: {error}");
+        assert_eq!((error.reason().as_str(), error.is_transient()), ("redirect", false), "{to}: {error}");
         assert_eq!((wire.dials(), server.stats().requests()), (1, 1), "{to}");
     }
 }
@@ -288,7 +291,7 @@ impl Handler for RedirectLoop {
 async fn redirects_in_a_circle_end() {
     let server = server(RedirectLoop, TlsVersion::V13);
     let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
-    assert_eq!(conversation.read(soon()).await.unwrap_err().reason(), "redirect");
+    assert_eq!(conversation.read(soon()).await.unwrap_err().reason().as_str(), "redirect");
     assert_eq!(server.stats().requests(), 2);
 }
 
@@ -309,7 +312,10 @@ async fn a_reset_target_elsewhere_is_never_used() {
         let reported = conversation.read(soon()).await.unwrap();
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
         let SendReport::NotSent(error) = report else { panic!("{to}: {report:?}") };
-        assert!(matches!(error, NotSent::NoReset(_)) && error.reason() == "target_foreign", "{to}: {error}");
+        assert!(
+            matches!(error, NotSent::NoReset(_)) && error.reason().as_str() == "target_foreign",
+            "{to}: {error}"
+        );
         assert_eq!((server.handler().resets(), server.stats().requests()), (0, 1), "{to}");
     }
 }
@@ -346,7 +352,7 @@ async fn compressed_bodies_are_not_unfolded() {
     let server = server(Gzip, TlsVersion::V13);
     let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
     let error = conversation.read(soon()).await.unwrap_err();
-    assert_eq!(error.reason(), "bad_json", "{error}");
+    assert_eq!(error.reason().as_str(), "bad_json", "{error}");
     assert!(conversation.traffic().received < 65 << 10);
 }
 

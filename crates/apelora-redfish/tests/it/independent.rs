@@ -91,7 +91,7 @@ async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     let mut target = target(path(&system));
     target.endpoint = Endpoint::https(&here.address().to_string()).unwrap();
     let mut conversation = Conversation::open(&target, &PASSWORD.into(), soon()).await.unwrap();
-    assert_eq!(conversation.read(soon()).await.unwrap_err().reason(), "redirect");
+    assert_eq!(conversation.read(soon()).await.unwrap_err().reason().as_str(), "redirect");
     assert_eq!(liar.stats().connections(), 1);
     assert_eq!(mapped.handler().power(0), Some(RedfishPower::On));
 }

@@ -296,12 +296,8 @@ fn redfish(mapped: &Mapped) -> Target {
     }
 }
 
-fn reason(code: &str) -> ReasonCode {
-    code.parse().unwrap_or_else(|_| panic!("`{code}` is no reason of the fencing core"))
-}
-
 fn bmc_error(error: &RedfishError) -> BmcError {
-    BmcError { reason: reason(error.reason()), transient: error.is_transient(), detail: error.to_string() }
+    BmcError { reason: error.reason(), transient: error.is_transient(), detail: error.to_string() }
 }
 
 fn report(reported: &SystemReading) -> proof::Reported {
@@ -316,11 +312,11 @@ fn report(reported: &SystemReading) -> proof::Reported {
 
 fn answer(sent: &SendReport) -> SendAnswer {
     match sent {
-        SendReport::NotSent(error) => SendAnswer::NotSent(reason(error.reason())),
+        SendReport::NotSent(error) => SendAnswer::NotSent(error.reason()),
         SendReport::MaybeSent(ResetAnswer::Accepted { .. }) => SendAnswer::Accepted,
         SendReport::MaybeSent(ResetAnswer::Rejected { .. }) => SendAnswer::Declined,
         SendReport::MaybeSent(answer @ (ResetAnswer::Denied { .. } | ResetAnswer::Redirected { .. })) => {
-            SendAnswer::Rejected(reason(answer.reason().unwrap()))
+            SendAnswer::Rejected(answer.reason().unwrap())
         }
         SendReport::MaybeSent(ResetAnswer::None(_)) => SendAnswer::Unanswered,
     }

@@ -139,7 +139,7 @@ async fn bad_certificates_are_refused_before_credentials_leave() {
             let (result, wire) = attempt(identity, target, version).await;
             let error = result.expect_err(name);
             assert!(error.to_string().contains(defect), "{name}, {version:?}: {error}");
-            assert!(error.reason().starts_with("tls_") && !error.is_transient(), "{name}");
+            assert!(error.reason().as_str().starts_with("tls_") && !error.is_transient(), "{name}");
             let longest = wire.application_data().into_iter().max().unwrap_or(0);
             assert!(longest <= ALERT, "{name}, {version:?}: {longest} bytes left after the refusal");
         }
@@ -221,7 +221,7 @@ async fn a_renewed_authority_needs_no_restart() {
     let renewed = CertificateAuthority::new("Renewed authority").unwrap();
     let target = at_system();
     let (result, _) = attempt(&renewed.issue(&good()).unwrap(), &target, TlsVersion::V13).await;
-    assert_eq!(result.unwrap_err().reason(), "tls_issuer");
+    assert_eq!(result.unwrap_err().reason().as_str(), "tls_issuer");
     let both = format!("{}{}", authority().pem(), renewed.pem());
     let Trust::CaFile(file) = &target.trust else { panic!() };
     std::fs::write(file, both).unwrap();
@@ -263,7 +263,7 @@ async fn a_peer_that_changes_during_a_conversation_is_sent_nothing() {
         }
         other => panic!("{other:?}"),
     }
-    assert_eq!(conversation.read(soon()).await.unwrap_err().reason(), "tls_failed");
+    assert_eq!(conversation.read(soon()).await.unwrap_err().reason().as_str(), "tls_failed");
     assert!(!conversation.may_have_sent());
     assert_eq!((second.dials(), two.stats().requests(), two.handler().resets()), (2, 0, 0));
     assert!(
@@ -301,7 +301,7 @@ async fn a_peer_without_usable_tls_is_told_apart() {
         let opened =
             Conversation::open_with(Arc::new(Plain(greeting)), &at_system(), &PASSWORD.into(), soon()).await;
         let error = opened.unwrap_err();
-        assert!(error.reason() == code && error.to_string().contains(message), "{error}");
+        assert!(error.reason().as_str() == code && error.to_string().contains(message), "{error}");
     }
 }
 
@@ -351,7 +351,10 @@ async fn a_pinned_factory_certificate_is_believed_and_no_other() {
             ] {
                 let (result, wire) = attempt(presented, &target, version).await;
                 let error = result.expect_err(maker);
-                assert!(error.reason().starts_with(reason) && !error.is_transient(), "{maker}: {error}");
+                assert!(
+                    error.reason().as_str().starts_with(reason) && !error.is_transient(),
+                    "{maker}: {error}"
+                );
                 let longest = wire.application_data().into_iter().max().unwrap_or(0);
                 assert!(longest <= ALERT, "{maker}, {version:?}: {longest} bytes left after the refusal");
             }
@@ -364,7 +367,7 @@ async fn only_the_servers_own_certificate_counts() {
     let (own, pinned) =
         (|| TlsIdentity::self_signed(&good()).unwrap(), TlsIdentity::self_signed(&good()).unwrap());
     let (result, _) = attempt(&own().followed_by(&pinned), &pinning(&[&pinned]), TlsVersion::V13).await;
-    assert_eq!(result.unwrap_err().reason(), "tls_pin");
+    assert_eq!(result.unwrap_err().reason().as_str(), "tls_pin");
     let first = own();
     let target = pinning(&[&first]);
     attempt(&first.followed_by(&pinned), &target, TlsVersion::V13).await.0.unwrap();
@@ -380,7 +383,8 @@ async fn a_factory_key_that_many_devices_share_is_refused() {
         let (result, wire) = attempt(&shared, &target, TlsVersion::V13).await;
         let error = result.unwrap_err();
         assert!(
-            error.reason() == "tls_shared_key" && error.to_string().contains("create a new certificate"),
+            error.reason().as_str() == "tls_shared_key"
+                && error.to_string().contains("create a new certificate"),
             "{error}"
         );
         assert!(

@@ -29,7 +29,7 @@ pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> 
     let limit = args.limit(PAGE_MAX)?;
     let direction = args.direction()?;
     let key = args.text("sort_key")?.unwrap_or("created_at");
-    let column = HistoryColumn::ALL.into_iter().find(|c| c.name() == key).ok_or_else(|| {
+    let column = key.parse::<HistoryColumn>().map_err(|_| {
         ApiError::bad_request(format!("The sort_key value \"{key}\" is an invalid field for sorting"))
     })?;
     let ident = call.ident()?;

@@ -45,7 +45,7 @@ pub(super) fn evidence_of_running(snapshot: &ClusterSnapshot, name: &MemberName)
         return Some("it answers at its own address".to_owned());
     }
     let reading = verdict.power.as_ref()?;
-    let power = PowerState::from_redfish(Some(&reading.state));
+    let power = reading.state.known().unwrap_or(PowerState::Unknown);
     let age = snapshot.current_age(reading.age_ms)?;
     power.is_running().then(|| format!("its BMC read {} {} ago", power.as_str(), format_duration(age)))
 }

@@ -25,7 +25,7 @@ pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> Fence
         incarnation: row.incarnation.0,
         hardware_uuid: row.hardware_uuid,
         status: OpenEnum::Known(row.status),
-        reason: row.reason.as_deref().map(Reason::from),
+        reason: row.reason.map(Reason::from),
         sent: row.sent,
         provider: row.provider,
         target: row.target,
@@ -57,7 +57,8 @@ fn evidence_to_response(row: EvidenceRow) -> Evidence {
         at: format_iso(row.at),
         offset_secs: secs(row.offset),
         kind: row.kind,
-        reason: Some(Reason::from(row.outcome.as_str())).filter(|reason| reason.sentence.is_some()),
+        reason: Some(Reason::from(OpenEnum::from(row.outcome.as_str())))
+            .filter(|reason| reason.sentence.is_some()),
         outcome: row.outcome,
         detail: row.detail,
     }

@@ -5,15 +5,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use apelora_api::{
     BmcMap, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
     MemberVerdict, Members, OpenEnum, OpenFenceRecord, Power, PowerLock, Proof, Reason, Recovery,
-    StoredProof, VoidReason,
+    StoredProof,
 };
 use apelora_fencing::name::MemberName;
+use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::MemberStatus;
 use apelora_maintenance::json::format_iso;
-use apelora_store::{
-    EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery,
-    VoidReason as StoredVoidReason,
-};
+use apelora_store::{EntryWithNode, ProofDetails, ProofQuery, RecordQuery, StoredInstance, StoredRecovery};
 use axum::extract::Path;
 use serde_json::Value;
 
@@ -119,8 +117,8 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
     Member {
         name: name.to_string(),
         condition: condition::for_member(snapshot, name).into(),
-        status: snapshot.cluster_status(name).filter(|_| snapshot.is_current()).map(str::to_owned),
-        action: verdict.filter(|_| snapshot.is_current()).map(|verdict| verdict.action.as_str().into()),
+        status: snapshot.cluster_status(name).filter(|_| snapshot.is_current()),
+        action: verdict.filter(|_| snapshot.is_current()).map(|verdict| verdict.action.clone()),
         last_judged: last_verdict(snapshot, name),
         incarnation: row.incarnation.0,
         online: row.online,
@@ -170,25 +168,22 @@ fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<C
     Some(Check {
         age_secs: secs(snapshot.current_age(check.age_ms)?),
         good: check.reason.is_none(),
-        reason: check.reason.as_deref().map(Reason::from),
+        reason: check.reason.clone().map(Reason::from),
         detail: check.detail.clone(),
     })
 }
 
 fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<Power> {
     let reading = verdict?.power.as_ref()?;
-    Some(Power {
-        age_secs: secs(snapshot.current_age(reading.age_ms)?),
-        state: reading.state.as_str().into(),
-    })
+    Some(Power { age_secs: secs(snapshot.current_age(reading.age_ms)?), state: reading.state.clone() })
 }
 
 fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
     let mut counts = InstanceCounts::default();
     for instance in verdict.iter().flat_map(|verdict| &verdict.instances) {
-        match instance.plan.as_str() {
-            "restart" => counts.restart += 1,
-            "move" => counts.moved += 1,
+        match instance.plan.known() {
+            Some(PlanKind::Restart) => counts.restart += 1,
+            Some(PlanKind::Move) => counts.moved += 1,
             _ => counts.stay += 1,
         }
     }
@@ -198,15 +193,15 @@ fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {
 fn last_verdict(snapshot: &ClusterSnapshot, name: &MemberName) -> Option<MemberVerdict> {
     let verdict = snapshot.verdict(name)?;
     let mut reasons = Vec::new();
-    for reason in verdict.guards.iter().filter_map(|guard| guard.reason.as_deref()).map(OpenEnum::from) {
+    for reason in verdict.guards.iter().filter_map(|guard| guard.reason.clone()) {
         if !reasons.contains(&reason) {
             reasons.push(reason);
         }
     }
     Some(MemberVerdict {
         age_secs: secs(snapshot.pass_age()?),
-        status: snapshot.cluster_status(name).map(str::to_owned),
-        action: verdict.action.as_str().into(),
+        status: snapshot.cluster_status(name),
+        action: verdict.action.clone(),
         sentence: verdict.sentence.clone(),
         reasons,
     })
@@ -258,12 +253,7 @@ fn proof(row: &ProofDetails) -> StoredProof {
         record: row.record.map(|record| record.0.to_string()),
         evidence: serde_json::from_str::<Value>(&row.evidence).ok(),
         recovery_started: row.recovery_started,
-        voided: row.voided.map(|reason| {
-            OpenEnum::Known(match reason {
-                StoredVoidReason::Withdrawn => VoidReason::Withdrawn,
-                StoredVoidReason::Replaced => VoidReason::Replaced,
-            })
-        }),
+        voided: row.voided.map(OpenEnum::Known),
     }
 }
 

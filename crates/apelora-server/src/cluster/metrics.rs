@@ -4,6 +4,7 @@
 
 use std::sync::atomic::AtomicU64;
 
+use apelora_fencing::view::ListedStatus;
 use apelora_fencing::{MemberName, ReasonCode};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
@@ -64,13 +65,16 @@ fn is_fenced(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
 ///
 /// If the leader's report is stale, no member counts as Offline. A separate metric shows the report's age.
 fn is_unproven(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
-    snapshot.is_current() && snapshot.cluster_status(name) == Some("Offline") && !is_fenced(snapshot, name)
+    snapshot.is_current()
+        && snapshot.cluster_status(name) == Some(ListedStatus::Offline)
+        && !is_fenced(snapshot, name)
 }
 
 fn has_hardware_mismatch(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
     let mut guards = snapshot.verdict(name).into_iter().flat_map(|verdict| &verdict.guards);
-    let mismatch = ReasonCode::HardwareMismatch.as_str();
-    snapshot.is_current() && guards.any(|guard| guard.reason.as_deref() == Some(mismatch))
+    let mismatch = ReasonCode::HardwareMismatch;
+    snapshot.is_current()
+        && guards.any(|guard| guard.reason.as_ref().is_some_and(|reason| *reason == mismatch))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

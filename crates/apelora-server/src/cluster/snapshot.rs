@@ -11,6 +11,7 @@ use apelora_api::{Leader, LeaderState, OpenEnum};
 use apelora_fencing::name::MemberName;
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
 use apelora_fencing::time::format_duration;
+use apelora_fencing::view::ListedStatus;
 use apelora_store::{
     EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow,
 };
@@ -128,9 +129,11 @@ impl ClusterSnapshot {
     }
 
     /// Returns the member's status in the cluster, as of the latest pass.
-    pub(super) fn cluster_status(&self, member: &MemberName) -> Option<&str> {
+    pub(super) fn cluster_status(&self, member: &MemberName) -> Option<ListedStatus> {
         let members = self.world()?["members"].as_array()?;
-        members.iter().find(|item| item["name"] == member.as_str())?["status"].as_str()
+        members.iter().find(|item| item["name"] == member.as_str())?["status"]
+            .as_str()
+            .map(ListedStatus::from_name)
     }
 
     /// Returns the leader's verdict on the member.
@@ -362,7 +365,7 @@ mod tests {
     #[test]
     fn a_member_that_the_world_does_not_name_has_no_status() {
         let snapshot = snapshot(Duration::ZERO, Some(0), true, 3);
-        assert_eq!(snapshot.cluster_status(&"s1".into()), Some("Online"));
+        assert_eq!(snapshot.cluster_status(&"s1".into()), Some(ListedStatus::Online));
         assert_eq!(snapshot.cluster_status(&"s2".into()), None);
     }
 }

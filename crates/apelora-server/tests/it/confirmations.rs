@@ -109,7 +109,7 @@ async fn a_word_that_the_bmc_contradicts_needs_a_flag() {
         let path = format!("{MEMBERS}/s2/confirm-off");
         let mut told = report(&ONE_OFFLINE);
         for member in &mut told.members {
-            member.power = Some(PowerStatus { age_ms: 4_000, state: "On".to_owned() });
+            member.power = Some(PowerStatus { age_ms: 4_000, state: "On".into() });
         }
         worker.publish(&told).await;
         assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["power"]["state"], "On", "{engine}");
@@ -150,7 +150,7 @@ async fn a_bmc_that_reads_off_or_cannot_be_read_contradicts_nobody() {
         let lab = Lab::sqlite().await;
         let worker = seed_cluster(&lab).await;
         let mut told = report(&ONE_OFFLINE);
-        told.members[1].power = power.map(|state| PowerStatus { age_ms: 0, state: state.to_owned() });
+        told.members[1].power = power.map(|state| PowerStatus { age_ms: 0, state: state.into() });
         worker.publish(&told).await;
         lab.call("POST", &format!("{MEMBERS}/s2/confirm-off"), Some(confirm(1))).await.expect(200);
     }

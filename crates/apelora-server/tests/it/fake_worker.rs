@@ -175,7 +175,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
         member.instances = vec![InstanceStatus {
             project: "default".to_owned(),
             name: format!("vm-of-{}", member.member),
-            plan: "restart".to_owned(),
+            plan: "restart".into(),
             target: Some("s3".into()),
             step: None,
             sentence: "It restarts on s3.".to_owned(),
@@ -200,7 +200,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     }
     let entry = |(name, _): &(&str, &str)| MappedStatus {
         member: MemberName::from(*name),
-        provider: "redfish".to_owned(),
+        provider: "redfish".into(),
         target: format!("https://{name}.bmc"),
         uuid: Some("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27".to_owned()),
         secrets: vec!["APELORA_BMC_SECRET_X".to_owned()],

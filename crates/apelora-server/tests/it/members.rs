@@ -223,14 +223,14 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
     for (reason, member) in ReasonCode::ALL.iter().zip(&mut told.members) {
         member.guards = vec![GuardStatus {
             guard: "any".to_owned(),
-            reason: Some(reason.as_str().to_owned()),
+            reason: Some(reason.as_str().into()),
             sentence: reason.sentence().to_owned(),
             remedy: Some(reason.remedy().to_owned()),
         }];
-        member.check.as_mut().unwrap().reason = Some(reason.as_str().to_owned());
+        member.check.as_mut().unwrap().reason = Some(reason.as_str().into());
     }
     // A newer worker may report a reason code that this server does not know.
-    told.members[0].check.as_mut().unwrap().reason = Some("of_tomorrow".to_owned());
+    told.members[0].check.as_mut().unwrap().reason = Some("of_tomorrow".into());
     worker.publish(&told).await;
     for (reason, name) in ReasonCode::ALL.iter().zip(&names) {
         let explained = lab.get(&format!("{MEMBERS}/{name}/explain")).await;
@@ -283,7 +283,7 @@ async fn what_waits_for_a_person_is_counted() {
     let mut told = report(&ONE_OFFLINE);
     let waits = told.members[1].condition.as_mut().unwrap();
     (waits.state, waits.needs_person) = (MemberState::RestartingElsewhere, true);
-    told.members[0].guards[0].reason = Some("hardware_mismatch".to_owned());
+    told.members[0].guards[0].reason = Some("hardware_mismatch".into());
     for (told, count) in [(report(&ONE_OFFLINE), 0), (told, 1)] {
         worker.publish(&told).await;
         let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;

@@ -226,7 +226,7 @@ async fn a_person_confirms_a_server_off() {
     worker.observe(&["s2"], &ObservedMember::Away(None)).await;
     let mut told = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
     let member = &mut told.members[1];
-    member.power = Some(PowerStatus { age_ms: 4_000, state: "On".to_owned() });
+    member.power = Some(PowerStatus { age_ms: 4_000, state: "On".into() });
     let condition = member.condition.as_mut().unwrap();
     condition.state = MemberState::NotProvenOff;
     condition.needs_person = true;

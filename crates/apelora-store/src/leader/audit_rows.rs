@@ -91,7 +91,7 @@ impl LeaderIdentity {
         }
         NewAuditRow {
             epoch: Some(to_i64(self.epoch.0)),
-            outcome: details.outcome.unwrap_or(RecordOutcome::Success).as_str(),
+            outcome: details.outcome.unwrap_or(RecordOutcome::Success),
             node_uuid: details.node.0,
             node_name: details.node.1,
             member: Some(member.as_str().to_owned()),

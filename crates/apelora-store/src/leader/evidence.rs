@@ -5,6 +5,7 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::name::RecordId;
 use apelora_fencing::proof::{PowerOffProof, PowerState, SendAnswer};
+use apelora_fencing::record::EvidenceTopic;
 use apelora_fencing::write::{Evidence, EvidenceKind, Intent};
 use sea_query::{Expr, ExprTrait, Order, Query};
 
@@ -33,7 +34,7 @@ const DETAIL_MAX_BYTES: usize = 2_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NewEvidence {
     pub(super) offset: Duration,
-    pub(super) kind: &'static str,
+    pub(super) kind: EvidenceTopic,
     pub(super) outcome: String,
     pub(super) detail: String,
 }
@@ -45,7 +46,7 @@ impl NewEvidence {
         let second = intent.witnesses.1.as_ref().map_or("nobody", |second| second.as_str());
         Self {
             offset: Duration::ZERO,
-            kind: "incus",
+            kind: EvidenceTopic::Incus,
             outcome: "offline".to_owned(),
             detail: format!(
                 "Offline for {} s; {} of {} members Offline; {} answered, {second} confirmed",
@@ -60,24 +61,24 @@ impl NewEvidence {
     /// Creates the evidence row for one observation of the BMC.
     pub(super) fn new(item: &Evidence) -> Self {
         let (kind, outcome) = match item.kind {
-            EvidenceKind::Opened => ("identity", "opened".to_owned()),
-            EvidenceKind::Power(power) => ("power", power.as_str().to_owned()),
+            EvidenceKind::Opened => (EvidenceTopic::Identity, "opened".to_owned()),
+            EvidenceKind::Power(power) => (EvidenceTopic::Power, power.as_str().to_owned()),
             EvidenceKind::Error(reason) => (error_kind(reason), reason.as_str().to_owned()),
-            EvidenceKind::Sent(answer) => ("send", answer_str(answer)),
+            EvidenceKind::Sent(answer) => (EvidenceTopic::Send, answer_str(answer)),
         };
         Self { offset: item.offset, kind, outcome, detail: truncate(&item.detail).to_owned() }
     }
 }
 
 /// Returns the evidence kind of an error: `identity` for a wrong hardware UUID, otherwise `power`.
-fn error_kind(reason: ReasonCode) -> &'static str {
+fn error_kind(reason: ReasonCode) -> EvidenceTopic {
     match reason {
         ReasonCode::UuidMissing
         | ReasonCode::UuidInvalid
         | ReasonCode::UuidMismatch
         | ReasonCode::UuidAmbiguous
-        | ReasonCode::UuidChanged => "identity",
-        _ => "power",
+        | ReasonCode::UuidChanged => EvidenceTopic::Identity,
+        _ => EvidenceTopic::Power,
     }
 }
 
@@ -134,7 +135,7 @@ pub(super) async fn insert(
                 provider.into(),
                 base.after(item.offset).0.into(),
                 (micros(item.offset) / 1_000).into(),
-                item.kind.into(),
+                <&str>::from(item.kind).into(),
                 item.outcome.clone().into(),
                 item.detail.clone().into(),
             ])?;
@@ -168,7 +169,7 @@ pub(super) async fn list(conn: &mut Conn, record: RecordId) -> Result<Vec<Eviden
         Ok(EvidenceRow {
             at: DbTime(row.int()?).utc(),
             offset: Duration::from_millis(row.count()?),
-            kind: row.text()?,
+            kind: row.text()?.into(),
             outcome: row.text()?,
             detail: row.text()?,
         })
@@ -202,7 +203,7 @@ mod tests {
         let item = NewEvidence::new(&long);
         assert_eq!(
             (item.kind, item.outcome.as_str(), item.detail.len()),
-            ("identity", "uuid_mismatch", DETAIL_MAX_BYTES)
+            (EvidenceTopic::Identity, "uuid_mismatch", DETAIL_MAX_BYTES)
         );
         assert!(answer_str(SendAnswer::Rejected(ReasonCode::SystemPathMismatch)).len() <= 64);
         for reason in ReasonCode::ALL {

@@ -93,10 +93,7 @@ impl StoredRecord {
 }
 
 fn parse_status(text: &str) -> Result<RecordStatus, DbError> {
-    RecordStatus::ALL
-        .into_iter()
-        .find(|status| status.as_str() == text)
-        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{text}' is not a status")))
+    text.parse().map_err(|_| DbError::corrupt(format!("{TABLE}: '{text}' is not a status")))
 }
 
 fn parse_digest(hex: &str) -> Result<MapSha, DbError> {
@@ -148,9 +145,9 @@ fn parse_record(mut row: RowReader) -> Result<StoredRecord, DbError> {
             hardware_uuid,
             incarnation,
             status,
-            reason,
+            reason: reason.map(Into::into),
             sent,
-            provider,
+            provider: provider.into(),
             target,
             mapping_sha256,
             offline_for,

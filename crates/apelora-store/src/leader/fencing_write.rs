@@ -162,7 +162,8 @@ async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord)
     let rows: Vec<NewEvidence> = final_record.evidence.iter().map(NewEvidence::new).collect();
     let base = audit_rows::evidence_base(&record, final_record, now);
     let first_number = evidence::count_rows(steps.tx, final_record.record).await?;
-    evidence::insert(steps.tx, final_record.record, &record.row.provider, base, first_number, &rows).await?;
+    evidence::insert(steps.tx, final_record.record, record.row.provider.as_str(), base, first_number, &rows)
+        .await?;
 
     let inventory = recovery::inventory(steps.tx.conn(), Some(&record.row.member), now).await?;
     let instances: Vec<String> =

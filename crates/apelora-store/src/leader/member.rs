@@ -10,6 +10,7 @@ use apelora_fencing::record::Boot;
 use apelora_fencing::view::HeartbeatTime;
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, SimpleExpr};
 use serde_json::{Value, json};
+use strum::{EnumString, IntoStaticStr};
 
 use super::proof::{self, StoredProofRow};
 use super::transaction::{self, FencingTx, LeaderTx, LockLevel, insert_row, to_i64};
@@ -66,7 +67,8 @@ pub(super) struct FaultProgress {
 }
 
 /// Whether a `fault` entry is asserted or has a pending change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, EnumString, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(super) enum FaultState {
     /// The entry has to be asserted; the node was busy.
     Due,
@@ -77,14 +79,8 @@ pub(super) enum FaultState {
 }
 
 impl FaultState {
-    const ALL: [Self; 3] = [Self::Due, Self::Asserted, Self::ReleaseDue];
-
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Due => "due",
-            Self::Asserted => "asserted",
-            Self::ReleaseDue => "release_due",
-        }
+    fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 
@@ -111,9 +107,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
         let fault = FaultProgress {
             incarnation: row.opt_count().map(Incarnation),
             reference: row.opt_text(),
-            state: row
-                .opt_text()
-                .and_then(|text| FaultState::ALL.into_iter().find(|state| state.as_str() == text)),
+            state: row.opt_text().and_then(|text| text.parse().ok()),
         };
         Ok((name, MemberWithProof { model, proof: None, fault }))
     })

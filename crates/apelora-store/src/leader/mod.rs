@@ -54,7 +54,7 @@ pub use member_node::MemberNode;
 pub use operator::{ConfirmedOff, OffConfirmation, OperatorWriteError};
 pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,
-    StatusRow, StoredCheck, StoredInstance, StoredRecovery, VoidReason, Warning, WriteResult,
+    StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
 };
 
 use transaction::{LeaderTx, lock_lease};

@@ -365,7 +365,7 @@ impl RetryableWrite for ClearBlock<'_> {
         // Not even an operator can trust a BMC while its latest check contradicts the cluster.
         if *block == PowerOffBlock::Distrusted
             && let Some(last_check) = status_tables::checks(conn, now).await?.remove(*name)
-            && last_check.finding == status_tables::finding_name(CheckFinding::Contradiction)
+            && last_check.finding == Some(CheckFinding::Contradiction)
         {
             return Err(Abort::Refused(ReasonCode::Distrusted));
         }

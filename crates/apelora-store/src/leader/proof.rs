@@ -1,13 +1,13 @@
 //! Proofs that a member is off, table `apelora_proof`. Rows are never deleted.
 
 use apelora_fencing::name::{Incarnation, MemberName, RecordId};
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::record::{ProofKind, VoidReason};
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::transaction::{FencingTx, LeaderTx, insert_row, to_i64, update};
-use super::{ProofDetails, ProofQuery, VoidReason};
+use super::{ProofDetails, ProofQuery};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
 
@@ -95,18 +95,11 @@ pub(super) const fn kind_phrase(kind: ProofKind) -> &'static str {
 }
 
 fn parse_kind(text: &str) -> Result<ProofKind, DbError> {
-    ProofKind::ALL
-        .into_iter()
-        .find(|kind| kind.as_str() == text)
-        .ok_or_else(|| DbError::corrupt(format!("{TABLE}: '{text}' is not a kind of proof")))
+    text.parse().map_err(|_| DbError::corrupt(format!("{TABLE}: '{text}' is not a kind of proof")))
 }
 
 fn parse_void_reason(text: &str) -> Result<VoidReason, DbError> {
-    match text {
-        "withdrawn" => Ok(VoidReason::Withdrawn),
-        "replaced" => Ok(VoidReason::Replaced),
-        other => Err(DbError::corrupt(format!("{TABLE}: voided '{other}' is not known"))),
-    }
+    text.parse().map_err(|_| DbError::corrupt(format!("{TABLE}: voided '{text}' is not known")))
 }
 
 fn select() -> SelectStatement {
@@ -165,7 +158,7 @@ pub(super) async fn store(
 ) -> Result<(), DbError> {
     if let Some(previous) = previous {
         let replaced = previous.incarnation == new.incarnation;
-        retire(tx, previous, replaced.then_some("replaced")).await?;
+        retire(tx, previous, replaced.then_some(VoidReason::Replaced)).await?;
     }
     let cells = [
         ("id", new.id.to_string().into()),
@@ -183,17 +176,17 @@ pub(super) async fn store(
 
 /// Withdraws the latest proof of a locked member.
 pub(super) async fn withdraw(tx: &mut LeaderTx<'_>, proof: &StoredProofRow) -> Result<(), DbError> {
-    retire(tx, proof, Some("withdrawn")).await
+    retire(tx, proof, Some(VoidReason::Withdrawn)).await
 }
 
 async fn retire(
     tx: &mut FencingTx<'_>,
     proof: &StoredProofRow,
-    void_reason: Option<&'static str>,
+    void_reason: Option<VoidReason>,
 ) -> Result<(), DbError> {
     let mut values = vec![("latest", None::<i64>.into())];
     if let Some(void_reason) = void_reason {
-        values.extend([("voided", void_reason.into()), ("voided_at", tx.now().0.into())]);
+        values.extend([("voided", <&str>::from(void_reason).into()), ("voided_at", tx.now().0.into())]);
     }
     update(tx.conn(), TABLE, ("seq", proof.seq.into()), values).await
 }

@@ -73,8 +73,7 @@ async fn fetch(
 }
 
 fn parse_step(text: &str) -> Result<RestartStep, DbError> {
-    RestartStep::from_name(text)
-        .ok_or_else(|| DbError::corrupt(format!("{RECOVERY}: '{text}' is not a step")))
+    text.parse().map_err(|_| DbError::corrupt(format!("{RECOVERY}: '{text}' is not a step")))
 }
 
 /// Reads the restarts of one member or of all, oldest first.
@@ -182,7 +181,8 @@ fn is_obsolete(before: DbTime) -> Cond {
         .and_where(Expr::col((proof::TABLE, "member")).eq(column("member")))
         .and_where(Expr::col((proof::TABLE, "incarnation")).gt(column("incarnation")))
         .take();
-    let final_steps = RestartStep::ALL.into_iter().filter(|step| step.is_final()).map(RestartStep::as_str);
+    let final_steps =
+        RestartStep::ALL.iter().copied().filter(|step| step.is_final()).map(RestartStep::as_str);
     Cond::all()
         .add(column("step").is_in(final_steps))
         .add(column("updated_at").lt(before.0))

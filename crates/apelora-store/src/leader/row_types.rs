@@ -6,11 +6,13 @@ use std::fmt;
 use std::time::Duration;
 
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::map::Provider;
 use apelora_fencing::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
-use apelora_fencing::record::{MemberRow, ProofKind, RecordStatus};
+use apelora_fencing::record::{EvidenceTopic, MemberRow, ProofKind, RecordStatus, VoidReason};
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
-use apelora_fencing::write::{AuditRow, CommitError, Committed};
+use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed};
+use apelora_fencing::{OpenEnum, ReasonCode};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
@@ -152,22 +154,11 @@ pub struct ProofDetails {
     pub voided: Option<VoidReason>,
 }
 
-/// Why a proof no longer counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VoidReason {
-    /// Later evidence contradicted the proof: the BMC read On, or another member fell silent.
-    Withdrawn,
-    /// A later proof replaced it.
-    Replaced,
-}
-
 /// The latest check of a member's BMC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredCheck {
-    /// `good`, `bad` or `contradiction`.
-    pub finding: String,
-    /// The reason code, if the check ended with `bad`.
-    pub reason: Option<String>,
+    /// The result; `None` if a newer version stored one that this version does not know.
+    pub finding: Option<CheckFinding>,
     /// The age of the result.
     pub age: Duration,
 }
@@ -212,11 +203,11 @@ pub struct FenceRecord {
     /// The record's status.
     pub status: RecordStatus,
     /// The reason code with which the record was closed.
-    pub reason: Option<String>,
+    pub reason: Option<OpenEnum<ReasonCode>>,
     /// Whether a power-off was sent or possibly sent; `None` while the record is open.
     pub sent: Option<bool>,
     /// The name of the power provider, such as `redfish`.
-    pub provider: String,
+    pub provider: OpenEnum<Provider>,
     /// The address of the BMC, without the user.
     pub target: String,
     /// The SHA-256 digest of the BMC map.
@@ -263,7 +254,7 @@ pub struct EvidenceRow {
     /// Time since the record was opened or taken over, on the worker's boot-time clock.
     pub offset: Duration,
     /// `incus`, `identity`, `power` or `send`.
-    pub kind: String,
+    pub kind: OpenEnum<EvidenceTopic>,
     /// The result: a power state, an answer or a reason code.
     pub outcome: String,
     /// Details, limited in length and without secrets.

@@ -65,6 +65,12 @@ pub(super) const fn finding_name(finding: CheckFinding) -> &'static str {
     }
 }
 
+fn parse_finding(name: &str, reason: Option<&str>) -> Option<CheckFinding> {
+    let bad = reason.and_then(|code| code.parse().ok()).map(CheckFinding::Bad);
+    let mut candidates = [CheckFinding::Good, CheckFinding::Contradiction].into_iter().chain(bad);
+    candidates.find(|finding| finding_name(*finding) == name)
+}
+
 /// Stores the latest result of a BMC check.
 pub(super) async fn set_check(tx: &mut LeaderTx<'_>, check: &Check) -> Result<(), DbError> {
     let reason = match check.finding {
@@ -93,8 +99,8 @@ pub(super) async fn checks(
     let rows = conn.fetch_rows(CHECK, &select, &kinds).await?;
     rows.map(|mut row| {
         let member = MemberName::from(row.text()?.as_str());
-        let (found, reason) = (row.text()?, row.opt_text());
-        Ok((member, StoredCheck { finding: found, reason, age: now.since(DbTime(row.int()?)) }))
+        let finding = parse_finding(&row.text()?, row.opt_text().as_deref());
+        Ok((member, StoredCheck { finding, age: now.since(DbTime(row.int()?)) }))
     })
     .collect()
 }

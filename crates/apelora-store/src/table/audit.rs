@@ -1,6 +1,7 @@
 //! The audit trail, table `apelora_audit`. Rows are never updated, and are deleted only when their retention
 //! period ends.
 
+use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{AuditEvent, Authority, Scope, json};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 use time::PrimitiveDateTime;
@@ -41,7 +42,7 @@ pub(crate) struct NewAuditRow {
     pub(crate) scope: &'static str,
     pub(crate) epoch: Option<i64>,
     pub(crate) action: &'static str,
-    pub(crate) outcome: &'static str,
+    pub(crate) outcome: RecordOutcome,
     pub(crate) reason_code: Option<&'static str>,
     pub(crate) node_uuid: Option<String>,
     pub(crate) node_name: Option<String>,
@@ -62,7 +63,7 @@ impl NewAuditRow {
             scope: actor.scope.map_or("", Scope::as_str),
             epoch: None,
             action,
-            outcome: "success",
+            outcome: RecordOutcome::Success,
             reason_code: None,
             node_uuid: None,
             node_name: None,
@@ -104,7 +105,7 @@ pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Resu
                 row.scope.into(),
                 row.epoch.into(),
                 row.action.into(),
-                row.outcome.into(),
+                row.outcome.as_str().into(),
                 row.reason_code.map(str::to_owned).into(),
                 row.node_uuid.into(),
                 row.node_name.into(),
@@ -166,10 +167,10 @@ pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<Audi
             at: row.time()?,
             user: row.text()?,
             project: row.text()?,
-            scope: row.text()?,
+            scope: row.text()?.into(),
             epoch: row.opt_int(),
             action: row.text()?,
-            outcome: row.text()?,
+            outcome: row.text()?.into(),
             reason_code: row.opt_text(),
             node_uuid: row.opt_text(),
             node_name: row.opt_text(),

@@ -167,7 +167,7 @@ async fn entries_flag_reason_history_and_audit_go_together() {
             (audit[1].user.as_str(), audit[1].project.as_str(), audit[1].scope.as_str()),
             ("u1", "p1", "owner")
         );
-        assert_eq!(audit[0].outcome, "success");
+        assert_eq!(audit[0].outcome.as_str(), "success");
         let evidence: serde_json::Value = serde_json::from_str(&audit[0].evidence).unwrap();
         assert_eq!(evidence["entry"]["reason"], "disk");
         let by = async |query: AuditQuery| store.audit(&query).await.unwrap().len();

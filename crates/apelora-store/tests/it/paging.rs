@@ -267,7 +267,7 @@ async fn history_is_paged_in_every_order() {
         }
         let read =
             async |sort, marker, limit| store.history(&uuid, &HistoryQuery { sort, marker, limit }).await;
-        for column in HistoryColumn::ALL {
+        for &column in HistoryColumn::ALL {
             for direction in [Direction::Ascending, Direction::Descending] {
                 let whole = read((column, direction), None, 1_000).await.unwrap();
                 assert_eq!(whole.len(), 25);

@@ -1,64 +1,49 @@
 //! Possible values of metric labels.
 
-/// Declares an enum with the label value of each variant.
-macro_rules! label_values {
-    ($(#[$about:meta])* enum $Name:ident { $($(#[$doc:meta])* $Variant:ident = $value:literal,)+ }) => {
-        $(#[$about])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum $Name { $($(#[$doc])* $Variant,)+ }
+use strum::{IntoStaticStr, VariantNames};
 
-        impl $Name {
-            pub(super) const ALL: &'static [&'static str] = &[$($value),+];
-
-            pub(super) const fn as_str(self) -> &'static str {
-                match self { $(Self::$Variant => $value,)+ }
-            }
-        }
-    };
+/// A kind of BMC request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case")]
+pub(crate) enum BmcOperation {
+    /// Connect and authenticate.
+    Open,
+    /// Read identity and power state.
+    Read,
+    PowerOff,
 }
 
-label_values! {
-    /// A kind of BMC request.
-    enum BmcOperation {
-        /// Connect and authenticate.
-        Open = "open",
-        /// Read identity and power state.
-        Read = "read",
-        PowerOff = "power_off",
-    }
+/// Result of a renewal of the leader lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case")]
+pub(crate) enum RenewalResult {
+    Renewed,
+    Failed,
+    /// Another worker leads.
+    Deposed,
+    /// Not tried, because the leader loop was stuck.
+    Withheld,
 }
 
-label_values! {
-    /// Result of a renewal of the leader lease.
-    enum RenewalResult {
-        Renewed = "renewed",
-        Failed = "failed",
-        /// Another worker leads.
-        Deposed = "deposed",
-        /// Not tried, because the leader loop was stuck.
-        Withheld = "withheld",
-    }
+/// Result of an instance's restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case")]
+pub(crate) enum RestartOutcome {
+    /// The instance runs on another member.
+    Restarted,
+    /// The instance was moved and is configured not to start.
+    Moved,
+    /// The instance cannot run on another member.
+    Stayed,
+    /// The restart failed.
+    GaveUp,
 }
 
-label_values! {
-    /// Result of an instance's restart.
-    enum RestartOutcome {
-        /// The instance runs on another member.
-        Restarted = "restarted",
-        /// The instance was moved and is configured not to start.
-        Moved = "moved",
-        /// The instance cannot run on another member.
-        Stayed = "stayed",
-        /// The restart failed.
-        GaveUp = "gave_up",
-    }
-}
-
-label_values! {
-    /// Result of a pass: what could be read.
-    enum PassResult {
-        Complete = "complete",
-        ClusterUnreadable = "cluster_unreadable",
-        StoreUnreadable = "store_unreadable",
-    }
+/// Result of a pass: what could be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
+#[strum(serialize_all = "snake_case")]
+pub(crate) enum PassResult {
+    Complete,
+    ClusterUnreadable,
+    StoreUnreadable,
 }

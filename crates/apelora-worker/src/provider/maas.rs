@@ -144,7 +144,7 @@ fn client_target(
 
 fn reason_code(err: &MaasError) -> ReasonCode {
     match err {
-        MaasError::Http(err) => super::redfish::reason_code(apelora_redfish::http_reason(err)),
+        MaasError::Http(err) => apelora_redfish::http_reason(err),
         MaasError::Key => ReasonCode::SecretMissing,
         MaasError::NotMaas | MaasError::BadJson(_) => ReasonCode::BadJson,
         MaasError::Denied | MaasError::Forbidden => ReasonCode::Credential,

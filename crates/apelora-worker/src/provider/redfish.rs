@@ -149,17 +149,11 @@ fn client_target(
     Ok((apelora_redfish::Target { endpoint, trust, user: user.clone(), system }, password))
 }
 
-/// Converts a reason string of the Redfish client to the reason code of that name. A test checks that every
-/// such string has a code.
-pub(super) fn reason_code(name: &str) -> ReasonCode {
-    name.parse().unwrap_or(ReasonCode::Protocol)
-}
-
 fn bmc_error(err: &RedfishError, redactor: &Redactor) -> BmcError {
     let reason = match err {
         // The password has characters that HTTP cannot transfer.
         RedfishError::Password => ReasonCode::SecretMissing,
-        err => reason_code(err.reason()),
+        err => err.reason(),
     };
     BmcError { reason, transient: err.is_transient(), detail: redactor.text(err) }
 }
@@ -174,7 +168,7 @@ fn identity(uuid: &ReportedUuid, redactor: &Redactor) -> RawIdentity {
 
 fn send_answer(report: &SendReport) -> SendAnswer {
     match report {
-        SendReport::NotSent(err) => SendAnswer::NotSent(reason_code(err.reason())),
+        SendReport::NotSent(err) => SendAnswer::NotSent(err.reason()),
         SendReport::MaybeSent(ResetAnswer::Accepted { .. }) => SendAnswer::Accepted,
         SendReport::MaybeSent(ResetAnswer::Rejected { .. }) => SendAnswer::Declined,
         SendReport::MaybeSent(ResetAnswer::Denied { .. }) => SendAnswer::Rejected(ReasonCode::Credential),
@@ -208,7 +202,7 @@ mod tests {
         ];
         for err in &errors {
             let error = bmc_error(err, &Redactor::default());
-            assert_eq!(error.reason.as_str(), err.reason());
+            assert_eq!(error.reason, err.reason());
         }
         let password = bmc_error(&RedfishError::Password, &Redactor::default());
         assert_eq!(password.reason, ReasonCode::SecretMissing);
@@ -220,7 +214,8 @@ mod tests {
             NotSent::NoReset(NoReset::NotAllowed),
             NotSent::NoReset(NoReset::NotOffered),
         ] {
-            assert_eq!(reason_code(err.reason()).as_str(), err.reason());
+            let expected = SendAnswer::NotSent(err.reason());
+            assert_eq!(send_answer(&SendReport::NotSent(err)), expected);
         }
     }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
-use apelora_fencing::restart_plan::{Instance, RestartPlan};
+use apelora_fencing::restart_plan::{Instance, PlanKind, RestartPlan};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::supervisor::Obstacle;
-use apelora_fencing::{BootTime, MemberName};
+use apelora_fencing::{BootTime, MemberName, OpenEnum};
 use tokio::time::Instant;
 
 use super::context::{MemberIncarnation, PassSnapshot, RecoveryContext};
@@ -39,17 +39,19 @@ pub(super) fn instances(context: &RecoveryContext, member: &MemberName) -> Vec<I
 pub(super) fn plan_status(instance: &Instance, plan: &RestartPlan) -> InstanceStatus {
     let (action, target, sentence) = match plan {
         RestartPlan::Restart(target) => {
-            ("restart", Some(target), format!("It would be moved to {target} and started there."))
+            (PlanKind::Restart, Some(target), format!("It would be moved to {target} and started there."))
         }
-        RestartPlan::Move(target) => {
-            ("move", Some(target), format!("It would be moved to {target} and left stopped, as configured."))
-        }
-        RestartPlan::Stay(reason) => ("stay", None, reason.sentence().to_owned()),
+        RestartPlan::Move(target) => (
+            PlanKind::Move,
+            Some(target),
+            format!("It would be moved to {target} and left stopped, as configured."),
+        ),
+        RestartPlan::Stay(reason) => (PlanKind::Stay, None, reason.sentence().to_owned()),
     };
     InstanceStatus {
         project: instance.project.clone(),
         name: instance.name.clone(),
-        plan: action.to_owned(),
+        plan: OpenEnum::Known(action),
         target: target.cloned(),
         step: None,
         sentence,
@@ -60,9 +62,9 @@ pub(super) fn plan_status(instance: &Instance, plan: &RestartPlan) -> InstanceSt
 fn restart_status(row: &RecoveryRow) -> InstanceStatus {
     let target = row.target.as_ref().map_or("another member", MemberName::as_str);
     let action = match (row.step, row.start) {
-        (RestartStep::Stays, _) => "stay",
-        (_, true) => "restart",
-        (_, false) => "move",
+        (RestartStep::Stays, _) => PlanKind::Stay,
+        (_, true) => PlanKind::Restart,
+        (_, false) => PlanKind::Move,
     };
     let last_error = match (row.attempts, row.detail.as_str()) {
         (_, "") => String::new(),
@@ -83,9 +85,9 @@ fn restart_status(row: &RecoveryRow) -> InstanceStatus {
     InstanceStatus {
         project: row.project.clone(),
         name: row.instance.clone(),
-        plan: action.to_owned(),
+        plan: OpenEnum::Known(action),
         target: row.target.clone(),
-        step: Some(row.step.as_str().to_owned()),
+        step: Some(OpenEnum::Known(row.step)),
         sentence,
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::ByteOrder;
 use apelora_fencing::map::SecretName;
+use apelora_fencing::proof::PowerState;
 use apelora_lab::redfish::{CertificatePlan, Personality, RedfishBmc, TlsIdentity, Validity};
 use apelora_lab::{ipmi, redfish};
 use secrecy::SecretString;
@@ -52,7 +53,7 @@ async fn a_good_redfish_bmc() {
     assert_eq!((row.provider.as_str(), row.vendor.as_deref()), ("redfish", Some("Dell")));
     assert_eq!(row.system.as_deref(), Some("/redfish/v1/Systems/System.Embedded.1"));
     assert!(row.reported.as_ref().unwrap().eq_ignore_ascii_case(UUID));
-    assert_eq!((row.byte_order, row.power.as_deref()), (Some(ByteOrder::Rfc4122), Some("On")));
+    assert_eq!((row.byte_order, row.power), (Some(ByteOrder::Rfc4122), Some(PowerState::On)));
     let certificate = row.certificate.unwrap();
     assert_eq!((certificate.sha256.len(), certificate.pinned), (95, false));
     assert_eq!(certificate.not_after.as_deref(), Some("2120-01-01T00:00:00+00:00"));
@@ -285,7 +286,7 @@ async fn contract_redfish_personalities_are_checked() {
         let served = factory.serve(bmc, &path, &plan).await;
         let row = row(&served.entry).await;
         assert!(row.passed(), "{name}: {row:?}");
-        assert_eq!(row.power.as_deref(), Some("On"), "{name}");
+        assert_eq!(row.power, Some(PowerState::On), "{name}");
         assert_eq!(served.server.handler().resets(), 0, "{name}");
         vendors.extend(row.vendor);
     }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -48,7 +49,7 @@ async fn a_server_is_checked_and_fenced_through_the_provider() {
         let row = check_entry(entry(&bmc)).await;
         assert!(row.passed(), "{kind:?}: {row:?}");
         assert_eq!((row.suite, row.privilege.as_deref()), (Some(suite), Some("operator")), "{kind:?}");
-        assert_eq!(row.power.as_deref(), Some("On"));
+        assert_eq!(row.power, Some(PowerState::On));
         assert!(row.byte_order.is_some());
         println!("{kind:?}: {}", serde_json::to_string(&row).unwrap());
         assert_eq!(bmc.power_offs(), 0, "{kind:?}: the check switches nothing");

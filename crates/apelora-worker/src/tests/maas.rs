@@ -151,7 +151,7 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
     let lab = factory.maas().await;
     let good = row(&lab.entry, API_KEY).await;
     assert!(good.passed() && good.advice.is_empty(), "{good:?}");
-    assert_eq!((good.provider.as_str(), good.power.as_deref()), ("maas", Some("On")));
+    assert_eq!((good.provider.as_str(), good.power), ("maas", Some(PowerState::On)));
     assert_eq!(good.reported.as_deref(), Some(UUID));
 
     let failed = |row: CheckRow, reason, found: &str| {

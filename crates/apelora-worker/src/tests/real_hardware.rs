@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::map::BmcMap;
+use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -133,8 +134,8 @@ async fn simulated_bmcs_pass_for_real_ones() {
     let (redfish, ipmi) = (factory.redfish().await, ipmi().await);
     let one = || simulated(&[("rack1", &redfish.entry)], Some(&UUID.to_uppercase()));
     let other = || simulated(&[("rack2", &ipmi.entry)], Some(UUID));
-    assert_eq!(one().read_all("redfish").await[0].power.as_deref(), Some("On"));
-    assert_eq!(other().read_all("ipmi").await[0].power.as_deref(), Some("On"));
+    assert_eq!(one().read_all("redfish").await[0].power, Some(PowerState::On));
+    assert_eq!(other().read_all("ipmi").await[0].power, Some(PowerState::On));
     assert_eq!((redfish.bmc().power_offs(), ipmi.bmc.power_offs()), (0, 0), "reading switches nothing");
 
     for reason in [ReasonCode::PoweredOff, ReasonCode::AlreadyOff] {

@@ -1,10 +1,10 @@
 //! Tests that the regular BMC checks detect faults before a server fails, and that the same faults block a
 //! power-off.
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::record::ProofKind;
 use apelora_fencing::write::RecordOutcome;
+use apelora_fencing::{OpenEnum, ReasonCode};
 use apelora_lab::https::CertificateAuthority;
 use apelora_lab::site::{BmcFault, BmcKind, MemberPlan};
 use apelora_store::OperatorWriteError;
@@ -86,7 +86,12 @@ async fn each_mistake_is_found_before_the_night_and_refuses_in_it() {
         let expected =
             MISCONFIGURED.iter().find(|(mistaken, ..)| *mistaken == name).map(|(.., reason)| *reason);
         let check = member.check.as_ref().unwrap();
-        assert_eq!(check.reason.as_deref(), expected.map(ReasonCode::as_str), "{name}: {}", check.detail);
+        assert_eq!(
+            check.reason.as_ref().map(OpenEnum::as_str),
+            expected.map(ReasonCode::as_str),
+            "{name}: {}",
+            check.detail
+        );
         assert_eq!(check_gauge(&metrics_text, name), Some(expected.is_none()), "{name} in\n{metrics_text}");
         let warned = warnings(&log.text(), name).len();
         assert_eq!(warned, usize::from(expected.is_some()), "{name}");
@@ -163,7 +168,11 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
         let s3 = status.members.iter().find(|member| member.member.as_str() == "s3").unwrap();
         s3.check.as_ref().and_then(|check| check.reason.clone())
     };
-    harness.wait_for_status("distrusted", |status| reason(status).as_deref() == Some("distrusted")).await;
+    harness
+        .wait_for_status("distrusted", |status| {
+            reason(status).as_ref().map(OpenEnum::as_str) == Some("distrusted")
+        })
+        .await;
     let refused = |result| matches!(result, Err(OperatorWriteError::Refused(ReasonCode::Distrusted)));
     assert!(refused(harness.trust("s3").await));
 

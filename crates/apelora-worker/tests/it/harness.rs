@@ -202,7 +202,7 @@ impl Harness {
             ..AuditQuery::default()
         };
         let rows = self.store.audit(&query).await.unwrap();
-        rows.into_iter().map(|row| (row.outcome, row.reason_code.unwrap_or_default())).collect()
+        rows.into_iter().map(|row| (row.outcome.to_string(), row.reason_code.unwrap_or_default())).collect()
     }
 
     /// Counts the power-offs that reached a BMC, accepted or not.

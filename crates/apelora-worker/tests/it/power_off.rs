@@ -61,11 +61,11 @@ async fn from_online_to_fenced() {
     let query =
         AuditQuery { limit: 1_000, action: Some("cluster.member.power_off".into()), ..AuditQuery::default() };
     let audit = harness.store.audit(&query).await.unwrap();
-    let successes = audit.iter().filter(|row| row.outcome == "success").count();
+    let successes = audit.iter().filter(|row| row.outcome.as_str() == "success").count();
     assert_eq!(successes, 1);
     let metrics_text = worker.get("/metrics").await.1;
     for outcome in ["success", "failed", "refused"] {
-        let rows = audit.iter().filter(|row| row.outcome == outcome).count();
+        let rows = audit.iter().filter(|row| row.outcome.as_str() == outcome).count();
         let line = format!("apelora_bmc_power_offs_total{{outcome=\"{outcome}\"}} {rows}\n");
         assert!(metrics_text.contains(&line), "{line} in\n{metrics_text}");
     }

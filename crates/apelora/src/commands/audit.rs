@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use apelora_client::api::AuditRow;
 use apelora_client::{AuditCursor, AuditSearch, AuditTextFormat, Client, ClientError};
+use apelora_fencing::write::{AuditAction, RecordOutcome};
 
 use super::api_client;
 use crate::cli::{AuditCommand, AuditListArgs, AuditOutputFormat, ClientArgs, OutputArgs};
@@ -175,7 +176,7 @@ fn merge_repeats(rows: &[AuditRow]) -> Vec<RowRun<'_>> {
 
 /// Whether both rows say that the member was not switched off, for the same reason.
 fn is_same_refusal(a: &AuditRow, b: &AuditRow) -> bool {
-    let is_refusal = (a.action.as_str(), a.outcome.as_str()) == ("cluster.member.power_off", "refused");
+    let is_refusal = a.action == AuditAction::PowerOff.as_str() && a.outcome == RecordOutcome::Refused;
     is_refusal
         && (&a.action, &a.outcome, &a.reason_code, &a.user)
             == (&b.action, &b.outcome, &b.reason_code, &b.user)
@@ -193,10 +194,10 @@ mod tests {
             at: format!("2026-11-30T02:{minute:02}:00+00:00"),
             user: "apelora-worker".to_owned(),
             project: String::new(),
-            scope: "system".to_owned(),
+            scope: "system".into(),
             epoch: Some(1),
             action: "cluster.member.power_off".to_owned(),
-            outcome: outcome.to_owned(),
+            outcome: outcome.into(),
             reason_code: Some(reason.to_owned()),
             node_uuid: None,
             node_name: None,

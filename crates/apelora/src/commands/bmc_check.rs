@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::map::{BmcMap, MapState};
+use apelora_fencing::proof::PowerState;
 use apelora_worker::bmc_map::MapFile;
 use apelora_worker::check::{
     CONCURRENT_CHECKS, CheckRow, ReportedHardware, check_target, fail_shared_keys, targets,
@@ -112,7 +113,7 @@ fn render(rows: &[CheckRow]) -> String {
         .column("Result", Fit::Full, |row| {
             row.failure.as_ref().map_or("ok", |failure| failure.reason.as_str())
         })
-        .optional("Power", Fit::Full, |row| row.power.as_ref())
+        .optional("Power", Fit::Full, |row| row.power.map(PowerState::as_str))
         .optional("Round trip", Fit::Full, |row| row.round_trip_ms.map(|ms| format!("{ms} ms")))
         .optional("Certificate", Fit::Full, |row| match row.certificate.as_ref()? {
             // The dates of a pinned certificate do not matter. Some BMCs make one before their clock is set.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::lease::{LeaseConfig, LeaseReportRow, LeaseWatch, ProofProgress, RecordedLease};
+use apelora_fencing::lease::{LeaseConfig, LeaseReportRow, LeaseWatch, RecordedLease};
 use apelora_fencing::{Limits, MemberName};
 use apelora_store::{LeaderConfig, Store, StoreConfig};
 use apelora_worker::leases::LeaseSource;
@@ -75,7 +75,7 @@ fn render(rows: &[LeaseReportRow]) -> String {
             Some(format!("{} of {} s", row.unchanged_s?, row.dead_after_s?))
         })
         .column("Prepared", Fit::Full, |row| if row.prepared { "yes" } else { "no" })
-        .column("Proves", Fit::Full, |row| progress_name(row.proves))
+        .column("Proves", Fit::Full, |row| row.proves)
         .column("Reasons", Fit::Truncate, |row| {
             row.reasons.iter().map(|reason| reason.code).collect::<Vec<_>>().join(", ")
         })
@@ -92,13 +92,4 @@ fn render(rows: &[LeaseReportRow]) -> String {
         }
     }
     text
-}
-
-const fn progress_name(progress: ProofProgress) -> &'static str {
-    match progress {
-        ProofProgress::Nothing => "nothing",
-        ProofProgress::OneOfTwo => "one_of_two",
-        ProofProgress::ThisLockspace => "this_lockspace",
-        ProofProgress::Dead => "dead",
-    }
 }

@@ -7,6 +7,7 @@ use apelora_client::api::{
     StoredProof,
 };
 use apelora_fencing::time::format_duration;
+use apelora_fencing::view::ListedStatus;
 use serde_json::Value;
 
 use super::{api_client, evidence_table, member_confirm_off, member_list, member_work};
@@ -44,9 +45,9 @@ fn heading(name: &str, condition: &Condition, leader: &Leader) -> String {
 pub(super) fn status_text(member: &Member) -> String {
     let last = member.last_judged.as_ref();
     match (&member.status, last) {
-        (Some(current), _) => current.clone(),
+        (Some(current), _) => current.as_str().to_owned(),
         (None, Some(last)) => match &last.status {
-            Some(status) => format!("? (was {status} {})", ago(last.age_secs)),
+            Some(status) => format!("? (was {} {})", status.as_str(), ago(last.age_secs)),
             None => "not listed".to_owned(),
         },
         (None, None) => "?".to_owned(),
@@ -275,7 +276,7 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
             [
                 ("member", explanation.member.clone()),
                 ("decided", ago(decision.age_secs)),
-                ("status", decision.status.clone().unwrap_or_else(|| "not listed".to_owned())),
+                ("status", decision.status.as_ref().map_or("not listed", ListedStatus::as_str).to_owned()),
                 ("action", decision.action.to_string()),
                 ("because", decision.sentence.clone()),
             ],

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 
 use apelora_client::api::{FenceRecord, Member, MemberDetail, Power};
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::record::EvidenceTopic;
 
 use super::api_client;
 use super::member::{ago, check_summary, status_text};
@@ -114,7 +115,8 @@ fn consequences(member: &Member) -> String {
 
 fn last_power_off(record: &FenceRecord) -> String {
     let reason = record.reason.as_ref().map(|reason| reason.code.to_string()).unwrap_or_default();
-    let evidence = record.evidence.iter().flatten().rev().find(|evidence| evidence.kind == "power");
+    let evidence =
+        record.evidence.iter().flatten().rev().find(|evidence| evidence.kind == EvidenceTopic::Power);
     let power =
         evidence.map(|evidence| format!("; its last reading was {}", evidence.outcome)).unwrap_or_default();
     format!("{} {reason}, begun {}{power}", record.status, whole_seconds(&record.intent_at))

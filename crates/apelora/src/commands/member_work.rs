@@ -88,7 +88,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
             })?;
     }
     // The lock records only that an evacuation was requested. The status shows whether it succeeded.
-    let is_evacuated = evacuate || (lock.evacuated && now.status.as_deref() == Some("Evacuated"));
+    let is_evacuated = evacuate || (lock.evacuated && now.is_evacuated());
     let was_locked = before.member.power_locks.iter().any(|lock| lock.entry_uuid == entry.uuid);
     let since =
         if was_locked { format!(" (since {})", whole_seconds(&entry.asserted_at)) } else { String::new() };
@@ -167,11 +167,8 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
     let file = common.config.config.clone();
     let (client, format) = api_client::create(common, environment.clone())?;
     let before = api_client::block_on(client.member(&member))?.member;
-    let is_offline = match before.status.as_deref() {
-        Some(status) => status == "Offline",
-        None => !before.online,
-    };
-    let would_be_switched_off = is_offline && !before.fenced && !before.power_locks.is_empty();
+    let is_evacuated = before.is_evacuated();
+    let would_be_switched_off = before.is_offline() && !before.fenced && !before.power_locks.is_empty();
     if would_be_switched_off && !switch_off {
         return Err(Failure::Failed(format!(
             "{member} is not Online: without its lock, Apelora switches it off at once, even while it boots. Wait until \
@@ -209,7 +206,7 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
                 ))
             })? == EvacuationOutcome::Done;
             text.push_str(if restored { " Its instances are back." } else { " It was not evacuated." });
-        } else if before.status.as_deref() == Some("Evacuated") {
+        } else if is_evacuated {
             text.push_str(" It is still evacuated; --evacuate brings its instances back.");
         }
     }

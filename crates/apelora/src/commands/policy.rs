@@ -60,7 +60,7 @@ fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), Failure> {
     let allowed = explanations.iter().all(|explanation| explanation.allowed);
     let json = json!({
         "allowed": if explanations.is_empty() { Value::Null } else { allowed.into() },
-        "authority": rank.map(rank_name),
+        "authority": rank.map(<&str>::from),
         "rules": explanations.iter().map(explanation_json).collect::<Vec<_>>(),
         "warnings": rules.warnings().iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
@@ -76,7 +76,7 @@ fn text(rules: &Rules, explanations: &[PolicyExplanation], rank: Option<Rank>) -
         for explanation in explanations {
             lines.extend(explanation.to_string().lines().map(str::to_owned));
         }
-        lines.push(format!("authority on the node: {}", rank.map_or("none", rank_name)));
+        lines.push(format!("authority on the node: {}", rank.map_or("none", <&str>::from)));
     }
     lines.iter().map(|line| printable(line).into_owned()).collect::<Vec<_>>().join("\n")
 }
@@ -94,14 +94,6 @@ fn explanation_json(explanation: &PolicyExplanation) -> Value {
         "text": explanation.text,
         "steps": steps.collect::<Vec<_>>(),
     })
-}
-
-const fn rank_name(rank: Rank) -> &'static str {
-    match rank {
-        Rank::System => "system",
-        Rank::Owner => "owner",
-        Rank::Lessee => "lessee",
-    }
 }
 
 fn creds(caller: CallerArgs, policy: &PolicyFiles) -> Creds {

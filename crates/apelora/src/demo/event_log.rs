@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use apelora_fencing::write::{AuditAction, RecordOutcome};
 use apelora_store::{AuditQuery, AuditRecord, Store};
 use time::PrimitiveDateTime;
 use time::macros::format_description;
@@ -16,16 +17,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of audit rows read at once.
 const BATCH_SIZE: u32 = 100;
 /// The audit action of periodic BMC checks. The demo does not print successful checks.
-const BMC_CHECK_ACTION: &str = "cluster.bmc.checked";
+const BMC_CHECK_ACTION: &str = AuditAction::BmcChecked.as_str();
 /// Audit actions whose summaries are not printed, because the worker's messages already report the same
 /// events.
 const ACTIONS_WITH_NOTICE: [&str; 6] = [
-    "cluster.member.power_off",
-    "cluster.member.fenced",
+    AuditAction::PowerOff.as_str(),
+    AuditAction::Fenced.as_str(),
     "cluster.member.recovered",
-    "cluster.member.returned",
-    "cluster.member.proof_withdrawn",
-    "cluster.bmc.distrusted",
+    AuditAction::Returned.as_str(),
+    AuditAction::ProofWithdrawn.as_str(),
+    AuditAction::BmcDistrusted.as_str(),
 ];
 
 /// Reads new rows of the audit trail.
@@ -86,7 +87,8 @@ fn timestamped(at: PrimitiveDateTime, sentence: &str) -> String {
 
 /// Formats audit rows as lines. Consecutive identical lines are merged into one line with a count.
 fn audit_lines(rows: &[AuditRecord]) -> Vec<String> {
-    let notable = rows.iter().filter(|row| row.action != BMC_CHECK_ACTION || row.outcome != "success");
+    let notable =
+        rows.iter().filter(|row| row.action != BMC_CHECK_ACTION || row.outcome != RecordOutcome::Success);
     let lines: Vec<_> = notable.map(audit_line).collect();
     let merged = lines.chunk_by(String::eq).map(|run| match run.len() {
         1 => run[0].clone(),
@@ -128,10 +130,10 @@ mod tests {
             at: datetime!(2026-03-01 04:05:06),
             user: "conductor".to_owned(),
             project: String::new(),
-            scope: String::new(),
+            scope: "".into(),
             epoch: Some(1),
             action: "cluster.member.power_off".to_owned(),
-            outcome: "success".to_owned(),
+            outcome: "success".into(),
             reason_code: Some("powered_off".to_owned()),
             node_uuid: None,
             node_name: None,
@@ -151,7 +153,7 @@ mod tests {
         assert_eq!(audit_line(&node), "  audit: maintenance.asserted of n, success: It reads Off.");
 
         let checked = AuditRecord { action: BMC_CHECK_ACTION.to_owned(), ..row.clone() };
-        let failing = AuditRecord { outcome: "failed".to_owned(), ..checked.clone() };
+        let failing = AuditRecord { outcome: "failed".into(), ..checked.clone() };
         let lines = audit_lines(&[row.clone(), row, checked, failing, node]);
         assert!(lines[0].ends_with("success/powered_off (2 times)"), "{lines:?}");
         assert!(lines[1].contains("failed/powered_off: It reads Off."), "{lines:?}");

@@ -74,13 +74,13 @@ fn report(age: Duration) -> StatusDocument {
     let mut members = MemberStatus::from_decision(&decision);
     members[1].check = Some(CheckStatus {
         age_ms: 90_000,
-        reason: Some("bmc_unreachable".to_owned()),
+        reason: Some("bmc_unreachable".into()),
         detail: "no route".to_owned(),
     });
     members[1].instances = vec![InstanceStatus {
         project: "default".to_owned(),
         name: "mail".to_owned(),
-        plan: "restart".to_owned(),
+        plan: "restart".into(),
         target: Some("s4".into()),
         step: None,
         sentence: "It restarts on s4.".to_owned(),
@@ -106,7 +106,7 @@ fn report(age: Duration) -> StatusDocument {
     }
     let mapped = ["s1", "s2", "s4", "s5"].map(|member| MappedStatus {
         member: member.into(),
-        provider: "redfish".to_owned(),
+        provider: "redfish".into(),
         target: format!("https://{member}.bmc"),
         uuid: None,
         secrets: vec![format!("APELORA_BMC_SECRET_{}", member.to_uppercase())],
@@ -327,7 +327,7 @@ fn a_word_that_the_bmc_contradicts_needs_a_flag() {
     let fixture = LeaderFixture::begin();
     let server = &fixture.server;
     let mut told = report(Duration::from_secs(1));
-    told.members[1].power = Some(PowerStatus { age_ms: 90_000, state: "On".to_owned() });
+    told.members[1].power = Some(PowerStatus { age_ms: 90_000, state: "On".into() });
     fixture.publish(&told);
     let confirm = ["member", "confirm-off", "s2", "--reason", "it is dark", "--yes", "s2"];
     let refused = server.run(&confirm);

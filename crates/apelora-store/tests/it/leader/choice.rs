@@ -206,7 +206,7 @@ impl StorePair {
                 let name = self.member();
                 let (member, incarnation) = (name.into(), self.incarnation(name));
                 match self.rng.once_in(3) {
-                    true => Write::SeenAlive { member, incarnation, kind: self.rng.choose(&ProofKind::ALL) },
+                    true => Write::SeenAlive { member, incarnation, kind: self.rng.choose(ProofKind::ALL) },
                     false => Write::RecoveryStarted { member, incarnation },
                 }
             }

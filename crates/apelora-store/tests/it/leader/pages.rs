@@ -145,7 +145,7 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         for member in ["s1", "s2"] {
             fail_member(&leader, member).await;
             commit(&leader, watched(member, 1)).await;
-            for step in RestartStep::ALL {
+            for &step in RestartStep::ALL {
                 leader.store_recovery(&restart(member, 1, step)).await.unwrap();
             }
         }
@@ -161,14 +161,14 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         commit(&leader, watched("s1", 2)).await;
         leader.store_recovery(&restart("s1", 2, RestartStep::Done)).await.unwrap();
         assert_eq!(prune(41).await, 0, "they are not old enough");
-        let ended = RestartStep::ALL.into_iter().filter(|step| step.is_final()).count() as u64;
+        let ended = RestartStep::ALL.iter().copied().filter(|step| step.is_final()).count() as u64;
         assert_eq!(prune(30).await, ended);
         let left = async |member: &str| {
             let rows = store.recoveries(Some(&member.into())).await.unwrap();
             rows.into_iter().map(|stored| (stored.row.incarnation.0, stored.row.step)).collect::<Vec<_>>()
         };
         let mut open: Vec<_> =
-            RestartStep::ALL.into_iter().filter(|step| !step.is_final()).map(|step| (1, step)).collect();
+            RestartStep::ALL.iter().copied().filter(|step| !step.is_final()).map(|step| (1, step)).collect();
         open.push((2, RestartStep::Done));
         assert_eq!(left("s1").await, open, "what has not ended stays, however old");
         assert_eq!(left("s2").await.len(), RestartStep::ALL.len());

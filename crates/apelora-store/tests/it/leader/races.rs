@@ -5,14 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_fencing::name::{Epoch, Incarnation};
-use apelora_fencing::record::{ProofKind, RecordStatus};
+use apelora_fencing::record::{ProofKind, RecordStatus, VoidReason};
 use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{AuditedRefusal, CommitError, Committed, GuardValues};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::Scope;
-use apelora_store::{
-    AuditQuery, Engine, LeaderConfig, LeaderHandle, OffConfirmation, ProofQuery, Store, VoidReason,
-};
+use apelora_store::{AuditQuery, Engine, LeaderConfig, LeaderHandle, OffConfirmation, ProofQuery, Store};
 use tokio::task::JoinSet;
 
 use super::permits::request;

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use apelora_fencing::name::Incarnation;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::{ProofKind, RecordStatus};
+use apelora_fencing::record::{ProofKind, RecordStatus, VoidReason};
 use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::write::{
     AuditAction, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction, GuardValues,
     OnlineDetails, Withdrawal,
 };
-use apelora_fencing::{ReasonCode, Write};
+use apelora_fencing::{OpenEnum, ReasonCode, Write};
 use apelora_maintenance::Scope;
 use apelora_store::{
     AuditQuery, AuditRecord, Direction, OffConfirmation, OperatorWriteError, ProofDetails, ProofQuery,
-    RecordQuery, Store, VoidReason,
+    RecordQuery, Store,
 };
 use serde_json::Value;
 
@@ -177,7 +177,10 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
 
         let (row, seen) = store.fence_record(record).await.unwrap().unwrap();
         assert_eq!((row.status, row.sent, row.readings), (RecordStatus::Fenced, Some(true), (2, 1)));
-        assert_eq!((row.reason.as_deref(), row.provider.as_str()), (Some("powered_off"), "redfish"));
+        assert_eq!(
+            (row.reason.as_ref().map(OpenEnum::as_str), row.provider.as_str()),
+            (Some("powered_off"), "redfish")
+        );
         assert_eq!((row.offline_for, row.members_total, row.members_offline), (secs(35), 4, 1));
         assert_eq!(row.lease_remaining, Duration::from_millis(21_500));
         assert!(row.permit_at.unwrap() >= row.intent_at && row.final_at.unwrap() >= row.permit_at.unwrap());
@@ -276,7 +279,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         };
         let done = commit(&leader, Write::Refused(vec![refusal])).await;
         let row = &trail(&store, "a").await[0];
-        assert_eq!(row.outcome, "refused");
+        assert_eq!(row.outcome.as_str(), "refused");
         assert_eq!(row.reason_code.as_deref(), done.audit[0].reason.map(ReasonCode::as_str));
         assert_eq!(evidence(row)["reasons"].as_array().unwrap().len(), 2);
         assert_eq!(evidence(row)["guards"]["members_offline"], 2);
@@ -289,7 +292,7 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
         commit(&leader, online("a")).await;
         let stored = store.stored_members().await.unwrap();
         let found = stored[0].check.clone().unwrap();
-        assert_eq!((found.finding.as_str(), found.reason.as_deref()), ("bad", Some("tls_expired")));
+        assert_eq!(found.finding, Some(CheckFinding::Bad(ReasonCode::TlsExpired)));
         commit(&leader, check(CheckFinding::Contradiction)).await;
         assert!(store.stored_members().await.unwrap()[0].row.distrusted);
         assert_eq!(trail(&store, "a").await[0].action, "cluster.bmc.distrusted");

@@ -1,10 +1,10 @@
 //! Normal operation: election, power-off, return of a member, shutdown.
 
-use apelora_fencing::MemberName;
 use apelora_fencing::recovery::Permission;
 use apelora_fencing::status::MapCondition;
 use apelora_fencing::view::ListedStatus;
 use apelora_fencing::write::RecordOutcome;
+use apelora_fencing::{MemberName, OpenEnum};
 
 use super::harness::{Harness, wait_secs};
 
@@ -37,7 +37,7 @@ async fn the_status_row_tells_every_member_every_guard_and_the_map() {
     let early = harness.status();
     assert_eq!((early.worker.as_str(), early.map.condition), ("worker", MapCondition::Valid));
     assert_eq!(early.members.len(), 5);
-    assert!(early.members.iter().all(|m| m.guards.len() == 22 && m.action == "refuse"));
+    assert!(early.members.iter().all(|m| m.guards.len() == 22 && m.action.as_str() == "refuse"));
     assert_eq!(early.pass.as_ref().and_then(|p| p.responder.as_ref()).map(MemberName::as_str), Some("s1"));
     assert_eq!(early.pass.and_then(|p| p.second).map(|m| m.as_str().to_owned()).as_deref(), Some("s2"));
     let quiet = harness.database.statuses.lock().unwrap().len();
@@ -49,7 +49,10 @@ async fn the_status_row_tells_every_member_every_guard_and_the_map() {
     wait_secs(70).await;
     let row = harness.status();
     let s3 = row.members.iter().find(|m| m.member.as_str() == "s3").unwrap();
-    assert!(s3.guards.iter().any(|g| g.reason.as_deref() == Some("already_fenced")), "{s3:?}");
+    assert!(
+        s3.guards.iter().any(|g| g.reason.as_ref().map(OpenEnum::as_str) == Some("already_fenced")),
+        "{s3:?}"
+    );
     drop(worker);
 }
 

@@ -94,8 +94,13 @@ async fn rows_inventory_and_audit_are_in_the_database() {
         limit: 10,
         ..AuditQuery::default()
     };
-    let mut audit: Vec<_> =
-        store.audit(&query).await.unwrap().into_iter().map(|row| (row.outcome, row.summary)).collect();
+    let mut audit: Vec<_> = store
+        .audit(&query)
+        .await
+        .unwrap()
+        .into_iter()
+        .map(|row| (row.outcome.to_string(), row.summary))
+        .collect();
     audit.sort();
     assert_eq!(audit.len(), 2, "{audit:?}");
     assert!(audit[0].0 == "refused" && audit[0].1.contains("local pool"), "{audit:?}");

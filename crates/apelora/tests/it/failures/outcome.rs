@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apelora_fencing::OpenEnum;
 use apelora_fencing::record::RecordStatus;
 use apelora_store::FenceRecord;
 use serde_json::Value;
@@ -28,7 +29,7 @@ async fn wait_for_end(fixture: &Fixture) -> (bool, Vec<FenceRecord>) {
 /// Summarizes the outcomes of the power-off records in one line.
 fn summarize(records: &[FenceRecord]) -> String {
     let statuses: Vec<_> = records.iter().map(|record| format!("{:?}", record.status)).collect();
-    let reason = records.last().and_then(|record| record.reason.as_deref());
+    let reason = records.last().and_then(|record| record.reason.as_ref().map(OpenEnum::as_str));
     format!("{} ({})", statuses.join(", "), reason.unwrap_or("no reason"))
 }
 
@@ -58,8 +59,9 @@ pub(super) async fn expect_outcome(fixture: &Fixture, fault: Fault, step: Step) 
     let is_adopted = |record: &FenceRecord| {
         start_epoch(record) == 1 && record.adopted_by.is_some_and(|(epoch, _)| epoch.0 > 1)
     };
-    let leader_changed =
-        |record: &FenceRecord| is_adopted(record) && record.reason.as_deref() == Some("leader_changed");
+    let leader_changed = |record: &FenceRecord| {
+        is_adopted(record) && record.reason.as_ref().map(OpenEnum::as_str) == Some("leader_changed")
+    };
     match step {
         Step::Grace => assert!(records.iter().all(|record| start_epoch(record) > 1), "{records:?}"),
         Step::Intent | Step::Open => {
@@ -87,7 +89,7 @@ pub(super) async fn expect_outcome(fixture: &Fixture, fault: Fault, step: Step) 
 /// Asserts that the worker that took over the fence `record` sent no power-off to the BMC.
 async fn assert_nothing_sent(fixture: &Fixture, record: &FenceRecord) {
     let (_, evidence) = fixture.store.fence_record(record.id).await.unwrap().unwrap();
-    assert!(evidence.iter().all(|row| row.kind != "send"), "{evidence:?}");
+    assert!(evidence.iter().all(|row| row.kind.as_str() != "send"), "{evidence:?}");
 }
 
 /// Checks the end of a scenario. If the member is `proven` off, its instances must restart elsewhere.
@@ -201,7 +203,8 @@ async fn assert_counters_match_audit(fixture: &Fixture, worker: &Process) {
             metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap_or_else(|| panic!("{metrics}"));
         let counted: usize = counted.parse().unwrap();
         let by = format!("\"host\":\"{}\"", worker.name);
-        let written = rows.iter().filter(|row| row.outcome == outcome && row.evidence.contains(&by)).count();
+        let written =
+            rows.iter().filter(|row| row.outcome.as_str() == outcome && row.evidence.contains(&by)).count();
         let lost_its_role = !worker.lines_with("This worker no longer leads").is_empty();
         assert!(
             counted == written || lost_its_role && counted < written,
@@ -218,7 +221,7 @@ async fn assert_records_closed_once(fixture: &Fixture, records: &[FenceRecord]) 
     for row in fixture.audit("cluster.member.power_off").await {
         let evidence: Value = serde_json::from_str(&row.evidence).unwrap();
         if let Some(record) = evidence["record"].as_str() {
-            ends.entry(record.to_owned()).or_default().push((row.outcome, row.epoch));
+            ends.entry(record.into()).or_default().push((row.outcome.to_string(), row.epoch));
         }
     }
     assert_eq!(ends.len(), records.len(), "{ends:?}");
@@ -237,7 +240,7 @@ async fn assert_records_closed_once(fixture: &Fixture, records: &[FenceRecord]) 
             let (_, evidence) = fixture.store.fence_record(record.id).await.unwrap().unwrap();
             let off: Vec<_> = evidence.iter().filter(|row| row.outcome == "Off").collect();
             assert!(off.len() >= 2 && off[off.len() - 1].at > off[off.len() - 2].at, "{evidence:?}");
-            let sends = evidence.iter().filter(|row| row.kind == "send").count();
+            let sends = evidence.iter().filter(|row| row.kind.as_str() == "send").count();
             assert!(sends <= 1, "{evidence:?}");
         }
     }
