@@ -48,8 +48,6 @@ impl Member {
 /// The memory and uptime of a member, reported by the member itself.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct MemberResources {
-    /// Uptime in seconds.
-    pub uptime: i64,
     /// Total memory in bytes.
     #[serde(rename = "total_ram")]
     pub total_memory: u64,
@@ -59,6 +57,8 @@ pub struct MemberResources {
     /// Memory used for buffers in bytes. The system frees it when needed.
     #[serde(rename = "buffered_ram")]
     pub buffered_memory: u64,
+    /// Uptime in seconds.
+    pub uptime: i64,
 }
 
 #[derive(Deserialize)]

@@ -18,9 +18,9 @@ use crate::{
     ServiceIdentity, Token, ValidatorLimits,
 };
 
-/// Maximum size of an answer's head and body, in bytes. Keystone's description of a token, without the
-/// catalog, is about 1 KiB.
+/// Maximum size of an answer's status line and headers.
 const MAX_HEAD_BYTES: usize = 32 * 1024;
+/// Maximum size of an answer's body. A token's description without the catalog is about 1 KiB.
 const MAX_BODY_BYTES: usize = 256 * 1024;
 
 /// Validates tokens. Clones share the connections, the cache and the service's own token.
