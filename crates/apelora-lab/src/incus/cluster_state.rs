@@ -236,7 +236,8 @@ impl ClusterState {
         machine.daemon = true;
         machine.has_heartbeat = false;
         machine.boots += 1;
-        machine.up_since = at;
+        // Uptime counts from the start of the kernel, well before Incus answers.
+        machine.up_since = at - machine.boot_time / 2;
         machine.autostart_at = Some(at + AUTOSTART_DELAY);
         let name = machine.name.clone();
         // A host rejoins its storage when it boots, and loses all its previous leases.
