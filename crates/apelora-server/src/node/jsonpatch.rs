@@ -142,9 +142,12 @@ const DEPTH_MAX: usize = 100;
 /// # Errors
 /// Returns the error of the first operation that fails. The document is then empty.
 pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperation]) -> Result<(), String> {
+    // An error can quote any part of the document, and must not reveal what a GET would mask.
+    let has_secrets = document.keys().filter_map(|name| fields::find(name)).any(fields::Field::has_secrets);
+    let quote: fn(&Value) -> String = if has_secrets { |_| MASK.to_owned() } else { truncated_repr };
     let mut root = Value::Object(std::mem::take(document));
     for operation in operations {
-        apply_operation(&mut root, operation).map_err(|reason| {
+        apply_operation(&mut root, operation, quote).map_err(|reason| {
             format!("Couldn't apply patch '{}'. Reason: {reason}", repr(&operation.source))
         })?;
     }
@@ -154,7 +157,11 @@ pub(crate) fn apply(document: &mut Map<String, Value>, operations: &[PatchOperat
     Ok(())
 }
 
-fn apply_operation(root: &mut Value, operation: &PatchOperation) -> Result<(), String> {
+fn apply_operation(
+    root: &mut Value,
+    operation: &PatchOperation,
+    quote: fn(&Value) -> String,
+) -> Result<(), String> {
     let value = match (&operation.action, &operation.value) {
         (PatchAction::Remove, _) => None,
         (_, None) => return Err("The operation does not contain a 'value' member".to_owned()),
@@ -165,9 +172,6 @@ fn apply_operation(root: &mut Value, operation: &PatchOperation) -> Result<(), S
     if parents.len() > DEPTH_MAX {
         return Err(format!("the path is deeper than {DEPTH_MAX} levels"));
     }
-    // Errors quote the stored value, which must not reveal what a GET would mask.
-    let has_secrets = fields::find(operation.field()).is_some_and(fields::Field::has_secrets);
-    let quote: fn(&Value) -> String = if has_secrets { |_| MASK.to_owned() } else { truncated_repr };
     let mut target = root;
     for part in parents {
         target = descend(target, part, quote)?;

@@ -136,7 +136,7 @@ impl Patch {
             match (field.column(), cell) {
                 (Some(NodeColumn::Maintenance), cell) => changes.maintenance = Some(cell == Cell::Bool(true)),
                 (Some(column), cell) if is_change(field, row.get(column), &cell) => {
-                    changes.fields.set(column, cell)
+                    changes.fields.set(column, cell);
                 }
                 (None, Cell::Text(uuid)) => {
                     return Err(ApiError::bad_request(format!("Chassis {uuid} could not be found.")));
@@ -289,8 +289,16 @@ mod tests {
             "/driver_info/ipmi_password/x/y",
             "/instance_info/configdrive/x/y",
         ] {
-            let (status, text) = apply_at(115, &node, &replace(path, json!(1))).unwrap_err();
-            assert!(status == 400 && !text.contains("s3cr3t"), "{status} {text}");
+            // This patch fails at the root of the document, which has all fields that the patch names.
+            let through_other_field = json!([
+                {"op": "remove", "path": "/extra"},
+                {"op": "add", "path": "/extra/x", "value": 1},
+                {"op": "remove", "path": path},
+            ]);
+            for patch in [replace(path, json!(1)), through_other_field] {
+                let (status, text) = apply_at(115, &node, &patch).unwrap_err();
+                assert!(status == 400 && !text.contains("s3cr3t"), "{status} {text}");
+            }
         }
     }
 
