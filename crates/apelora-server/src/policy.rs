@@ -136,12 +136,15 @@ impl Policy {
 
     /// Returns warnings about rules that probably allow too much, or that have no effect.
     pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings: Vec<_> = self.rules().warnings().iter().map(ToString::to_string).collect();
         if self.has_files() && self.authority.one_trust_domain {
-            return vec![
-                "has no effect: every caller is an operator unless auth_strategy is keystone".into(),
-            ];
+            warnings.push(
+                "only the rules show_password and show_instance_secrets apply: every caller is an operator \
+                 unless auth_strategy is keystone"
+                    .into(),
+            );
         }
-        self.rules().warnings().iter().map(ToString::to_string).collect()
+        warnings
     }
 
     /// Whether there is a policy file to check for changes.
@@ -188,7 +191,9 @@ mod tests {
         let path = folder.path().join("policy.yaml");
         std::fs::write(&path, "baremetal:node:delete: '!'").unwrap();
         let files = PolicyFiles { file: Some(path), ..PolicyFiles::default() };
-        assert!(Policy::load(files.clone(), true).unwrap().warnings()[0].contains("has no effect"));
+        assert!(
+            Policy::load(files.clone(), true).unwrap().warnings()[0].contains("every caller is an operator")
+        );
         assert!(Policy::load(files, false).unwrap().warnings().is_empty());
         assert!(Policy::load(PolicyFiles::default(), true).unwrap().warnings().is_empty());
     }
