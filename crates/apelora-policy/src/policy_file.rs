@@ -147,6 +147,8 @@ impl FileParser {
         value: &Arc<Yaml>,
         out: &mut Vec<MergedPair>,
     ) -> Result<(), LocatedProblem> {
+        // Even an empty mapping counts, because aliases can repeat it billions of times.
+        self.add_size(1, line)?;
         let pairs = match &value.value {
             YamlValue::Mapping(pairs) => pairs,
             YamlValue::Sequence(items) => {
@@ -182,6 +184,7 @@ impl FileParser {
         let YamlValue::Scalar { text: name, plain } = &key.value else {
             return Err((Some(line), ProblemKind::Name("a list or a mapping")));
         };
+        self.add_size(name.len(), line)?;
         if let (true, Some(yaml_type)) = (*plain, non_string_type(name)) {
             if yaml_type == NULL {
                 return Err((Some(line), ProblemKind::Name("missing")));
@@ -192,7 +195,6 @@ impl FileParser {
             }
             return Ok(());
         }
-        self.add_size(name.len(), line)?;
         let is_template = value.anchored && templates.contains(&Arc::as_ptr(value));
         match parse_body(value, is_template) {
             Ok(body) => {
@@ -460,6 +462,12 @@ mod tests {
         }
         merges.push_str("<<: *b6\n");
         assert!(!parse_text(&merges).problems.is_empty());
+        let long_names = format!("a: &x {}\n{}", "1".repeat(100_000), "*x : b\n".repeat(100));
+        let empty_merges =
+            format!("a: &a {{}}\nb: &b {{<<: [{}]}}\n<<: [{}]\n", "*a,".repeat(2_000), "*b,".repeat(2_000));
+        for file in [long_names, empty_merges] {
+            assert!(parse_text(&file).problems.iter().any(|p| matches!(p.kind, ProblemKind::FileTooLarge)));
+        }
     }
 
     #[test]
