@@ -1,6 +1,6 @@
 //! The token cache, and the validations in flight.
 //!
-//! One lock protects both, so that a token never has two concurrent validations.
+//! One lock protects both, so that concurrent requests with the same token share one validation.
 
 use std::collections::HashMap;
 use std::num::NonZeroUsize;
@@ -31,8 +31,6 @@ pub(crate) struct TokenCache {
     /// tokens.
     unknown: LruCache<CacheKey, Instant>,
     in_flight: HashMap<CacheKey, OutcomeReceiver>,
-    /// When a token was last revoked. Validations that began earlier are not cached.
-    revoked_at: Option<Instant>,
 }
 
 /// The result of a cache lookup.
@@ -54,7 +52,6 @@ impl TokenCache {
             valid: LruCache::new(capacity(limits.cache_entries)),
             unknown: LruCache::new(capacity(limits.refusal_cache_entries)),
             in_flight: HashMap::new(),
-            revoked_at: None,
         }
     }
 
@@ -104,18 +101,29 @@ impl TokenCache {
 
     /// Forgets a revoked token.
     pub(crate) fn forget(&mut self, digest: TokenDigest) {
-        self.revoked_at = Some(Instant::now());
-        self.valid.pop(&(digest, ExpiredTokens::Refused));
-        self.valid.pop(&(digest, ExpiredTokens::Accepted));
+        for key in [(digest, ExpiredTokens::Refused), (digest, ExpiredTokens::Accepted)] {
+            self.valid.pop(&key);
+            self.in_flight.remove(&key);
+        }
     }
 
     /// Completes a validation that began at `start`.
     ///
     /// The outcome is cached only if the token is valid or unknown to Keystone.
-    pub(crate) fn complete(&mut self, key: CacheKey, outcome: &ValidationOutcome, start: Instant) {
+    pub(crate) fn complete(
+        &mut self,
+        key: CacheKey,
+        validation: &OutcomeReceiver,
+        outcome: &ValidationOutcome,
+        start: Instant,
+    ) {
+        // If the token was revoked meanwhile, `forget` has removed this validation, and its result is outdated.
+        if !self.in_flight.get(&key).is_some_and(|current| current.same_channel(validation)) {
+            return;
+        }
         self.in_flight.remove(&key);
         match outcome {
-            Ok(identity) if !self.limits.cache.is_zero() && self.revoked_at.is_none_or(|at| at < start) => {
+            Ok(identity) if !self.limits.cache.is_zero() => {
                 self.valid.put(key, (Arc::clone(identity), start + self.limits.cache));
             }
             Err(AuthError::Invalid(InvalidToken::Unknown)) if !self.limits.refusal_cache.is_zero() => {

@@ -304,7 +304,7 @@ impl Validation {
             }
             other => other.map(Arc::new),
         };
-        self.inner.cache().complete(self.key, &outcome, self.start);
+        self.inner.cache().complete(self.key, &self.sender.subscribe(), &outcome, self.start);
         // Unlike `send`, this stores the outcome even if no receiver is left. `drop` relies on that.
         self.sender.send_replace(Some(outcome));
     }
@@ -316,7 +316,7 @@ impl Drop for Validation {
         // this token starts a new one. Waiting callers see the channel close.
         if self.sender.borrow().is_none() {
             let cancelled = Err(AuthError::from(KeystoneError::Cancelled));
-            self.inner.cache().complete(self.key, &cancelled, self.start);
+            self.inner.cache().complete(self.key, &self.sender.subscribe(), &cancelled, self.start);
         }
     }
 }

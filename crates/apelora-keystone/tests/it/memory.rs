@@ -55,10 +55,13 @@ async fn a_token_that_is_revoked_during_its_validation_is_not_cached() {
         sleep(Duration::from_secs(1)).await;
         lab.keystone().override_reply(KeystoneCall::Validate, None);
         lab.validator.revoke(&token("the-token"), far_deadline()).await.unwrap();
+        assert_eq!(lab.validate("the-token").await, Err(UNKNOWN));
     };
-    let (earlier_request, ()) = tokio::join!(lab.validate("the-token"), log_out);
-    assert!(earlier_request.is_ok());
+    let (earlier_request, other, ()) =
+        tokio::join!(lab.validate("the-token"), lab.validate("other"), log_out);
+    assert!(earlier_request.is_ok() && other.is_ok());
     assert_eq!(lab.validate("the-token").await, Err(UNKNOWN));
+    assert!(lab.validate("other").await.is_ok(), "other tokens are still cached");
 }
 
 #[tokio::test(start_paused = true)]
