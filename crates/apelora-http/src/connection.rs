@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,8 +20,8 @@ use tokio_rustls::TlsConnector;
 use crate::byte_meter::{Meter, Metered};
 use crate::trust::client_config;
 use crate::{
-    Answer, BoxIo, Cause, ClientIdentity, Dial, Dialed, Endpoint, HttpError, Part, Request, TimeoutPhase,
-    TlsRefusal, Trust,
+    Answer, BoxIo, Cause, ClientIdentity, ConnectionId, Dial, Dialed, Endpoint, HttpError, Part, Request,
+    TimeoutPhase, TlsRefusal, Trust,
 };
 
 /// The smallest value that the HTTP parser accepts as the size limit for response headers, in bytes.
@@ -39,19 +38,6 @@ pub struct ConnectionLimits {
     pub head: usize,
     /// Maximum size of an answer's body in bytes.
     pub body: usize,
-}
-
-/// Identifies a connection within this process. Answers with the same id used the same connection.
-///
-/// The default value matches no connection. Tests use it for answers that they construct by hand.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct ConnectionId(u64);
-
-impl ConnectionId {
-    fn next() -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        Self(NEXT.fetch_add(1, Ordering::Relaxed))
-    }
 }
 
 /// A connection to a peer.

@@ -37,13 +37,13 @@ mod trust;
 
 pub use certificate::{CertificateSummary, PinMismatch};
 pub use client_identity::{ClientIdentity, ClientIdentityError, IdentityProblem};
-pub use connection::{Connection, ConnectionId, ConnectionLimits, Peer};
+pub use connection::{Connection, ConnectionLimits, Peer};
 pub use dial::{BoxIo, Dial, Dialed, Dialing, Io, Network};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{Cause, HttpError, Part, TimeoutPhase};
 pub use forward::Forwarder;
 pub use hyper::{Uri, header};
-pub use message::{Answer, Method, Request};
+pub use message::{Answer, ConnectionId, Method, Request};
 pub use peer_text::{in_brackets, one_line};
 pub use persistent_connection::{CertificateCheck, PersistentConnection, Traffic};
 pub use pool::ConnectionPool;

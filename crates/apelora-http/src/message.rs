@@ -1,10 +1,23 @@
 //! Requests and answers.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
 
-use crate::ConnectionId;
+/// Identifies a connection within this process. Answers with the same id used the same connection.
+///
+/// The default value matches no connection. Tests use it for answers that they construct by hand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct ConnectionId(u64);
+
+impl ConnectionId {
+    pub(crate) fn next() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
+}
 
 /// The supported HTTP methods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,8 +8,7 @@ use sea_query::{Expr, ExprTrait, Query};
 use uuid::Uuid;
 
 use super::LeaseState;
-use super::retry::{IdGenerator, LeaderWrite};
-use super::transaction::{LEASE, LeaderAbort, LeaderTx, update};
+use super::transaction::{IdGenerator, LEASE, LeaderAbort, LeaderTx, LeaderWrite, update};
 use crate::CellKind;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, DbTime};

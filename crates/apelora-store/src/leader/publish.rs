@@ -8,8 +8,7 @@ use apelora_fencing::write::CommitError;
 use tokio::time::Instant;
 
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
-use super::retry::{IdGenerator, LeaderWrite};
-use super::transaction::{LeaderAbort, LeaderTx};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite};
 use super::{LeaderHandle, Warning, member, member_states, status_tables};
 
 /// Maximum number of pending `fault` entry changes to retry after publishing a status document.

@@ -12,8 +12,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::audit_rows::{AuditDetails, LeaderIdentity};
-use super::retry::{IdGenerator, LeaderWrite};
-use super::transaction::{LeaderAbort, LeaderTx, insert_row, to_i64};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, insert_row, to_i64};
 use super::{StoredInstance, StoredRecovery, proof};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};

@@ -7,65 +7,13 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use apelora_fencing::write::{AuditRow, CommitError};
-use apelora_maintenance::Stamp;
 use uuid::Uuid;
 
 use super::LeaderHandle;
-use super::transaction::{LeaderAbort, LeaderTx, LockedLease, lock_lease};
-use crate::engine::{Conn, DbError, DbTime, ErrorClass};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, LockedLease, lock_lease};
+use crate::engine::{Conn, DbError, ErrorClass};
 use crate::retry::{RetryLimits, RetryableWrite, WriteError, transact};
 use crate::table::change_feed;
-
-/// A leader transaction that is safe to retry.
-pub(super) trait LeaderWrite: Send + Sync {
-    /// The result of the transaction.
-    type Output: Send;
-
-    /// Runs the body of the transaction. Take new ids from `ids`, which yields the same sequence on every
-    /// attempt.
-    fn run(
-        &self,
-        tx: &mut LeaderTx<'_>,
-        ids: &mut IdGenerator,
-    ) -> impl Future<Output = Result<Self::Output, LeaderAbort>> + Send;
-
-    /// Returns the audit rows that this write created, for the metrics.
-    ///
-    /// If the response to the COMMIT is lost, the leader keeps the rows until it learns whether the commit
-    /// succeeded.
-    fn audit_rows(&self, _output: &Self::Output) -> Vec<AuditRow> {
-        Vec::new()
-    }
-}
-
-/// Generates the ids of one transaction from its change id.
-#[derive(Debug, Clone)]
-pub(super) struct IdGenerator {
-    change: Uuid,
-    count: u64,
-}
-
-impl IdGenerator {
-    pub(super) fn new(change: Uuid) -> Self {
-        Self { change, count: 0 }
-    }
-
-    /// The change id of the transaction.
-    pub(super) fn change_id(&self) -> Uuid {
-        self.change
-    }
-
-    /// Generates the next id.
-    pub(super) fn next(&mut self) -> Uuid {
-        self.count += 1;
-        Uuid::new_v5(&self.change, &self.count.to_be_bytes())
-    }
-
-    /// Creates the stamp for a change of a node.
-    pub(super) fn stamp(&mut self, now: DbTime, host: &str) -> Stamp {
-        Stamp::new(self.next(), self.next(), now.utc(), host.to_owned())
-    }
-}
 
 /// The change id and audit rows of a transaction whose COMMIT got no response.
 #[derive(Debug, Clone)]
