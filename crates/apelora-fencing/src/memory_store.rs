@@ -320,13 +320,13 @@ impl MemoryStore {
                     row.heartbeat = heartbeat.or(row.heartbeat);
                 }
                 ObservedMember::WasBack(heartbeat) => {
-                    let StoredMember { last_online_at, boot, .. } = *row;
+                    let StoredMember { last_online, boot, .. } = *row;
                     let known = heartbeat.filter(|_| row.heartbeat.is_some());
                     start(row);
                     match known {
                         Some(last) => {
                             let age = last.age + self.heartbeat_round;
-                            row.last_online_at = last_online_at.max(Some(now.saturating_sub(age)));
+                            row.last_online = last_online.max(Some(now.saturating_sub(age)));
                             // If the boot began after the last heartbeat, the member is still booting.
                             if let Boot::Since(at) | Boot::Paused(at) = boot
                                 && at + last.age > now
@@ -334,7 +334,7 @@ impl MemoryStore {
                                 row.boot = boot;
                             }
                         }
-                        None => (row.last_online_at, row.boot) = (last_online_at, boot),
+                        None => (row.last_online, row.boot) = (last_online, boot),
                     }
                     row.online = false;
                     row.heartbeat = heartbeat.map(|last| last.at);
@@ -374,7 +374,7 @@ impl MemoryStore {
             return refused(ReasonCode::HardwareMismatch);
         }
         let blocks_power_off = |at: DbTime| {
-            now.saturating_sub(at) < self.loop_guard && row.last_online_at.is_none_or(|online| online <= at)
+            now.saturating_sub(at) < self.loop_guard && row.last_online.is_none_or(|online| online <= at)
         };
         let is_same_server =
             |r: &&RecordRow| r.member == intent.member || (r.uuid.is_some() && r.uuid == intent.uuid);

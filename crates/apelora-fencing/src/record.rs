@@ -244,17 +244,22 @@ pub(crate) fn is_proof_valid(proven: Incarnation, current: Incarnation, online: 
     proven == current && !online
 }
 
-/// The stored state of one member.
+/// The stored state of a member, with ages instead of timestamps.
+pub type MemberRow = MemberColumns<Option<ProofRow>>;
+
+/// The stored state of a member. `P` is the type of its optional proof.
+///
+/// Times are ages in a [`MemberRow`], and timestamps in a [`StoredMember`](crate::memory_store::StoredMember).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct MemberRow {
+pub struct MemberColumns<P> {
     /// The current incarnation; 0 if the member was never seen Online.
     pub incarnation: Incarnation,
     /// Whether the member was Online when a leader last read the member list.
     pub online: bool,
-    /// How long ago the member last came Online after being away.
+    /// When the member last came Online after being away.
     pub last_online: Option<Duration>,
     /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
-    pub proof: Option<ProofRow>,
+    pub proof: P,
     /// Whether the member's node has a power lock.
     pub power_locked: bool,
     /// Whether the member's entry in the BMC map is distrusted.
@@ -266,7 +271,7 @@ pub struct MemberRow {
     /// The time of the member's last heartbeat before it went down. If the cluster later reports a different
     /// time, the member has been up again in the meantime.
     pub heartbeat: Option<HeartbeatTime>,
-    /// Whether the member may be booting, and how long ago the boot began.
+    /// Whether the member may be booting, and since when.
     pub boot: Boot<Duration>,
     /// The node that the BMC map assigns to the member.
     ///

@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use uuid::Uuid;
-
 use crate::identity::SystemUuid;
-use crate::lease::RecordedLease;
 use crate::map::MapSha;
 use crate::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus, is_proof_valid};
-use crate::view::HeartbeatTime;
+use crate::record::{Boot, MemberColumns, MemberRow, ProofKind, ProofRow, RecordStatus, is_proof_valid};
 
 /// A time on the database's clock.
 pub type DbTime = Duration;
@@ -65,35 +61,8 @@ pub struct StoredProof {
     pub seen_alive: bool,
 }
 
-/// The stored state of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct StoredMember {
-    /// The current incarnation.
-    pub incarnation: Incarnation,
-    /// Whether the member is stored as Online.
-    pub online: bool,
-    /// When the member last came Online after being away.
-    pub last_online_at: Option<DbTime>,
-    /// The latest proof that was not withdrawn.
-    pub proof: Option<StoredProof>,
-    /// Whether the member has a power lock.
-    pub power_locked: bool,
-    /// Whether the member's BMC is distrusted.
-    pub distrusted: bool,
-    /// The storage leases that the member held while it was Online.
-    pub leases: Vec<RecordedLease>,
-    /// The hardware UUID most recently reported by the member (not by its BMC).
-    pub hardware: Option<SystemUuid>,
-    /// The member's last heartbeat before it stopped being Online.
-    pub heartbeat: Option<HeartbeatTime>,
-    /// Whether the member may be booting, and since when.
-    pub boot: Boot<DbTime>,
-    /// The node that the BMC map assigns to the member.
-    ///
-    /// If the map assigns a different node while the member has a power lock, the change waits until the lock
-    /// is released.
-    pub node: Option<Uuid>,
-}
+/// The stored state of a member, with times on the database's clock.
+pub type StoredMember = MemberColumns<Option<StoredProof>>;
 
 impl StoredMember {
     /// Converts this state to the [`MemberRow`] used in decisions, turning timestamps into ages.
@@ -101,7 +70,7 @@ impl StoredMember {
         MemberRow {
             incarnation: self.incarnation,
             online: self.online,
-            last_online: self.last_online_at.map(|at| now.saturating_sub(at)),
+            last_online: self.last_online.map(|at| now.saturating_sub(at)),
             proof: self.proof.map(|p| ProofRow {
                 kind: p.kind,
                 incarnation: p.incarnation,
@@ -125,7 +94,7 @@ impl StoredMember {
     /// none.
     pub(super) fn start_incarnation(&mut self, now: DbTime) {
         self.incarnation = Incarnation(self.incarnation.0 + 1);
-        self.last_online_at = Some(now);
+        self.last_online = Some(now);
         self.heartbeat = None;
         self.boot = Boot::No;
     }

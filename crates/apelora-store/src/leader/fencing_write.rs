@@ -113,7 +113,7 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
     let committed = steps.apply(None).await?;
 
     let member = steps.members.get(&intent.member);
-    let last_online = member.and_then(|m| m.model.last_online_at).map(DbTime::from_duration);
+    let last_online = member.and_then(|m| m.model.last_online).map(DbTime::from_duration);
     let last_power_off = previous.and_then(|previous| previous.times.send);
     fence_record::insert(steps.tx, intent, steps.identity.author(), last_online, last_power_off).await?;
     let now = steps.tx.now();

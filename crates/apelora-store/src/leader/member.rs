@@ -95,7 +95,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
         let model = StoredMember {
             incarnation: Incarnation(row.count()?),
             online: row.bool(),
-            last_online_at: row.opt_int().map(|at| DbTime(at).as_duration()),
+            last_online: row.opt_int().map(|at| DbTime(at).as_duration()),
             leases: row.opt_text().map_or(Ok(Vec::new()), |text| parse_leases(&text))?,
             distrusted: row.bool(),
             hardware: row.opt_text().as_deref().map(parse_hardware).transpose()?,
@@ -180,7 +180,7 @@ fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 10] {
     [
         ("incarnation", to_i64(member.incarnation.0).into()),
         ("online", member.online.into()),
-        ("last_online_at", member.last_online_at.map(|at| DbTime::from_duration(at).0).into()),
+        ("last_online_at", member.last_online.map(|at| DbTime::from_duration(at).0).into()),
         ("leases", leases_text(&member.leases).into()),
         ("distrusted", member.distrusted.into()),
         ("hardware_uuid", member.hardware.map(|uuid| uuid.to_string()).into()),

@@ -96,10 +96,8 @@ impl Exploration {
         }
         for (i, record) in s.store.records.iter().rev().enumerate() {
             let owner = order.iter().position(|w| holder(*w) == record.holder);
-            let since = s.store.members[&record.member]
-                .last_online_at
-                .zip(record.send_at)
-                .is_some_and(|(o, s)| o > s);
+            let since =
+                s.store.members[&record.member].last_online.zip(record.send_at).is_some_and(|(o, s)| o > s);
             let sent = record.send_at.map(|_| since);
             parts.add_for(&record.member, (i, record.status, record.incarnation, record.epoch, owner, sent));
             parts.add((record.map.as_bytes(), record.status));

@@ -37,7 +37,7 @@ impl Model for Exploration {
             let member = store.members.entry(name.clone()).or_default();
             member.incarnation = Incarnation(1);
             member.online = true;
-            member.last_online_at = Some(Duration::ZERO);
+            member.last_online = Some(Duration::ZERO);
         }
         let now = BootTime::new(ticks(100));
         State {

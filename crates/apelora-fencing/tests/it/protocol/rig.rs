@@ -135,7 +135,7 @@ impl Rig {
             let member = store.members.entry(name.clone()).or_default();
             member.incarnation = Incarnation(1);
             member.online = true;
-            member.last_online_at = Some(Duration::ZERO);
+            member.last_online = Some(Duration::ZERO);
         }
         let mut rig = Self {
             supervisor: Supervisor::elected(

@@ -169,7 +169,7 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
     record.send_at = Some(now);
     // The same hardware under another name.
     let mut twin = rig.store.members[&rig.names[0]].clone();
-    twin.last_online_at = Some(std::time::Duration::ZERO);
+    twin.last_online = Some(std::time::Duration::ZERO);
     rig.store.members.insert("renamed".into(), twin);
     let renamed = rig.store.commit(now, (epoch, holder), &intent("renamed", 3, Some(uuid))).0;
     assert_eq!(renamed, Err(CommitError::Refused(ReasonCode::PoweredOffRecently)));
