@@ -1,6 +1,7 @@
 //! A single member: `GET /apelora/v1/members/{member}` and `.../explain`.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::guard::Guard;
 use apelora_fencing::map::Provider;
 use apelora_fencing::record::{ProofKind, VoidReason};
 use apelora_fencing::recovery::RestartStep;
@@ -60,7 +61,8 @@ pub struct MapEntry {
 #[schema(as = Guard)]
 pub struct GuardOutcome {
     /// The name of the guard.
-    pub guard: String,
+    #[schema(value_type = String)]
+    pub guard: OpenEnum<Guard>,
     /// Whether the guard allows the power-off.
     pub holds: bool,
     /// The reason code if the guard refuses.

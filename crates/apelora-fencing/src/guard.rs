@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
 use crate::limits::Limits;
@@ -13,7 +14,8 @@ use crate::view::{Healing, ListedStatus, dead_domains};
 use crate::world::{HardwareMatch, MemberFacts, World};
 
 /// A condition for switching a member off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Guard {
     /// The configured grace period is long enough.
@@ -43,6 +45,7 @@ pub enum Guard {
     /// The member is not yet proven off.
     Proof,
     /// The member's node has no power lock.
+    #[serde(rename = "held")]
     #[strum(serialize = "held")]
     PowerLock,
     /// The member has been seen Online at least once.

@@ -17,7 +17,7 @@ use crate::name::MemberName;
 use crate::time::BootTime;
 
 pub use hosts_file::LeaseConfigError;
-pub use report::{LeaseReason, LeaseReportRow, ProofProgress};
+pub use report::{LeaseCode, LeaseReason, LeaseReportRow, ProofProgress};
 
 /// The state of a host's storage lease, as reported by the sanlock daemon.
 ///

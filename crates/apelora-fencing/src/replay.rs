@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use crate::decide::{Decision, Verdict, decide};
+use crate::OpenEnum;
+use crate::decide::{Action, Decision, Verdict, decide};
+use crate::guard::Guard;
 use crate::limits::Limits;
 use crate::name::MemberName;
 use crate::reason::ReasonCode;
@@ -78,7 +80,7 @@ pub struct Case {
 #[serde(deny_unknown_fields)]
 pub struct Expected {
     /// `intent` or `refuse`.
-    pub action: String,
+    pub action: OpenEnum<Action>,
     /// All expected reasons for refusing the power-off.
     pub reasons: Vec<ReasonCode>,
 }
@@ -204,7 +206,7 @@ struct WorldLine<'a> {
 #[derive(Serialize)]
 struct MemberLine<'a> {
     member: &'a MemberName,
-    action: &'static str,
+    action: Action,
     reasons: Vec<&'static str>,
     sentence: String,
     guards: Vec<GuardLine>,
@@ -212,7 +214,7 @@ struct MemberLine<'a> {
 
 #[derive(Serialize)]
 struct GuardLine {
-    guard: &'static str,
+    guard: Guard,
     holds: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
@@ -224,14 +226,14 @@ impl<'a> MemberLine<'a> {
         let mut reasons: Vec<_> = verdict.reasons().into_iter().map(ReasonCode::as_str).collect();
         reasons.sort_unstable();
         let guards = verdict.findings.iter().map(|f| GuardLine {
-            guard: f.guard.as_str(),
+            guard: f.guard,
             holds: f.holds(),
             reason: f.refusal.map(ReasonCode::as_str),
             sentence: f.to_string(),
         });
         Self {
             member: &verdict.member,
-            action: verdict.action.as_str(),
+            action: verdict.action,
             reasons,
             sentence: verdict.sentence(),
             guards: guards.collect(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::condition::Condition;
 use crate::decide::{Action, Decision, Verdict};
-use crate::guard::Finding;
+use crate::guard::{Finding, Guard};
 use crate::map::Provider;
 use crate::name::{MemberName, RecordId};
 use crate::proof::PowerState;
@@ -135,7 +135,7 @@ pub struct MemberStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardStatus {
     /// The name of the guard.
-    pub guard: String,
+    pub guard: OpenEnum<Guard>,
     /// The reason code if the guard refuses.
     pub reason: Option<OpenEnum<ReasonCode>>,
     /// The guard's result as one sentence that includes the measured values.
@@ -217,7 +217,7 @@ impl MemberStatus {
 impl GuardStatus {
     fn from_finding(finding: &Finding) -> Self {
         Self {
-            guard: finding.guard.as_str().to_owned(),
+            guard: OpenEnum::Known(finding.guard),
             reason: finding.refusal.map(OpenEnum::Known),
             sentence: finding.to_string(),
             remedy: finding.refusal.map(|reason| reason.remedy().to_owned()),

@@ -1,48 +1,47 @@
 //! The conditions for switching a server off, in plain words.
 
 use apelora_api::GuardOutcome;
+use apelora_fencing::guard::Guard;
 use maud::{Markup, html};
 
 use crate::text::prose;
 
-/// Describes a satisfied guard (a condition for a power-off). Returns `None` if this version of Apelora does
-/// not know the guard.
-fn description(guard: &str) -> Option<&'static str> {
-    Some(match guard {
-        "configuration" => "The waiting time before a power-off is long enough",
-        "view" => "The cluster's member list can be read",
-        "member" => "It is a member of the cluster",
-        "offline" => "It has been silent for long enough",
-        "minority" => "Fewer than half of the servers are silent",
-        "single" => "No other server is being switched off",
-        "loop" => "It was not switched off recently",
-        "history" => "No earlier power-off can be missing in the database",
-        "lease" => "This worker leads for long enough to finish",
-        "mapping" => "The BMC map names its controller",
-        "lab" => "It is not a lab server, or those are allowed",
-        "own_host" => "The worker does not run on it",
-        "proof" => "It is not proven off yet",
-        "held" => "No power lock keeps it on",
-        "ever_online" => "It has been online before",
-        "second_view" => "A second server reports the same",
-        "healing" => "The cluster does not restart instances itself",
-        "trust" => "Its entry in the BMC map is trusted",
-        "hardware" => "Its controller belongs to its hardware, as far as known",
-        "boot" => "It is not booting",
-        "failure_domain" => "Its failure domain is not silent as a whole",
-        "bmc_pause" => "Its controller is not paused after an error",
-        _ => return None,
-    })
+/// Describes a satisfied guard (a condition for a power-off).
+fn description(guard: Guard) -> &'static str {
+    match guard {
+        Guard::Configuration => "The waiting time before a power-off is long enough",
+        Guard::View => "The cluster's member list can be read",
+        Guard::Member => "It is a member of the cluster",
+        Guard::Offline => "It has been silent for long enough",
+        Guard::Minority => "Fewer than half of the servers are silent",
+        Guard::Single => "No other server is being switched off",
+        Guard::Loop => "It was not switched off recently",
+        Guard::History => "No earlier power-off can be missing in the database",
+        Guard::Lease => "This worker leads for long enough to finish",
+        Guard::Mapping => "The BMC map names its controller",
+        Guard::Lab => "It is not a lab server, or those are allowed",
+        Guard::OwnHost => "The worker does not run on it",
+        Guard::Proof => "It is not proven off yet",
+        Guard::PowerLock => "No power lock keeps it on",
+        Guard::EverOnline => "It has been online before",
+        Guard::SecondView => "A second server reports the same",
+        Guard::Healing => "The cluster does not restart instances itself",
+        Guard::Trust => "Its entry in the BMC map is trusted",
+        Guard::Hardware => "Its controller belongs to its hardware, as far as known",
+        Guard::Boot => "It is not booting",
+        Guard::FailureDomain => "Its failure domain is not silent as a whole",
+        Guard::BmcPause => "Its controller is not paused after an error",
+    }
 }
 
 /// Renders the failing guards with their remedies, then a collapsed list of the passing guards.
 ///
 /// Failing guards named in `hidden` are omitted.
-pub(crate) fn list(guards: &[GuardOutcome], hidden: &[&str]) -> Markup {
+pub(crate) fn list(guards: &[GuardOutcome], hidden: &[Guard]) -> Markup {
     let (met, unmet): (Vec<_>, Vec<_>) = guards.iter().partition(|guard| guard.holds);
     html! {
         ul.checks {
-            @for guard in unmet.iter().filter(|guard| !hidden.contains(&guard.guard.as_str())) {
+            @for guard in unmet.iter().filter(|guard| !hidden.iter().any(|name| guard.guard == *name)) {
                 li.no {
                     div {
                         b { (prose(&guard.sentence)) }
@@ -68,7 +67,7 @@ pub(crate) fn list(guards: &[GuardOutcome], hidden: &[&str]) -> Markup {
 fn met_guard(guard: &GuardOutcome) -> Markup {
     let values = guard.sentence.split_once(" holds").map(|(_, values)| values.trim_end_matches('.'));
     html! {
-        @match (description(&guard.guard), values) {
+        @match (guard.guard.known().map(description), values) {
             (Some(description), Some(values)) => { (description) span.quiet { (values) } }
             (Some(description), None) => (description),
             (None, _) => (prose(&guard.sentence)),

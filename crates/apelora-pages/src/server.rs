@@ -2,6 +2,7 @@
 
 use apelora_api::{Instance, Member, MemberDetail, OpenEnum, PastState, PowerLock};
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::guard::Guard;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
@@ -110,16 +111,16 @@ fn headline(detail: &MemberDetail) -> Headline {
 fn decision_card(clock: PageTime, detail: &MemberDetail) -> Markup {
     let member = &detail.member;
     // Do not list obvious reasons as problems, such as that the server is healthy or already off.
-    let (title, note, hidden_guards): (_, _, &[&str]) = if member.fenced {
+    let (title, note, hidden_guards): (_, _, &[Guard]) = if member.fenced {
         (
             "Power-off",
             "It is proven off, so it is not switched off again.",
-            &["proof", "loop", "offline", "single"],
+            &[Guard::Proof, Guard::Loop, Guard::Offline, Guard::Single],
         )
     } else if is_alive(member) {
-        ("Power-off", "It runs, so it is not switched off.", &["offline"])
+        ("Power-off", "It runs, so it is not switched off.", &[Guard::Offline])
     } else if member.condition.state == MemberState::BeingSwitchedOff {
-        ("Power-off", "It is being switched off.", &["single"])
+        ("Power-off", "It is being switched off.", &[Guard::Single])
     } else {
         ("Why it is not switched off", "", &[])
     };

@@ -272,7 +272,7 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
         "NOT PROVEN OFF, silent for 4 min: half of the members or more are silent, so this side may be the one that is \
          cut off. Look at network and power first; if it is off: `apelora member confirm-off s4`",
     );
-    let minority = detail.guards.iter_mut().find(|guard| guard.guard == "minority").unwrap();
+    let minority = detail.guards.iter_mut().find(|guard| guard.guard.as_str() == "minority").unwrap();
     minority.holds = false;
     minority.reason = Some("not_minority".into());
     minority.sentence =

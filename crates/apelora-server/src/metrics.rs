@@ -285,7 +285,9 @@ impl Metrics {
             }
         }
         for EntryCount { entry_type, scope, count } in counts {
-            self.entries.get_or_create(&EntryLabels { r#type: entry_type, scope }).set(count);
+            self.entries
+                .get_or_create(&EntryLabels { r#type: entry_type, scope: scope.to_string() })
+                .set(count);
         }
     }
 }

@@ -101,7 +101,7 @@ pub struct EntryCount {
     /// The entry type.
     pub entry_type: String,
     /// The entry scope, as stored.
-    pub scope: String,
+    pub scope: OpenEnum<Scope>,
     /// The number of entries.
     pub count: i64,
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use strum::Display;
+use strum::{Display, IntoStaticStr};
 
 use super::{DistrustReason, HostRow, HostState, LeaseConfig, LeaseReading, LeaseWatch, RecordedLease};
 use crate::name::MemberName;
@@ -26,11 +26,47 @@ pub enum ProofProgress {
     Dead,
 }
 
+/// The stable name of a [`LeaseReason`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, IntoStaticStr)]
+#[serde(into = "&'static str")]
+#[strum(serialize_all = "snake_case")]
+#[allow(missing_docs, reason = "docs/storage-leases.md explains each code")]
+pub enum LeaseCode {
+    #[strum(transparent)]
+    Distrusted(DistrustReason),
+    OtherLockspace,
+    Unreadable,
+    LockspaceNotConfigured,
+    NotMapped,
+    NoHostId,
+    NoWatchdog,
+    NoLease,
+    OtherOwnerId,
+    OtherOwner,
+    FirstReading,
+    NotCompared,
+    NeverSeenAlive,
+    OtherLease,
+    Alive,
+    Failing,
+    Unknown,
+    Released,
+    NoTimeout,
+    UnchangedTooShort,
+}
+
+impl LeaseCode {
+    /// The name, as shown in the report.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+}
+
 /// A reason why a storage lease does not prove that its member is dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LeaseReason {
     /// The stable name, for programs.
-    pub code: &'static str,
+    pub code: LeaseCode,
     /// The explanation in one sentence.
     pub sentence: String,
     /// What to do about it, if anything.
@@ -75,7 +111,7 @@ pub struct LeaseReportRow {
     pub reasons: Vec<LeaseReason>,
 }
 
-fn reason(code: &'static str, lasting: bool, sentence: impl Into<String>) -> LeaseReason {
+fn reason(code: LeaseCode, lasting: bool, sentence: impl Into<String>) -> LeaseReason {
     LeaseReason { code, sentence: sentence.into(), remedy: None, lasting }
 }
 
@@ -88,7 +124,7 @@ impl LeaseReason {
 impl DistrustReason {
     fn reason(self) -> LeaseReason {
         const OBSERVER: &str = "see `sanlock client status -D` and the storage paths on this host";
-        let code = self.as_str();
+        let code = LeaseCode::Distrusted(self);
         match self {
             Self::NotJoined => reason(code, true, "This host is joining or leaving the lockspace.").with_remedy(
                 "wait, or start the lockspace on this host (vgchange --lockstart)",
@@ -183,7 +219,7 @@ impl ReportBuilder<'_> {
             self.stored_leases(m)
                 .is_some_and(|recorded| self.watch.dead_proof(self.config, m, recorded).is_some())
         });
-        let first_only = |r: &LeaseReason| r.code == "first_reading";
+        let first_only = |r: &LeaseReason| r.code == LeaseCode::FirstReading;
         let proves = if dead {
             ProofProgress::Dead
         } else if reasons.is_empty() {
@@ -195,8 +231,12 @@ impl ReportBuilder<'_> {
         };
         if proves == ProofProgress::ThisLockspace {
             reasons.push(
-                reason("other_lockspace", false, "The member is not proven dead in every other lockspace.")
-                    .with_remedy("see the member's rows of the other lockspaces"),
+                reason(
+                    LeaseCode::OtherLockspace,
+                    false,
+                    "The member is not proven dead in every other lockspace.",
+                )
+                .with_remedy("see the member's rows of the other lockspaces"),
             );
         }
         LeaseReportRow {
@@ -224,7 +264,7 @@ impl ReportBuilder<'_> {
         let problem = self.problems.get(lockspace).map(|p| format!("The lockspace could not be read: {p}."));
         let sentence =
             problem.unwrap_or_else(|| "The daemon of this host did not report the lockspace.".into());
-        reason("unreadable", true, sentence).with_remedy(
+        reason(LeaseCode::Unreadable, true, sentence).with_remedy(
             "start the lockspace on this host (vgchange --lockstart), or correct its name in the file",
         )
     }
@@ -241,21 +281,21 @@ impl ReportBuilder<'_> {
             let sentence = "The lockspace is not named in the file of APELORA_SANLOCK_HOSTS.";
             let remedy =
                 "add it to `lockspaces` if it holds volumes of instances, with the host ids of all members";
-            reasons.push(reason("lockspace_not_configured", true, sentence).with_remedy(remedy));
+            reasons.push(reason(LeaseCode::LockspaceNotConfigured, true, sentence).with_remedy(remedy));
         } else if member.is_none() {
             let sentence = "No member has this host id in the file of APELORA_SANLOCK_HOSTS.";
             let remedy =
                 "give it to its member in `host_ids`; the id is in the server's /etc/lvm/lvmlocal.conf";
-            reasons.push(reason("not_mapped", true, sentence).with_remedy(remedy));
+            reasons.push(reason(LeaseCode::NotMapped, true, sentence).with_remedy(remedy));
         } else if host_id.is_none() {
             let sentence = "The member has no host id here, and a member must be dead in every lockspace.";
             let remedy = "add its id for this lockspace to its `host_ids`";
-            reasons.push(reason("no_host_id", true, sentence).with_remedy(remedy));
+            reasons.push(reason(LeaseCode::NoHostId, true, sentence).with_remedy(remedy));
         }
         if member.is_some() && !watchdog {
             let sentence = "The member's watchdog is not attested: it may go on running without its lease.";
             let remedy = "give the server a watchdog that sanlock uses, then set `watchdog` to true for it";
-            reasons.push(reason("no_watchdog", true, sentence).with_remedy(remedy));
+            reasons.push(reason(LeaseCode::NoWatchdog, true, sentence).with_remedy(remedy));
         }
         reasons
     }
@@ -272,14 +312,14 @@ impl ReportBuilder<'_> {
         let Some(lease) = lease else {
             let sentence = "There is no lease with this id: it was never used, or the id is wrong.";
             let remedy = "compare the id with host_id in the server's /etc/lvm/lvmlocal.conf";
-            reasons.push(reason("no_lease", true, sentence).with_remedy(remedy));
+            reasons.push(reason(LeaseCode::NoLease, true, sentence).with_remedy(remedy));
             return reasons;
         };
         reasons.extend(state_reason(lease));
         if lease.owner_id != lease.host_id {
             let sentence = format!("The lease names host id {} as its owner.", lease.owner_id);
             reasons.push(
-                reason("other_owner_id", true, sentence)
+                reason(LeaseCode::OtherOwnerId, true, sentence)
                     .with_remedy("check the lockspace: sanlock direct dump"),
             );
         }
@@ -288,7 +328,7 @@ impl ReportBuilder<'_> {
                 format!("The lease belongs to `{other}` by its owner's name, which is not this member.");
             let remedy = "correct the id in `host_ids`; or, if the server's host name differs from its name in the \
                           cluster, set our_host_name in its /etc/sanlock/sanlock.conf to the latter";
-            reasons.push(reason("other_owner", true, sentence).with_remedy(remedy));
+            reasons.push(reason(LeaseCode::OtherOwner, true, sentence).with_remedy(remedy));
         }
         if let Some(member) = member {
             reasons.extend(self.stored_lease_reason(reading, member, lease));
@@ -296,7 +336,7 @@ impl ReportBuilder<'_> {
         if lease.is_dead() && !self.is_second_reading(reading, lease) {
             let sentence =
                 format!("It is the first such reading; the second is due {} s later.", lease.renewal_s());
-            reasons.push(reason("first_reading", false, sentence).with_remedy("ask again"));
+            reasons.push(reason(LeaseCode::FirstReading, false, sentence).with_remedy("ask again"));
         }
         reasons
     }
@@ -315,19 +355,23 @@ impl ReportBuilder<'_> {
         let Some(recorded) = self.stored_leases(member) else {
             let sentence = "No database was asked whether this lease was seen alive.";
             return Some(
-                reason("not_compared", false, sentence).with_remedy("the worker checks this automatically"),
+                reason(LeaseCode::NotCompared, false, sentence)
+                    .with_remedy("the worker checks this automatically"),
             );
         };
         let stored = recorded.iter().find(|s| s.lockspace == reading.lockspace && s.host_id == lease.host_id);
         match stored {
             None => {
                 let sentence = "The lease was never seen alive while the member was Online.";
-                Some(reason("never_seen_alive", true, sentence).with_remedy("a running worker records this"))
+                Some(
+                    reason(LeaseCode::NeverSeenAlive, true, sentence)
+                        .with_remedy("a running worker records this"),
+                )
             }
             Some(s) if s.generation != lease.generation || s.owner_name != lease.owner_name => {
                 let sentence =
                     "The lease is not the one that was seen alive: the host has joined again since.";
-                Some(reason("other_lease", false, sentence))
+                Some(reason(LeaseCode::OtherLease, false, sentence))
             }
             Some(_) => None,
         }
@@ -339,24 +383,24 @@ fn state_reason(lease: &HostRow) -> Option<LeaseReason> {
     let seconds_left = (lease.dead_after_s() + 1).saturating_sub(lease.unchanged_s());
     let due = || format!("{seconds_left} s more must pass without a renewal.");
     match lease.state {
-        Some(HostState::Live) => Some(reason("alive", false, "The host renews its lease.")),
+        Some(HostState::Live) => Some(reason(LeaseCode::Alive, false, "The host renews its lease.")),
         Some(HostState::Fail) => {
-            Some(reason("failing", false, format!("The host has stopped renewing; {}", due())))
+            Some(reason(LeaseCode::Failing, false, format!("The host has stopped renewing; {}", due())))
         }
         Some(HostState::Unknown) => {
-            Some(reason("unknown", false, "The observer has not watched the host for long enough."))
+            Some(reason(LeaseCode::Unknown, false, "The observer has not watched the host for long enough."))
         }
         Some(HostState::Free) | None => {
             let sentence = "The host released its lease cleanly, so it may still be running.";
-            Some(reason("released", false, sentence))
+            Some(reason(LeaseCode::Released, false, sentence))
         }
         Some(HostState::Dead) if lease.timestamp == 0 || lease.io_timeout == 0 => {
-            Some(reason("no_timeout", true, "The lease lacks a timestamp or its I/O timeout."))
+            Some(reason(LeaseCode::NoTimeout, true, "The lease lacks a timestamp or its I/O timeout."))
         }
         Some(HostState::Dead) if !lease.unchanged_over_dead_time() => {
             let sentence =
                 format!("The daemon says DEAD, but its readings do not confirm that yet: {}", due());
-            Some(reason("unchanged_too_short", false, sentence))
+            Some(reason(LeaseCode::UnchangedTooShort, false, sentence))
         }
         Some(HostState::Dead) => None,
     }

@@ -33,7 +33,7 @@ fn contract_guard_vectors() {
         reasons.sort_by_key(|r| r.as_str());
         assert_eq!(reasons, expect.reasons, "{name}");
         let action = if verdict.action == Action::Intent { "intent" } else { "refuse" };
-        assert_eq!(action, expect.action, "{name}");
+        assert_eq!(action, expect.action.as_str(), "{name}");
     }
     assert!(!cases.is_empty(), "no cases");
     println!("{} guard vectors", cases.len());
@@ -41,7 +41,8 @@ fn contract_guard_vectors() {
 
 /// Builds a decision input with three members, in which all guards allow switching off `s1`.
 pub(crate) fn eligible_world() -> World {
-    let case = cases().into_iter().find(|c| c.expect.as_ref().is_some_and(|e| e.action == "intent")).unwrap();
+    let case =
+        cases().into_iter().find(|c| c.expect.as_ref().is_some_and(|e| e.action == Action::Intent)).unwrap();
     case.input.world().unwrap().0
 }
 

@@ -162,8 +162,10 @@ pub(crate) async fn counts(conn: &mut Conn) -> Result<Vec<EntryCount>, DbError> 
         .order_by("scope", Order::Asc)
         .take();
     let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Text, CellKind::Text, CellKind::Int]).await?;
-    rows.map(|mut row| Ok(EntryCount { entry_type: row.text()?, scope: row.text()?, count: row.int()? }))
-        .collect()
+    rows.map(|mut row| {
+        Ok(EntryCount { entry_type: row.text()?, scope: row.text()?.into(), count: row.int()? })
+    })
+    .collect()
 }
 
 /// Applies a maintenance plan. Deletions come first, because a new entry may replace a deleted one with the same key.

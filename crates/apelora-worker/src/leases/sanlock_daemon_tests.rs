@@ -166,7 +166,7 @@ async fn a_killed_host_proves_with_an_attested_watchdog_and_no_more_once_it_retu
     let verdict = |watchdog| {
         let rows = observer.watch.report_rows(&config(watchdog), Some(&observer.stored), &BTreeMap::new());
         let row = rows.into_iter().find(|r| r.host_id == Some(2)).unwrap();
-        (row.proves, row.reasons.iter().map(|r| r.code).collect::<Vec<_>>())
+        (row.proves, row.reasons.iter().map(|r| r.code.as_str()).collect::<Vec<_>>())
     };
     assert_eq!(verdict(true), (ProofProgress::Dead, vec![]));
     assert_eq!(verdict(false), (ProofProgress::Nothing, vec!["no_watchdog"]));

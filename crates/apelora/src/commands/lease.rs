@@ -77,7 +77,7 @@ fn render(rows: &[LeaseReportRow]) -> String {
         .column("Prepared", Fit::Full, |row| if row.prepared { "yes" } else { "no" })
         .column("Proves", Fit::Full, |row| row.proves)
         .column("Reasons", Fit::Truncate, |row| {
-            row.reasons.iter().map(|reason| reason.code).collect::<Vec<_>>().join(", ")
+            row.reasons.iter().map(|reason| reason.code.as_str()).collect::<Vec<_>>().join(", ")
         })
         .render(terminal_width());
     for row in rows {
@@ -87,7 +87,7 @@ fn render(rows: &[LeaseReportRow]) -> String {
         );
         for reason in &row.reasons {
             let Some(remedy) = reason.remedy else { continue };
-            let line = format!("{owner}, {}: {}", reason.code, reason.sentence);
+            let line = format!("{owner}, {}: {}", reason.code.as_str(), reason.sentence);
             text.push_str(&format!("\n\n{}\n    to do: {}", printable(&line), printable(remedy)));
         }
     }

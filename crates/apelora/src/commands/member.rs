@@ -291,11 +291,11 @@ pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<()
 
 /// Formats every guard with its full explanation, reason code and remedy.
 fn guards_text(guards: &[GuardOutcome]) -> String {
-    let widest = guards.iter().map(|guard| guard.guard.chars().count()).max().unwrap_or(0);
+    let widest = guards.iter().map(|guard| guard.guard.as_str().chars().count()).max().unwrap_or(0);
     let mut lines = Vec::new();
     for guard in guards {
         let mark = if guard.holds { "yes" } else { "NO " };
-        let name = printable(&guard.guard);
+        let name = printable(guard.guard.as_str());
         lines.push(hanging_indent(&format!("{mark}  {name:<widest$}  "), &guard.sentence, terminal_width()));
         if let Some(reason) = &guard.reason {
             let remedy = format!("{reason}: {}", guard.remedy.as_deref().unwrap_or_default());
@@ -316,7 +316,7 @@ mod tests {
     fn every_reason_is_explained_with_its_sentence_and_its_remedy() {
         for reason in ReasonCode::ALL {
             let guard = GuardOutcome {
-                guard: "offline".to_owned(),
+                guard: "offline".into(),
                 holds: false,
                 reason: Some(OpenEnum::Known(*reason)),
                 sentence: reason.sentence().to_owned(),

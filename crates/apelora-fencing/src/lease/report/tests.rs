@@ -30,7 +30,7 @@ fn page() -> String {
 /// Returns the row's reason codes, after asserting that each one is documented.
 fn codes(row: &LeaseReportRow) -> Vec<&str> {
     let page = page();
-    let codes: Vec<_> = row.reasons.iter().map(|r| r.code).collect();
+    let codes: Vec<_> = row.reasons.iter().map(|r| r.code.as_str()).collect();
     for code in &codes {
         assert!(page.contains(&format!("`{code}`")), "docs/storage-leases.md lacks `{code}`");
     }
