@@ -8,7 +8,7 @@ use crate::event::Pass;
 use crate::identity::SystemUuid;
 use crate::map::{MapEntry, MapState};
 use crate::name::MemberName;
-use crate::record::{MemberRow, Persisted};
+use crate::record::{MemberRow, StoredState};
 use crate::supervisor::SupervisorSettings;
 use crate::time::BootTime;
 use crate::tracker::MemberTracker;
@@ -28,7 +28,7 @@ pub(crate) struct WorldInputs<'a> {
 }
 
 /// Builds the [`World`] from a pass, the database rows and the leader's in-memory state.
-pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<'_>) -> World {
+pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInputs<'_>) -> World {
     let view = pass.view.as_ref().ok();
     let listed = view.map_or(&[][..], |v| v.members());
     let mut names: BTreeSet<&MemberName> = listed.iter().map(|l| &l.name).collect();
@@ -110,7 +110,7 @@ fn member_facts(
 /// Returns the stored hardware UUID of each member that still belongs to the cluster.
 fn reported_hardware<'a>(
     view: Option<&ClusterView>,
-    stored: &'a Persisted,
+    stored: &'a StoredState,
 ) -> Vec<(&'a MemberName, SystemUuid)> {
     let is_member = |name: &MemberName| view.is_none_or(|view| view.listed(name).is_some());
     let members = stored.members.iter().filter(|(name, _)| is_member(name));
@@ -141,7 +141,7 @@ impl MemberFacts {
     /// Power-offs are matched by member name or by hardware UUID, so a renamed member is still recognized.
     fn with_last_send(
         mut self,
-        stored: &Persisted,
+        stored: &StoredState,
         row: Option<&MemberRow>,
         entry: Option<&Arc<MapEntry>>,
     ) -> Self {

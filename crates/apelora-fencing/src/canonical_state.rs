@@ -204,8 +204,10 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
                 .iter()
                 .for_each(|o| sink.add_for(&o.member, ("observed", std::mem::discriminant(&o.state))));
         }
-        Write::Boots(signs) => signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign))),
-        Write::Cluster(_) | Write::Bound(_) => {}
+        Write::BootSigns(signs) => {
+            signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign)))
+        }
+        Write::Cluster(_) | Write::NodeBindings(_) => {}
         Write::Intent(intent) => sink.add_for(&intent.member, ("intent", sink.record(intent.record))),
         Write::Permit(request) => sink.add(sink.record(request.record())),
         Write::Adopt(record) | Write::ReadBack(record) => sink.add(sink.record(*record)),

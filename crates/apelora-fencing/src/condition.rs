@@ -290,7 +290,7 @@ impl Situation<'_> {
         let name = &self.facts.name;
         if self.facts.power_locked {
             let locked = Condition::new(MemberState::Locked, format!("{silent}; {}", self.lock_clause()));
-            return locked.with_needs_person(left.is_zero()).with_reason(ReasonCode::Held.as_str());
+            return locked.with_needs_person(left.is_zero()).with_reason(ReasonCode::PowerLocked.as_str());
         }
         if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {
             return self.describe_booting(boot_left.saturating_sub(self.age));

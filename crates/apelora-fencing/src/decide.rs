@@ -129,7 +129,7 @@ fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
         | ReasonCode::AnotherInProgress
         | ReasonCode::PoweredOffRecently
         | ReasonCode::HistoryLost
-        | ReasonCode::Held
+        | ReasonCode::PowerLocked
         | ReasonCode::Booting
         | ReasonCode::FailureDomain
         // The BMC answers but cannot switch the power. Its readings still count.

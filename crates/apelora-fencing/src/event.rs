@@ -10,7 +10,7 @@ use crate::map::{MapEntry, MapSha, MapState};
 use crate::name::{ClusterId, MemberName, RecordId, Ticket};
 use crate::proof::{Reading, Reported, SendReport};
 use crate::reason::ReasonCode;
-use crate::record::Persisted;
+use crate::record::StoredState;
 use crate::time::BootTime;
 use crate::view::{ClusterView, Healing, SecondView, ViewError};
 use crate::write::{CommitError, Committed, Write};
@@ -52,7 +52,7 @@ pub struct Pass {
     /// The lease readings of all lockspaces that could be read.
     pub leases: Vec<LeaseReading>,
     /// The fencing state stored in the database; `None` if it could not be read.
-    pub stored: Option<Persisted>,
+    pub stored: Option<StoredState>,
     /// The BMC map.
     pub map: MapState,
     /// An unused id, in case this pass opens a power-off record.

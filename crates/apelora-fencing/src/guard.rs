@@ -199,7 +199,7 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::Lab, |input| flag(input.member.lab_refused, ReasonCode::LabNotAllowed)),
     (Guard::OwnHost, |input| flag(input.member.own_host, ReasonCode::OwnHost)),
     (Guard::Proof, proof),
-    (Guard::PowerLock, |input| flag(input.member.power_locked, ReasonCode::Held)),
+    (Guard::PowerLock, |input| flag(input.member.power_locked, ReasonCode::PowerLocked)),
     (Guard::EverOnline, |input| flag(!input.member.ever_online, ReasonCode::NeverOnline)),
     (Guard::SecondView, second_view),
     (Guard::Healing, |input| flag(input.world.view.healing != Healing::Off, ReasonCode::IncusHealingOn)),

@@ -15,7 +15,7 @@ use crate::limits::Limits;
 use crate::map::MapSha;
 use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, BootSign, OpenRecord, Persisted, ProofKind, RecordStatus, SendRow};
+use crate::record::{Boot, BootSign, OpenRecord, ProofKind, RecordStatus, SendRow, StoredState};
 use crate::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
     FinalRecord, Intent, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal, Write,
@@ -101,7 +101,7 @@ impl MemoryStore {
     }
 
     /// Returns everything that a pass reads.
-    pub fn read(&self, now: DbTime) -> Persisted {
+    pub fn read(&self, now: DbTime) -> StoredState {
         let open = self.records.iter().find(|r| r.status.is_open());
         let sends = self.records.iter().filter_map(|r| {
             let age = now.saturating_sub(r.send_at?);
@@ -112,7 +112,7 @@ impl MemoryStore {
                 open: r.status.is_open(),
             })
         });
-        Persisted {
+        StoredState {
             members: self.members.iter().map(|(name, m)| (name.clone(), m.row(now))).collect(),
             open: open.map(|r| OpenRecord {
                 id: r.id,
@@ -204,8 +204,8 @@ impl MemoryStore {
         let mut audit_rows = Vec::new();
         let result = match write {
             Write::Observed(observations) => self.store_observations(now, observations, &mut audit_rows),
-            Write::Boots(signs) => self.store_boot_signs(now, signs),
-            Write::Bound(nodes) => self.bind_nodes(nodes),
+            Write::BootSigns(signs) => self.store_boot_signs(now, signs),
+            Write::NodeBindings(nodes) => self.bind_nodes(nodes),
             Write::Cluster(id) => {
                 self.cluster = Some(id.clone());
                 Ok(Committed::Done)

@@ -123,7 +123,7 @@ reasons! {
     AlreadyFenced, "already_fenced", Guard,
         "The member is already proven off for this failure.",
         "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
-    Held, "held", Guard,
+    PowerLocked, "held", Guard,
         "This member's node has a power lock (a maintenance entry that prevents a power-off).",
         "Release the entry if the server may be switched off.";
     NeverOnline, "never_online", Guard,

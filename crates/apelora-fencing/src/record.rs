@@ -305,7 +305,7 @@ pub struct SendRow {
     pub open: bool,
 }
 
-impl Persisted {
+impl StoredState {
     /// Whether the database belongs to a cluster other than the one that the worker is connected to.
     ///
     /// Clusters are identified by their certificate. If the certificate has changed, the members' hardware
@@ -326,7 +326,7 @@ impl Persisted {
 
 /// Everything that a pass reads from the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Persisted {
+pub struct StoredState {
     /// All members that were ever observed.
     pub members: BTreeMap<MemberName, MemberRow>,
     /// The open record, if there is one.

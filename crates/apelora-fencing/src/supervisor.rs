@@ -17,7 +17,7 @@ use crate::map::{MapEntry, MapState, Provider};
 use crate::name::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::power_off::PowerOff;
 use crate::read_session::ReadSessions;
-use crate::record::{MemberRow, Persisted};
+use crate::record::{MemberRow, StoredState};
 use crate::time::BootTime;
 use crate::tracker::{MemberTracker, TrackedMember};
 use crate::view::{ClusterView, Healing};
@@ -71,7 +71,7 @@ pub struct Leadership {
 pub(crate) struct LatestPass {
     pub(crate) view: Option<ClusterView>,
     pub(crate) healing: Healing,
-    pub(crate) stored: Persisted,
+    pub(crate) stored: StoredState,
     pub(crate) map: MapState,
     pub(crate) world: Arc<World>,
     pub(crate) decision: Arc<Decision>,

@@ -37,9 +37,9 @@ pub enum Write {
     /// * `Away`: stores the member as not Online.
     Observed(Vec<Observation>),
     /// Stores signs that members may be booting. The write skips members that the database marks as Online.
-    Boots(Vec<(MemberName, BootSign)>),
+    BootSigns(Vec<(MemberName, BootSign)>),
     /// Stores the nodes that the BMC map assigns to members. Members without a row are skipped.
-    Bound(Vec<(MemberName, Option<Uuid>)>),
+    NodeBindings(Vec<(MemberName, Option<Uuid>)>),
     /// Stores which cluster the database belongs to.
     Cluster(ClusterId),
     /// Writes an audit row for each refused power-off (`cluster.member.power_off`, outcome `refused`).

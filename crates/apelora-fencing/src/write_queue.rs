@@ -93,7 +93,7 @@ impl WriteQueue {
                     }
                 }
             }
-            Write::Boots(signs) => {
+            Write::BootSigns(signs) => {
                 for (member, sign) in signs {
                     self.pending.boots.entry(member.clone()).or_insert(*sign);
                 }
@@ -170,10 +170,10 @@ impl PendingWrites {
             return Some(Write::Cluster(cluster));
         }
         if !self.bound.is_empty() {
-            return Some(Write::Bound(std::mem::take(&mut self.bound).into_iter().collect()));
+            return Some(Write::NodeBindings(std::mem::take(&mut self.bound).into_iter().collect()));
         }
         if !self.boots.is_empty() {
-            return Some(Write::Boots(std::mem::take(&mut self.boots).into_iter().collect()));
+            return Some(Write::BootSigns(std::mem::take(&mut self.boots).into_iter().collect()));
         }
         if let Some((_, proof)) = self.proofs.pop_first() {
             return Some(Write::Proof(proof));

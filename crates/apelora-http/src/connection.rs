@@ -47,7 +47,7 @@ pub struct ConnectionLimits {
 pub struct Connection {
     id: ConnectionId,
     sender: http1::SendRequest<Full<Bytes>>,
-    driver: Driver,
+    driver: ConnectionTask,
     /// The TLS alert with which the peer ended the connection between two requests.
     closing_alert: Option<TlsRefusal>,
     /// Whether a request was cancelled or failed halfway. If so, a later request could receive the wrong
@@ -166,7 +166,7 @@ impl Connection {
         Ok(Self {
             id: ConnectionId::next(),
             sender,
-            driver: Driver { future: Box::pin(driver), ended: false },
+            driver: ConnectionTask { future: Box::pin(driver), ended: false },
             closing_alert: None,
             abandoned: false,
             host,
@@ -355,12 +355,12 @@ impl std::fmt::Debug for Connection {
 }
 
 /// Wraps hyper's connection future, which performs the socket I/O.
-struct Driver {
+struct ConnectionTask {
     future: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
     ended: bool,
 }
 
-impl Driver {
+impl ConnectionTask {
     /// Polls the future unless it has ended. Returns its result once, when it ends.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Option<hyper::Result<()>> {
         if !self.ended

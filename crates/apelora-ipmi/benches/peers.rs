@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use apelora_ipmi::{Conversation, Power, SendReport, Suites, Target, Timers};
+use apelora_ipmi::{Conversation, PowerState, SendReport, Suites, Target, Timers};
 
 #[path = "../tests/it/peers.rs"]
 #[expect(clippy::disallowed_methods, reason = "a bench: it measures the client against simulated servers")]
@@ -77,7 +77,7 @@ async fn run_session(target: &Target, off: bool) -> Instant {
     let mut power = conversation.read(is_mapped, soon()).await.unwrap().power;
     if off {
         assert!(matches!(conversation.force_off(soon(), soon()).await, SendReport::Answered(_)));
-        while power != Power::Off {
+        while power != PowerState::Off {
             power = conversation.read(is_mapped, soon()).await.unwrap().power;
         }
     }

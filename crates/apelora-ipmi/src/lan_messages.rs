@@ -13,7 +13,7 @@ const CONSOLE: u8 = 0x81;
 /// There is no raw request, and none for serial console, virtual media, users, sensors, boot devices or
 /// firmware.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Request {
+pub(crate) enum IpmiCommand {
     /// Set Session Privilege Level to operator. Every session starts at user level.
     SetOperator,
     /// Get System GUID, which identifies the server. Get Device GUID would identify the controller chip.
@@ -45,7 +45,7 @@ pub(crate) enum Reply {
     WrongLength(usize),
 }
 
-impl Request {
+impl IpmiCommand {
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::SetOperator => "Set Session Privilege Level",

@@ -6,12 +6,12 @@
 //! [`Conversation`] is the public interface. `frame`, `handshake_messages`, `lan_messages` and `keys` encode
 //! and decode messages. `handshake` and `session` are state machines without I/O, which decide which messages
 //! are valid. `handshake_driver` and `session_driver` handle sending, timeouts and retries. `link` wraps the
-//! sockets. The client can send only the five requests of `lan_messages::Request`.
+//! sockets. The client can send only the five requests of `lan_messages::IpmiCommand`.
 //!
 //! ```no_run
 //! use std::time::Duration;
 //!
-//! use apelora_ipmi::{Conversation, Credentials, Power, Suites, SystemGuid, Target, Timers};
+//! use apelora_ipmi::{Conversation, Credentials, PowerState, Suites, SystemGuid, Target, Timers};
 //! use tokio::time::Instant;
 //!
 //! # async fn switch_off(
@@ -26,7 +26,7 @@
 //! let deadline = Instant::now() + Duration::from_secs(20);
 //! let mut bmc = Conversation::open(&target, Timers::DEFAULT, deadline).await?;
 //! let before = bmc.read(is_mapped, deadline).await?;
-//! if before.power != Power::OffWithControlFault {
+//! if before.power != PowerState::OffWithControlFault {
 //!     let report = bmc.force_off(deadline, deadline).await;
 //!     let after = bmc.read(is_mapped, deadline).await?;
 //!     println!("{report:?}, and then {:?}: {after}", after.power);
@@ -64,7 +64,7 @@ pub use credentials::{Credentials, CredentialsError};
 pub use error::{Diagnostics, IpmiError};
 pub use handshake_messages::{SetupMessage, SetupStatus};
 pub use report::{
-    ChassisReading, ChassisStatus, Completion, GuidReadTime, NotSent, Power, SendReport, SystemGuid, Traffic,
-    Unanswered,
+    ChassisReading, ChassisStatus, Completion, GuidReadTime, NotSent, PowerState, SendReport, SystemGuid,
+    Traffic, Unanswered,
 };
 pub use target::{Target, Timers};

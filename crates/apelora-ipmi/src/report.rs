@@ -35,7 +35,7 @@ pub struct ChassisStatus {
 
 /// The power state in a chassis status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Power {
+pub enum PowerState {
     /// The "power is on" bit is set.
     On,
     /// The "power is on" bit is clear and no power control fault is reported.
@@ -70,14 +70,14 @@ impl ChassisStatus {
 
     /// The power state.
     #[must_use]
-    pub const fn power(self) -> Power {
+    pub const fn power(self) -> PowerState {
         let [state, ..] = self.required;
         if state & Self::POWER_ON != 0 {
-            Power::On
+            PowerState::On
         } else if state & Self::POWER_CONTROL_FAULT != 0 {
-            Power::OffWithControlFault
+            PowerState::OffWithControlFault
         } else {
-            Power::Off
+            PowerState::Off
         }
     }
 
@@ -159,7 +159,7 @@ pub struct ChassisReading {
     /// When the system GUID was read.
     pub guid_read_time: GuidReadTime,
     /// The power state in the chassis status.
-    pub power: Power,
+    pub power: PowerState,
     /// The chassis status as sent by the BMC.
     pub chassis: ChassisStatus,
     /// The cipher suite of the session.
@@ -271,7 +271,7 @@ pub struct Traffic {
 mod tests {
     use super::*;
 
-    fn power(data: &[u8]) -> Option<Power> {
+    fn power(data: &[u8]) -> Option<PowerState> {
         ChassisStatus::from_bytes(data).map(ChassisStatus::power)
     }
 
@@ -279,9 +279,9 @@ mod tests {
     fn power_is_one_bit_and_a_control_fault_spoils_off() {
         for state in 0..=u8::MAX {
             let expected = match (state & 1 != 0, state & 0x10 != 0) {
-                (true, _) => Power::On,
-                (false, true) => Power::OffWithControlFault,
-                (false, false) => Power::Off,
+                (true, _) => PowerState::On,
+                (false, true) => PowerState::OffWithControlFault,
+                (false, false) => PowerState::Off,
             };
             assert_eq!(power(&[state, 0, 0]), Some(expected));
             assert_eq!(power(&[state, 0xff, 0xff, 0xff]), Some(expected));
@@ -302,7 +302,7 @@ mod tests {
         let reported = ChassisReading {
             guid: SystemGuid([0xab; 16]),
             guid_read_time: GuidReadTime::BeforeThePowerOff,
-            power: Power::Off,
+            power: PowerState::Off,
             chassis: ChassisStatus::from_bytes(&[0x20, 0x10, 0x40]).unwrap(),
             suite: CipherSuite::Seventeen,
         };

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 use crate::cipher_suite::CipherSuite;
 use crate::frame::{self, DropReason, RMCP_LEN, SECURED_IPMI};
 use crate::keys::{BLOCK, SessionKeys};
-use crate::lan_messages::{Reply, Request};
+use crate::lan_messages::{IpmiCommand, Reply};
 
 /// How far a sequence number may be ahead of the last accepted one.
 ///
@@ -33,7 +33,7 @@ pub(crate) struct Exhausted;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pending {
-    request: Request,
+    request: IpmiCommand,
     rq_seq: u8,
 }
 
@@ -76,13 +76,17 @@ impl Session {
     }
 
     /// The request that closes this session.
-    pub(crate) const fn close_request(&self) -> Request {
-        Request::CloseSession { sidc: self.sidc }
+    pub(crate) const fn close_request(&self) -> IpmiCommand {
+        IpmiCommand::CloseSession { sidc: self.sidc }
     }
 
     /// Creates the packet for a request. An earlier request without an answer is abandoned.
-    pub(crate) fn start_request(&mut self, request: Request, iv: [u8; BLOCK]) -> Result<Vec<u8>, Exhausted> {
-        if self.unanswered >= MAX_UNANSWERED && !matches!(request, Request::CloseSession { .. }) {
+    pub(crate) fn start_request(
+        &mut self,
+        request: IpmiCommand,
+        iv: [u8; BLOCK],
+    ) -> Result<Vec<u8>, Exhausted> {
+        if self.unanswered >= MAX_UNANSWERED && !matches!(request, IpmiCommand::CloseSession { .. }) {
             return Err(Exhausted);
         }
         self.unanswered = self.unanswered.saturating_add(1);
@@ -99,7 +103,7 @@ impl Session {
     /// power-off is never retransmitted, because BMCs do not detect duplicates.
     pub(crate) fn retransmit(&mut self, iv: [u8; BLOCK]) -> Result<Option<Vec<u8>>, Exhausted> {
         match self.pending {
-            None | Some(Pending { request: Request::PowerDown, .. }) => Ok(None),
+            None | Some(Pending { request: IpmiCommand::PowerDown, .. }) => Ok(None),
             Some(pending) => self.seal(pending, iv).map(Some),
         }
     }
@@ -213,7 +217,7 @@ fn unpadded_len(plain: &[u8]) -> Option<usize> {
 /// Helpers that let tests act as the BMC and compare session states.
 #[cfg(test)]
 mod probe {
-    use super::{BLOCK, DropReason, Pending, Request, Session, Zeroizing};
+    use super::{BLOCK, DropReason, IpmiCommand, Pending, Session, Zeroizing};
 
     impl Session {
         pub(crate) fn unseal_after(
@@ -226,7 +230,7 @@ mod probe {
 
         pub(crate) fn seal_as(
             &mut self,
-            request: Request,
+            request: IpmiCommand,
             rq_seq: u8,
             sent_seq: u32,
             iv: [u8; BLOCK],

@@ -11,10 +11,11 @@ use crate::cipher_suite::CipherSuite;
 use crate::error::{Diagnostics, IpmiError};
 use crate::frame::MAX_DATAGRAM;
 use crate::handshake_driver::establish;
-use crate::lan_messages::{Reply, Request};
+use crate::lan_messages::{IpmiCommand, Reply};
 use crate::link::{DatagramLink, Entropy, LinkFactory, LinkStats, random_bytes};
 use crate::report::{
-    ChassisReading, Completion, GuidReadTime, NotSent, Power, SendReport, SystemGuid, Traffic, Unanswered,
+    ChassisReading, Completion, GuidReadTime, NotSent, PowerState, SendReport, SystemGuid, Traffic,
+    Unanswered,
 };
 use crate::session::Session;
 use crate::target::{Target, Timers, backoff_delay};
@@ -71,7 +72,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
     }
 
     async fn become_operator(&mut self, deadline: Instant) -> Result<(), IpmiError> {
-        match self.exchange(Request::SetOperator, deadline).await? {
+        match self.exchange(IpmiCommand::SetOperator, deadline).await? {
             Reply::Operator => Ok(()),
             Reply::Failed(completion) => Err(IpmiError::OperatorRefused(completion)),
             _ => Err(IpmiError::OtherLevel),
@@ -112,18 +113,18 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             return Err(IpmiError::OtherSystem { guid });
         }
         self.identity = Some(guid);
-        let request = Request::GetChassisStatus;
+        let request = IpmiCommand::GetChassisStatus;
         let chassis = match self.exchange(request, deadline).await? {
             Reply::Status(status) => status,
             other => return Err(reply_error(request, other)),
         };
         let power = chassis.power();
-        self.has_fresh_reading = power != Power::OffWithControlFault;
+        self.has_fresh_reading = power != PowerState::OffWithControlFault;
         Ok(ChassisReading { guid, guid_read_time, power, chassis, suite: self.suite() })
     }
 
     async fn read_guid(&mut self, deadline: Instant) -> Result<SystemGuid, IpmiError> {
-        let request = Request::GetSystemGuid;
+        let request = IpmiCommand::GetSystemGuid;
         match self.exchange(request, deadline).await? {
             Reply::Guid(guid) => Ok(guid),
             Reply::Failed(completion @ Completion(0xc1 | 0xc2)) => Err(IpmiError::NoSystemGuid(completion)),
@@ -136,7 +137,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             return SendReport::NotSent(NotSent::NoFreshReading);
         }
         let Ok(iv) = random_bytes(&mut self.entropy) else { return SendReport::NotSent(NotSent::NoEntropy) };
-        let Ok(packet) = self.session.start_request(Request::PowerDown, iv) else {
+        let Ok(packet) = self.session.start_request(IpmiCommand::PowerDown, iv) else {
             return SendReport::NotSent(NotSent::SessionExhausted);
         };
         if Instant::now() > not_after {
@@ -177,7 +178,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
     }
 
     /// Sends a request and repeats it while the BMC is busy. Power-offs never use this method.
-    async fn exchange(&mut self, request: Request, deadline: Instant) -> Result<Reply, IpmiError> {
+    async fn exchange(&mut self, request: IpmiCommand, deadline: Instant) -> Result<Reply, IpmiError> {
         for retry in 0.. {
             let reply = self.send_with_retries(request, deadline).await?;
             let Reply::Failed(completion) = reply else { return Ok(reply) };
@@ -191,7 +192,11 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
     }
 
     /// Sends a request and repeats it if there is no answer. Power-offs never use this method.
-    async fn send_with_retries(&mut self, request: Request, deadline: Instant) -> Result<Reply, IpmiError> {
+    async fn send_with_retries(
+        &mut self,
+        request: IpmiCommand,
+        deadline: Instant,
+    ) -> Result<Reply, IpmiError> {
         self.stats.diagnostics = Diagnostics::default();
         let iv = random_bytes(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
         let mut packet =
@@ -252,7 +257,7 @@ impl<L: DatagramLink, E: Entropy> Drop for SessionDriver<L, E> {
     }
 }
 
-fn reply_error(request: Request, reply: Reply) -> IpmiError {
+fn reply_error(request: IpmiCommand, reply: Reply) -> IpmiError {
     let request = request.name();
     match reply {
         Reply::Failed(completion) => IpmiError::Failed { request, completion },

@@ -43,7 +43,7 @@ pub struct Target {
 
 /// The power state that the BMC has just reported to MAAS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Power {
+pub enum PowerState {
     /// The server is powered on.
     On,
     /// The server is powered off.
@@ -133,16 +133,16 @@ impl Conversation {
     }
 
     /// Makes MAAS query the BMC. Returns the power state, and MAAS's own word for it, sanitised for logging.
-    pub async fn power(&mut self, deadline: Instant) -> Result<(Power, String), MaasError> {
+    pub async fn power(&mut self, deadline: Instant) -> Result<(PowerState, String), MaasError> {
         let answer = self
             .connection
             .get(&format!("{}?op=query_power_state", self.machine_path), SMALL_BODY_LIMIT, deadline)
             .await?;
         let PowerStateBody { state } = parse_json(&answer.body, "the power state")?;
         let power = match state.as_str() {
-            "on" => Power::On,
-            "off" => Power::Off,
-            _ => Power::Unknown,
+            "on" => PowerState::On,
+            "off" => PowerState::Off,
+            _ => PowerState::Unknown,
         };
         Ok((power, self.connection.quote(&state)))
     }

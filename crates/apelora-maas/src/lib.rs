@@ -24,7 +24,7 @@ mod machine;
 mod power_off;
 
 pub use apelora_http::{Endpoint, EndpointError};
-pub use conversation::{Conversation, Power, Target};
+pub use conversation::{Conversation, PowerState, Target};
 pub use error::MaasError;
 pub use machine::Unusable;
 pub use power_off::{NotSent, PowerOffAnswer, SendReport};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::Command;
+use crate::command::DaemonCommand;
 use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
 use crate::snapshot::{DaemonStatus, HostState, Lockspace, LockspaceHost, Membership};
@@ -39,7 +39,7 @@ pub(crate) struct HostEntry {
 }
 
 /// Checks the header of an answer to `command`. Call it as soon as the header has arrived.
-pub(crate) fn header(command: &Command, bytes: &[u8]) -> Result<Header, SanlockError> {
+pub(crate) fn header(command: &DaemonCommand, bytes: &[u8]) -> Result<Header, SanlockError> {
     let malformed = |problem| SanlockError::Malformed { command: command.clone(), problem };
     let header = Header::take(&mut Cursor::new(bytes)).map_err(malformed)?;
     if header.version >> 16 != 0 {
@@ -50,10 +50,10 @@ pub(crate) fn header(command: &Command, bytes: &[u8]) -> Result<Header, SanlockE
     }
     match (command, header.result) {
         (_, 0) => Ok(header),
-        (Command::Hosts(name), ENOENT) | (Command::HostStatus(name), ENOSPC) => {
+        (DaemonCommand::Hosts(name), ENOENT) | (DaemonCommand::HostStatus(name), ENOSPC) => {
             Err(SanlockError::NoLockspace { name: name.to_string() })
         }
-        (Command::Hosts(name), EAGAIN) => Err(SanlockError::NotReady { name: name.to_string() }),
+        (DaemonCommand::Hosts(name), EAGAIN) => Err(SanlockError::NotReady { name: name.to_string() }),
         (_, result) => Err(SanlockError::Refused { command: command.clone(), result }),
     }
 }

@@ -29,7 +29,7 @@ impl fmt::Display for LockspaceName {
 
 /// The commands that this crate can send to a daemon. None of them changes anything.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Command {
+pub enum DaemonCommand {
     /// The lockspaces that the daemon has joined, is joining or is leaving (`SM_CMD_GET_LOCKSPACES`).
     Lockspaces,
     /// The states of a lockspace's hosts (`SM_CMD_GET_HOSTS`).
@@ -41,7 +41,7 @@ pub enum Command {
     Status,
 }
 
-impl Command {
+impl DaemonCommand {
     /// The command's number in the header.
     pub(crate) const fn code(&self) -> u32 {
         match self {
@@ -85,7 +85,7 @@ impl Command {
     }
 }
 
-impl fmt::Display for Command {
+impl fmt::Display for DaemonCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lockspaces => f.write_str("get_lockspaces"),
@@ -102,12 +102,12 @@ mod tests {
 
     #[test]
     fn a_request_is_what_a_daemon_expects() {
-        let status = Command::Status.request();
+        let status = DaemonCommand::Status.request();
         assert_eq!(status.len(), 32);
         assert_eq!(&status[..8], &[0x10, 0x20, 0x28, 0x04, 1, 0, 0, 0]);
         assert_eq!((status[8], status[16], status[24]), (5, 32, 3));
 
-        let hosts = Command::Hosts(LockspaceName::new("lvm_vg0").unwrap()).request();
+        let hosts = DaemonCommand::Hosts(LockspaceName::new("lvm_vg0").unwrap()).request();
         assert_eq!(hosts.len(), 32 + 1104);
         assert_eq!(hosts[8], 23);
         assert_eq!(u16::from_le_bytes([hosts[16], hosts[17]]), 1136);
@@ -121,7 +121,7 @@ mod tests {
         assert!(LockspaceName::new(&"x".repeat(49)).is_none());
         assert!(LockspaceName::new("a\0b").is_none());
         let longest = "x".repeat(48);
-        let request = Command::HostStatus(LockspaceName::new(&longest).unwrap()).request();
+        let request = DaemonCommand::HostStatus(LockspaceName::new(&longest).unwrap()).request();
         assert_eq!(&request[32..80], longest.as_bytes());
         assert_eq!(request.len(), 1136);
     }

@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::answer::{self, LockspaceEntry};
-use crate::command::{Command, LockspaceName};
+use crate::command::{DaemonCommand, LockspaceName};
 use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
 use crate::snapshot::{DaemonSnapshot, Lockspace, LockspaceHost, Membership, Unreadable};
@@ -70,7 +70,7 @@ impl Daemon {
     /// lockspace is instead reported in [`DaemonSnapshot::unreadable`].
     pub async fn read(&self, deadline: Instant) -> Result<DaemonSnapshot, SanlockError> {
         let mut reader = SnapshotReader { socket: &self.socket, deadline, pid: None };
-        let list = reader.query(Command::Lockspaces, answer::lockspaces).await?;
+        let list = reader.query(DaemonCommand::Lockspaces, answer::lockspaces).await?;
 
         let mut hosts_by_name = BTreeMap::new();
         for entry in &list {
@@ -86,7 +86,7 @@ impl Daemon {
 
         let pid = reader.pid.flatten();
         let (daemon, current) =
-            reader.query(Command::Status, |header, bytes| answer::status(header, bytes, pid)).await?;
+            reader.query(DaemonCommand::Status, |header, bytes| answer::status(header, bytes, pid)).await?;
         let (lockspaces, unreadable) = assemble(&list, hosts_by_name, current);
         Ok(DaemonSnapshot { daemon, lockspaces, unreadable })
     }
@@ -125,15 +125,15 @@ impl SnapshotReader<'_> {
     /// Runs `get_hosts` and `host_status` once. Returns `None` if the storage leases changed between the two
     /// answers.
     async fn hosts_once(&mut self, name: &LockspaceName) -> Result<Option<Vec<LockspaceHost>>, SanlockError> {
-        let states = self.query(Command::Hosts(name.clone()), answer::hosts).await?;
-        let rows = self.query(Command::HostStatus(name.clone()), answer::host_status).await?;
+        let states = self.query(DaemonCommand::Hosts(name.clone()), answer::hosts).await?;
+        let rows = self.query(DaemonCommand::HostStatus(name.clone()), answer::host_status).await?;
         Ok(answer::merge_hosts(&states, rows))
     }
 
     /// Sends a command on a new connection and decodes the answer.
     async fn query<T>(
         &mut self,
-        command: Command,
+        command: DaemonCommand,
         decode: impl FnOnce(&Header, &[u8]) -> Result<T, DecodeError>,
     ) -> Result<T, SanlockError> {
         let deadline = self.deadline.min(Instant::now() + CALL_LIMIT);
@@ -145,7 +145,7 @@ impl SnapshotReader<'_> {
         decode(&answer.header, &answer.bytes).map_err(|problem| SanlockError::Malformed { command, problem })
     }
 
-    async fn exchange(&self, command: &Command) -> Result<RawAnswer, SanlockError> {
+    async fn exchange(&self, command: &DaemonCommand) -> Result<RawAnswer, SanlockError> {
         let mut stream = UnixStream::connect(self.socket).await.map_err(|e| self.connect_error(e.kind()))?;
         let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
         let io_error = |e: io::Error| SanlockError::Io { command: command.clone(), kind: e.kind() };

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::command::Command;
+use crate::command::DaemonCommand;
 use crate::decode_error::DecodeError;
 use crate::snapshot::Membership;
 
@@ -57,7 +57,7 @@ pub enum SanlockError {
     #[error("the connection broke during `{command}`: {kind}; the daemon may have ended")]
     Io {
         /// The command.
-        command: Command,
+        command: DaemonCommand,
         /// The operating system's error.
         kind: io::ErrorKind,
     },
@@ -68,7 +68,7 @@ pub enum SanlockError {
     )]
     Deadline {
         /// The command.
-        command: Command,
+        command: DaemonCommand,
     },
     /// The answer is too long.
     #[error(
@@ -76,7 +76,7 @@ pub enum SanlockError {
     )]
     TooLong {
         /// The command.
-        command: Command,
+        command: DaemonCommand,
         /// The maximum length in bytes.
         limit: usize,
     },
@@ -98,7 +98,7 @@ pub enum SanlockError {
     )]
     Malformed {
         /// The command.
-        command: Command,
+        command: DaemonCommand,
         /// What is wrong with it.
         problem: DecodeError,
     },
@@ -106,7 +106,7 @@ pub enum SanlockError {
     #[error("the daemon answers `{command}` with error {result}")]
     Refused {
         /// The command.
-        command: Command,
+        command: DaemonCommand,
         /// The daemon's error number, which is negative.
         result: i32,
     },

@@ -5,7 +5,7 @@
 //! and returns plain data. Interpreting the data is left to the caller (`docs/storage-leases.md`), because a
 //! state such as `DEAD` is only this one daemon's view.
 //!
-//! There are four commands, and all of them only read ([`Command`]). Each uses its own connection, because
+//! There are four commands, and all of them only read ([`DaemonCommand`]). Each uses its own connection, because
 //! the daemon closes it after the answer. Answers have a maximum length and an absolute deadline, and
 //! incomplete ones are refused. The protocol is documented in tests/data/fencing/sanlock.md section 3.
 //!
@@ -32,7 +32,7 @@ mod snapshot;
 mod text;
 mod wire;
 
-pub use command::{Command, LockspaceName};
+pub use command::{DaemonCommand, LockspaceName};
 pub use daemon::{CALL_LIMIT, DEFAULT_SOCKET, Daemon};
 pub use decode_error::DecodeError;
 pub use error::SanlockError;

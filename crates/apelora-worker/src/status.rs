@@ -7,7 +7,7 @@ use std::time::Duration;
 use apelora_fencing::condition::{Condition, PowerLock, Situation};
 use apelora_fencing::map::{MapEntry, MapState};
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::{Persisted, RecordStatus};
+use apelora_fencing::record::{RecordStatus, StoredState};
 use apelora_fencing::status::{
     CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus,
     StatusDocument,
@@ -57,7 +57,7 @@ pub(crate) struct StatusInput<'a> {
     pub(crate) config: &'a WorkerConfig,
     pub(crate) supervisor: &'a Supervisor,
     /// The fencing rows from the most recent successful database read.
-    pub(crate) stored: &'a Persisted,
+    pub(crate) stored: &'a StoredState,
     /// Whether the power-off in progress was sent.
     pub(crate) power_off_sent: bool,
     pub(crate) recovery: &'a RecoveryHandle,

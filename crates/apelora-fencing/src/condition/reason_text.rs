@@ -71,7 +71,7 @@ pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'stati
         | R::Booting
         | R::PersonConfirmed
         | R::AlreadyFenced
-        | R::Held
+        | R::PowerLocked
         | R::BackOnline
         | R::MappingChanged
         | R::LeaseLost

@@ -120,7 +120,7 @@ impl StoredMember {
         }
         let flags = [
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
-            (self.power_locked, ReasonCode::Held),
+            (self.power_locked, ReasonCode::PowerLocked),
             (self.distrusted, ReasonCode::Distrusted),
             (self.boot.map(|at| now.saturating_sub(at)).time_left(boot_time).is_some(), ReasonCode::Booting),
         ];

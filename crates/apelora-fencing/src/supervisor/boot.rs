@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::event::{MemberReport, Pass};
 use crate::name::MemberName;
 use crate::proof::PowerState;
-use crate::record::{Boot, BootSign, MemberRow, Persisted, ProofKind};
+use crate::record::{Boot, BootSign, MemberRow, ProofKind, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::tracker::TrackedMember;
@@ -23,7 +23,7 @@ impl Supervisor {
         &mut self,
         pass: &Pass,
         view: &ClusterView,
-        stored: &mut Persisted,
+        stored: &mut StoredState,
         cluster_away: bool,
     ) {
         for (member, sign) in &self.writes.pending.boots {

@@ -11,7 +11,7 @@ use crate::map::MapState;
 use crate::name::MemberName;
 use crate::power_off::{EventContext, PowerOff};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberRow, Persisted};
+use crate::record::{Boot, MemberRow, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::view::{ClusterView, ListedMember, ListedStatus, ViewError};
@@ -164,7 +164,7 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         pass: Pass,
-        mut stored: Persisted,
+        mut stored: StoredState,
         cluster_away: bool,
         effects: &mut Vec<Effect>,
     ) {
@@ -208,7 +208,7 @@ impl Supervisor {
     /// Queues a write for each member that the BMC map now assigns to a different node.
     ///
     /// A member with a power lock stays bound to its current node, so that the lock remains in effect.
-    fn queue_node_bindings(&mut self, pass: &Pass, stored: &Persisted) {
+    fn queue_node_bindings(&mut self, pass: &Pass, stored: &StoredState) {
         self.writes.pending.bound.clear();
         if pass.map == MapState::Invalid {
             return;
@@ -224,7 +224,7 @@ impl Supervisor {
     /// Queues a write for each member whose observed state differs from its stored state.
     ///
     /// A write that invalidates a proof stays in the queue until it is committed.
-    fn queue_observations(&mut self, pass: &Pass, stored: &Persisted) {
+    fn queue_observations(&mut self, pass: &Pass, stored: &StoredState) {
         self.writes.pending.observed.retain(|member, state| {
             state.invalidates_proof() && !stored.members.get(member).is_some_and(|row| is_stored(state, row))
         });
@@ -280,7 +280,7 @@ impl Supervisor {
     /// Queues proofs that follow from dead storage leases.
     ///
     /// Booting members are skipped, because their dead leases date from before the power came back.
-    fn queue_lease_proofs(&mut self, pass: &Pass, stored: &Persisted) {
+    fn queue_lease_proofs(&mut self, pass: &Pass, stored: &StoredState) {
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
             stored
@@ -345,7 +345,7 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         pass: &Pass,
-        stored: &Persisted,
+        stored: &StoredState,
         decision: &Decision,
         effects: &mut Vec<Effect>,
     ) {
@@ -381,7 +381,7 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         pass: &Pass,
-        stored: &Persisted,
+        stored: &StoredState,
         effects: &mut Vec<Effect>,
     ) {
         let Some(open) = stored.open.as_ref().filter(|_| self.power_off.is_none() && now >= self.active_from)
@@ -396,7 +396,7 @@ impl Supervisor {
     }
 
     /// Queues the intent that opens a power-off record for the member chosen by `decision`.
-    fn queue_intent(&mut self, pass: &Pass, stored: &Persisted, world: &World, decision: &Decision) {
+    fn queue_intent(&mut self, pass: &Pass, stored: &StoredState, world: &World, decision: &Decision) {
         self.writes.pending.intent = None;
         let Some(index) = decision.chosen.filter(|_| self.power_off.is_none() && stored.open.is_none())
         else {

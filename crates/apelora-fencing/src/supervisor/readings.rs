@@ -10,7 +10,7 @@ use crate::name::MemberName;
 use crate::power_off::EventContext;
 use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
-use crate::record::Persisted;
+use crate::record::StoredState;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 use crate::view::ListedStatus;
@@ -26,7 +26,7 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         pass: &Pass,
-        stored: &Persisted,
+        stored: &StoredState,
         decision: &Decision,
         effects: &mut Vec<Effect>,
     ) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::name::MemberName;
-use crate::record::{Persisted, ProofKind};
+use crate::record::{ProofKind, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::tracker::{Reachability, TrackedMember};
@@ -17,7 +17,7 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         view: &ClusterView,
-        stored: &mut Persisted,
+        stored: &mut StoredState,
     ) {
         let mut contradicted = Vec::new();
         for (member, _) in stored.members.iter().filter(|(_, row)| row.is_proven_off()) {
@@ -48,7 +48,7 @@ impl Supervisor {
         now: BootTime,
         member: &MemberName,
         view: &ClusterView,
-        stored: &Persisted,
+        stored: &StoredState,
     ) -> Option<&MemberName> {
         let proof = stored.members.get(member)?.valid_proof()?;
         let sends = stored.sends.iter().filter(|send| send.member == *member);

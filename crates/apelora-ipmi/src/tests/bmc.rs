@@ -7,7 +7,7 @@ use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::frame;
 use crate::keys::{Exchange, HashValue, SessionKeys, hmac};
-use crate::lan_messages::Request;
+use crate::lan_messages::IpmiCommand;
 use crate::session::Session;
 
 pub(super) const USER: &str = "op";
@@ -77,7 +77,7 @@ impl Bmc {
     /// Whether this BMC has a session that uses `suite` and the same keys as `client`.
     pub(super) fn shares_keys_with(&self, suite: CipherSuite, client: &Session) -> bool {
         let mut client = client.clone();
-        let request = client.start_request(Request::GetChassisStatus, [0; 16]).unwrap();
+        let request = client.start_request(IpmiCommand::GetChassisStatus, [0; 16]).unwrap();
         let sessions = self.slots.iter().filter_map(|open| open.session.as_ref());
         sessions.into_iter().any(|own| own.suite() == suite && own.unseal_after(0, &request).is_ok())
     }

@@ -11,7 +11,7 @@ use crate::credentials::Credentials;
 use crate::frame::{self, SetupPayload};
 use crate::handshake_messages::{self, AnswerError, HandshakeRefusal, SetupMessage, SetupStatus};
 use crate::keys::{Exchange, SessionKeys};
-use crate::lan_messages::{Reply, Request};
+use crate::lan_messages::{IpmiCommand, Reply};
 use crate::report::Completion;
 use crate::session::Session;
 
@@ -71,7 +71,7 @@ struct CaptureReplay<'a> {
     rakp2: Option<([u8; 16], [u8; 16])>,
     keys: Option<SessionKeys>,
     /// The latest captured request of a kind that this crate supports, and its request number.
-    pending: Option<(Request, u8)>,
+    pending: Option<(IpmiCommand, u8)>,
     refused: Vec<HandshakeRefusal>,
     replies: Vec<Reply>,
     verified: usize,
@@ -263,11 +263,11 @@ impl<'a> CaptureReplay<'a> {
         let rq_seq = packet.rq_seq.unwrap();
         if packet.dir == Direction::C2b {
             let requests = [
-                Request::SetOperator,
-                Request::GetSystemGuid,
-                Request::GetChassisStatus,
-                Request::PowerDown,
-                Request::CloseSession { sidc: self.sidc },
+                IpmiCommand::SetOperator,
+                IpmiCommand::GetSystemGuid,
+                IpmiCommand::GetChassisStatus,
+                IpmiCommand::PowerDown,
+                IpmiCommand::CloseSession { sidc: self.sidc },
             ];
             let ours = requests.into_iter().find(|request| request.encode(rq_seq) == *message);
             self.pending = ours.map(|request| (request, rq_seq));
@@ -283,7 +283,7 @@ impl<'a> CaptureReplay<'a> {
             assert_eq!(matches!(reply, Reply::Failed(_)), !done, "{context}");
             self.replies.push(reply);
         } else {
-            let wrong = Request::GetChassisStatus.decode(rq_seq, &message);
+            let wrong = IpmiCommand::GetChassisStatus.decode(rq_seq, &message);
             assert!(wrong.is_err(), "{context}: the answer to another request was taken");
         }
     }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;
 use crate::handshake::{Handshake, HandshakeStep, Nonces};
-use crate::lan_messages::Request;
+use crate::lan_messages::IpmiCommand;
 use crate::session::Session;
 
 /// Bytes that the JSON files store as a hexadecimal string.
@@ -165,13 +165,13 @@ impl Recorded {
         session
     }
 
-    pub(super) fn request(&self, exchange: &RecordedExchange) -> Request {
+    pub(super) fn request(&self, exchange: &RecordedExchange) -> IpmiCommand {
         match exchange.name.as_str() {
-            "set_session_privilege" => Request::SetOperator,
-            "get_system_guid" => Request::GetSystemGuid,
-            "get_chassis_status_on" | "get_chassis_status_off" => Request::GetChassisStatus,
-            "chassis_control_power_down" => Request::PowerDown,
-            "close_session" => Request::CloseSession { sidc: self.sidc.array() },
+            "set_session_privilege" => IpmiCommand::SetOperator,
+            "get_system_guid" => IpmiCommand::GetSystemGuid,
+            "get_chassis_status_on" | "get_chassis_status_off" => IpmiCommand::GetChassisStatus,
+            "chassis_control_power_down" => IpmiCommand::PowerDown,
+            "close_session" => IpmiCommand::CloseSession { sidc: self.sidc.array() },
             other => panic!("unknown exchange {other}"),
         }
     }

@@ -15,7 +15,9 @@ use crate::cipher_suite::{CipherSuite, Suites};
 use crate::credentials::Credentials;
 use crate::error::IpmiError;
 use crate::handshake_messages::{SetupMessage, SetupStatus};
-use crate::report::{Completion, GuidReadTime, NotSent, Power, SendReport, SystemGuid, Traffic, Unanswered};
+use crate::report::{
+    Completion, GuidReadTime, NotSent, PowerState, SendReport, SystemGuid, Traffic, Unanswered,
+};
 use crate::target::Target;
 
 const OPEN: u8 = 0x10;
@@ -28,10 +30,10 @@ async fn eighteen_datagrams_to_the_first_off_with_close() {
     for suites in [Suites::Only17, Suites::Only3] {
         let net = Net::new(BOTH, []);
         let mut driver = open_with(&net, &target(suites), Duration::from_secs(20)).await.unwrap();
-        assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, Power::On);
+        assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, PowerState::On);
         assert_eq!(driver.force_off(deadline(), deadline()).await, SendReport::Answered(Completion::SUCCESS));
         let first = driver.read(is_mapped, deadline()).await.unwrap();
-        assert_eq!((first.power, first.guid_read_time), (Power::Off, GuidReadTime::BeforeThePowerOff));
+        assert_eq!((first.power, first.guid_read_time), (PowerState::Off, GuidReadTime::BeforeThePowerOff));
         assert!(driver.close(deadline()).await);
         assert_eq!(driver.traffic(), Traffic { sent: 9, received: 9, dropped: 0 });
         assert_eq!(net.payload_types(), [&[OPEN, RAKP1, RAKP3][..], &[SECURED; 6]].concat());
@@ -47,7 +49,7 @@ async fn the_second_reading_after_a_power_off_asks_for_the_identity_again() {
     assert_eq!(driver.force_off(deadline(), deadline()).await, SendReport::Answered(Completion::SUCCESS));
     driver.read(is_mapped, deadline()).await.unwrap();
     let second = driver.read(is_mapped, deadline()).await.unwrap();
-    assert_eq!((second.power, second.guid_read_time), (Power::Off, GuidReadTime::InThisRead));
+    assert_eq!((second.power, second.guid_read_time), (PowerState::Off, GuidReadTime::InThisRead));
 }
 
 #[tokio::test(start_paused = true)]
@@ -58,7 +60,7 @@ async fn nothing_is_sent_without_a_fresh_reading_of_on_or_off() {
     assert_eq!(driver.force_off(deadline(), deadline()).await, nothing);
     // A power control fault counts as neither On nor Off.
     net.state().bmc.control_fault = true;
-    assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, Power::OffWithControlFault);
+    assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, PowerState::OffWithControlFault);
     assert_eq!(driver.force_off(deadline(), deadline()).await, nothing);
     net.state().bmc.control_fault = false;
     // A failed read invalidates the reading before it.
@@ -81,7 +83,7 @@ async fn a_reading_of_off_allows_one_power_off() {
     let net = Net::new(BOTH, []);
     net.state().bmc.power_on = false;
     let mut driver = open(&net).await.unwrap();
-    assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, Power::Off);
+    assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, PowerState::Off);
     assert_eq!(driver.force_off(deadline(), deadline()).await, SendReport::Answered(Completion::SUCCESS));
     assert_eq!(driver.force_off(deadline(), deadline()).await, SendReport::NotSent(NotSent::NoFreshReading));
     assert_eq!(net.state().bmc.power_offs, 1);
@@ -273,7 +275,7 @@ async fn a_busy_bmc_is_asked_again_with_growing_pauses() {
     let mut driver = open(&net).await.unwrap();
     net.state().bmc.busy = 4;
     let started = Instant::now();
-    assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, Power::On);
+    assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, PowerState::On);
     assert_eq!(started.elapsed().as_millis() / 10, 270);
 }
 
@@ -285,7 +287,7 @@ async fn a_lost_question_in_a_session_is_repeated_under_new_numbers() {
         let before = net.state().sent.len();
         net.script([action.clone(), action]);
         let started = Instant::now();
-        assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, Power::On);
+        assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, PowerState::On);
         assert_eq!(started.elapsed().as_secs(), 2);
         let state = net.state();
         let sent: Vec<&[u8]> = state.sent[before..].iter().map(|(_, packet)| packet.as_slice()).collect();
@@ -310,7 +312,7 @@ async fn a_power_off_leaves_once_whatever_becomes_of_it() {
         assert_eq!(net.state().sent.len(), before + 1);
         assert_eq!(net.state().bmc.power_offs, arrived);
         let read = driver.read(is_mapped, deadline()).await.unwrap();
-        assert_eq!(read.power == Power::On, arrived == 0);
+        assert_eq!(read.power == PowerState::On, arrived == 0);
     }
 }
 
@@ -339,7 +341,7 @@ async fn a_power_off_that_was_not_sent_says_so() {
             SendReport::NotSent(NotSent::NoFreshReading)
         );
         let read = driver.read(is_mapped, deadline()).await.unwrap();
-        assert_eq!((read.power, read.guid_read_time), (Power::On, GuidReadTime::InThisRead));
+        assert_eq!((read.power, read.guid_read_time), (PowerState::On, GuidReadTime::InThisRead));
     }
 }
 
@@ -353,7 +355,7 @@ async fn a_lost_level_is_asked_for_again_and_reading_does_not_depend_on_it() {
         net.state().bmc.refuses_operator = refused;
         net.state().bmc.requests.clear();
         assert_eq!(driver.force_off(deadline(), deadline()).await, SendReport::Answered(Completion(0xd4)));
-        assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, Power::On);
+        assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, PowerState::On);
         let expected = if refused { Completion(0xd4) } else { Completion::SUCCESS };
         assert_eq!(driver.force_off(deadline(), deadline()).await, SendReport::Answered(expected));
         assert_eq!(net.state().bmc.requests, [0x02, 0x3b, 0x01, 0x02]);

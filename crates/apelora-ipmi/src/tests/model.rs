@@ -12,8 +12,8 @@ use super::bmc::{Bmc, GUID, credentials, setup};
 use crate::cipher_suite::CipherSuite;
 use crate::frame;
 use crate::handshake::{Handshake, HandshakeStep, Nonces};
-use crate::lan_messages::{Reply, Request};
-use crate::report::Power;
+use crate::lan_messages::{IpmiCommand, Reply};
+use crate::report::PowerState;
 use crate::session::Session;
 
 const NONCES: Nonces = Nonces { tag: 9, sidm: [1, 2, 3, 4], rm: [5; 16] };
@@ -60,7 +60,7 @@ impl Model {
             model.requests += 1;
             model.answered = false;
             model.request =
-                model.client.start_request(Request::GetChassisStatus, [model.requests; 16]).unwrap();
+                model.client.start_request(IpmiCommand::GetChassisStatus, [model.requests; 16]).unwrap();
             next.push(model);
         }
         if self.switches < MAX_SWITCHES {
@@ -90,7 +90,7 @@ impl Model {
                     answer.request_number, self.requests,
                     "the answer to an earlier question was believed"
                 );
-                assert_eq!(status.power() == Power::On, answer.power_on);
+                assert_eq!(status.power() == PowerState::On, answer.power_on);
                 model.answered = true;
                 next.push(model);
             } else {
@@ -112,7 +112,7 @@ impl Model {
 /// genuine headers with a different payload.
 fn forgeries(client: &Session, other_keys: &Session) -> Vec<Vec<u8>> {
     let mut reflected = client.clone();
-    let request = reflected.start_request(Request::GetChassisStatus, [1; 16]).unwrap();
+    let request = reflected.start_request(IpmiCommand::GetChassisStatus, [1; 16]).unwrap();
     let mut forged = vec![request.clone()];
     let mut redirected = request;
     redirected[6..10].copy_from_slice(&NONCES.sidm);
@@ -207,7 +207,7 @@ fn a_session_exists_only_if_the_bmc_established_the_same_one() {
                     HandshakeStep::Established(session) => {
                         established += 1;
                         let ours = session.close_request();
-                        let same = |sidc: &[u8; 4]| ours == Request::CloseSession { sidc: *sidc };
+                        let same = |sidc: &[u8; 4]| ours == IpmiCommand::CloseSession { sidc: *sidc };
                         assert!(bmc.established().iter().any(same), "{:?}", client.fingerprint());
                         assert!(bmc.shares_keys_with(suite, &session), "the keys differ");
                     }

@@ -9,7 +9,7 @@ use super::data::{Recorded, Vectors, vectors};
 use crate::frame::{DropReason, MAX_DATAGRAM};
 use crate::handshake::{Handshake, HandshakeStep};
 use crate::keys::BLOCK;
-use crate::lan_messages::{Reply, Request};
+use crate::lan_messages::{IpmiCommand, Reply};
 use crate::session::Session;
 
 /// Snapshots of the client at each step of a recorded session, each paired with the packet that it expects
@@ -175,7 +175,7 @@ fn a_length_that_lies_is_refused_in_every_state() {
 /// the signed packet.
 fn sealed_by_the_bmc(recorded: &Recorded, plain: &[u8]) -> (Session, Vec<u8>) {
     let mut client = recorded.session();
-    client.start_request(Request::GetChassisStatus, [7; BLOCK]).unwrap();
+    client.start_request(IpmiCommand::GetChassisStatus, [7; BLOCK]).unwrap();
     let packet = mirror(recorded).seal_blocks(plain, [9; BLOCK]);
     (client, packet)
 }
@@ -280,7 +280,7 @@ proptest! {
             message.extend(&data);
             message.push(negative_sum(&message[3..]));
             let mut client = recorded.session();
-            client.start_request(Request::GetChassisStatus, [7; BLOCK]).unwrap();
+            client.start_request(IpmiCommand::GetChassisStatus, [7; BLOCK]).unwrap();
             let packet = mirror(recorded).seal_any(&message, [9; BLOCK]);
             let reply = client.receive(&packet).unwrap();
             match (completion, data.len()) {

@@ -6,7 +6,7 @@ use crate::cipher_suite::CipherSuite;
 use crate::handshake::HandshakeStep;
 use crate::keys::{Exchange, SessionKeys};
 use crate::lan_messages::Reply;
-use crate::report::{Power, SystemGuid};
+use crate::report::{PowerState, SystemGuid};
 
 #[test]
 fn contract_ipmi_vectors_sessions_are_byte_for_byte() {
@@ -90,10 +90,10 @@ fn exchanges(recorded: &Recorded) -> usize {
                 assert_eq!(bytes[..], exchange.response.lan_message.0[7..23], "{context}");
             }
             ("get_chassis_status_on", Reply::Status(status)) => {
-                assert_eq!(status.power(), Power::On, "{context}");
+                assert_eq!(status.power(), PowerState::On, "{context}");
             }
             ("get_chassis_status_off", Reply::Status(status)) => {
-                assert_eq!(status.power(), Power::Off, "{context}");
+                assert_eq!(status.power(), PowerState::Off, "{context}");
             }
             (_, reply) => panic!("{context}: {reply:?}"),
         }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use apelora_ipmi::{CipherSuite, Conversation, IpmiError, Power, Suites, Target};
+use apelora_ipmi::{CipherSuite, Conversation, IpmiError, PowerState, Suites, Target};
 
 use crate::peers::{Bmc, Kind, OPERATOR, SHORT_TIMERS, is_mapped, soon};
 use crate::relay::{Delivery, Direction, Relay, RelayedDatagram, once};
@@ -88,7 +88,7 @@ async fn the_one_datagram_off_fools_ipmitool_and_not_this_client() {
             let target = Target { address: relay.address(), suites, ..bmc.target() };
             let mut conversation = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap();
             let reading = conversation.read(is_mapped, soon()).await.unwrap();
-            assert_eq!(reading.power, Power::On, "suite {suite}, {place:?}");
+            assert_eq!(reading.power, PowerState::On, "suite {suite}, {place:?}");
             assert_eq!(conversation.traffic().dropped, 1, "the forgery did not arrive");
             assert!(conversation.close(soon()).await.confirmed);
         }
@@ -267,7 +267,7 @@ async fn recorded_answers_are_no_answers() {
         let mut conversation = Conversation::open(&target, SHORT_TIMERS, soon()).await.unwrap();
         for _ in 0..3 {
             let power = conversation.read(is_mapped, soon()).await.unwrap().power;
-            assert_eq!(power == Power::On, on);
+            assert_eq!(power == PowerState::On, on);
         }
         assert!(conversation.traffic().dropped > 0);
         conversation.close(soon()).await;

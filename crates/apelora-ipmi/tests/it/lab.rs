@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_ipmi::{
-    CipherSuite, Completion, Conversation, Credentials, IpmiError, Power, SendReport, SetupMessage,
+    CipherSuite, Completion, Conversation, Credentials, IpmiError, PowerState, SendReport, SetupMessage,
     SetupStatus, Suites, Target, Timers, Unanswered,
 };
 use apelora_lab::ipmi::{
@@ -114,9 +114,9 @@ async fn faults_of_the_server_are_seen() {
         read
     };
     let power = async |fault| read(fault).await.unwrap().power;
-    assert_eq!(power(IpmiFault::Lying(ipmi::IpmiPower::Off)).await, Power::Off);
-    assert_eq!(power(IpmiFault::ControlFault).await, Power::OffWithControlFault);
-    assert_eq!(power(IpmiFault::Lossy(4)).await, Power::On);
+    assert_eq!(power(IpmiFault::Lying(ipmi::IpmiPower::Off)).await, PowerState::Off);
+    assert_eq!(power(IpmiFault::ControlFault).await, PowerState::OffWithControlFault);
+    assert_eq!(power(IpmiFault::Lossy(4)).await, PowerState::On);
     let no_guid = read(IpmiFault::NoGuid).await.unwrap_err();
     assert_eq!(no_guid, IpmiError::NoSystemGuid(Completion(0xc1)));
     let impostor = read(IpmiFault::Impostor([9; 16])).await.unwrap_err();
@@ -135,7 +135,7 @@ async fn a_power_off_is_read_back_whatever_its_answer() {
         conversation.read(is_mapped, soon()).await.unwrap();
         assert_eq!(conversation.force_off(soon(), soon()).await, report, "{fault:?}");
         let read = conversation.read(is_mapped, soon()).await.unwrap();
-        assert_eq!(read.power == Power::Off, off, "{fault:?}");
+        assert_eq!(read.power == PowerState::Off, off, "{fault:?}");
         assert_eq!(bmc.power(Instant::now()) == ipmi::IpmiPower::Off, off, "{fault:?}");
         conversation.close(soon()).await;
     }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use apelora_ipmi::{Completion, Power, SendReport, Target, Unanswered};
+use apelora_ipmi::{Completion, PowerState, SendReport, Target, Unanswered};
 
 use crate::peers::{ALL, Bmc, FenceLog, Kind, SHORT_TIMERS, fence};
 use crate::relay::{BOTH, Delivery, Direction, Relay, RelayedDatagram, once};
@@ -25,7 +25,7 @@ async fn fence_through(
     let target = Target { address: relay.address(), ..bmc.target() };
     let fenced = fence(&target, SHORT_TIMERS, 2, |reading| {
         // Only the BMC changes the power state, so the reading must match the actual state.
-        let off = reading.power == Power::Off;
+        let off = reading.power == PowerState::Off;
         assert!(!off || !bmc.is_on(), "{at}: read Off while the server was on");
     })
     .await;
@@ -145,7 +145,7 @@ async fn a_lost_power_off_is_sent_again_only_after_a_fresh_reading_of_on() {
         let [first, second] = fenced.sends[..] else { panic!("{kind:?}: {fenced:?}") };
         assert_eq!(first, SendReport::MaybeSent(Unanswered::Silence), "{kind:?}");
         assert!(matches!(second, SendReport::Answered(_)), "{kind:?}");
-        assert_eq!(fenced.readings[1].power, Power::On, "{kind:?}");
+        assert_eq!(fenced.readings[1].power, PowerState::On, "{kind:?}");
         assert_eq!(bmc.power_offs(), 1, "{kind:?}");
     }
 }
@@ -165,7 +165,7 @@ async fn a_third_of_all_datagrams_lost_delays_and_deceives_nobody() {
         let relay = Relay::start(bmc.address(), lossy).await;
         let target = Target { address: relay.address(), ..bmc.target() };
         let fenced = fence(&target, SHORT_TIMERS, 4, |reading| {
-            assert!(reading.power != Power::Off || !bmc.is_on(), "seed {seed}");
+            assert!(reading.power != PowerState::Off || !bmc.is_on(), "seed {seed}");
         })
         .await;
         // The losses may make the power-off fail, but a reported success must always be true.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use apelora_ipmi::{
-    ChassisReading, Conversation, Credentials, IpmiError, Power, SendReport, Suites, SystemGuid, Target,
+    ChassisReading, Conversation, Credentials, IpmiError, PowerState, SendReport, Suites, SystemGuid, Target,
     Timers,
 };
 use tokio::time::{Instant, sleep};
@@ -257,7 +257,7 @@ pub(crate) struct FenceLog {
 
 impl FenceLog {
     pub(crate) fn is_off(&self) -> bool {
-        self.readings.last().is_some_and(|reading| reading.power == Power::Off)
+        self.readings.last().is_some_and(|reading| reading.power == PowerState::Off)
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apelora_ipmi::{
-    CipherSuite, Completion, Conversation, Credentials, GuidReadTime, IpmiError, NotSent, Power, SendReport,
-    Suites, Target, Timers,
+    CipherSuite, Completion, Conversation, Credentials, GuidReadTime, IpmiError, NotSent, PowerState,
+    SendReport, Suites, Target, Timers,
 };
 
 use crate::peers::{ALL, Bmc, Kind, OPERATOR, REVERSED, RFC, SMBIOS, fence, is_mapped, soon, target};
@@ -21,11 +21,11 @@ async fn nine_round_trips_switch_a_server_off() {
         let target = Target { suites, ..bmc.target() };
         let mut conversation = Conversation::open(&target, Timers::DEFAULT, soon()).await.unwrap();
         let before = conversation.read(is_mapped, soon()).await.unwrap();
-        assert_eq!((before.power, before.guid_read_time), (Power::On, GuidReadTime::InThisRead));
+        assert_eq!((before.power, before.guid_read_time), (PowerState::On, GuidReadTime::InThisRead));
         let sent = conversation.force_off(soon(), soon()).await;
         assert_eq!(sent, SendReport::Answered(Completion::SUCCESS));
         let after = conversation.read(is_mapped, soon()).await.unwrap();
-        assert_eq!((after.power, after.guid_read_time), (Power::Off, GuidReadTime::BeforeThePowerOff));
+        assert_eq!((after.power, after.guid_read_time), (PowerState::Off, GuidReadTime::BeforeThePowerOff));
         let closed = conversation.close(soon()).await;
         assert!(closed.confirmed);
         assert!(!bmc.is_on());
@@ -102,10 +102,10 @@ async fn a_server_that_reads_off_is_switched_off_all_the_same() {
     let bmc = Bmc::start(Kind::Suite17).await;
     bmc.switch_off();
     let mut conversation = open(&bmc).await;
-    assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, Power::Off);
+    assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, PowerState::Off);
     let sent = conversation.force_off(soon(), soon()).await;
     assert!(matches!(sent, SendReport::Answered(_)), "{sent:?}");
-    assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, Power::Off);
+    assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, PowerState::Off);
     conversation.close(soon()).await;
     assert_eq!(bmc.power_offs(), 1);
 }
@@ -116,7 +116,7 @@ async fn a_bmc_that_ignores_the_power_off_never_reads_off() {
     let bmc = Bmc::faulty("off_ignored").await;
     let fenced = fence(&bmc.target(), Timers::DEFAULT, 1, |_| ()).await;
     assert_eq!(fenced.sends, [SendReport::Answered(Completion::SUCCESS); 2]);
-    assert!(fenced.readings.iter().all(|reading| reading.power == Power::On));
+    assert!(fenced.readings.iter().all(|reading| reading.power == PowerState::On));
     assert_eq!((fenced.readings.len(), bmc.power_offs()), (10, 2));
 }
 
@@ -147,7 +147,7 @@ async fn a_failed_power_off_is_reported_with_its_code_and_read_back() {
         conversation.read(is_mapped, soon()).await.unwrap();
         let sent = conversation.force_off(soon(), soon()).await;
         assert_eq!(sent, SendReport::Answered(Completion(code)));
-        assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, Power::On);
+        assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, PowerState::On);
         conversation.close(soon()).await;
         // The power-off is not retried, although some of these completion codes mean "busy".
         assert_eq!(bmc.requests().iter().filter(|request| *request == "00 02").count(), 1);
@@ -159,7 +159,7 @@ async fn a_failed_power_off_is_reported_with_its_code_and_read_back() {
 async fn a_busy_bmc_is_asked_again_for_its_status() {
     let bmc = Bmc::faulty("busy=2").await;
     let mut conversation = open(&bmc).await;
-    assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, Power::On);
+    assert_eq!(conversation.read(is_mapped, soon()).await.unwrap().power, PowerState::On);
     conversation.close(soon()).await;
     assert_eq!(bmc.requests(), ["06 3b", "06 37", "00 01", "00 01", "00 01", "06 3c"]);
 }
@@ -172,15 +172,15 @@ async fn a_bmc_that_switches_late_reads_on_until_it_did() {
     conversation.read(is_mapped, soon()).await.unwrap();
     assert_eq!(conversation.force_off(soon(), soon()).await, SendReport::Answered(Completion::SUCCESS));
     let mut readings = Vec::new();
-    while readings.last() != Some(&Power::Off) && readings.len() < 1000 {
+    while readings.last() != Some(&PowerState::Off) && readings.len() < 1000 {
         let power = conversation.read(is_mapped, soon()).await.unwrap().power;
         // The simulator updates its state file before it answers.
-        assert_eq!(power == Power::On, bmc.is_on());
+        assert_eq!(power == PowerState::On, bmc.is_on());
         readings.push(power);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     conversation.close(soon()).await;
-    assert_eq!((readings.first(), readings.last()), (Some(&Power::On), Some(&Power::Off)));
+    assert_eq!((readings.first(), readings.last()), (Some(&PowerState::On), Some(&PowerState::Off)));
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::incus::envelope::Answer;
 use crate::incus::event::InstanceName;
 use crate::incus::instance::Instance;
 use crate::incus::machine::{Machine, Os};
-use crate::incus::operation::{Operation, OperationKind};
+use crate::incus::operation::{IncusOperation, OperationKind};
 use crate::incus::request::{Call, Caller};
 
 /// How long a forwarded request waits for an unreachable member.
@@ -234,7 +234,11 @@ impl ClusterState {
 
     /// Looks up an Incus operation. Only the member that runs the operation knows it, so that member must be
     /// reachable.
-    fn require_operation(&self, request: &PendingRequest<'_>, id: &str) -> Result<&Operation, RequestStep> {
+    fn require_operation(
+        &self,
+        request: &PendingRequest<'_>,
+        id: &str,
+    ) -> Result<&IncusOperation, RequestStep> {
         let operation = self.operations.iter().find(|operation| operation.id == id);
         let reachable = operation.filter(|operation| {
             operation.location == request.member

@@ -19,12 +19,12 @@ pub(super) fn nanos(duration: Duration) -> i64 {
 
 /// A clock that maps tokio's time to wall-clock time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Clock {
+pub(super) struct WallClock {
     started: Instant,
     wall: UnixNanos,
 }
 
-impl Clock {
+impl WallClock {
     pub(super) fn new(started: Instant, wall: Duration) -> Self {
         Self { started, wall: nanos(wall) }
     }

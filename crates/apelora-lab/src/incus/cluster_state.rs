@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::incus::clock::{Clock, MILLISECOND, SECOND, UnixNanos, nanos};
+use crate::incus::clock::{MILLISECOND, SECOND, UnixNanos, WallClock, nanos};
 use crate::incus::database::Database;
 use crate::incus::event::{ClusterEvent, EventKind};
 use crate::incus::instance::Instance;
 use crate::incus::machine::{Machine, Os};
-use crate::incus::operation::Operation;
+use crate::incus::operation::IncusOperation;
 use crate::incus::plan::{ClusterPlan, VolumeLocking};
 
 /// The delay between a booted member becoming reachable and starting its instances.
@@ -31,11 +31,11 @@ enum DueEvent {
 
 pub(super) struct ClusterState {
     pub(super) plan: ClusterPlan,
-    pub(super) clock: Clock,
+    pub(super) clock: WallClock,
     pub(super) machines: Vec<Machine>,
     pub(super) database: Database,
     pub(super) instances: Vec<Instance>,
-    pub(super) operations: Vec<Operation>,
+    pub(super) operations: Vec<IncusOperation>,
     pub(super) operation_count: u64,
     /// The trusted certificates, with the projects to which they are restricted.
     ///
@@ -53,7 +53,7 @@ pub(super) struct ClusterState {
 impl ClusterState {
     /// Creates a healthy cluster. `addresses` are the API addresses of the members.
     pub(super) fn new(plan: ClusterPlan, addresses: &[String], certificate: (String, String)) -> Self {
-        let clock = Clock::new(Instant::now(), plan.wall_clock);
+        let clock = WallClock::new(Instant::now(), plan.wall_clock);
         let now = clock.at(Instant::now());
         let machines: Vec<Machine> = plan
             .members

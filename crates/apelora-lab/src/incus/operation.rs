@@ -52,7 +52,7 @@ pub(super) struct OperationFailure {
 }
 
 #[derive(Debug)]
-pub(super) struct Operation {
+pub(super) struct IncusOperation {
     pub(super) id: String,
     action: OperationKind,
     resources: Vec<String>,
@@ -64,7 +64,7 @@ pub(super) struct Operation {
     progress: Option<String>,
 }
 
-impl Operation {
+impl IncusOperation {
     pub(super) fn is_expired(&self, now: UnixNanos) -> bool {
         self.outcome.is_some() && now > self.ends_at + RETENTION
     }
@@ -116,7 +116,7 @@ impl ClusterState {
             self.set_status(location, Some("Evacuated".to_owned()));
         }
         let ends_at = now + action.duration();
-        let operation = Operation {
+        let operation = IncusOperation {
             id,
             action,
             resources,

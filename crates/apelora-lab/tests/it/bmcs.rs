@@ -26,9 +26,9 @@ async fn reads_on(site: &Site, member: &str) -> Option<bool> {
         let power = read_ipmi_power(site, member, &mut conversation).await;
         conversation.close(deadline()).await;
         return match power.unwrap() {
-            apelora_ipmi::Power::On => Some(true),
-            apelora_ipmi::Power::Off => Some(false),
-            apelora_ipmi::Power::OffWithControlFault => None,
+            apelora_ipmi::PowerState::On => Some(true),
+            apelora_ipmi::PowerState::Off => Some(false),
+            apelora_ipmi::PowerState::OffWithControlFault => None,
         };
     }
     let mut conversation = open_redfish(site, member).await.unwrap();

@@ -86,7 +86,7 @@ pub(crate) async fn read_ipmi_power(
     site: &Site,
     member: &str,
     conversation: &mut apelora_ipmi::Conversation,
-) -> Result<apelora_ipmi::Power, String> {
+) -> Result<apelora_ipmi::PowerState, String> {
     let uuid: SystemUuid = site.bmc(member).unwrap().uuid().parse().unwrap();
     let ours = uuid.encoded(ByteOrder::Smbios);
     let read = conversation.read(|guid| guid.0 == ours, deadline()).await;
@@ -147,9 +147,9 @@ async fn a_power_off_through_ipmi_ends_what_runs_on_the_machine() {
     site.cluster().hang("s3").unwrap();
     assert_eq!(site.cluster().running_on("default", "db"), ["s3"]);
     let mut conversation = open_ipmi(&site, "s3").await.unwrap();
-    assert_eq!(read_ipmi_power(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::Power::On);
+    assert_eq!(read_ipmi_power(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::PowerState::On);
     assert_accepted(&conversation.force_off(deadline(), deadline()).await);
-    assert_eq!(read_ipmi_power(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::Power::Off);
+    assert_eq!(read_ipmi_power(&site, "s3", &mut conversation).await.unwrap(), apelora_ipmi::PowerState::Off);
     conversation.close(deadline()).await;
     check_recovery_after_power_off(&site).await;
 }
@@ -202,7 +202,7 @@ async fn a_bmc_without_mains_reads_off_or_is_gone() {
     let a = open_redfish(&site, "a").await.unwrap().read(deadline()).await.unwrap();
     assert_eq!(a.power, PowerState::Off);
     let mut b = open_ipmi(&site, "b").await.unwrap();
-    assert_eq!(read_ipmi_power(&site, "b", &mut b).await.unwrap(), apelora_ipmi::Power::Off);
+    assert_eq!(read_ipmi_power(&site, "b", &mut b).await.unwrap(), apelora_ipmi::PowerState::Off);
     assert!(open_redfish(&site, "c").await.is_err());
     // No response will come, so a short timeout is safe.
     let short_timers = Timers { step: Duration::from_millis(50), ..Timers::DEFAULT };
@@ -214,7 +214,7 @@ async fn a_bmc_without_mains_reads_off_or_is_gone() {
     }
     assert_eq!(open_redfish(&site, "c").await.unwrap().read(deadline()).await.unwrap().power, PowerState::On);
     let mut d = open_ipmi(&site, "d").await.unwrap();
-    assert_eq!(read_ipmi_power(&site, "d", &mut d).await.unwrap(), apelora_ipmi::Power::On);
+    assert_eq!(read_ipmi_power(&site, "d", &mut d).await.unwrap(), apelora_ipmi::PowerState::On);
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn troubles_are_the_same_for_both_kinds() {
         assert_eq!(reading.uuid.text() == Some("07070707-0707-0707-0707-070707070707"), is_impostor);
         assert_eq!(power.is_err(), is_impostor, "{power:?}");
         if let Ok(power) = power {
-            assert_eq!(power == apelora_ipmi::Power::Off, off);
+            assert_eq!(power == apelora_ipmi::PowerState::Off, off);
         }
         if matches!(fault, BmcFault::Rejects | BmcFault::Ignores) {
             r.force_off(&reading, &mut || true, deadline()).await;

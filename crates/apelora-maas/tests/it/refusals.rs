@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_lab::https::{CertificatePlan, FullResponse, HttpReply, Validity};
 use apelora_lab::maas::MaasFault;
-use apelora_maas::{Conversation, MaasError, Power};
+use apelora_maas::{Conversation, MaasError, PowerState};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -92,7 +92,7 @@ async fn only_on_and_off_are_power_states() {
     let mut client = lab.open().await.unwrap();
     for state in ["unknown", "error", "Off", "OFF", "off ", "", "running"] {
         lab.maas().set_fault(Some(MaasFault::Says(state.to_owned())));
-        assert_eq!(client.power(soon()).await.unwrap().0, Power::Unknown, "{state}");
+        assert_eq!(client.power(soon()).await.unwrap().0, PowerState::Unknown, "{state}");
     }
     for body in [json!("off"), json!({"state": null}), json!({"power": "off"}), json!(["off"]), Value::Null] {
         lab.maas().set_fault(Some(respond_with(FullResponse::json(200, &body))));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_lab::https::{AfterResponse, FullResponse, HttpReply};
 use apelora_lab::maas::MaasFault;
-use apelora_maas::{NotSent, Power, PowerOffAnswer, SendReport};
+use apelora_maas::{NotSent, PowerOffAnswer, PowerState, SendReport};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -18,11 +18,11 @@ async fn a_machine_is_read_and_switched_off() {
     let mut client = lab.open().await.unwrap();
     assert_eq!(client.version(), "3.5.4");
     assert_eq!(client.identity(soon()).await.unwrap().as_deref(), Some(UUID));
-    assert_eq!(client.power(soon()).await.unwrap(), (Power::On, "on".to_owned()));
+    assert_eq!(client.power(soon()).await.unwrap(), (PowerState::On, "on".to_owned()));
     let sent = client.power_off(RECORD, &mut || true, soon()).await;
     assert!(matches!(sent, SendReport::MaybeSent(PowerOffAnswer::Accepted)), "{sent}");
     assert!(!lab.power.is_on(Instant::now()));
-    assert_eq!(client.power(soon()).await.unwrap().0, Power::Off);
+    assert_eq!(client.power(soon()).await.unwrap().0, PowerState::Off);
     assert_eq!(lab.maas().comments(), [format!("Apelora {RECORD}")]);
     client.close(soon()).await;
     assert_eq!(lab.server.stats().connections(), 1);
@@ -33,7 +33,7 @@ async fn a_machine_is_read_and_switched_off() {
 async fn the_stored_power_state_is_never_used() {
     let lab = Lab::new().await;
     let mut client = lab.open().await.unwrap();
-    for (stored, on, expected) in [("off", true, Power::On), ("on", false, Power::Off)] {
+    for (stored, on, expected) in [("off", true, PowerState::On), ("on", false, PowerState::Off)] {
         lab.maas().set_field(SYSTEM, "power_state", stored.into());
         if !on {
             lab.power.power_off(Instant::now(), Duration::ZERO);
@@ -116,6 +116,6 @@ async fn every_answer_to_a_power_off() {
         // The conversation remains usable after each of the faults.
         lab.maas().set_fault(None);
         let power = client.power(soon()).await.unwrap().0;
-        assert_eq!(power == Power::Off, off, "{fault:?}");
+        assert_eq!(power == PowerState::Off, off, "{fault:?}");
     }
 }

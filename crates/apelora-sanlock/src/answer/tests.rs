@@ -13,28 +13,28 @@ fn name() -> LockspaceName {
     LockspaceName::new("lvm_labvg").unwrap()
 }
 
-fn commands() -> [(Command, &'static [u8]); 4] {
+fn commands() -> [(DaemonCommand, &'static [u8]); 4] {
     [
-        (Command::Lockspaces, LOCKSPACES),
-        (Command::Hosts(name()), HOSTS),
-        (Command::HostStatus(name()), HOST_STATUS),
-        (Command::Status, STATUS),
+        (DaemonCommand::Lockspaces, LOCKSPACES),
+        (DaemonCommand::Hosts(name()), HOSTS),
+        (DaemonCommand::HostStatus(name()), HOST_STATUS),
+        (DaemonCommand::Status, STATUS),
     ]
 }
 
 /// Decodes the answer to `command` and returns the number of records.
-fn decode(command: &Command, bytes: &[u8]) -> Result<usize, SanlockError> {
+fn decode(command: &DaemonCommand, bytes: &[u8]) -> Result<usize, SanlockError> {
     let header = header(command, bytes)?;
     let records = match command {
-        Command::Lockspaces => lockspaces(&header, bytes).map(|l| l.len()),
-        Command::Hosts(_) => hosts(&header, bytes).map(|h| h.len()),
-        Command::HostStatus(_) => host_status(&header, bytes).map(|h| h.len()),
-        Command::Status => status(&header, bytes, None).map(|(_, l)| l.len()),
+        DaemonCommand::Lockspaces => lockspaces(&header, bytes).map(|l| l.len()),
+        DaemonCommand::Hosts(_) => hosts(&header, bytes).map(|h| h.len()),
+        DaemonCommand::HostStatus(_) => host_status(&header, bytes).map(|h| h.len()),
+        DaemonCommand::Status => status(&header, bytes, None).map(|(_, l)| l.len()),
     };
     records.map_err(|problem| SanlockError::Malformed { command: command.clone(), problem })
 }
 
-fn problem(command: &Command, bytes: &[u8]) -> DecodeError {
+fn problem(command: &DaemonCommand, bytes: &[u8]) -> DecodeError {
     match decode(command, bytes) {
         Err(SanlockError::Malformed { problem, .. }) => problem,
         other => panic!("{command}: {other:?}"),
@@ -43,18 +43,19 @@ fn problem(command: &Command, bytes: &[u8]) -> DecodeError {
 
 #[test]
 fn recorded_answers() {
-    let at = |bytes| header(&Command::Lockspaces, bytes).unwrap();
+    let at = |bytes| header(&DaemonCommand::Lockspaces, bytes).unwrap();
     let listed = lockspaces(&at(LOCKSPACES), LOCKSPACES).unwrap();
     assert_eq!(
         listed,
         [LockspaceEntry { name: b"lvm_labvg".to_vec(), host_id: 1, membership: Membership::Joined }]
     );
 
-    let states = hosts(&header(&Command::Hosts(name()), HOSTS).unwrap(), HOSTS).unwrap();
+    let states = hosts(&header(&DaemonCommand::Hosts(name()), HOSTS).unwrap(), HOSTS).unwrap();
     let live = HostEntry { state: HostState::Live, generation: 1, timestamp: 722, io_timeout: 1 };
     assert_eq!(states, BTreeMap::from([(1, live), (2, live)]));
 
-    let rows = host_status(&header(&Command::HostStatus(name()), HOST_STATUS).unwrap(), HOST_STATUS).unwrap();
+    let rows =
+        host_status(&header(&DaemonCommand::HostStatus(name()), HOST_STATUS).unwrap(), HOST_STATUS).unwrap();
     let second = LockspaceHost {
         host_id: 2,
         state: None,
@@ -70,7 +71,7 @@ fn recorded_answers() {
     let hosts = merge_hosts(&states, rows).unwrap();
     assert_eq!(hosts[1], LockspaceHost { state: Some(HostState::Live), ..second });
 
-    let (daemon, spaces) = status(&header(&Command::Status, STATUS).unwrap(), STATUS, Some(7)).unwrap();
+    let (daemon, spaces) = status(&header(&DaemonCommand::Status, STATUS).unwrap(), STATUS, Some(7)).unwrap();
     let expected = DaemonStatus {
         name: "member-01".into(),
         pid: Some(7),
@@ -98,8 +99,9 @@ fn an_answer_that_is_cut_is_refused_or_lacks_whole_records() {
 
 #[test]
 fn rows_that_are_lost_are_noticed() {
-    let states = hosts(&header(&Command::Hosts(name()), HOSTS).unwrap(), HOSTS).unwrap();
-    let all = host_status(&header(&Command::HostStatus(name()), HOST_STATUS).unwrap(), HOST_STATUS).unwrap();
+    let states = hosts(&header(&DaemonCommand::Hosts(name()), HOSTS).unwrap(), HOSTS).unwrap();
+    let all =
+        host_status(&header(&DaemonCommand::HostStatus(name()), HOST_STATUS).unwrap(), HOST_STATUS).unwrap();
     for lost in [1, 2] {
         let mut rows = all.clone();
         rows.remove(&lost);
@@ -124,20 +126,23 @@ fn rows_that_are_lost_are_noticed() {
 
 #[test]
 fn headers_that_say_no() {
-    let with = |command: &Command, result: i32| {
+    let with = |command: &DaemonCommand, result: i32| {
         let mut bytes = HOSTS[..32].to_vec();
         bytes[8..12].copy_from_slice(&command.code().to_ne_bytes());
         bytes[24..28].copy_from_slice(&result.to_ne_bytes());
         header(command, &bytes).unwrap_err()
     };
-    let (hosts, rows) = (Command::Hosts(name()), Command::HostStatus(name()));
+    let (hosts, rows) = (DaemonCommand::Hosts(name()), DaemonCommand::HostStatus(name()));
     let name = "lvm_labvg".to_owned();
     assert_eq!(with(&hosts, -2), SanlockError::NoLockspace { name: name.clone() });
     assert_eq!(with(&rows, -28), SanlockError::NoLockspace { name: name.clone() });
     assert_eq!(with(&hosts, -11), SanlockError::NotReady { name });
     assert_eq!(with(&hosts, -28), SanlockError::Refused { command: hosts.clone(), result: -28 });
     assert_eq!(with(&hosts, 5), SanlockError::Refused { command: hosts, result: 5 });
-    assert_eq!(with(&Command::Status, -2), SanlockError::Refused { command: Command::Status, result: -2 });
+    assert_eq!(
+        with(&DaemonCommand::Status, -2),
+        SanlockError::Refused { command: DaemonCommand::Status, result: -2 }
+    );
 }
 
 #[test]
@@ -145,9 +150,9 @@ fn headers_of_something_else() {
     let changed = |at: usize, to: u32| {
         let mut bytes = HOSTS.to_vec();
         bytes[at..at + 4].copy_from_slice(&to.to_ne_bytes());
-        decode(&Command::Hosts(name()), &bytes).unwrap_err()
+        decode(&DaemonCommand::Hosts(name()), &bytes).unwrap_err()
     };
-    let malformed = |problem| SanlockError::Malformed { command: Command::Hosts(name()), problem };
+    let malformed = |problem| SanlockError::Malformed { command: DaemonCommand::Hosts(name()), problem };
     assert_eq!(changed(0, 1), malformed(DecodeError::Magic));
     assert_eq!(changed(4, 0x0002_0001), SanlockError::Version { major: 2, minor: 1 });
     assert_eq!(changed(8, 22), malformed(DecodeError::OtherCommand(22)));
@@ -170,7 +175,7 @@ fn records_that_contradict_themselves() {
         bytes[at..at + to.len()].copy_from_slice(to.as_bytes());
         bytes
     };
-    let rows = Command::HostStatus(name());
+    let rows = DaemonCommand::HostStatus(name());
     let row = |from, to| problem(&rows, &replaced(HOST_STATUS, from, to));
     assert_eq!(
         row(" timestamp=722", " timestamp=721"),
@@ -182,7 +187,7 @@ fn records_that_contradict_themselves() {
     assert_eq!(row("owner_name=member-01", "owner-name=member-01"), DecodeError::Missing("owner_name"));
     assert_eq!(row("last_req=0 ", "last_req=0\0"), DecodeError::TextEnd);
 
-    let status = |from, to| problem(&Command::Status, &replaced(STATUS, from, to));
+    let status = |from, to| problem(&DaemonCommand::Status, &replaced(STATUS, from, to));
     assert_eq!(status("list=spaces", "list=spacex"), DecodeError::Value("list"));
     assert_eq!(
         status("io_timeout=1 sector_size=512 ", "io_timeout=65536 sector_si=5 "),

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use apelora_sanlock::{
-    CALL_LIMIT, Command, Daemon, DaemonSnapshot, DecodeError, LockspaceName, Membership, SanlockError,
+    CALL_LIMIT, Daemon, DaemonCommand, DaemonSnapshot, DecodeError, LockspaceName, Membership, SanlockError,
 };
 use tokio::time::Instant;
 
@@ -67,13 +67,13 @@ async fn lockspace_error(peer: &Peer) -> SanlockError {
     unreadable.error.clone()
 }
 
-fn command(number: u32) -> Command {
+fn command(number: u32) -> DaemonCommand {
     let name = LockspaceName::new(SPACE).unwrap();
     match number {
-        STATUS => Command::Status,
-        HOST_STATUS => Command::HostStatus(name),
-        LOCKSPACES => Command::Lockspaces,
-        _ => Command::Hosts(name),
+        STATUS => DaemonCommand::Status,
+        HOST_STATUS => DaemonCommand::HostStatus(name),
+        LOCKSPACES => DaemonCommand::Lockspaces,
+        _ => DaemonCommand::Hosts(name),
     }
 }
 
@@ -182,7 +182,7 @@ async fn the_deadline_of_the_caller_ends_it_earlier() {
     let begun = Instant::now();
     let deadline = begun + Duration::from_millis(500);
     let error = Daemon::new(peer.socket()).read(deadline).await.unwrap_err();
-    assert_eq!(error, SanlockError::Deadline { command: Command::Status });
+    assert_eq!(error, SanlockError::Deadline { command: DaemonCommand::Status });
     assert_eq!(begun.elapsed().as_millis(), 500);
 }
 
@@ -195,7 +195,7 @@ async fn a_daemon_that_is_stopped_takes_connections_for_a_while_only() {
     let _never_accepts = listener.listen(4).unwrap();
     let deadline = || Instant::now() + Duration::from_millis(50);
     let error = Daemon::new(&socket).read(deadline()).await.unwrap_err();
-    assert_eq!(error, SanlockError::Deadline { command: Command::Lockspaces });
+    assert_eq!(error, SanlockError::Deadline { command: DaemonCommand::Lockspaces });
 
     let mut waiting = Vec::new();
     while let Ok(stream) = tokio::net::UnixStream::connect(&socket).await {
@@ -225,7 +225,7 @@ async fn more_than_was_announced_is_refused() {
     let error = read(&faulty(LOCKSPACES, Act::Say(longer))).await.unwrap_err();
     assert_eq!(
         error,
-        SanlockError::Malformed { command: Command::Lockspaces, problem: DecodeError::Long(1) }
+        SanlockError::Malformed { command: DaemonCommand::Lockspaces, problem: DecodeError::Long(1) }
     );
 }
 

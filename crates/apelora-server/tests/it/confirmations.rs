@@ -164,7 +164,7 @@ async fn a_person_ends_a_boot() {
         let body = || Some(json!({"reason": "it hangs in its firmware"}));
         let done = lab.call("POST", &path, body()).await.expect(200).json();
         assert_eq!(done, json!({"member": "s2", "was_booting": false}), "{engine}");
-        worker.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
+        worker.write(Write::BootSigns(vec![("s2".into(), BootSign::PowerCameBack)])).await;
         let fault = lab.call("POST", &path, Some(json!({"reason": " "}))).await.expect(400).fault();
         assert!(fault.contains("say how you know"), "{engine} {fault}");
         lab.call("POST", &format!("{MEMBERS}/s9/end-boot"), body()).await.expect(404);

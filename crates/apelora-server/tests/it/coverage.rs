@@ -120,7 +120,7 @@ async fn seed_failed_member(cloud: &Cloud) -> String {
     let fence_record = worker.record_refusal("s2", ReasonCode::BmcUnreachable).await;
     worker.record_check("s2", CheckFinding::Contradiction).await;
     worker.record_check("s2", CheckFinding::Good).await;
-    worker.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
+    worker.write(Write::BootSigns(vec![("s2".into(), BootSign::PowerCameBack)])).await;
     fence_record
 }
 

@@ -291,7 +291,7 @@ async fn a_person_trusts_a_controller_and_ends_a_boot() {
     assert_redirect(&send(&lab, "/ui/servers/s1", &trust).await, "/ui/servers/s1?done=trust");
     assert_eq!(lab.get("/apelora/v1/members/s1").await["member"]["distrusted"], false);
 
-    worker.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
+    worker.write(Write::BootSigns(vec![("s2".into(), BootSign::PowerCameBack)])).await;
     assert_contains(&open(&lab, "/ui/servers/s2").await, &["It hangs and does not boot"]);
     let end = |reason| [("action", "end-boot"), ("reason", reason)];
     assert_contains(&send(&lab, "/ui/servers/s2", &end(" ")).await.expect(400).body, &["say how you know"]);

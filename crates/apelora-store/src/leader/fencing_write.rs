@@ -42,8 +42,8 @@ impl LeaderWrite for FencingWrite<'_> {
         let steps = WriteSteps::new(tx, ids, self);
         match self.write {
             Write::Observed(observations) => store_observations(steps, observations).await,
-            Write::Boots(signs) => change_members(steps, signs.iter().map(|(member, _)| member)).await,
-            Write::Bound(nodes) => change_members(steps, nodes.iter().map(|(member, _)| member)).await,
+            Write::BootSigns(signs) => change_members(steps, signs.iter().map(|(member, _)| member)).await,
+            Write::NodeBindings(nodes) => change_members(steps, nodes.iter().map(|(member, _)| member)).await,
             Write::Cluster(id) => store_cluster(steps, id).await,
             Write::Refused(refusals) => audit_refusals(steps, refusals).await,
             Write::Intent(intent) => open_record(steps, intent).await,

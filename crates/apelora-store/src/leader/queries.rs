@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{MemberName, RecordId};
-use apelora_fencing::record::Persisted;
+use apelora_fencing::record::StoredState;
 use apelora_maintenance::registry;
 
 use super::fence_record::StoredRecord;
@@ -20,7 +20,7 @@ use crate::{Store, StoreError};
 impl Store {
     /// Reads all data for one pass from a single database snapshot. Ages are measured by the database's
     /// clock.
-    pub async fn persisted(&self, config: &LeaderConfig) -> Result<Persisted, StoreError> {
+    pub async fn persisted(&self, config: &LeaderConfig) -> Result<StoredState, StoreError> {
         let mut conn = self.snapshot().await?;
         let read = async {
             let now = clock::read(&mut conn, self.clock_offset()).await?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
-use apelora_fencing::record::Persisted;
+use apelora_fencing::record::StoredState;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
@@ -38,9 +38,9 @@ pub(crate) trait DatabaseReader: Send + Sync {
         clock: Arc<dyn Clock>,
     ) -> ReadFuture<'_, Option<Arc<dyn LeaderLease>>>;
     /// Reads all fencing rows in one snapshot.
-    fn persisted(&self) -> ReadFuture<'_, Persisted>;
+    fn persisted(&self) -> ReadFuture<'_, StoredState>;
     /// Reads the members' power locks. Omits members whose locks cannot be read.
-    fn power_locks<'a>(&'a self, stored: &'a Persisted) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
+    fn power_locks<'a>(&'a self, stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
     /// Reads the restarts of all members, the oldest first.
     fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>>;
     /// Reads the stored instances of all members, as recorded when each member was last healthy.
@@ -108,11 +108,11 @@ impl DatabaseReader for StoreDatabase {
         .boxed()
     }
 
-    fn persisted(&self) -> ReadFuture<'_, Persisted> {
+    fn persisted(&self) -> ReadFuture<'_, StoredState> {
         async move { self.store.persisted(&self.config).await.map_err(|e| e.to_string()) }.boxed()
     }
 
-    fn power_locks<'a>(&'a self, stored: &'a Persisted) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>> {
+    fn power_locks<'a>(&'a self, stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>> {
         async move {
             if !stored.members.values().any(|row| row.power_locked) {
                 return BTreeMap::new();

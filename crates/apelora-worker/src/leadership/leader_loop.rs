@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::record::Persisted;
+use apelora_fencing::record::StoredState;
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Event, HolderId, MemberName, Supervisor, Ticket};
@@ -74,7 +74,7 @@ pub(super) struct LeaderLoop {
     progress: Arc<LoopProgress>,
     reporter: Reporter,
     /// The fencing rows from the most recent successful database read.
-    stored: Persisted,
+    stored: StoredState,
     publisher: StatusPublisher,
     /// Whether a pass or a write has ended since the status document was last built.
     status_changed: bool,
@@ -145,7 +145,7 @@ impl LeaderLoop {
             renew_now,
             progress,
             reporter,
-            stored: Persisted::default(),
+            stored: StoredState::default(),
             publisher,
             status_changed: true,
             inventory,

@@ -6,7 +6,7 @@ use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::map::MapState;
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
-use apelora_fencing::record::{Persisted, ProofKind};
+use apelora_fencing::record::{ProofKind, StoredState};
 use apelora_fencing::status;
 use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::world::HardwareMatch;
@@ -55,7 +55,7 @@ impl Reporter {
         &mut self,
         context: &WorkerContext,
         supervisor: &Supervisor,
-        stored: &Persisted,
+        stored: &StoredState,
         recovery: &RecoveryHandle,
     ) -> status::StatusDocument {
         let input = StatusInput {
@@ -131,7 +131,7 @@ impl Reporter {
     /// Reports members that a person has newly confirmed to be off.
     ///
     /// The worker learns of these confirmations only from the database.
-    fn report_confirmations(&mut self, context: &WorkerContext, stored: &Persisted) {
+    fn report_confirmations(&mut self, context: &WorkerContext, stored: &StoredState) {
         for (member, row) in &stored.members {
             let by_person = row.valid_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
             if by_person

@@ -8,8 +8,7 @@ use apelora_fencing::identity::{MappedIdentity, RawIdentity};
 use apelora_fencing::map::{Access, Address, CipherSuite};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_ipmi::{
-    Completion, Conversation, Credentials, CredentialsError, IpmiError, NotSent, Power, SendReport, Suites,
-    Timers,
+    Completion, Conversation, Credentials, CredentialsError, IpmiError, NotSent, SendReport, Suites, Timers,
 };
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout_at};
@@ -94,7 +93,7 @@ impl IpmiSession {
         let is_mapped = |guid: apelora_ipmi::SystemGuid| mapped.check(&RawIdentity::Guid(guid.0)).is_ok();
         match self.client.read(is_mapped, deadline).await {
             Ok(reading) => {
-                self.has_power_fault = reading.power == Power::OffWithControlFault;
+                self.has_power_fault = reading.power == apelora_ipmi::PowerState::OffWithControlFault;
                 Ok(Reported {
                     identity: RawIdentity::Guid(reading.guid.0),
                     power: power_state(reading.power),
@@ -195,12 +194,12 @@ async fn open_any(
     Err(last_error)
 }
 
-fn power_state(reading: Power) -> PowerState {
+fn power_state(reading: apelora_ipmi::PowerState) -> PowerState {
     match reading {
-        Power::On => PowerState::On,
-        Power::Off => PowerState::Off,
+        apelora_ipmi::PowerState::On => PowerState::On,
+        apelora_ipmi::PowerState::Off => PowerState::Off,
         // The BMC tried to switch the power and does not know the result.
-        Power::OffWithControlFault => PowerState::Unknown,
+        apelora_ipmi::PowerState::OffWithControlFault => PowerState::Unknown,
     }
 }
 
@@ -300,8 +299,11 @@ mod tests {
 
     #[test]
     fn off_with_a_control_fault_is_not_off() {
-        assert_eq!(power_state(Power::OffWithControlFault), PowerState::Unknown);
-        assert_eq!((power_state(Power::Off), power_state(Power::On)), (PowerState::Off, PowerState::On));
+        assert_eq!(power_state(apelora_ipmi::PowerState::OffWithControlFault), PowerState::Unknown);
+        assert_eq!(
+            (power_state(apelora_ipmi::PowerState::Off), power_state(apelora_ipmi::PowerState::On)),
+            (PowerState::Off, PowerState::On)
+        );
     }
 
     #[test]

@@ -9,7 +9,7 @@ use apelora_fencing::map::Access;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::{Limits, ReasonCode};
 use apelora_http::CertificateSummary;
-use apelora_maas::{Conversation, Endpoint, MaasError, NotSent, Power, PowerOffAnswer, SendReport};
+use apelora_maas::{Conversation, Endpoint, MaasError, NotSent, PowerOffAnswer, SendReport};
 use secrecy::{ExposeSecret as _, SecretString};
 use tokio::time::Instant;
 
@@ -72,20 +72,21 @@ impl MaasSession {
         let uuid = self.client.identity(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
         let age = self.read_on_at.map(|at| at.elapsed()).filter(|age| *age < ON_CACHE_LIFETIME);
         let (power, raw_state) = if let Some(age) = age {
-            (Power::On, format!("on {} s ago", age.as_secs()))
+            (apelora_maas::PowerState::On, format!("on {} s ago", age.as_secs()))
         } else {
             let began = Instant::now();
             let read = self.client.power(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
             self.query_time = began.elapsed();
-            self.read_on_at = (read.0 == Power::On && !self.power_off_sent).then_some(began);
+            self.read_on_at =
+                (read.0 == apelora_maas::PowerState::On && !self.power_off_sent).then_some(began);
             read
         };
         Ok(Reported {
             identity: uuid.map_or(RawIdentity::Missing, |uuid| RawIdentity::Text(self.redactor.text(uuid))),
             power: match power {
-                Power::On => PowerState::On,
-                Power::Off => PowerState::Off,
-                Power::Unknown => PowerState::Unknown,
+                apelora_maas::PowerState::On => PowerState::On,
+                apelora_maas::PowerState::Off => PowerState::Off,
+                apelora_maas::PowerState::Unknown => PowerState::Unknown,
             },
             detail: self.redactor.text(format_args!(
                 "MAAS {}, power state {raw_state}, certificate sha256 {}",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use apelora_fencing::record::{Persisted, ProofKind};
+use apelora_fencing::record::{ProofKind, StoredState};
 use apelora_fencing::recovery::{Permission, RecoveryRow, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::supervisor::Obstacle;
@@ -319,7 +319,7 @@ impl PassSnapshot {
         at: BootTime,
         supervisor: &Supervisor,
         view: Option<&ClusterView>,
-        stored: &Persisted,
+        stored: &StoredState,
     ) -> Self {
         let mut snapshot = Self { at, view: view.cloned(), ..Self::default() };
         for (member, row) in &stored.members {

@@ -12,7 +12,7 @@ mod targets;
 
 use std::sync::Arc;
 
-use apelora_fencing::record::Persisted;
+use apelora_fencing::record::StoredState;
 use apelora_fencing::recovery::Permission;
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::supervisor::Obstacle;
@@ -46,7 +46,7 @@ impl RecoveryHandle {
         now: BootTime,
         supervisor: &Supervisor,
         view: Option<&ClusterView>,
-        stored: &Persisted,
+        stored: &StoredState,
     ) {
         let Some(snapshots) = &self.snapshots else { return };
         let mut snapshot = PassSnapshot::new(now, supervisor, view, stored);
@@ -81,7 +81,7 @@ impl RecoveryHandle {
 /// `stored` shows that the member has a newer incarnation or is no longer proven off.
 pub(crate) fn permission(
     allowed: bool,
-    stored: &Persisted,
+    stored: &StoredState,
     member: &MemberName,
     incarnation: Incarnation,
 ) -> Permission {

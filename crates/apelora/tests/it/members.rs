@@ -345,7 +345,7 @@ fn a_person_says_that_a_member_hangs() {
     let fixture = LeaderFixture::begin();
     let end = ["member", "end-boot", "s2", "--reason", "it hangs in its firmware"];
     assert!(fixture.server.ok(&end).out.contains("did not count as booting"));
-    fixture.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)]));
+    fixture.write(Write::BootSigns(vec![("s2".into(), BootSign::PowerCameBack)]));
     assert!(fixture.server.ok(&end).out.starts_with("s2 no longer counts as booting"));
     let rows = fixture.server.ok(&["audit", "list", "--action", "cluster.member.boot_ended"]).out;
     assert!(rows.contains("hangs and does not boot"), "{rows}");

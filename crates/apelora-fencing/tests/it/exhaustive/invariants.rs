@@ -23,7 +23,7 @@ impl Exploration {
         if answer == Err(CommitError::Deposed) {
             s.reached |= goal_bit("deposed write refused");
         }
-        if let (Write::Permit(_), Err(CommitError::Refused(ReasonCode::Held))) = (write, &answer) {
+        if let (Write::Permit(_), Err(CommitError::Refused(ReasonCode::PowerLocked))) = (write, &answer) {
             s.reached |= goal_bit("locked under an intent");
         }
         if answer.is_err() {
@@ -76,7 +76,7 @@ impl Exploration {
             Write::Proof(_) if answer == Ok(Committed::Proof(true)) => {
                 s.reached |= goal_bit("fenced by watching");
             }
-            Write::Boots(signs) => {
+            Write::BootSigns(signs) => {
                 for (_, sign) in signs {
                     s.reached |= match sign {
                         BootSign::PowerCameBack => goal_bit("switched on again"),

@@ -114,7 +114,7 @@ impl Exploration {
             // The search branches on these writes only if their answers can be lost.
             Operation::Commit(
                 _,
-                Write::Observed(_) | Write::Proof(_) | Write::Boots(_) | Write::Withdraw(_),
+                Write::Observed(_) | Write::Proof(_) | Write::BootSigns(_) | Write::Withdraw(_),
             ) => s.budget.lost_answers == 0,
             _ => false,
         };

@@ -419,7 +419,7 @@ fn what_the_permit_excludes_for_the_last_time() {
             |s, m| drop(s.confirm_off(Duration::ZERO, m, apelora_fencing::Incarnation(1), false)),
             ReasonCode::PersonConfirmed,
         ),
-        (|s, m| s.set_power_locked(m, true), ReasonCode::Held),
+        (|s, m| s.set_power_locked(m, true), ReasonCode::PowerLocked),
         (|s, m| s.members.get_mut(m).unwrap().online = true, ReasonCode::BackOnline),
         (|s, m| s.members.get_mut(m).unwrap().distrusted = true, ReasonCode::Distrusted),
     ];

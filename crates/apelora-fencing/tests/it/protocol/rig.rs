@@ -103,8 +103,8 @@ pub(crate) fn bmc_error(reason: ReasonCode, transient: bool) -> Result<Reported,
 fn kind(write: &Write) -> &'static str {
     match write {
         Write::Observed(_) => "observed",
-        Write::Boots(_) => "boots",
-        Write::Bound(_) => "bound",
+        Write::BootSigns(_) => "boots",
+        Write::NodeBindings(_) => "bound",
         Write::Cluster(_) => "cluster",
         Write::Refused(_) => "refused",
         Write::Intent(_) => "intent",

@@ -129,7 +129,7 @@ fn a_refusal_is_audited_when_it_changes_and_every_ten_minutes() {
     };
     let rows = refused(&rig);
     assert_eq!(rows.len(), 3, "{rows:?}");
-    assert!(rows.iter().all(|r| r.1 == Some(ReasonCode::Held) && r.2 == Some(RecordOutcome::Refused)));
+    assert!(rows.iter().all(|r| r.1 == Some(ReasonCode::PowerLocked) && r.2 == Some(RecordOutcome::Refused)));
     assert!(rows.windows(2).all(|w| (600_000..606_000).contains(&(w[1].0 - w[0].0))), "{rows:?}");
     rig.set_status(1, "Offline");
     rig.run(1_310_000);

@@ -144,17 +144,17 @@ async fn a_power_lock_refuses_intent_and_permit_whatever_becomes_of_the_binding(
         bind(&lab, Some(&other), Some(&node)).await;
         assert!(is_power_locked(&store).await);
         let refused = leader.permit(request(record, false)).await.0.map(drop);
-        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::Held)));
+        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::PowerLocked)));
         let locked = node_of_a(&store).await;
         assert_eq!(
             (locked.power_locks[0].node.uuid.as_str(), locked.power_locks[0].entry.uuid),
             (node.as_str(), lock.entry.unwrap().uuid)
         );
         assert_eq!(locked.node.unwrap().uuid, other);
-        let ended = super::rig::unsuccessful(record, ReasonCode::Held, false);
+        let ended = super::rig::unsuccessful(record, ReasonCode::PowerLocked, false);
         commit(&leader, Write::Final(ended)).await;
         let refused = leader.commit(Write::Intent(intent(record_id()))).await.result;
-        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::Held)));
+        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::PowerLocked)));
     })
     .await;
 }
@@ -181,7 +181,7 @@ async fn a_power_lock_outlives_a_change_of_the_hardware_uuid() {
         let incarnation = store.stored_members().await.unwrap()[0].row.incarnation.0;
         let intent = Intent { uuid: None, ..intent("a", incarnation, record_id()) };
         let refused = leader.commit(Write::Intent(intent)).await.result;
-        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::Held)));
+        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::PowerLocked)));
         let release = Operation::release(lock.entry.unwrap().uuid);
         operate(&store, &node, &release, &system(), &stamp()).await.unwrap();
         assert!(!is_power_locked(&store).await);

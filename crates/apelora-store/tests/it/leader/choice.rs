@@ -137,7 +137,7 @@ impl StorePair {
             }
             6 => Write::Refused(vec![AuditedRefusal {
                 member: self.member().into(),
-                reasons: [ReasonCode::NotMinority, ReasonCode::Held].into(),
+                reasons: [ReasonCode::NotMinority, ReasonCode::PowerLocked].into(),
                 guard_values: GuardValues::default(),
             }]),
             7..=10 => {
@@ -181,7 +181,7 @@ impl StorePair {
             }
             22 => {
                 let signs = [BootSign::ReadsOff, BootSign::PowerCameBack, BootSign::ClusterWasAway];
-                Write::Boots(vec![(self.member().into(), self.rng.choose(&signs))])
+                Write::BootSigns(vec![(self.member().into(), self.rng.choose(&signs))])
             }
             23 => {
                 let (member, other) = (self.member(), self.member());

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{Epoch, HolderId, MemberName, RecordId};
-use apelora_fencing::record::{Boot, MemberRow, Persisted, ProofRow};
+use apelora_fencing::record::{Boot, MemberRow, ProofRow, StoredState};
 use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{CheckFinding, CommitError, RecordOutcome};
 use apelora_fencing::{Limits, ReasonCode, Write};
@@ -322,7 +322,7 @@ fn is_same_member(a: &MemberRow, b: &MemberRow) -> bool {
 }
 
 /// Whether both states are equal, allowing for the real time that the test has taken.
-fn is_same(a: &Persisted, b: &Persisted) -> bool {
+fn is_same(a: &StoredState, b: &StoredState) -> bool {
     a.members.keys().eq(b.members.keys())
         && a.members.values().zip(b.members.values()).all(|(a, b)| is_same_member(a, b))
         && a.open == b.open

@@ -13,7 +13,7 @@ use apelora_fencing::lease::LeaseConfig;
 use apelora_fencing::map::{BmcMap, MapSha, MapState};
 use apelora_fencing::name::{Epoch, HolderId};
 use apelora_fencing::proof::{PermitRequest, PowerState, Reported};
-use apelora_fencing::record::{MemberRow, Persisted};
+use apelora_fencing::record::{MemberRow, StoredState};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::write::Committed;
@@ -115,7 +115,7 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
         cluster: None,
         reports: BTreeMap::new(),
         leases: Vec::new(),
-        stored: Some(Persisted { members: members.into(), ..Persisted::default() }),
+        stored: Some(StoredState { members: members.into(), ..StoredState::default() }),
         map: map.clone(),
         fresh_id: record,
     }

@@ -12,7 +12,7 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{
     PermitRequest, PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport,
 };
-use apelora_fencing::record::Persisted;
+use apelora_fencing::record::StoredState;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::view::{
@@ -143,7 +143,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
-    fn persisted(&self) -> ReadFuture<'_, Persisted> {
+    fn persisted(&self) -> ReadFuture<'_, StoredState> {
         async move {
             self.answer().await?;
             Ok(self.store.lock().unwrap().read(self.now()))
@@ -151,7 +151,7 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
-    fn power_locks<'a>(&'a self, _stored: &'a Persisted) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>> {
+    fn power_locks<'a>(&'a self, _stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>> {
         async move { BTreeMap::new() }.boxed()
     }
 
