@@ -1,7 +1,7 @@
 //! Response types for listing fence records (`GET /apelora/v1/fence/records`) and for reading one record.
 
-use apelora_fencing::map::Provider;
-use apelora_fencing::record::{EvidenceTopic, RecordStatus};
+use apelora_fencing::bmc_map::Provider;
+use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -18,7 +18,7 @@ mod settings;
 mod state_history;
 
 pub use apelora_fencing::OpenEnum;
-pub use apelora_fencing::record::VoidReason;
+pub use apelora_fencing::stored_rows::VoidReason;
 pub use audit::{AuditRow, AuditTrail};
 pub use confirmation::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, TrustAgain, Trusted};
 pub use fence_record::{Evidence, FenceRecord, FenceRecords};
@@ -37,12 +37,12 @@ pub use state_history::{PastState, PastStates};
 #[cfg(test)]
 mod tests {
     use apelora_fencing::ReasonCode;
+    use apelora_fencing::bmc_map::Provider;
     use apelora_fencing::decide::Action;
-    use apelora_fencing::map::Provider;
     use apelora_fencing::proof::PowerState;
-    use apelora_fencing::record::{EvidenceTopic, ProofKind, RecordStatus};
     use apelora_fencing::recovery::RestartStep;
     use apelora_fencing::restart_plan::PlanKind;
+    use apelora_fencing::stored_rows::{EvidenceTopic, ProofKind, RecordStatus};
     use apelora_fencing::write::RecordOutcome;
     use apelora_maintenance::Scope;
     use serde::Serialize;

@@ -1,13 +1,13 @@
 //! The members of the cluster: `GET /apelora/v1/members`.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::bmc_map::Provider;
+use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::condition::{self, MemberState};
 use apelora_fencing::decide::Action;
-use apelora_fencing::map::Provider;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::{ProofKind, RecordStatus};
 use apelora_fencing::status::{MapCondition, MapStatus};
-use apelora_fencing::view::{EvacuationStatus, ListedStatus};
+use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

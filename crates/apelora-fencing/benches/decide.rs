@@ -5,8 +5,8 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use apelora_fencing::view::{Healing, ListedStatus};
-use apelora_fencing::world::{LeaseFacts, MemberFacts, ViewFacts, World};
+use apelora_fencing::cluster_view::{Healing, ListedStatus};
+use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::{Limits, decide};
 
 fn world(members: usize) -> World {

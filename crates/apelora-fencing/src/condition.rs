@@ -12,14 +12,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
+use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
 use crate::decide::Verdict;
+use crate::decision_input::{HardwareMatch, MemberFacts, World};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
 use crate::status::{CheckStatus, InstanceStatus};
+use crate::stored_rows::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
 use crate::supervisor::Obstacle;
 use crate::time::format_duration;
-use crate::view::{EvacuationStatus, Healing, ListedStatus};
-use crate::world::{HardwareMatch, MemberFacts, World};
 
 use reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
 use restarts::RestartSummary;

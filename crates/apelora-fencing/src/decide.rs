@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
+use crate::decision_input::World;
 use crate::guard::{Finding, GUARDS, Guard, GuardInput, MemberCounts};
+use crate::ids::MemberName;
 use crate::limits::Limits;
-use crate::name::MemberName;
 use crate::reason::ReasonCode;
-use crate::world::World;
 
 /// What to do about one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr)]

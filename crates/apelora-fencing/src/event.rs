@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::bmc_map::{MapEntry, MapSha, MapState};
+use crate::cluster_view::{ClusterView, Healing, SecondView, ViewError};
 use crate::identity::OwnUuid;
-use crate::lease::LeaseReading;
-use crate::map::{MapEntry, MapSha, MapState};
-use crate::name::{ClusterId, MemberName, RecordId, Ticket};
+use crate::ids::{ClusterId, MemberName, RecordId, Ticket};
 use crate::proof::{Reading, Reported, SendReport};
 use crate::reason::ReasonCode;
-use crate::record::StoredState;
+use crate::storage_lease::LeaseReading;
+use crate::stored_rows::StoredState;
 use crate::time::BootTime;
-use crate::view::{ClusterView, Healing, SecondView, ViewError};
 use crate::write::{CommitError, Committed, Write};
 
 /// An input of the supervisor.

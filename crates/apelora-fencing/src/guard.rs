@@ -7,11 +7,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
+use crate::cluster_view::{Healing, ListedStatus, dead_domains};
+use crate::decision_input::{HardwareMatch, MemberFacts, World};
 use crate::limits::Limits;
 use crate::reason::ReasonCode;
-use crate::record::ProofKind;
-use crate::view::{Healing, ListedStatus, dead_domains};
-use crate::world::{HardwareMatch, MemberFacts, World};
+use crate::stored_rows::ProofKind;
 
 /// A condition for switching a member off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]

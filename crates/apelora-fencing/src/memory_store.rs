@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use crate::bmc_map::MapSha;
 use crate::identity::SystemUuid;
+use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::limits::Limits;
-use crate::map::MapSha;
-use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, BootSign, OpenRecord, ProofKind, RecordStatus, SendRow, StoredState};
+use crate::stored_rows::{Boot, BootSign, OpenRecord, ProofKind, RecordStatus, SendRow, StoredState};
 use crate::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
     FinalRecord, Intent, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal, Write,

@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::dialogue::{AfterReading, Dialogue, DialogueStep, RequestState};
+use crate::bmc_map::{MapEntry, MapSha};
 use crate::event::{BmcError, Effect, ReadDone, Target};
 use crate::identity::IdentityError;
+use crate::ids::{Incarnation, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
-use crate::map::{MapEntry, MapSha};
-use crate::name::{Incarnation, MemberName, RecordId, Ticket};
 use crate::proof::{PermitRequest, PowerOffProof, PowerState, Reading, SendAnswer, SendReport};
 use crate::reason::{ReasonCode, ReasonKind};
-use crate::record::{OpenRecord, RecordStatus};
+use crate::stored_rows::{OpenRecord, RecordStatus};
 use crate::time::BootTime;
 use crate::write::{CommitError, Committed, Evidence, EvidenceKind, FinalRecord, RecordOutcome, Write};
 use crate::write_queue::WriteQueue;

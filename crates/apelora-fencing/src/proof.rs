@@ -3,17 +3,17 @@
 //! A [`PowerOffProof`] needs two consecutive Off readings. [`Reading::verify`] checks that they come from the
 //! mapped server, and an [`OffStreak`] counts them. The BMC's answer to a power-off request never counts
 //! (PROOF-READBACK in tests/data/fencing/README.md). Once committed, the proof is a database row, and
-//! [`crate::record::MemberRow::is_proven_off`] checks on each use that it is still valid.
+//! [`crate::stored_rows::MemberRow::is_proven_off`] checks on each use that it is still valid.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr};
 
+use crate::bmc_map::MapSha;
 use crate::identity::{IdentityError, IdentityMatch, MappedIdentity, RawIdentity};
+use crate::ids::{RecordId, Ticket};
 use crate::limits::Limits;
-use crate::map::MapSha;
-use crate::name::{RecordId, Ticket};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
 

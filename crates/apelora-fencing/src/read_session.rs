@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::bmc_map::MapEntry;
 use crate::event::{BmcError, Effect, ReadDone, Target};
-use crate::map::MapEntry;
-use crate::name::{MemberName, Ticket};
+use crate::ids::{MemberName, Ticket};
 use crate::power_off::EventContext;
 use crate::proof::Reading;
 use crate::reason::ReasonCode;

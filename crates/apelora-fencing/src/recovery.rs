@@ -17,7 +17,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
-use crate::name::{Incarnation, MemberName};
+use crate::ids::{Incarnation, MemberName};
 
 /// How many times a move or start is tried before a person must step in.
 ///

@@ -12,14 +12,14 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 
 use crate::OpenEnum;
+use crate::cluster_view::{Healing, ListedStatus};
 use crate::decide::{Action, Decision, Verdict, decide};
+use crate::decision_input::{LeaseFacts, MemberFacts, ViewFacts, World};
 use crate::guard::Guard;
+use crate::ids::MemberName;
 use crate::limits::Limits;
-use crate::name::MemberName;
 use crate::reason::ReasonCode;
-use crate::record::ProofKind;
-use crate::view::{Healing, ListedStatus};
-use crate::world::{LeaseFacts, MemberFacts, ViewFacts, World};
+use crate::stored_rows::ProofKind;
 
 /// The maximum size of a multi-line JSON document in the input, in bytes.
 const MAX_BYTES: usize = 4 << 20;

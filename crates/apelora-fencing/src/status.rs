@@ -5,15 +5,15 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::bmc_map::Provider;
 use crate::condition::Condition;
 use crate::decide::{Action, Decision, Verdict};
+use crate::decision_input::World;
 use crate::guard::{Finding, Guard};
-use crate::map::Provider;
-use crate::name::{MemberName, RecordId};
+use crate::ids::{MemberName, RecordId};
 use crate::proof::PowerState;
 use crate::recovery::RestartStep;
 use crate::restart_plan::PlanKind;
-use crate::world::World;
 use crate::{OpenEnum, ReasonCode};
 
 /// The status report that the leader publishes in the database.

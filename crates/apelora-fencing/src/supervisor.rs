@@ -2,29 +2,29 @@
 
 mod boot;
 mod dispatch;
-mod obstacle;
 mod pass;
 mod readings;
+mod recovery_obstacle;
 mod wrong_server;
 
 use std::sync::Arc;
 
+use crate::bmc_drill::Drill;
+use crate::bmc_map::{MapEntry, MapState, Provider};
+use crate::cluster_view::{ClusterView, Healing};
 use crate::decide::Decision;
-use crate::drill::Drill;
-use crate::lease::{LeaseConfig, LeaseWatch};
+use crate::decision_input::World;
+use crate::ids::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
-use crate::map::{MapEntry, MapState, Provider};
-use crate::name::{Epoch, HolderId, MemberName, RecordId, Ticket};
+use crate::member_tracker::{MemberTracker, TrackedMember};
 use crate::power_off::PowerOff;
 use crate::read_session::ReadSessions;
-use crate::record::{MemberRow, StoredState};
+use crate::storage_lease::{LeaseConfig, LeaseWatch};
+use crate::stored_rows::{MemberRow, StoredState};
 use crate::time::BootTime;
-use crate::tracker::{MemberTracker, TrackedMember};
-use crate::view::{ClusterView, Healing};
-use crate::world::World;
 use crate::write_queue::WriteQueue;
 
-pub use obstacle::Obstacle;
+pub use recovery_obstacle::Obstacle;
 
 /// The supervisor's settings, apart from [`Limits`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

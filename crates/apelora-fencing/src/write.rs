@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 use uuid::Uuid;
 
+use crate::bmc_map::{MapSha, Provider};
+use crate::cluster_view::{HeartbeatTime, LastHeartbeat};
 use crate::identity::{OwnUuid, SystemUuid};
-use crate::lease::{LeaseDeadProof, RecordedLease};
-use crate::map::{MapSha, Provider};
-use crate::name::{ClusterId, Incarnation, MemberName, RecordId};
+use crate::ids::{ClusterId, Incarnation, MemberName, RecordId};
 use crate::proof::{PermitRequest, PowerOffProof, PowerState, SendAnswer};
 use crate::reason::ReasonCode;
-use crate::record::{BootSign, ProofKind, RecordStatus};
-use crate::view::{HeartbeatTime, LastHeartbeat};
+use crate::storage_lease::{LeaseDeadProof, RecordedLease};
+use crate::stored_rows::{BootSign, ProofKind, RecordStatus};
 
 /// One transaction of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use crate::event::Effect;
-use crate::name::{ClusterId, MemberName, Ticket};
-use crate::record::BootSign;
+use crate::ids::{ClusterId, MemberName, Ticket};
+use crate::stored_rows::BootSign;
 use crate::time::BootTime;
 use crate::write::{
     AuditedRefusal, Check, CommitError, Committed, Intent, NewProof, Observation, ObservedMember, Withdrawal,

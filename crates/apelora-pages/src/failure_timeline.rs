@@ -1,11 +1,11 @@
 //! Renders the timeline of a server failure, with its evidence.
 
 use apelora_api::{FenceRecord, Instance, MemberDetail, OpenEnum, StoredProof};
+use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::map::Provider;
-use apelora_fencing::record::{EvidenceTopic, ProofKind, RecordStatus};
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
+use apelora_fencing::stored_rows::{EvidenceTopic, ProofKind, RecordStatus};
 use maud::{Markup, html};
 
 use crate::text::{prose, sentence, server_url, url_encode};

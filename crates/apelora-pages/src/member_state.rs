@@ -1,9 +1,9 @@
 //! The status badge of a server: a short label, a colour and a shape.
 
 use apelora_api::Member;
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::record::ProofKind;
-use apelora_fencing::view::ListedStatus;
+use apelora_fencing::stored_rows::ProofKind;
 use maud::{Markup, html};
 
 /// The severity of a status, which determines its colour and shape.

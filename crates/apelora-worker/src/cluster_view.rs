@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use apelora_fencing::name::ClusterId;
-use apelora_fencing::restart_plan::{Evacuate, Instance};
-use apelora_fencing::view::{
+use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
 };
+use apelora_fencing::ids::ClusterId;
+use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_incus::{HealingSetting, Member, ServerBinding};
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::Limits;
-use apelora_fencing::lease::LeaseConfig;
 use apelora_fencing::limits::LimitError;
 use apelora_fencing::status::SettingStatus;
+use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_http::{ClientIdentity, Endpoint, Trust};
 use apelora_incus::Client;
 
@@ -38,7 +38,7 @@ pub struct WorkerConfig {
     pub verified_only: bool,
     /// Whether to refuse power-offs while a whole failure domain is Offline (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Storage leases (`APELORA_SANLOCK_HOSTS`), read by [`crate::leases::load_hosts`].
+    /// Storage leases (`APELORA_SANLOCK_HOSTS`), read by [`crate::storage_leases::load_hosts`].
     pub leases: LeaseConfig,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::view::{EvacuationStatus, ListedStatus};
+use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_incus::{Client, IncusError, OperationOutcome, RefusalKind};
 use tokio::time::Instant;
 

@@ -19,7 +19,7 @@ use tracing::{debug, warn};
 
 use crate::leadership::WorkerContext;
 use crate::metrics;
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// Maximum size of a request's headers, in bytes.
 const MAX_HEADER_BYTES: usize = 16 << 10;

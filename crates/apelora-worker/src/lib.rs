@@ -5,21 +5,21 @@
 //!
 //! Call [`bind`] to create a [`Worker`], then [`Worker::serve`] to run it.
 
+pub mod bmc_check;
 pub mod bmc_map;
-pub mod check;
 mod cluster_view;
 mod config;
 pub mod evacuation;
 mod health;
 mod leadership;
-pub mod leases;
 mod metrics;
 mod notice;
 mod provider;
 mod recovery;
 pub mod secret;
+mod shared_state;
 mod status;
-mod sync;
+pub mod storage_leases;
 #[cfg(test)]
 mod tests;
 mod worker;

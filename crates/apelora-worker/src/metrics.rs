@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use apelora_fencing::lease::LeaseReading;
-use apelora_fencing::map::{MapState, Provider};
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::bmc_map::{MapState, Provider};
+use apelora_fencing::storage_lease::LeaseReading;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode};
 use prometheus_client::encoding::text;
@@ -22,7 +22,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry, Unit};
 use strum::VariantNames as _;
 
-use crate::sync::lock;
+use crate::shared_state::lock;
 pub(crate) use label::{BmcOperation, PassResult, RenewalResult, RestartOutcome};
 
 /// The content type of [`Metrics::text`].
@@ -372,7 +372,7 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
-    use apelora_fencing::map::BmcMap;
+    use apelora_fencing::bmc_map::BmcMap;
 
     use super::*;
 

@@ -4,12 +4,12 @@ mod text;
 
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::Provider;
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::Condition;
 use apelora_fencing::event::StepDownCause;
-use apelora_fencing::map::Provider;
 use apelora_fencing::proof::{PowerState, SendAnswer};
-use apelora_fencing::record::ProofKind;
-use apelora_fencing::view::ListedStatus;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 use tokio::sync::mpsc;

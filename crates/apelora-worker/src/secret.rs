@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 
-use apelora_fencing::map::SecretName;
+use apelora_fencing::bmc_map::SecretName;
 use secrecy::SecretString;
 use zeroize::{Zeroize as _, Zeroizing};
 
@@ -115,7 +115,7 @@ fn validate(value: OsString) -> Result<SecretString, SecretProblem> {
 mod tests {
     use std::os::unix::ffi::OsStringExt as _;
 
-    use apelora_fencing::map::{Access, BmcMap};
+    use apelora_fencing::bmc_map::{Access, BmcMap};
     use secrecy::ExposeSecret as _;
 
     use super::*;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::{MapEntry, MapState};
+use apelora_fencing::cluster_view::{ClusterView, SecondView};
 use apelora_fencing::condition::{Condition, PowerLock, Situation};
-use apelora_fencing::map::{MapEntry, MapState};
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::{RecordStatus, StoredState};
 use apelora_fencing::status::{
     CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus,
     StatusDocument,
 };
-use apelora_fencing::view::{ClusterView, SecondView};
+use apelora_fencing::stored_rows::{RecordStatus, StoredState};
 use apelora_fencing::{BootTime, MemberName, OpenEnum, ReasonCode, Supervisor, World};
 
 use crate::config::WorkerConfig;

@@ -13,11 +13,11 @@ use crate::bmc_map::MapFile;
 use crate::config::{WorkerConfig, WorkerError};
 use crate::health::{self, Health};
 use crate::leadership::{self, IdSource, IncusCluster, StoreDatabase, WallClock, WorkerContext};
-use crate::leases::LeaseSource;
 use crate::metrics::Metrics;
 use crate::notice::{Notice, NoticeSender};
 use crate::provider::Providers;
 use crate::secret::SecretSource;
+use crate::storage_leases::LeaseSource;
 
 /// External dependencies of a worker.
 pub struct Dependencies {

@@ -3,10 +3,10 @@
 //! The `match` in [`persistent_reason_text`] is exhaustive, so every new reason code must be classified
 //! there.
 
-use crate::name::MemberName;
+use crate::cluster_view::ListedStatus;
+use crate::ids::MemberName;
 use crate::reason::ReasonCode;
 use crate::supervisor::Obstacle;
-use crate::view::ListedStatus;
 
 /// Returns the text for `reason` if the problem persists until someone fixes it; otherwise `None`.
 pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> {

@@ -1,12 +1,12 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::cluster_view::Healing;
 use crate::decide::decide;
+use crate::decision_input::{LeaseFacts, ViewFacts};
+use crate::ids::{Incarnation, MemberName};
 use crate::limits::Limits;
-use crate::name::{Incarnation, MemberName};
 use crate::recovery::RestartStep;
-use crate::view::Healing;
-use crate::world::{LeaseFacts, ViewFacts};
 
 const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use crate::bmc_map::MapSha;
 use crate::identity::SystemUuid;
-use crate::map::MapSha;
-use crate::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
+use crate::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberColumns, MemberRow, ProofKind, ProofRow, RecordStatus, is_proof_valid};
+use crate::stored_rows::{Boot, MemberColumns, MemberRow, ProofKind, ProofRow, RecordStatus, is_proof_valid};
 
 /// A time on the database's clock.
 pub type DbTime = Duration;

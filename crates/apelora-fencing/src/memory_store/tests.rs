@@ -1,5 +1,5 @@
 use super::*;
-use crate::map::Provider;
+use crate::bmc_map::Provider;
 use crate::proof::PermitRequest;
 use crate::time::BootTime;
 use crate::write::GuardValues;

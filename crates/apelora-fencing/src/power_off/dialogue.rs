@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::bmc_map::MapEntry;
 use crate::event::BmcError;
+use crate::ids::Ticket;
 use crate::limits::Limits;
-use crate::map::MapEntry;
-use crate::name::Ticket;
 use crate::power_off::Permit;
 use crate::proof::{OffOrigin, OffStreak, PowerOffProof, PowerState, Reading, SendAnswer, SendReport};
 use crate::reason::ReasonCode;

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster_view::{ClusterView, ListedMember, ListedStatus};
 use crate::event::{MemberReport, Pass};
-use crate::name::MemberName;
+use crate::ids::MemberName;
+use crate::member_tracker::TrackedMember;
 use crate::proof::PowerState;
-use crate::record::{Boot, BootSign, MemberRow, ProofKind, StoredState};
+use crate::stored_rows::{Boot, BootSign, MemberRow, ProofKind, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
-use crate::tracker::TrackedMember;
-use crate::view::{ClusterView, ListedMember, ListedStatus};
 use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::bmc_map::MapState;
 use crate::event::{Effect, EffectOutcome, Event, StepDownCause, Target};
-use crate::map::MapState;
-use crate::name::Ticket;
+use crate::ids::Ticket;
 use crate::power_off::{EventContext, PowerOff};
 use crate::proof::PowerState;
 use crate::read_session::ReadPurpose;

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::build_world::{WorldInputs, build_world};
+use crate::bmc_map::MapState;
+use crate::build_decision_input::{WorldInputs, build_world};
+use crate::cluster_view::{ClusterView, ListedMember, ListedStatus, ViewError};
 use crate::decide::{Action, Decision, decide};
+use crate::decision_input::World;
 use crate::event::{Effect, Pass, StepDownCause};
 use crate::guard::MemberCounts;
-use crate::map::MapState;
-use crate::name::MemberName;
+use crate::ids::MemberName;
 use crate::power_off::{EventContext, PowerOff};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, MemberRow, StoredState};
+use crate::stored_rows::{Boot, MemberRow, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
-use crate::view::{ClusterView, ListedMember, ListedStatus, ViewError};
-use crate::world::World;
 use crate::write::{
     AuditedRefusal, GuardValues, Intent, NewProof, ObservedMember, OnlineDetails, ProofSource,
 };

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
+use crate::bmc_drill::{ClusterStatus, Drill, DrillContext};
+use crate::bmc_map::MapState;
+use crate::bmc_watch::Watch;
+use crate::cluster_view::ListedStatus;
 use crate::decide::{Action, Decision};
-use crate::drill::{ClusterStatus, Drill, DrillContext};
+use crate::decision_input::HardwareMatch;
 use crate::event::{Effect, Pass, Target};
-use crate::map::MapState;
-use crate::name::MemberName;
+use crate::ids::MemberName;
 use crate::power_off::EventContext;
 use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
-use crate::record::StoredState;
+use crate::stored_rows::StoredState;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
-use crate::view::ListedStatus;
-use crate::watch::Watch;
-use crate::world::HardwareMatch;
 use crate::write::{NewProof, ProofSource};
 
 impl Supervisor {

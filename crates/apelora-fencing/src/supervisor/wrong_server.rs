@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::name::MemberName;
-use crate::record::{ProofKind, StoredState};
+use crate::cluster_view::{ClusterView, ListedStatus};
+use crate::decision_input::HardwareMatch;
+use crate::ids::MemberName;
+use crate::member_tracker::{Reachability, TrackedMember};
+use crate::stored_rows::{ProofKind, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
-use crate::tracker::{Reachability, TrackedMember};
-use crate::view::{ClusterView, ListedStatus};
-use crate::world::HardwareMatch;
 use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use apelora_fencing::MemberName;
+use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::identity::SystemUuid;
-use apelora_fencing::map::{BmcMap, MapState};
 
 /// The directory of the recorded cases: `APELORA_TEST_DATA`, or the workspace's `tests/data`.
 pub(crate) fn folder() -> PathBuf {

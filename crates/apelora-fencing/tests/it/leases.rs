@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::BootTime;
-use apelora_fencing::lease::{HostRow, HostState, LeaseReading, Observer};
+use apelora_fencing::storage_lease::{HostRow, HostState, LeaseReading, Observer};
 use serde_json::Value;
 
 type Keys = BTreeMap<String, String>;

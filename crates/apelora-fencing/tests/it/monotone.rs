@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::decide::{Action, decide};
+use apelora_fencing::decision_input::{BmcPause, LeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::reason::ReasonCode;
-use apelora_fencing::record::ProofKind;
-use apelora_fencing::view::{Healing, ListedStatus};
-use apelora_fencing::world::{BmcPause, LeaseFacts, MemberFacts, ViewFacts, World};
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::{Limits, MemberName};
 use proptest::prelude::*;
 

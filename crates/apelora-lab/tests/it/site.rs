@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
+use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::identity::{ByteOrder, SystemUuid};
-use apelora_fencing::map::BmcMap;
 use apelora_ipmi::{Completion, Credentials, SendReport, Suites, Timers};
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{BmcFault, BmcKind, Site, SiteError, SitePlan};

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::{Access, BmcMap, MapState};
+use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::event::{BmcError, EffectOutcome, Pass, ReadDone, Target as Mapped};
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::map::{Access, BmcMap, MapState};
+use apelora_fencing::ids::HolderId;
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::name::HolderId;
 use apelora_fencing::proof::{self, SendAnswer, SendPermit};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::write::FinalRecord;
 use apelora_fencing::{
     BootTime, Effect, Event, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket, Write,
@@ -84,7 +84,7 @@ pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, li
         failure_domain_rule: false,
         allow_lab: false,
         dry_run: false,
-        leases: apelora_fencing::lease::LeaseConfig::default(),
+        leases: apelora_fencing::storage_lease::LeaseConfig::default(),
     };
     let (events, mut incoming) = mpsc::unbounded_channel();
     let map = json!({ "members": { VICTIM: entry } }).to_string();

@@ -1,9 +1,9 @@
 //! Determines a member's condition from the leader's latest status report and any later database changes.
 
 use apelora_fencing::condition::{Condition, MemberState};
-use apelora_fencing::name::MemberName;
+use apelora_fencing::ids::MemberName;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::time::format_duration;
 
 use super::snapshot::ClusterSnapshot;

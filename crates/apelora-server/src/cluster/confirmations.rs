@@ -6,8 +6,8 @@
 
 use apelora_api::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, OpenEnum, TrustAgain, Trusted};
 use apelora_fencing::ReasonCode;
-use apelora_fencing::name::{Incarnation, MemberName};
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::ids::{Incarnation, MemberName};
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts};
 use apelora_store::{OffConfirmation, OperatorWriteError};
 use axum::extract::Path;

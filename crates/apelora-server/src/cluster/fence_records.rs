@@ -1,7 +1,7 @@
 //! Handlers that list fence records (`GET /apelora/v1/fence/records`) and show one record.
 
 use apelora_api::{Evidence, FenceRecord, FenceRecords, OpenEnum, Reason};
-use apelora_fencing::name::RecordId;
+use apelora_fencing::ids::RecordId;
 use apelora_maintenance::json::format_iso;
 use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
 use axum::extract::Path;

@@ -7,7 +7,7 @@ use apelora_api::{
     MemberVerdict, Members, OpenEnum, OpenFenceRecord, Power, PowerLock, Proof, Reason, Recovery,
     StoredProof,
 };
-use apelora_fencing::name::MemberName;
+use apelora_fencing::ids::MemberName;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::MemberStatus;
 use apelora_maintenance::json::format_iso;

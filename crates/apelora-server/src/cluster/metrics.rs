@@ -4,7 +4,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-use apelora_fencing::view::ListedStatus;
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::{MemberName, ReasonCode};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;

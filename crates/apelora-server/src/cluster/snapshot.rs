@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_api::{Leader, LeaderState, OpenEnum};
-use apelora_fencing::name::MemberName;
+use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::ids::MemberName;
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
 use apelora_fencing::time::format_duration;
-use apelora_fencing::view::ListedStatus;
 use apelora_store::{
     EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow,
 };
@@ -276,7 +276,7 @@ fn ago(age: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use apelora_fencing::name::{Epoch, HolderId};
+    use apelora_fencing::ids::{Epoch, HolderId};
     use serde_json::json;
     use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, NodeEntryPage};
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::{json as maintenance_json, registry};
 use apelora_pages::{FlashMessage, Form, FormAction};
 use http::{Method, StatusCode};

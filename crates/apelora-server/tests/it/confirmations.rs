@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::record::BootSign;
 use apelora_fencing::status::PowerStatus;
+use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use serde_json::{Value, json};
 

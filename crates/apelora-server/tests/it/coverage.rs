@@ -4,7 +4,7 @@
 //! that changes data must write an audit row and be listed in [`test_call`].
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::record::BootSign;
+use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{CheckFinding, Write};
 use apelora_policy::defaults;
 use apelora_store::AuditQuery;

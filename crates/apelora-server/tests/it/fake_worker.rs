@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::{MapSha, Provider};
+use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::condition::Situation;
-use apelora_fencing::map::{MapSha, Provider};
-use apelora_fencing::name::{HolderId, Incarnation, RecordId};
+use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
+use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::status::{
     CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
     SettingStatus, StatusDocument,
 };
-use apelora_fencing::view::{Healing, ListedStatus};
-use apelora_fencing::world::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::write::{
     Check, CheckFinding, Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Observation,
     ObservedMember, OnlineDetails, RecordOutcome,

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::record::BootSign;
 use apelora_fencing::status::PowerStatus;
+use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use apelora_server::{SimulatedServer, Simulation};
 use serde_json::json;

@@ -2,9 +2,9 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::IdentityMatch;
-use apelora_fencing::name::{Epoch, HolderId, MemberName};
+use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::proof::{OffOrigin, PowerOffProof};
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, FinalRecord, GuardValues, ProofSource, RecordOutcome,
 };

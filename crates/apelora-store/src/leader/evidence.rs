@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::name::RecordId;
+use apelora_fencing::ids::RecordId;
 use apelora_fencing::proof::{PowerOffProof, PowerState, SendAnswer};
-use apelora_fencing::record::EvidenceTopic;
+use apelora_fencing::stored_rows::EvidenceTopic;
 use apelora_fencing::write::{Evidence, EvidenceKind, Intent};
 use sea_query::{Expr, ExprTrait, Order, Query};
 

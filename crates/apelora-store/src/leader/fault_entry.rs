@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::memory_store::StoredMember;
-use apelora_fencing::name::{Incarnation, MemberName};
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Plan, Stamp, plan};
 use serde_json::Map;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::MapSha;
 use apelora_fencing::identity::SystemUuid;
-use apelora_fencing::map::MapSha;
+use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::RecordRow;
-use apelora_fencing::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::write::Intent;
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 

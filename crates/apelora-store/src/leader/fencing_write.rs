@@ -3,7 +3,7 @@
 //! Each function locks the rows that the write affects, applies the write to an in-memory copy of them, and
 //! saves the result. [`WriteSteps`] has the steps that they share.
 
-use apelora_fencing::name::{ClusterId, MemberName, RecordId};
+use apelora_fencing::ids::{ClusterId, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,

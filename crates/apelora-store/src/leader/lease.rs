@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::name::{ClusterId, Epoch, HolderId};
+use apelora_fencing::ids::{ClusterId, Epoch, HolderId};
 use sea_query::{Expr, ExprTrait, Query};
 use uuid::Uuid;
 

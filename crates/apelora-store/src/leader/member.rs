@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apelora_fencing::cluster_view::HeartbeatTime;
 use apelora_fencing::identity::SystemUuid;
-use apelora_fencing::lease::RecordedLease;
+use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::memory_store::{self, StoredMember};
-use apelora_fencing::name::{Incarnation, MemberName};
-use apelora_fencing::record::Boot;
-use apelora_fencing::view::HeartbeatTime;
+use apelora_fencing::storage_lease::RecordedLease;
+use apelora_fencing::stored_rows::Boot;
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, SimpleExpr};
 use serde_json::{Value, json};
 use strum::{EnumString, IntoStaticStr};

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apelora_fencing::ids::MemberName;
 use apelora_fencing::memory_store::StoredMember;
-use apelora_fencing::name::MemberName;
 use apelora_maintenance::{Entry, Scope};
 
 use super::member::{self, MemberMap, MemberWithProof};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::name::MemberName;
+use apelora_fencing::ids::MemberName;
 use apelora_fencing::status::StatusDocument;
 use sea_query::{Expr, ExprTrait, Order, Query};
 

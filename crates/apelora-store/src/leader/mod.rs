@@ -21,13 +21,13 @@ mod lease;
 mod member;
 mod member_node;
 mod member_states;
-mod operator;
+mod operator_writes;
 mod proof;
 mod publish;
 mod queries;
 pub(crate) mod recovery;
-mod retry;
 mod row_types;
+mod run_under_lease;
 mod status_tables;
 mod transaction;
 mod write_steps;
@@ -37,7 +37,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::Limits;
-use apelora_fencing::name::{Epoch, HolderId, MemberName};
+use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
@@ -51,7 +51,7 @@ use crate::{Store, StoreError};
 
 pub use config::LeaderConfig;
 pub use member_node::MemberNode;
-pub use operator::{ConfirmedOff, OffConfirmation, OperatorWriteError};
+pub use operator_writes::{ConfirmedOff, OffConfirmation, OperatorWriteError};
 pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,
     StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
@@ -75,7 +75,7 @@ pub struct LeaderHandle {
     deposed: AtomicBool,
     /// The number of change ids generated so far.
     change_count: AtomicU64,
-    unanswered: Mutex<Vec<retry::UnansweredWrite>>,
+    unanswered: Mutex<Vec<run_under_lease::UnansweredWrite>>,
 }
 
 impl std::fmt::Debug for LeaderHandle {
@@ -115,7 +115,7 @@ impl LeaderHandle {
         let write =
             fencing_write::FencingWrite { write: &write, identity: &self.identity, config: &self.config };
         match self.run(self.write_timeout(), &write).await {
-            Ok(retry::CommittedWrite { output, recovered_audit }) => {
+            Ok(run_under_lease::CommittedWrite { output, recovered_audit }) => {
                 let audit = recovered_audit.into_iter().chain(output.audit).collect();
                 WriteResult { result: Ok(output.committed), audit, warnings: output.warnings }
             }

@@ -1,7 +1,7 @@
 //! Proofs that a member is off, table `apelora_proof`. Rows are never deleted.
 
-use apelora_fencing::name::{Incarnation, MemberName, RecordId};
-use apelora_fencing::record::{ProofKind, VoidReason};
+use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
+use apelora_fencing::stored_rows::{ProofKind, VoidReason};
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use serde_json::{Map, Value};
 use uuid::Uuid;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_fencing::name::{Epoch, HolderId, MemberName};
+use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::write::CommitError;
 use tokio::time::Instant;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use apelora_fencing::ids::{MemberName, RecordId};
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::name::{MemberName, RecordId};
-use apelora_fencing::record::StoredState;
+use apelora_fencing::stored_rows::StoredState;
 use apelora_maintenance::registry;
 
 use super::fence_record::StoredRecord;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::name::{Incarnation, MemberName};
+use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::write::RecordOutcome;

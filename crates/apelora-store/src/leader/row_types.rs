@@ -5,12 +5,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::map::Provider;
-use apelora_fencing::name::{Epoch, HolderId, Incarnation, MemberName, RecordId};
-use apelora_fencing::record::{EvidenceTopic, MemberRow, ProofKind, RecordStatus, VoidReason};
+use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
+use apelora_fencing::stored_rows::{EvidenceTopic, MemberRow, ProofKind, RecordStatus, VoidReason};
 use apelora_fencing::write::{AuditRow, CheckFinding, CommitError, Committed};
 use apelora_fencing::{OpenEnum, ReasonCode};
 use time::PrimitiveDateTime;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::name::{Epoch, HolderId, MemberName};
+use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::write::{Check, CheckFinding};
 use sea_query::{Expr, ExprTrait, OnConflict, Query};
 

@@ -6,7 +6,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use apelora_fencing::name::{Epoch, HolderId};
+use apelora_fencing::ids::{Epoch, HolderId};
 use apelora_fencing::write::{AuditRow, CommitError};
 use apelora_maintenance::Stamp;
 use sea_query::{Expr, ExprTrait, InsertStatement, Query, SimpleExpr};

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
-use apelora_fencing::name::{Incarnation, MemberName, RecordId};
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, Write};
 use serde_json::{Value, json};
 

@@ -5,9 +5,9 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{ClusterView, ViewError};
 use apelora_fencing::event::MemberReport;
-use apelora_fencing::name::ClusterId;
-use apelora_fencing::view::{ClusterView, ViewError};
+use apelora_fencing::ids::ClusterId;
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{ClientIdentity, Dial, Endpoint, Network, Trust};
 use apelora_incus::{Client, RefusalKind, View};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::member_reports::CachedReport;
 use crate::cluster_view::{self, ClusterReading, MemberListResponse};
 use crate::config::{ClusterAccess, IncusConfig};
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// Number of endpoints queried concurrently. Two answers are needed; the third request is a spare in case one
 /// hangs.

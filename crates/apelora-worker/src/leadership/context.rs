@@ -14,9 +14,9 @@ use super::database::DatabaseReader;
 use crate::bmc_map::MapFile;
 use crate::config::WorkerConfig;
 use crate::health::Health;
-use crate::leases::LeaseSource;
 use crate::metrics::Metrics;
 use crate::notice::NoticeSender;
+use crate::storage_leases::LeaseSource;
 
 /// Creates random ids.
 pub type IdSource = Arc<dyn Fn() -> Uuid + Send + Sync>;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
-use apelora_fencing::record::StoredState;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
+use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
 use apelora_maintenance::Entry;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::event::StepDownCause;
-use apelora_fencing::view::ListedStatus;
 use apelora_fencing::{HolderId, MemberName};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
+use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::restart_plan::Instance;
-use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::write::CommitError;
 use futures_util::FutureExt as _;
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ use super::messages::LoopMessage;
 use super::term::LeaderTerm;
 use crate::cluster_view;
 use crate::notice::Notice;
-use crate::sync::send_if_changed;
+use crate::shared_state::send_if_changed;
 
 /// Time limit for listing all instances. To build the list, Incus queries every member.
 const LIST_TIMEOUT: Duration = Duration::from_secs(35);

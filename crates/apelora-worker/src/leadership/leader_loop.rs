@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::record::StoredState;
+use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Event, HolderId, MemberName, Supervisor, Ticket};

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::ClusterView;
 use apelora_fencing::event::MemberReport;
 use apelora_fencing::identity::{OwnUuid, SystemUuid};
-use apelora_fencing::view::ClusterView;
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_incus::Client;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::cluster::{ClusterSource as _, IncusCluster};
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// Time limit for probing the address of a member that the cluster lists as down.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

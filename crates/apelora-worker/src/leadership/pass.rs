@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::event::Pass;
-use apelora_fencing::name::RecordId;
+use apelora_fencing::ids::RecordId;
 use apelora_fencing::{MemberName, Ticket};
 use tokio::time::{Instant, timeout};
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::condition::{Condition, MemberState};
+use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::event::{BmcError, Target};
-use apelora_fencing::map::MapState;
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
-use apelora_fencing::record::{ProofKind, StoredState};
 use apelora_fencing::status;
-use apelora_fencing::view::{ClusterView, ListedStatus};
-use apelora_fencing::world::HardwareMatch;
+use apelora_fencing::stored_rows::{ProofKind, StoredState};
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, NewProof, RecordOutcome, Write,
 };

@@ -4,7 +4,7 @@ use std::fmt;
 
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::SendAnswer;
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{ReasonCode, RecordId};
 

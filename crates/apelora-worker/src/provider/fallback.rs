@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use apelora_fencing::bmc_map::MapEntry;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
-use apelora_fencing::map::MapEntry;
 use apelora_fencing::proof::Reported;
 use tokio::time::{Instant, timeout_at};
 

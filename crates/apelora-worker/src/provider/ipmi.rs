@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::bmc_map::{Access, Address, CipherSuite};
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{MappedIdentity, RawIdentity};
-use apelora_fencing::map::{Access, Address, CipherSuite};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_ipmi::{
     Completion, Conversation, Credentials, CredentialsError, IpmiError, NotSent, SendReport, Suites, Timers,
@@ -18,7 +18,7 @@ use super::error::{invalid_entry, invalid_secret, permanent_error, transient_err
 use super::redact::Redactor;
 use super::send_gate::SendGate;
 use super::session_details::SessionDetails;
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// Maximum number of resolved addresses that are tried for one host name.
 const MAX_ADDRESSES: usize = 4;

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::Access;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::map::Access;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::{Limits, ReasonCode};
 use apelora_http::CertificateSummary;

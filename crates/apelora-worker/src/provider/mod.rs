@@ -22,9 +22,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::Access;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::MappedIdentity;
-use apelora_fencing::map::Access;
 use apelora_fencing::proof::{PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport, SessionId};
 use apelora_fencing::{BootTime, Clock, MemberName, ReasonCode};
 use time::OffsetDateTime;

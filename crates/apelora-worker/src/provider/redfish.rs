@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::bmc_map::{Access, MapEntry};
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, RawIdentity};
-use apelora_fencing::map::{Access, MapEntry};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_http::CertificateSummary;
 use apelora_redfish::{

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use apelora_fencing::record::{ProofKind, StoredState};
+use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::recovery::{Permission, RecoveryRow, RestartStep};
 use apelora_fencing::status::InstanceStatus;
+use apelora_fencing::stored_rows::{ProofKind, StoredState};
 use apelora_fencing::supervisor::Obstacle;
-use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{BootTime, Incarnation, MemberName, Supervisor};
 use tokio::sync::{Semaphore, watch};
@@ -18,7 +18,7 @@ use crate::leadership::{
     LeaderLease, LeaderTerm, LoopMessage, LoopSender, WorkerContext, timed_commit, timed_write,
 };
 use crate::notice::Notice;
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// Number of instances that are moved or started at the same time.
 const CONCURRENT_RESTARTS: usize = 4;

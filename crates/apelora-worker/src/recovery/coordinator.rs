@@ -22,7 +22,7 @@ use super::targets::TargetPlanner;
 use crate::leadership::{LoopMessage, timed_commit, timed_read};
 use crate::metrics::RestartOutcome;
 use crate::notice::Notice;
-use crate::sync::{lock, send_if_changed};
+use crate::shared_state::{lock, send_if_changed};
 
 /// How often a fenced member's instances are listed again, to notice any that were moved there.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
@@ -498,7 +498,7 @@ fn new_row(key: &RestartKey) -> RecoveryRow {
 
 #[cfg(test)]
 mod tests {
-    use apelora_fencing::record::ProofKind;
+    use apelora_fencing::stored_rows::ProofKind;
     use apelora_fencing::{Clock, HolderId, Incarnation};
     use uuid::Uuid;
 

@@ -12,11 +12,11 @@ mod targets;
 
 use std::sync::Arc;
 
-use apelora_fencing::record::StoredState;
+use apelora_fencing::cluster_view::ClusterView;
 use apelora_fencing::recovery::Permission;
 use apelora_fencing::status::InstanceStatus;
+use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::supervisor::Obstacle;
-use apelora_fencing::view::ClusterView;
 use apelora_fencing::{BootTime, Incarnation, MemberName, Supervisor};
 use tokio::sync::watch;
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex as SyncMutex};
 use std::time::Duration;
 
-use apelora_fencing::record::ProofKind;
 use apelora_fencing::recovery::{ActionResult, InstanceLocation};
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::{BootTime, Clock, Incarnation, MemberName};
 use apelora_incus::{Client, InstanceConfig, RefusalKind};
 use tokio::sync::Mutex;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::context::ValidProof;
 use crate::leadership::ClusterSource;
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// Time limit for asking Incus about one instance.
 ///

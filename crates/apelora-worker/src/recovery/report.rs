@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::context::{MemberIncarnation, PassSnapshot, RecoveryContext};
 use crate::notice::Notice;
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// How long restarts may be blocked before a warning is sent.
 const WARNING_DELAY: Duration = Duration::from_secs(60);

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::{self, Instance, MemberCapacity, RestartPlan};
-use apelora_fencing::view::{ClusterView, ListedStatus};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_incus::{Client, Member};
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ use tracing::debug;
 use super::context::PassSnapshot;
 use super::probes::InstanceName;
 use crate::leadership::{WorkerContext, timed_read};
-use crate::sync::lock;
+use crate::shared_state::lock;
 
 /// Maximum age of the cached inventory and capacities while nothing has to be restarted.
 const CACHE_LIFETIME: Duration = Duration::from_secs(30);

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::bmc_map::SecretName;
 use apelora_fencing::identity::ByteOrder;
-use apelora_fencing::map::SecretName;
 use apelora_fencing::proof::PowerState;
 use apelora_lab::redfish::{CertificatePlan, Personality, RedfishBmc, TlsIdentity, Validity};
 use apelora_lab::{ipmi, redfish};
@@ -19,7 +19,7 @@ use super::simulated_bmcs::{
     BmcFactory, OTHER_UUID, PASSWORD, Redfish, SECRET, USER, UUID, account, ipmi, map_of, providers,
     providers_with, serve_ipmi, target, with_key, without_key,
 };
-use crate::check::{CONCURRENT_CHECKS, CheckRow, check, check_target};
+use crate::bmc_check::{CONCURRENT_CHECKS, CheckRow, check, check_target};
 use crate::secret::{SecretError, SecretSource};
 use crate::{ProviderSettings, Providers};
 

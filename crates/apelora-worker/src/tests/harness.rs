@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::{BmcMap, MapState};
+use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
+use apelora_fencing::decision_input::BmcPause;
 use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
-use apelora_fencing::map::{BmcMap, MapState};
+use apelora_fencing::ids::HolderId;
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::name::HolderId;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
-use apelora_fencing::world::BmcPause;
 use apelora_fencing::write::{FinalRecord, RecordOutcome};
 use apelora_fencing::{
     BootTime, Clock, Effect, Event, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket, Write,

@@ -13,7 +13,7 @@ use time::OffsetDateTime;
 use super::harness::fence_in_real_time;
 use super::simulated_bmcs::{OTHER_UUID, SECRET, map_of, providers_with, with_key};
 use crate::Providers;
-use crate::check::{CheckRow, check};
+use crate::bmc_check::{CheckRow, check};
 
 #[path = "../../../apelora-ipmi/tests/it/peers.rs"]
 #[expect(clippy::disallowed_methods, reason = "it has a client of its own for the IPMI client's tests")]

@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 use super::harness::fence_in_real_time;
 use super::simulated_bmcs::{SECRET, map_of, providers_with, with_key, without_key};
 use crate::Providers;
-use crate::check::check;
+use crate::bmc_check::check;
 
 /// The emulators that the suite has started.
 struct Emulators(Value);

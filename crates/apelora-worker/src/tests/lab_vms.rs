@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::{Access, MapEntry, MapSha};
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::MappedIdentity;
-use apelora_fencing::map::{Access, MapEntry, MapSha};
 use apelora_fencing::proof::{PowerState, Reading, SendAnswer};
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Clock as _, ReasonCode, Ticket};

@@ -15,7 +15,7 @@ use super::simulated_bmcs::{
     API_KEY, BmcFactory, OTHER_UUID, SECRET, SYSTEM_ID, UUID, map_of, providers_with, soon, target, with_key,
 };
 use crate::Providers;
-use crate::check::{CheckRow, check_target};
+use crate::bmc_check::{CheckRow, check_target};
 
 fn providers() -> Providers {
     providers_with(&[(SECRET, API_KEY)])

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::event::Target;
-use apelora_fencing::map::BmcMap;
 use apelora_fencing::proof::{Reading, SendAnswer, SendPermit, SendReport};
 use apelora_fencing::{BootTime, Clock, ReasonCode, Ticket};
 use apelora_lab::ipmi::{IpmiBmc, Suite};

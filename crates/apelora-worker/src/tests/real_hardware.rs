@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::map::BmcMap;
+use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::RecordOutcome;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 
 use super::harness::{PowerOffResult, fence_in_real_time};
 use super::simulated_bmcs::{BmcFactory, PASSWORD, SECRET, UUID, ipmi, map_of};
-use crate::check::{CheckRow, check};
+use crate::bmc_check::{CheckRow, check};
 use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 

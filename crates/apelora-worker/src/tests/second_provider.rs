@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::simulated_bmcs::{
     BmcFactory, Ipmi, OTHER_UUID, PASSWORD, Redfish, SECRET, providers, target, with_key, without_key,
 };
-use crate::check::{check, targets};
+use crate::bmc_check::{check, targets};
 
 /// Starts a Redfish and an IPMI BMC for one server. Also returns a map entry with one as the other's
 /// fallback.

@@ -17,7 +17,7 @@ use super::simulated_bmcs::{
     BmcFactory, OTHER_UUID, PASSWORD, USER, ipmi, map_of, providers, providers_with, soon, target, with_key,
     without_key,
 };
-use crate::check::check;
+use crate::bmc_check::check;
 use crate::secret::EnvironmentSecrets;
 use crate::{ProviderSettings, Providers};
 

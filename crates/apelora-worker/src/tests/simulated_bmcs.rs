@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::event::Target;
-use apelora_fencing::map::BmcMap;
 use apelora_lab::ipmi::{self, Account, Level};
 use apelora_lab::maas;
 use apelora_lab::power::Switch;

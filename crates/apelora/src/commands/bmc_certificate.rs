@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::map::{Access, BmcMap, MapEntry};
+use apelora_fencing::bmc_map::{Access, BmcMap, MapEntry};
 use apelora_worker::bmc_map::{MapFile, edit};
 use apelora_worker::{CertificateSummary, fetch_certificate};
 use serde::Serialize;

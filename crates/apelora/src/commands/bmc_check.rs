@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::map::{BmcMap, MapState};
+use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
-use apelora_worker::bmc_map::MapFile;
-use apelora_worker::check::{
+use apelora_worker::bmc_check::{
     CONCURRENT_CHECKS, CheckRow, ReportedHardware, check_target, fail_shared_keys, targets,
 };
+use apelora_worker::bmc_map::MapFile;
 use apelora_worker::{IncusConfig, Providers};
 use futures_util::{StreamExt as _, stream};
 use indicatif::ProgressBar;

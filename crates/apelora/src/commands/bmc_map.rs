@@ -1,7 +1,7 @@
 //! `apelora bmc map`: prints an initial BMC map for the members of the cluster.
 
-use apelora_fencing::map::BmcMap;
-use apelora_worker::check::ReportedHardware;
+use apelora_fencing::bmc_map::BmcMap;
+use apelora_worker::bmc_check::ReportedHardware;
 use serde_json::{Value, json};
 
 use crate::cli::{BmcMapArgs, MapProvider};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::lease::{LeaseConfig, LeaseReportRow, LeaseWatch, RecordedLease};
+use apelora_fencing::storage_lease::{LeaseConfig, LeaseReportRow, LeaseWatch, RecordedLease};
 use apelora_fencing::{Limits, MemberName};
 use apelora_store::{LeaderConfig, Store, StoreConfig};
-use apelora_worker::leases::LeaseSource;
+use apelora_worker::storage_leases::LeaseSource;
 use tokio::time::Instant;
 
 use super::{server, worker};

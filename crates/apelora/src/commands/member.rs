@@ -6,8 +6,8 @@ use apelora_client::api::{
     Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail,
     StoredProof,
 };
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::time::format_duration;
-use apelora_fencing::view::ListedStatus;
 use serde_json::Value;
 
 use super::{api_client, evidence_table, member_confirm_off, member_list, member_work};

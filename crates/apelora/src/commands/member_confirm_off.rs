@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 
 use apelora_client::api::{FenceRecord, Member, MemberDetail, Power};
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::EvidenceTopic;
+use apelora_fencing::stored_rows::EvidenceTopic;
 
 use super::api_client;
 use super::member::{ago, check_summary, status_text};

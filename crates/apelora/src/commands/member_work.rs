@@ -6,7 +6,7 @@ use std::time::Duration;
 use apelora_client::api::{MaintenanceEntry, MemberDetail, NewMaintenanceEntry, PowerLock};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::json::format_iso;
 use apelora_maintenance::registry::POWER_LOCK;
 use apelora_worker::IncusConfig;

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use apelora_fencing::lease::LeaseConfig;
-use apelora_fencing::map::{MapState, SecretName};
+use apelora_fencing::bmc_map::{MapState, SecretName};
+use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_store::{Engine, Store, StoreConfig};
 use apelora_worker::bmc_map::MapFile;
-use apelora_worker::leases::load_hosts;
 use apelora_worker::secret::{EnvironmentSecrets, SecretSource};
+use apelora_worker::storage_leases::load_hosts;
 use apelora_worker::{Dependencies, Notice, ProviderSettings, Worker, WorkerConfig, WorkerError};
 use tokio::sync::mpsc::UnboundedSender;
 

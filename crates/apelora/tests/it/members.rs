@@ -5,15 +5,15 @@ use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::condition::Situation;
-use apelora_fencing::name::HolderId;
-use apelora_fencing::record::BootSign;
+use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
+use apelora_fencing::ids::HolderId;
 use apelora_fencing::status::{
     CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
     PowerStatus, StatusDocument,
 };
-use apelora_fencing::view::{Healing, ListedStatus};
-use apelora_fencing::world::{LeaseFacts, MemberFacts, ViewFacts};
+use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{Check, CheckFinding, Observation, ObservedMember, OnlineDetails};
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig};

@@ -3,9 +3,9 @@
 use super::model::*;
 use std::hash::{Hash, Hasher};
 
-use apelora_fencing::canonical_state::{StateHashers, StateSink};
+use apelora_fencing::cluster_view::HeartbeatTime;
 use apelora_fencing::memory_store::RecordRow;
-use apelora_fencing::view::HeartbeatTime;
+use apelora_fencing::state_hash::{StateHashers, StateSink};
 
 /// A fast hash function: it multiplies by an odd number and folds the 128-bit product.
 ///

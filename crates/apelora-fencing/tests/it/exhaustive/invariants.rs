@@ -3,7 +3,7 @@
 
 use super::model::*;
 
-use apelora_fencing::record::{BootSign, ProofKind, RecordStatus};
+use apelora_fencing::stored_rows::{BootSign, ProofKind, RecordStatus};
 use apelora_fencing::write::{
     AuditAction, CommitError, Committed, Contradiction, ObservedMember, Withdrawal, Write,
 };

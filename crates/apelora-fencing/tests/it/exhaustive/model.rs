@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::map::MapState;
+use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{PermitRequest, SendReport};
 use apelora_fencing::write::Write;

@@ -3,13 +3,13 @@
 use super::model::*;
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView,
+};
 use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, MemberReport, Pass, ReadDone};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer, SendReport};
-use apelora_fencing::record::Boot;
-use apelora_fencing::view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView,
-};
+use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{MemberName, ReasonCode, RecordId};
 use uuid::Uuid;
@@ -153,7 +153,8 @@ impl Exploration {
         // After a power failure the cluster answers when more than half of the members are back.
         let quorum = self.budget.outages == 0 || 2 * alive > self.members;
         let answers = online.last().filter(|_| quorum);
-        let view = answers.map(|responder| list(*responder)).ok_or(apelora_fencing::view::ViewError::Empty);
+        let view =
+            answers.map(|responder| list(*responder)).ok_or(apelora_fencing::cluster_view::ViewError::Empty);
         let second =
             if online.len() > 1 { SecondView::Available(list(online[0])) } else { SecondView::Missing };
         let reports = self.names.iter().zip(&s.servers).map(|(name, server)| {

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::event::Pass;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{OffOrigin, PowerOffProof};
-use apelora_fencing::record::{Boot, ProofKind, RecordStatus};
-use apelora_fencing::view::ListedStatus;
+use apelora_fencing::stored_rows::{Boot, ProofKind, RecordStatus};
 use apelora_fencing::write::{
     AuditAction, AuditRow, CommitError, Committed, FinalRecord, NewProof, ObservedMember, ProofSource, Write,
 };

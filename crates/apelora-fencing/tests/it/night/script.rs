@@ -1,7 +1,7 @@
 //! The faults injected into a simulation run, and the operators' reactions to them.
 
 use apelora_fencing::Incarnation;
-use apelora_fencing::map::MapState;
+use apelora_fencing::bmc_map::MapState;
 
 use super::END;
 use super::rng::Rng;

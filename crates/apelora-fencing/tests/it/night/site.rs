@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use apelora_fencing::event::MemberReport;
-use apelora_fencing::identity::OwnUuid;
-use apelora_fencing::map::MapState;
-use apelora_fencing::view::{
+use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
 };
+use apelora_fencing::event::MemberReport;
+use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::{BootTime, MemberName};
 
 use super::rng::Rng;

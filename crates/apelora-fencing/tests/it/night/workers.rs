@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::event::{Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::view::ListedStatus;
 use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{
     BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket,

@@ -1,9 +1,9 @@
 //! Tests that no member is switched off while it boots. The tests use the timings of real servers.
 
+use apelora_fencing::cluster_view::ViewError;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::Boot;
+use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::supervisor::SupervisorSettings;
-use apelora_fencing::view::ViewError;
 use apelora_fencing::{Limits, ReasonCode};
 
 use super::rig::{Rig, START, bmc_error, power};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
-use apelora_fencing::record::{ProofKind, RecordStatus};
+use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
 use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::write::CommitError;
 

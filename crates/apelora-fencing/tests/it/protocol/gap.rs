@@ -1,6 +1,6 @@
 //! Tests whether a proof stays valid after a period in which no leader could observe the member.
 
-use apelora_fencing::map::MapState;
+use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 
@@ -101,7 +101,7 @@ fn a_boot_that_nobody_saw_is_not_cut_short() {
 #[test]
 fn a_return_while_the_cluster_cannot_be_read_ends_the_proof() {
     let mut rig = fenced(|now| now >= 41_000);
-    rig.view = Err(apelora_fencing::view::ViewError::Empty);
+    rig.view = Err(apelora_fencing::cluster_view::ViewError::Empty);
     rig.run(70_000);
     rig.server(0).last_heartbeat = START + 60_000;
     rig.view = Ok(());

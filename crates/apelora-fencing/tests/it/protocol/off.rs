@@ -2,7 +2,7 @@
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::proof::{PowerState, SendAnswer};
-use apelora_fencing::record::Boot;
+use apelora_fencing::stored_rows::Boot;
 use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 use apelora_fencing::write::{AuditAction, Write};
 

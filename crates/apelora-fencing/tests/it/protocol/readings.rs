@@ -1,9 +1,9 @@
 //! Tests BMC readings outside a power-off: watches, rechecks of proofs, and the periodic drill.
 
 use apelora_fencing::BootTime;
-use apelora_fencing::lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{MemberName, ReasonCode};
@@ -182,7 +182,7 @@ fn recovery_stops_when_the_cluster_is_not_seen() {
     rig.run(80_000);
     let name = rig.names[0].clone();
     assert!(rig.supervisor.may_recover(rig.boot(), &name));
-    rig.view = Err(apelora_fencing::view::ViewError::Empty);
+    rig.view = Err(apelora_fencing::cluster_view::ViewError::Empty);
     rig.run(90_500);
     assert!(!rig.supervisor.may_recover(rig.boot(), &name));
 }
@@ -334,7 +334,7 @@ fn off_is_no_finding_while_the_cluster_cannot_be_read_and_good_once_the_member_i
         (0, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
     }));
     rig.run(4_000);
-    rig.view = Err(apelora_fencing::view::ViewError::Empty);
+    rig.view = Err(apelora_fencing::cluster_view::ViewError::Empty);
     rig.run(200_000);
     assert!(reads_of(&rig, 0).len() > 2);
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (0, 0));

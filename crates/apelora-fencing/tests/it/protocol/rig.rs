@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::cluster_view::{
+    ClusterView, Healing, ListedMember, ListedStatus, SecondView, ViewError,
+};
 use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::lease::LeaseReading;
-use apelora_fencing::map::MapState;
+use apelora_fencing::ids::{ClusterId, Epoch, HolderId};
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::name::{ClusterId, Epoch, HolderId};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer, SendReport};
+use apelora_fencing::storage_lease::LeaseReading;
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView, ViewError};
 use apelora_fencing::write::{AuditAction, AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Incarnation, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket};
 use uuid::Uuid;

@@ -1,9 +1,9 @@
 //! Tests how the leader measures the time that a member has been Offline, and what resets this timer.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::cluster_view::ViewError;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::SupervisorSettings;
-use apelora_fencing::view::ViewError;
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 
 use super::rig::{Rig, power};
@@ -48,7 +48,7 @@ fn whatever_is_not_an_unbroken_series_starts_again() {
                 },
                 |r| {
                     r.names.push("m000".into());
-                    r.status.push(apelora_fencing::view::ListedStatus::Offline);
+                    r.status.push(apelora_fencing::cluster_view::ListedStatus::Offline);
                 },
             ),
         ),
@@ -139,8 +139,8 @@ fn a_refusal_is_audited_when_it_changes_and_every_ten_minutes() {
 #[test]
 fn a_renamed_member_does_not_escape_the_loop_guard() {
     // Power-offs are also tracked by hardware UUID. Lab members have no UUID, so the store is asked directly.
+    use apelora_fencing::bmc_map::{MapSha, Provider};
     use apelora_fencing::identity::SystemUuid;
-    use apelora_fencing::map::{MapSha, Provider};
     use apelora_fencing::write::{CommitError, GuardValues, Intent, Write};
     use apelora_fencing::{Incarnation, RecordId};
     let mut rig = rig();
@@ -165,7 +165,7 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
     let second = rig.store.commit(now, (epoch, holder), &intent("m001", 2, None)).0;
     assert_eq!(second, Err(CommitError::Refused(ReasonCode::AnotherInProgress)));
     let record = &mut rig.store.records[0];
-    record.status = apelora_fencing::record::RecordStatus::Failed;
+    record.status = apelora_fencing::stored_rows::RecordStatus::Failed;
     record.send_at = Some(now);
     // The same hardware under another name.
     let mut twin = rig.store.members[&rig.names[0]].clone();

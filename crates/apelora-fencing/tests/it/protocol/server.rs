@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{HeartbeatTime, LastHeartbeat, ListedStatus};
 use apelora_fencing::event::MemberReport;
 use apelora_fencing::identity::OwnUuid;
-use apelora_fencing::view::{HeartbeatTime, LastHeartbeat, ListedStatus};
 
 use super::rig::START;
 

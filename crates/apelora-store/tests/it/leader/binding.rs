@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use apelora_fencing::identity::OwnUuid;
-use apelora_fencing::name::MemberName;
+use apelora_fencing::ids::MemberName;
 use apelora_fencing::write::{CommitError, Intent, Observation, ObservedMember, OnlineDetails};
 use apelora_fencing::{ReasonCode, Write};
 use apelora_maintenance::{Authority, Operation, Scope};

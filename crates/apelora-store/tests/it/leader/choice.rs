@@ -1,10 +1,10 @@
 //! Generates random leader writes. Half of them advance a power-off by one step.
 
+use apelora_fencing::cluster_view::{HeartbeatTime, LastHeartbeat};
 use apelora_fencing::identity::OwnUuid;
-use apelora_fencing::name::{Incarnation, MemberName, RecordId};
+use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::proof::{OffOrigin, PowerState};
-use apelora_fencing::record::{BootSign, ProofKind, RecordStatus};
-use apelora_fencing::view::{HeartbeatTime, LastHeartbeat};
+use apelora_fencing::stored_rows::{BootSign, ProofKind, RecordStatus};
 use apelora_fencing::write::{
     AuditedRefusal, Check, CheckFinding, Contradiction, FinalRecord, GuardValues, Observation,
     ObservedMember, OnlineDetails, RecordOutcome, Withdrawal,

@@ -1,7 +1,7 @@
 //! Tests of the `fault` entry on a failed member's node.
 
 use apelora_fencing::Write;
-use apelora_fencing::name::Incarnation;
+use apelora_fencing::ids::Incarnation;
 use apelora_maintenance::{FaultKind, Operation, Scope};
 use apelora_store::{Engine, LeaderHandle, NodeColumn, NodeRow, OffConfirmation, Store, Warning};
 use serde_json::Value;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::ids::{Epoch, HolderId, MemberName, RecordId};
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::name::{Epoch, HolderId, MemberName, RecordId};
-use apelora_fencing::record::{Boot, MemberRow, ProofRow, StoredState};
+use apelora_fencing::stored_rows::{Boot, MemberRow, ProofRow, StoredState};
 use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{CheckFinding, CommitError, RecordOutcome};
 use apelora_fencing::{Limits, ReasonCode, Write};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{AuditAction, CommitError, Committed};
 use apelora_fencing::{Limits, Write};

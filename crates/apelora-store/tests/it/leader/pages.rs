@@ -1,6 +1,6 @@
 //! Tests of queries for status, restarts and inventory.
 
-use apelora_fencing::name::{Incarnation, MemberName};
+use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::{ReasonCode, Write};
 use apelora_store::{AuditQuery, Direction, RecordQuery};

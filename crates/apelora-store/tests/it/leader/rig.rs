@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::identity::{MappedIdentity, RawIdentity, SystemUuid};
-use apelora_fencing::lease::{
-    HostRow, HostState, LeaseConfig, LeaseDeadProof, LeaseHost, LeaseReading, LeaseWatch, Observer,
-    RecordedLease,
-};
-use apelora_fencing::map::Provider;
-use apelora_fencing::name::{HolderId, Incarnation, MemberName, RecordId};
+use apelora_fencing::ids::{HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::proof::{
     OffOrigin, OffStreak, PowerOffProof, PowerState, Reading, Reported, SendAnswer,
+};
+use apelora_fencing::storage_lease::{
+    HostRow, HostState, LeaseConfig, LeaseDeadProof, LeaseHost, LeaseReading, LeaseWatch, Observer,
+    RecordedLease,
 };
 use apelora_fencing::time::{BootTime, Clock};
 use apelora_fencing::write::{

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use apelora_fencing::name::Incarnation;
+use apelora_fencing::ids::Incarnation;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::{ProofKind, RecordStatus, VoidReason};
 use apelora_fencing::restart_plan::{Evacuate, Instance};
+use apelora_fencing::stored_rows::{ProofKind, RecordStatus, VoidReason};
 use apelora_fencing::write::{
     AuditAction, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction, GuardValues,
     OnlineDetails, Withdrawal,

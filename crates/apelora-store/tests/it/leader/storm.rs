@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::name::Incarnation;
+use apelora_fencing::ids::Incarnation;
 use apelora_fencing::write::{CommitError, Committed};
 use apelora_fencing::{Limits, ReasonCode, Write};
 use apelora_maintenance::{Denial, Operation, Scope, plan};

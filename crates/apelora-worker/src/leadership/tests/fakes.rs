@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::{
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
+};
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::event::{BmcError, MemberReport, Target};
 use apelora_fencing::identity::RawIdentity;
@@ -12,12 +15,9 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{
     PermitRequest, PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport,
 };
-use apelora_fencing::record::StoredState;
 use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
-use apelora_fencing::view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
-};
+use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, Limits, MemberName, ReasonCode, Ticket};
 use apelora_incus::Client;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use apelora_fencing::HolderId;
-use apelora_fencing::view::ListedStatus;
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::write::RecordOutcome;
 use tokio::sync::watch;
 use tokio::time::timeout;

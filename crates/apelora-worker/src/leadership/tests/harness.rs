@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::record::{MemberRow, RecordStatus};
 use apelora_fencing::status;
-use apelora_fencing::view::ListedStatus;
+use apelora_fencing::stored_rows::{MemberRow, RecordStatus};
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 use apelora_fencing::{Clock, MemberName};
 use tempfile::TempDir;
@@ -22,9 +22,9 @@ use crate::bmc_map::MapFile;
 use crate::config::WorkerConfig;
 use crate::health::Health;
 use crate::leadership::{self, WorkerContext};
-use crate::leases::LeaseSource;
 use crate::metrics::Metrics;
 use crate::notice::{Notice, NoticeSender};
+use crate::storage_leases::LeaseSource;
 
 pub(crate) const MEMBERS: [&str; 5] = ["s1", "s2", "s3", "s4", "s5"];
 

@@ -1,8 +1,8 @@
 //! Normal operation: election, power-off, return of a member, shutdown.
 
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::recovery::Permission;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::view::ListedStatus;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{MemberName, OpenEnum};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::Clock;
-use apelora_fencing::view::{Healing, SecondView};
+use apelora_fencing::cluster_view::{Healing, SecondView};
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{Site, SitePlan};
 use tempfile::TempDir;

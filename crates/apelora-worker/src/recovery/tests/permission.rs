@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apelora_fencing::Incarnation;
-use apelora_fencing::record::{MemberRow, ProofKind, ProofRow, StoredState};
 use apelora_fencing::recovery::Permission;
+use apelora_fencing::stored_rows::{MemberRow, ProofKind, ProofRow, StoredState};
 
 use crate::recovery::permission;
 

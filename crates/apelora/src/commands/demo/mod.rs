@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::lease::LeaseConfig;
+use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_maintenance::Stamp;
 use apelora_server::{Server, ServerConfig};
 use apelora_store::{DatabaseUrl, Store, StoreConfig};

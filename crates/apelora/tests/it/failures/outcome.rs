@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::OpenEnum;
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_store::FenceRecord;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_lab::https::{
     CertificateAuthority, CertificatePlan, FullResponse, Handler, HttpReply, HttpsServer, ListenerHandle,
     ReceivedRequest, TlsVersion, Validity,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use apelora_fencing::record::RecordStatus;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_lab::incus::ApiFault;
 use apelora_lab::site::BmcKind;
 use apelora_store::Engine;

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::bmc_map::{MapEntry, MapState};
+use crate::cluster_view::{ClusterView, ListedMember, SecondView};
+use crate::decision_input::{BmcPause, HardwareMatch, LeaseFacts, MemberFacts, ViewFacts, World};
 use crate::event::Pass;
 use crate::identity::SystemUuid;
-use crate::map::{MapEntry, MapState};
-use crate::name::MemberName;
-use crate::record::{MemberRow, StoredState};
+use crate::ids::MemberName;
+use crate::member_tracker::MemberTracker;
+use crate::stored_rows::{MemberRow, StoredState};
 use crate::supervisor::SupervisorSettings;
 use crate::time::BootTime;
-use crate::tracker::MemberTracker;
-use crate::view::{ClusterView, ListedMember, SecondView};
-use crate::world::{BmcPause, HardwareMatch, LeaseFacts, MemberFacts, ViewFacts, World};
 
 /// The supervisor's own state and settings, which are combined with a [`Pass`] to build a [`World`].
 pub(crate) struct WorldInputs<'a> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use thiserror::Error;
 
 use super::{LeaseConfig, LeaseHost};
-use crate::name::MemberName;
+use crate::ids::MemberName;
 use crate::strict_json::{self, UniqueKeys};
 
 const MAX_BYTES: usize = 4 << 20;

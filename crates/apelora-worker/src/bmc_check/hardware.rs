@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::identity::SystemUuid;
-use apelora_fencing::map::BmcMap;
 use apelora_fencing::{MemberName, ReasonCode};
 use apelora_incus::Client;
 use futures_util::{StreamExt as _, stream};

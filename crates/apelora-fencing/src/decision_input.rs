@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::name::MemberName;
+use crate::cluster_view::{Healing, ListedStatus};
+use crate::ids::MemberName;
 use crate::reason::ReasonCode;
-use crate::record::ProofKind;
-use crate::view::{Healing, ListedStatus};
+use crate::stored_rows::ProofKind;
 
 /// The input of one decision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

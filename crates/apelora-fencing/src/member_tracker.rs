@@ -4,14 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bmc_watch::Watch;
+use crate::cluster_view::{ClusterView, ListedStatus};
 use crate::event::MemberReport;
+use crate::ids::MemberName;
 use crate::limits::Limits;
-use crate::name::MemberName;
 use crate::proof::PowerState;
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
-use crate::view::{ClusterView, ListedStatus};
-use crate::watch::Watch;
 
 /// What this leader has observed of one member.
 #[derive(Clone, Debug, Default)]

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
+use crate::bmc_map::MapEntry;
 use crate::limits::Limits;
-use crate::map::MapEntry;
 use crate::proof::{OffOrigin, OffStreak, PowerOffProof, Reading};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;

@@ -1,6 +1,6 @@
 use super::*;
-use crate::lease::LeaseHost;
-use crate::lease::tests::{config, reading, recorded, row};
+use crate::storage_lease::LeaseHost;
+use crate::storage_lease::tests::{config, reading, recorded, row};
 
 type Stored = BTreeMap<MemberName, Vec<RecordedLease>>;
 

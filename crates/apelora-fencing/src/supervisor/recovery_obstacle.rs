@@ -4,12 +4,12 @@ use std::fmt;
 
 use strum::IntoStaticStr;
 
-use crate::map::MapState;
-use crate::name::MemberName;
-use crate::record::ProofKind;
+use crate::bmc_map::MapState;
+use crate::cluster_view::{Healing, ListedStatus};
+use crate::ids::MemberName;
+use crate::stored_rows::ProofKind;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
-use crate::view::{Healing, ListedStatus};
 
 /// Why instances of a member may not be restarted elsewhere now.
 #[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr)]

@@ -9,19 +9,19 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use crate::bmc_watch::Watch;
+use crate::cluster_view::{ClusterView, ListedStatus};
+use crate::ids::{MemberName, RecordId};
 use crate::limits::Limits;
-use crate::name::{MemberName, RecordId};
+use crate::member_tracker::{MemberTracker, Reachability, TrackedMember};
 use crate::power_off::dialogue::{AfterRequest, Dialogue, DialogueStep, LastReading, RequestState};
 use crate::power_off::{LostCommit, Permit, Phase, PowerOff, PowerOffPlan};
 use crate::proof::{OffStreak, SendReport};
 use crate::read_session::{ReadSession, ReadSessions};
 use crate::reason::ReasonCode;
-use crate::record::MemberRow;
+use crate::stored_rows::MemberRow;
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
-use crate::tracker::{MemberTracker, Reachability, TrackedMember};
-use crate::view::{ClusterView, ListedStatus};
-use crate::watch::Watch;
 use crate::write::Write;
 use crate::write_queue::{PendingWrites, WriteQueue};
 
@@ -265,7 +265,7 @@ fn hash_write_queue(
 
 fn hash_power_off(
     power_off: &PowerOff,
-    awaited_pass: Option<crate::name::Ticket>,
+    awaited_pass: Option<crate::ids::Ticket>,
     now: RelativeClock,
     limits: &Limits,
     sink: &mut impl StateSink,

@@ -11,10 +11,10 @@
 use std::collections::BTreeSet;
 
 use apelora_fencing::Limits;
+use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::name::{Incarnation, MemberName};
 use apelora_fencing::reason::ReasonCode;
-use apelora_fencing::record::{Boot, ProofKind};
+use apelora_fencing::stored_rows::{Boot, ProofKind};
 use apelora_fencing::write::{AuditAction, AuditRow, CheckFinding};
 use apelora_maintenance::{Authority, Scope, Stamp};
 use serde_json::json;

@@ -7,9 +7,9 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::{Access, BmcMap, CipherSuite, MapEntry, Provider};
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
-use apelora_fencing::map::{Access, BmcMap, CipherSuite, MapEntry, Provider};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;

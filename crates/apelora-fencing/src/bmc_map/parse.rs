@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{Access, Address, BmcMap, CipherSuite, MapEntry, MapError, MapSha, Provider, SecretName};
 use crate::identity::{ByteOrder, MappedIdentity, SystemUuid};
-use crate::name::MemberName;
+use crate::ids::MemberName;
 use crate::strict_json::{self, UniqueKeys};
 
 const MAX_BYTES: usize = 4 << 20;

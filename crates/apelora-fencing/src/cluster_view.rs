@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::name::MemberName;
+use crate::ids::MemberName;
 use crate::time::BootTime;
 
 /// A member's status in the member list.

@@ -6,7 +6,9 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use apelora_fencing::Clock;
-use apelora_fencing::lease::{HostRow, HostState, LeaseConfig, LeaseConfigError, LeaseReading, Observer};
+use apelora_fencing::storage_lease::{
+    HostRow, HostState, LeaseConfig, LeaseConfigError, LeaseReading, Observer,
+};
 use apelora_sanlock::{Daemon, DaemonStatus, Lockspace, Membership, SanlockError};
 use tokio::time::Instant;
 

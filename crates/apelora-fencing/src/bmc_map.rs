@@ -20,7 +20,7 @@ use uuid::Uuid;
 pub use address::{Address, AddressError};
 
 use crate::identity::MappedIdentity;
-use crate::name::MemberName;
+use crate::ids::MemberName;
 
 /// The SHA-256 of the map file. It identifies one version of the map in power-off records and their evidence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

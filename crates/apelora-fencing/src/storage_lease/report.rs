@@ -8,7 +8,7 @@ use serde::Serialize;
 use strum::{Display, IntoStaticStr};
 
 use super::{DistrustReason, HostRow, HostState, LeaseConfig, LeaseReading, LeaseWatch, RecordedLease};
-use crate::name::MemberName;
+use crate::ids::MemberName;
 
 /// What the readings of one lease prove so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Display)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use crate::name::MemberName;
+use crate::ids::MemberName;
 use crate::time::BootTime;
 
 pub use hosts_file::LeaseConfigError;

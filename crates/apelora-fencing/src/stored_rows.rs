@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 use uuid::Uuid;
 
+use crate::bmc_map::MapSha;
+use crate::cluster_view::HeartbeatTime;
 use crate::event::MemberReport;
 use crate::identity::SystemUuid;
-use crate::lease::RecordedLease;
-use crate::map::MapSha;
-use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
-use crate::view::HeartbeatTime;
+use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
+use crate::storage_lease::RecordedLease;
 
 /// The status of a fence record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use apelora_fencing::lease::{LeaseHost, LeaseWatch, ProofProgress, RecordedLease};
+use apelora_fencing::storage_lease::{LeaseHost, LeaseWatch, ProofProgress, RecordedLease};
 use apelora_fencing::{BootTime, MemberName};
 
 use super::*;

@@ -6,7 +6,7 @@
 use uuid::Uuid;
 
 use super::LeaseConfig;
-use crate::name::MemberName;
+use crate::ids::MemberName;
 
 /// The maximum length of the owner name in a storage lease, in bytes.
 const MAX_NAME_BYTES: usize = 48;
@@ -48,7 +48,7 @@ fn matches_host_name(member: &str, host: &str, truncated: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lease::LeaseHost;
+    use crate::storage_lease::LeaseHost;
 
     const ID: &str = "0b3c6a52-7f0e-4b0e-9e0a-3f8f7d1c2a11";
 

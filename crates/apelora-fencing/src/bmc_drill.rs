@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::bmc_map::BmcMap;
+use crate::ids::MemberName;
 use crate::limits::Limits;
-use crate::map::BmcMap;
-use crate::name::MemberName;
 use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
