@@ -205,7 +205,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
                 .for_each(|o| sink.add_for(&o.member, ("observed", std::mem::discriminant(&o.state))));
         }
         Write::BootSigns(signs) => {
-            signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign)))
+            signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign)));
         }
         Write::Cluster(_) | Write::NodeBindings(_) => {}
         Write::Intent(intent) => sink.add_for(&intent.member, ("intent", sink.record(intent.record))),

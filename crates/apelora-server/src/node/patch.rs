@@ -136,7 +136,7 @@ impl Patch {
             match (field.column(), cell) {
                 (Some(NodeColumn::Maintenance), cell) => changes.maintenance = Some(cell == Cell::Bool(true)),
                 (Some(column), cell) if is_change(field, row.get(column), &cell) => {
-                    changes.fields.set(column, cell)
+                    changes.fields.set(column, cell);
                 }
                 (None, Cell::Text(uuid)) => {
                     return Err(ApiError::bad_request(format!("Chassis {uuid} could not be found.")));
