@@ -1,11 +1,12 @@
 //! A single member: `GET /apelora/v1/members/{member}` and `.../explain`.
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::map::Provider;
-use apelora_fencing::record::{ProofKind, VoidReason};
+use apelora_fencing::bmc_map::Provider;
+use apelora_fencing::guard::Guard;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{GuardStatus, MappedStatus};
+use apelora_fencing::stored_rows::{ProofKind, VoidReason};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -60,7 +61,8 @@ pub struct MapEntry {
 #[schema(as = Guard)]
 pub struct GuardOutcome {
     /// The name of the guard.
-    pub guard: String,
+    #[schema(value_type = String)]
+    pub guard: OpenEnum<Guard>,
     /// Whether the guard allows the power-off.
     pub holds: bool,
     /// The reason code if the guard refuses.

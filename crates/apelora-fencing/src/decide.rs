@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
+use crate::decision_input::World;
 use crate::guard::{Finding, GUARDS, Guard, GuardInput, MemberCounts};
+use crate::ids::MemberName;
 use crate::limits::Limits;
-use crate::name::MemberName;
 use crate::reason::ReasonCode;
-use crate::world::World;
 
 /// What to do about one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, IntoStaticStr)]
@@ -129,7 +129,7 @@ fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
         | ReasonCode::AnotherInProgress
         | ReasonCode::PoweredOffRecently
         | ReasonCode::HistoryLost
-        | ReasonCode::Held
+        | ReasonCode::PowerLocked
         | ReasonCode::Booting
         | ReasonCode::FailureDomain
         // The BMC answers but cannot switch the power. Its readings still count.

@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
+use crate::cluster_view::{Healing, ListedStatus, dead_domains};
+use crate::decision_input::{HardwareMatch, MemberFacts, World};
 use crate::limits::Limits;
 use crate::reason::ReasonCode;
-use crate::record::ProofKind;
-use crate::view::{Healing, ListedStatus, dead_domains};
-use crate::world::{HardwareMatch, MemberFacts, World};
+use crate::stored_rows::ProofKind;
 
 /// A condition for switching a member off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Guard {
     /// The configured grace period is long enough.
@@ -43,6 +45,7 @@ pub enum Guard {
     /// The member is not yet proven off.
     Proof,
     /// The member's node has no power lock.
+    #[serde(rename = "held")]
     #[strum(serialize = "held")]
     PowerLock,
     /// The member has been seen Online at least once.
@@ -196,7 +199,7 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::Lab, |input| flag(input.member.lab_refused, ReasonCode::LabNotAllowed)),
     (Guard::OwnHost, |input| flag(input.member.own_host, ReasonCode::OwnHost)),
     (Guard::Proof, proof),
-    (Guard::PowerLock, |input| flag(input.member.power_locked, ReasonCode::Held)),
+    (Guard::PowerLock, |input| flag(input.member.power_locked, ReasonCode::PowerLocked)),
     (Guard::EverOnline, |input| flag(!input.member.ever_online, ReasonCode::NeverOnline)),
     (Guard::SecondView, second_view),
     (Guard::Healing, |input| flag(input.world.view.healing != Healing::Off, ReasonCode::IncusHealingOn)),

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+use crate::bmc_map::MapSha;
 use crate::identity::SystemUuid;
+use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::limits::Limits;
-use crate::map::MapSha;
-use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::reason::ReasonCode;
-use crate::record::{Boot, BootSign, OpenRecord, Persisted, ProofKind, RecordStatus, SendRow};
+use crate::stored_rows::{Boot, BootSign, OpenRecord, ProofKind, RecordStatus, SendRow, StoredState};
 use crate::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
     FinalRecord, Intent, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal, Write,
@@ -101,7 +101,7 @@ impl MemoryStore {
     }
 
     /// Returns everything that a pass reads.
-    pub fn read(&self, now: DbTime) -> Persisted {
+    pub fn read(&self, now: DbTime) -> StoredState {
         let open = self.records.iter().find(|r| r.status.is_open());
         let sends = self.records.iter().filter_map(|r| {
             let age = now.saturating_sub(r.send_at?);
@@ -112,7 +112,7 @@ impl MemoryStore {
                 open: r.status.is_open(),
             })
         });
-        Persisted {
+        StoredState {
             members: self.members.iter().map(|(name, m)| (name.clone(), m.row(now))).collect(),
             open: open.map(|r| OpenRecord {
                 id: r.id,
@@ -204,8 +204,8 @@ impl MemoryStore {
         let mut audit_rows = Vec::new();
         let result = match write {
             Write::Observed(observations) => self.store_observations(now, observations, &mut audit_rows),
-            Write::Boots(signs) => self.store_boot_signs(now, signs),
-            Write::Bound(nodes) => self.bind_nodes(nodes),
+            Write::BootSigns(signs) => self.store_boot_signs(now, signs),
+            Write::NodeBindings(nodes) => self.bind_nodes(nodes),
             Write::Cluster(id) => {
                 self.cluster = Some(id.clone());
                 Ok(Committed::Done)
@@ -320,13 +320,13 @@ impl MemoryStore {
                     row.heartbeat = heartbeat.or(row.heartbeat);
                 }
                 ObservedMember::WasBack(heartbeat) => {
-                    let StoredMember { last_online_at, boot, .. } = *row;
+                    let StoredMember { last_online, boot, .. } = *row;
                     let known = heartbeat.filter(|_| row.heartbeat.is_some());
                     start(row);
                     match known {
                         Some(last) => {
                             let age = last.age + self.heartbeat_round;
-                            row.last_online_at = last_online_at.max(Some(now.saturating_sub(age)));
+                            row.last_online = last_online.max(Some(now.saturating_sub(age)));
                             // If the boot began after the last heartbeat, the member is still booting.
                             if let Boot::Since(at) | Boot::Paused(at) = boot
                                 && at + last.age > now
@@ -334,7 +334,7 @@ impl MemoryStore {
                                 row.boot = boot;
                             }
                         }
-                        None => (row.last_online_at, row.boot) = (last_online_at, boot),
+                        None => (row.last_online, row.boot) = (last_online, boot),
                     }
                     row.online = false;
                     row.heartbeat = heartbeat.map(|last| last.at);
@@ -374,7 +374,7 @@ impl MemoryStore {
             return refused(ReasonCode::HardwareMismatch);
         }
         let blocks_power_off = |at: DbTime| {
-            now.saturating_sub(at) < self.loop_guard && row.last_online_at.is_none_or(|online| online <= at)
+            now.saturating_sub(at) < self.loop_guard && row.last_online.is_none_or(|online| online <= at)
         };
         let is_same_server =
             |r: &&RecordRow| r.member == intent.member || (r.uuid.is_some() && r.uuid == intent.uuid);

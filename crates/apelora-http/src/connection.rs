@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,8 +20,8 @@ use tokio_rustls::TlsConnector;
 use crate::byte_meter::{Meter, Metered};
 use crate::trust::client_config;
 use crate::{
-    Answer, BoxIo, Cause, ClientIdentity, Dial, Dialed, Endpoint, HttpError, Part, Request, TimeoutPhase,
-    TlsRefusal, Trust,
+    Answer, BoxIo, Cause, ClientIdentity, ConnectionId, Dial, Dialed, Endpoint, HttpError, Part, Request,
+    TimeoutPhase, TlsRefusal, Trust,
 };
 
 /// The smallest value that the HTTP parser accepts as the size limit for response headers, in bytes.
@@ -41,19 +40,6 @@ pub struct ConnectionLimits {
     pub body: usize,
 }
 
-/// Identifies a connection within this process. Answers with the same id used the same connection.
-///
-/// The default value matches no connection. Tests use it for answers that they construct by hand.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct ConnectionId(u64);
-
-impl ConnectionId {
-    fn next() -> Self {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        Self(NEXT.fetch_add(1, Ordering::Relaxed))
-    }
-}
-
 /// A connection to a peer.
 ///
 /// It makes progress only while one of its methods runs. It spawns no task, never reconnects, and closes its
@@ -61,7 +47,7 @@ impl ConnectionId {
 pub struct Connection {
     id: ConnectionId,
     sender: http1::SendRequest<Full<Bytes>>,
-    driver: Driver,
+    driver: ConnectionTask,
     /// The TLS alert with which the peer ended the connection between two requests.
     closing_alert: Option<TlsRefusal>,
     /// Whether a request was cancelled or failed halfway. If so, a later request could receive the wrong
@@ -180,7 +166,7 @@ impl Connection {
         Ok(Self {
             id: ConnectionId::next(),
             sender,
-            driver: Driver { future: Box::pin(driver), ended: false },
+            driver: ConnectionTask { future: Box::pin(driver), ended: false },
             closing_alert: None,
             abandoned: false,
             host,
@@ -369,12 +355,12 @@ impl std::fmt::Debug for Connection {
 }
 
 /// Wraps hyper's connection future, which performs the socket I/O.
-struct Driver {
+struct ConnectionTask {
     future: Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>,
     ended: bool,
 }
 
-impl Driver {
+impl ConnectionTask {
     /// Polls the future unless it has ended. Returns its result once, when it ends.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Option<hyper::Result<()>> {
         if !self.ended

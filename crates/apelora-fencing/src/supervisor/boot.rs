@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cluster_view::{ClusterView, ListedMember, ListedStatus};
 use crate::event::{MemberReport, Pass};
-use crate::name::MemberName;
+use crate::ids::MemberName;
+use crate::member_tracker::TrackedMember;
 use crate::proof::PowerState;
-use crate::record::{Boot, BootSign, MemberRow, Persisted, ProofKind};
+use crate::stored_rows::{Boot, BootSign, MemberRow, ProofKind, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
-use crate::tracker::TrackedMember;
-use crate::view::{ClusterView, ListedMember, ListedStatus};
 use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {
@@ -23,7 +23,7 @@ impl Supervisor {
         &mut self,
         pass: &Pass,
         view: &ClusterView,
-        stored: &mut Persisted,
+        stored: &mut StoredState,
         cluster_away: bool,
     ) {
         for (member, sign) in &self.writes.pending.boots {

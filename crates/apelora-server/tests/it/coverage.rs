@@ -4,7 +4,7 @@
 //! that changes data must write an audit row and be listed in [`test_call`].
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::record::BootSign;
+use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::write::{CheckFinding, Write};
 use apelora_policy::defaults;
 use apelora_store::AuditQuery;
@@ -120,7 +120,7 @@ async fn seed_failed_member(cloud: &Cloud) -> String {
     let fence_record = worker.record_refusal("s2", ReasonCode::BmcUnreachable).await;
     worker.record_check("s2", CheckFinding::Contradiction).await;
     worker.record_check("s2", CheckFinding::Good).await;
-    worker.write(Write::Boots(vec![("s2".into(), BootSign::PowerCameBack)])).await;
+    worker.write(Write::BootSigns(vec![("s2".into(), BootSign::PowerCameBack)])).await;
     fence_record
 }
 

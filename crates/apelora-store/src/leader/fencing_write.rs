@@ -3,7 +3,7 @@
 //! Each function locks the rows that the write affects, applies the write to an in-memory copy of them, and
 //! saves the result. [`WriteSteps`] has the steps that they share.
 
-use apelora_fencing::name::{ClusterId, MemberName, RecordId};
+use apelora_fencing::ids::{ClusterId, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,
@@ -14,8 +14,7 @@ use serde_json::json;
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::evidence::{self, NewEvidence};
 use super::fence_record::{self, RecordEnd, StoredRecord};
-use super::retry::{IdGenerator, LeaderWrite};
-use super::transaction::{LeaderAbort, LeaderTx, LockLevel};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, LockLevel};
 use super::write_steps::{ProofBasis, WriteSteps};
 use super::{LeaderConfig, Warning, lease, member_node, recovery, status_tables};
 use crate::engine::DbTime;
@@ -43,8 +42,8 @@ impl LeaderWrite for FencingWrite<'_> {
         let steps = WriteSteps::new(tx, ids, self);
         match self.write {
             Write::Observed(observations) => store_observations(steps, observations).await,
-            Write::Boots(signs) => change_members(steps, signs.iter().map(|(member, _)| member)).await,
-            Write::Bound(nodes) => change_members(steps, nodes.iter().map(|(member, _)| member)).await,
+            Write::BootSigns(signs) => change_members(steps, signs.iter().map(|(member, _)| member)).await,
+            Write::NodeBindings(nodes) => change_members(steps, nodes.iter().map(|(member, _)| member)).await,
             Write::Cluster(id) => store_cluster(steps, id).await,
             Write::Refused(refusals) => audit_refusals(steps, refusals).await,
             Write::Intent(intent) => open_record(steps, intent).await,
@@ -114,7 +113,7 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
     let committed = steps.apply(None).await?;
 
     let member = steps.members.get(&intent.member);
-    let last_online = member.and_then(|m| m.model.last_online_at).map(DbTime::from_duration);
+    let last_online = member.and_then(|m| m.model.last_online).map(DbTime::from_duration);
     let last_power_off = previous.and_then(|previous| previous.times.send);
     fence_record::insert(steps.tx, intent, steps.identity.author(), last_online, last_power_off).await?;
     let now = steps.tx.now();

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_fencing::name::{Epoch, HolderId, MemberName};
+use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::write::CommitError;
 use tokio::time::Instant;
 
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
-use super::retry::{IdGenerator, LeaderWrite};
-use super::transaction::{LeaderAbort, LeaderTx};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite};
 use super::{LeaderHandle, Warning, member, member_states, status_tables};
 
 /// Maximum number of pending `fault` entry changes to retry after publishing a status document.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::name::{Incarnation, MemberName};
+use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::write::RecordOutcome;
@@ -12,8 +12,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::audit_rows::{AuditDetails, LeaderIdentity};
-use super::retry::{IdGenerator, LeaderWrite};
-use super::transaction::{LeaderAbort, LeaderTx, insert_row, to_i64};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, insert_row, to_i64};
 use super::{StoredInstance, StoredRecovery, proof};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
-use apelora_fencing::name::{Incarnation, MemberName, RecordId};
-use apelora_fencing::record::ProofKind;
+use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, Write};
 use serde_json::{Value, json};
 
@@ -18,8 +18,7 @@ use super::fence_record::{self, StoredRecord};
 use super::fencing_write::{FencingWrite, StoredWrite};
 use super::member::{self, FaultProgress, FaultState, MemberMap, MemberWithProof};
 use super::proof::{self, StoredProofRow};
-use super::retry::IdGenerator;
-use super::transaction::{LeaderAbort, LeaderTx};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx};
 use super::{LeaderConfig, member_node};
 use crate::engine::{DbError, DbTime};
 use crate::table::{audit, change_feed};

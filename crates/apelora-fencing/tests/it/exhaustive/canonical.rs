@@ -3,9 +3,9 @@
 use super::model::*;
 use std::hash::{Hash, Hasher};
 
-use apelora_fencing::canonical_state::{StateHashers, StateSink};
+use apelora_fencing::cluster_view::HeartbeatTime;
 use apelora_fencing::memory_store::RecordRow;
-use apelora_fencing::view::HeartbeatTime;
+use apelora_fencing::state_hash::{StateHashers, StateSink};
 
 /// A fast hash function: it multiplies by an odd number and folds the 128-bit product.
 ///
@@ -96,10 +96,8 @@ impl Exploration {
         }
         for (i, record) in s.store.records.iter().rev().enumerate() {
             let owner = order.iter().position(|w| holder(*w) == record.holder);
-            let since = s.store.members[&record.member]
-                .last_online_at
-                .zip(record.send_at)
-                .is_some_and(|(o, s)| o > s);
+            let since =
+                s.store.members[&record.member].last_online.zip(record.send_at).is_some_and(|(o, s)| o > s);
             let sent = record.send_at.map(|_| since);
             parts.add_for(&record.member, (i, record.status, record.incarnation, record.epoch, owner, sent));
             parts.add((record.map.as_bytes(), record.status));

@@ -1,10 +1,10 @@
 //! Generates random leader writes. Half of them advance a power-off by one step.
 
+use apelora_fencing::cluster_view::{HeartbeatTime, LastHeartbeat};
 use apelora_fencing::identity::OwnUuid;
-use apelora_fencing::name::{Incarnation, MemberName, RecordId};
+use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::proof::{OffOrigin, PowerState};
-use apelora_fencing::record::{BootSign, ProofKind, RecordStatus};
-use apelora_fencing::view::{HeartbeatTime, LastHeartbeat};
+use apelora_fencing::stored_rows::{BootSign, ProofKind, RecordStatus};
 use apelora_fencing::write::{
     AuditedRefusal, Check, CheckFinding, Contradiction, FinalRecord, GuardValues, Observation,
     ObservedMember, OnlineDetails, RecordOutcome, Withdrawal,
@@ -137,7 +137,7 @@ impl StorePair {
             }
             6 => Write::Refused(vec![AuditedRefusal {
                 member: self.member().into(),
-                reasons: [ReasonCode::NotMinority, ReasonCode::Held].into(),
+                reasons: [ReasonCode::NotMinority, ReasonCode::PowerLocked].into(),
                 guard_values: GuardValues::default(),
             }]),
             7..=10 => {
@@ -181,7 +181,7 @@ impl StorePair {
             }
             22 => {
                 let signs = [BootSign::ReadsOff, BootSign::PowerCameBack, BootSign::ClusterWasAway];
-                Write::Boots(vec![(self.member().into(), self.rng.choose(&signs))])
+                Write::BootSigns(vec![(self.member().into(), self.rng.choose(&signs))])
             }
             23 => {
                 let (member, other) = (self.member(), self.member());

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::{BmcMap, MapSha, MapState};
+use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
 use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::lease::LeaseConfig;
-use apelora_fencing::map::{BmcMap, MapSha, MapState};
-use apelora_fencing::name::{Epoch, HolderId};
+use apelora_fencing::ids::{Epoch, HolderId};
 use apelora_fencing::proof::{PermitRequest, PowerState, Reported};
-use apelora_fencing::record::{MemberRow, Persisted};
+use apelora_fencing::storage_lease::LeaseConfig;
+use apelora_fencing::stored_rows::{MemberRow, StoredState};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Effect, Event, Incarnation, Limits, RecordId, Supervisor, Ticket};
 use uuid::Uuid;
@@ -115,7 +115,7 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
         cluster: None,
         reports: BTreeMap::new(),
         leases: Vec::new(),
-        stored: Some(Persisted { members: members.into(), ..Persisted::default() }),
+        stored: Some(StoredState { members: members.into(), ..StoredState::default() }),
         map: map.clone(),
         fresh_id: record,
     }

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::bmc_map::{MapEntry, MapState};
+use crate::cluster_view::{ClusterView, ListedMember, SecondView};
+use crate::decision_input::{BmcPause, HardwareMatch, LeaseFacts, MemberFacts, ViewFacts, World};
 use crate::event::Pass;
 use crate::identity::SystemUuid;
-use crate::map::{MapEntry, MapState};
-use crate::name::MemberName;
-use crate::record::{MemberRow, Persisted};
+use crate::ids::MemberName;
+use crate::member_tracker::MemberTracker;
+use crate::stored_rows::{MemberRow, StoredState};
 use crate::supervisor::SupervisorSettings;
 use crate::time::BootTime;
-use crate::tracker::MemberTracker;
-use crate::view::{ClusterView, ListedMember, SecondView};
-use crate::world::{BmcPause, HardwareMatch, LeaseFacts, MemberFacts, ViewFacts, World};
 
 /// The supervisor's own state and settings, which are combined with a [`Pass`] to build a [`World`].
 pub(crate) struct WorldInputs<'a> {
@@ -28,7 +28,7 @@ pub(crate) struct WorldInputs<'a> {
 }
 
 /// Builds the [`World`] from a pass, the database rows and the leader's in-memory state.
-pub(crate) fn build_world(pass: &Pass, stored: &Persisted, inputs: &WorldInputs<'_>) -> World {
+pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInputs<'_>) -> World {
     let view = pass.view.as_ref().ok();
     let listed = view.map_or(&[][..], |v| v.members());
     let mut names: BTreeSet<&MemberName> = listed.iter().map(|l| &l.name).collect();
@@ -110,7 +110,7 @@ fn member_facts(
 /// Returns the stored hardware UUID of each member that still belongs to the cluster.
 fn reported_hardware<'a>(
     view: Option<&ClusterView>,
-    stored: &'a Persisted,
+    stored: &'a StoredState,
 ) -> Vec<(&'a MemberName, SystemUuid)> {
     let is_member = |name: &MemberName| view.is_none_or(|view| view.listed(name).is_some());
     let members = stored.members.iter().filter(|(name, _)| is_member(name));
@@ -141,7 +141,7 @@ impl MemberFacts {
     /// Power-offs are matched by member name or by hardware UUID, so a renamed member is still recognized.
     fn with_last_send(
         mut self,
-        stored: &Persisted,
+        stored: &StoredState,
         row: Option<&MemberRow>,
         entry: Option<&Arc<MapEntry>>,
     ) -> Self {

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 use uuid::Uuid;
 
+use crate::bmc_map::MapSha;
+use crate::cluster_view::HeartbeatTime;
 use crate::event::MemberReport;
 use crate::identity::SystemUuid;
-use crate::lease::RecordedLease;
-use crate::map::MapSha;
-use crate::name::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
-use crate::view::HeartbeatTime;
+use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
+use crate::storage_lease::RecordedLease;
 
 /// The status of a fence record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -244,17 +244,22 @@ pub(crate) fn is_proof_valid(proven: Incarnation, current: Incarnation, online: 
     proven == current && !online
 }
 
-/// The stored state of one member.
+/// The stored state of a member, with ages instead of timestamps.
+pub type MemberRow = MemberColumns<Option<ProofRow>>;
+
+/// The stored state of a member. `P` is the type of its optional proof.
+///
+/// Times are ages in a [`MemberRow`], and timestamps in a [`StoredMember`](crate::memory_store::StoredMember).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct MemberRow {
+pub struct MemberColumns<P> {
     /// The current incarnation; 0 if the member was never seen Online.
     pub incarnation: Incarnation,
     /// Whether the member was Online when a leader last read the member list.
     pub online: bool,
-    /// How long ago the member last came Online after being away.
+    /// When the member last came Online after being away.
     pub last_online: Option<Duration>,
     /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
-    pub proof: Option<ProofRow>,
+    pub proof: P,
     /// Whether the member's node has a power lock.
     pub power_locked: bool,
     /// Whether the member's entry in the BMC map is distrusted.
@@ -266,7 +271,7 @@ pub struct MemberRow {
     /// The time of the member's last heartbeat before it went down. If the cluster later reports a different
     /// time, the member has been up again in the meantime.
     pub heartbeat: Option<HeartbeatTime>,
-    /// Whether the member may be booting, and how long ago the boot began.
+    /// Whether the member may be booting, and since when.
     pub boot: Boot<Duration>,
     /// The node that the BMC map assigns to the member.
     ///
@@ -300,7 +305,7 @@ pub struct SendRow {
     pub open: bool,
 }
 
-impl Persisted {
+impl StoredState {
     /// Whether the database belongs to a cluster other than the one that the worker is connected to.
     ///
     /// Clusters are identified by their certificate. If the certificate has changed, the members' hardware
@@ -321,7 +326,7 @@ impl Persisted {
 
 /// Everything that a pass reads from the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Persisted {
+pub struct StoredState {
     /// All members that were ever observed.
     pub members: BTreeMap<MemberName, MemberRow>,
     /// The open record, if there is one.
