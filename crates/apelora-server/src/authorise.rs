@@ -141,10 +141,16 @@ fn evaluate(
 
 /// Whether policy lets the caller release `entry`.
 ///
-/// The rule [`ENTRY_REMOVE`] can allow the release of any entry. For the reserved types `legacy` and `fault`,
-/// passing `reserved_rule` is also enough.
-pub(crate) fn may_release(caller: &Caller, node: &NodeFacts, entry: &Entry, reserved_rule: RuleName) -> bool {
-    is_allowed(caller, ENTRY_REMOVE, Some(node), Some(entry))
+/// `entry_rule` can allow the release of any entry. For the reserved types `legacy` and `fault`, passing
+/// `reserved_rule` is also enough.
+pub(crate) fn may_release(
+    caller: &Caller,
+    node: &NodeFacts,
+    entry: &Entry,
+    entry_rule: RuleName,
+    reserved_rule: RuleName,
+) -> bool {
+    is_allowed(caller, entry_rule, Some(node), Some(entry))
         || (entry.is_reserved() && is_allowed(caller, reserved_rule, Some(node), None))
 }
 

@@ -90,7 +90,13 @@ fn redact_if_visible(caller: &Caller, placed: EntryWithNode) -> Option<VisibleEn
     let stale = entry.is_stale(node.owner.as_deref(), node.lessee.as_deref());
     let authority = authorise::authority(caller, &facts);
     let releasable = authority.check_floor(&entry).is_ok()
-        && authorise::may_release(caller, &facts, &entry, authorise::MAINTENANCE_CLEAR);
+        && authorise::may_release(
+            caller,
+            &facts,
+            &entry,
+            authorise::ENTRY_REMOVE,
+            authorise::MAINTENANCE_CLEAR,
+        );
     let redacted = redact_entry(entry, &authority);
     Some(VisibleEntry { node, redacted, stale, releasable })
 }

@@ -54,7 +54,7 @@ impl App {
         let may_release = |entry: &Entry| {
             // Pass a dummy note, because releasing another person's power lock requires one.
             let operation = Operation::Release { entry: entry.uuid, note: Some("preview".to_owned()) };
-            plan_operation(caller, &operation, &current, authorise::MAINTENANCE_CLEAR, &stamp).is_ok()
+            plan_operation(caller, &operation, &current, authorise::ENTRY_REMOVE, &stamp).is_ok()
         };
         Ok(PermittedChanges {
             add: registry::assertable()
@@ -110,6 +110,8 @@ impl App {
     }
 
     /// Releases one entry (DELETE …/maintenance/{entry}).
+    ///
+    /// The caller must be allowed to read the node's entries. `cx.rule` is then checked against the entry.
     pub(crate) async fn release_entry(
         &self,
         cx: RequestContext<'_>,
@@ -184,9 +186,7 @@ impl App {
         let row = self.node(cx, ident, rule, &[]).await?;
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
-        let reserved_rule = release_rule(operation, rule);
-        let plan =
-            |current: &LockedNode| plan_operation(cx.caller, operation, current, reserved_rule, &stamp);
+        let plan = |current: &LockedNode| plan_operation(cx.caller, operation, current, cx.rule, &stamp);
         // Callers who may not release the current entries never take the lock.
         if cx.caller.kind == CallerKind::Keystone
             && may_be_blocked(operation)
@@ -198,17 +198,6 @@ impl App {
     }
 }
 
-/// Returns the policy rule that authorises `operation` to release `legacy` and `fault` entries.
-///
-/// For [`Operation::Release`], this is the rule for clearing the maintenance flag. For all other operations,
-/// the argument `rule` is returned.
-fn release_rule(operation: &Operation, rule: RuleName) -> RuleName {
-    match operation {
-        Operation::Release { .. } => authorise::MAINTENANCE_CLEAR,
-        _ => rule,
-    }
-}
-
 /// Plans the operation, using the policy rules to decide which entries the caller may release.
 ///
 /// The caller's authority depends on `current`. If the plan will be stored, read `current` under a row lock.
@@ -216,11 +205,17 @@ pub(super) fn plan_operation(
     caller: &Caller,
     operation: &Operation,
     current: &LockedNode,
-    reserved_rule: RuleName,
+    endpoint_rule: RuleName,
     stamp: &Stamp,
 ) -> Result<Plan, ApiError> {
     let authority = authorise::authority(caller, &current.node);
-    let mut may_release = |entry: &Entry| authorise::may_release(caller, &current.node, entry, reserved_rule);
+    let (entry_rule, reserved_rule) = match operation {
+        Operation::Release { .. } => (endpoint_rule, authorise::MAINTENANCE_CLEAR),
+        // The rule of another endpoint, such as deleting a node, is enough only for the reserved types.
+        _ => (authorise::ENTRY_REMOVE, endpoint_rule),
+    };
+    let mut may_release =
+        |entry: &Entry| authorise::may_release(caller, &current.node, entry, entry_rule, reserved_rule);
     let plan = plan(operation, current, &authority, &mut may_release, stamp)?;
     machine_accounts::check(caller, current, &plan)?;
     Ok(plan)

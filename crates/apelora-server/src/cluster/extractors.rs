@@ -11,7 +11,7 @@ use serde::Serialize;
 use tracing::error;
 
 use crate::app::App;
-use crate::authorise::VisibleNodes;
+use crate::authorise::{RuleName, VisibleNodes};
 use crate::error::ApiError;
 use crate::request::AuthenticatedRequest;
 use crate::response::{Success, json_text};
@@ -19,12 +19,20 @@ use crate::response::{Success, json_text};
 /// Maximum length of a member's name in characters.
 const NAME_MAX: usize = 255;
 
+/// What the policy check of a route passes on to the handler.
+#[derive(Clone)]
+pub(super) struct RouteAccess {
+    /// The route's policy rule, for handlers that check it against a node.
+    pub(super) rule: RuleName,
+    /// The nodes whose data the response may contain.
+    pub(super) visible_nodes: VisibleNodes,
+}
+
 /// A request that has passed the policy check for its route.
 pub(super) struct AllowedRequest {
     /// The application layer. It serves the last known data while the database has no quorum.
     pub(super) app: Arc<App>,
-    /// The nodes whose data the response may contain.
-    pub(super) visible_nodes: VisibleNodes,
+    pub(super) access: RouteAccess,
     authenticated: Arc<AuthenticatedRequest>,
 }
 
@@ -42,14 +50,14 @@ impl FromRequestParts<Arc<App>> for AllowedRequest {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, ApiError> {
         let authenticated = parts.extensions.get().cloned();
         // Only the policy check of the route adds this extension. Without the check, no handler runs.
-        let visible_nodes = parts.extensions.get().cloned();
-        let (Some(authenticated), Some(visible_nodes)) = (authenticated, visible_nodes) else {
+        let access = parts.extensions.get().cloned();
+        let (Some(authenticated), Some(access)) = (authenticated, access) else {
             error!(path = parts.uri.path(), "the route has no policy check");
             return Err(ApiError::internal());
         };
         let last_known = if parts.method.is_safe() { app.last_known().await } else { None };
         let app = last_known.map_or_else(|| Arc::clone(app), Arc::new);
-        Ok(Self { app, visible_nodes, authenticated })
+        Ok(Self { app, access, authenticated })
     }
 }
 

@@ -9,7 +9,6 @@ use super::extractors::{AllowedRequest, Json};
 use crate::Microversion;
 use crate::app::{RequestContext, VisibleEntry};
 use crate::args::PAGE_MAX;
-use crate::authorise;
 use crate::baremetal::entry_to_response;
 use crate::error::ApiError;
 use crate::response::Success;
@@ -35,8 +34,8 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<NodeEntryPage>, Ap
     let stale = args.bool("stale")?.unwrap_or(false);
     let marker = args.uuid("marker")?;
     let limit = args.limit(PAGE_MAX)?;
-    let page =
-        call.app.entries_of_all_nodes(&call.caller, call.visible_nodes.clone(), stale, marker, limit).await?;
+    let nodes = call.access.visible_nodes.clone();
+    let page = call.app.entries_of_all_nodes(&call.caller, nodes, stale, marker, limit).await?;
     let next = page.entries.last().filter(|_| page.has_more).map(|last| {
         let stale = if stale { "stale=true&" } else { "" };
         format!("{}{ENTRIES}?{stale}limit={limit}&marker={}", call.base, last.redacted.entry.uuid)
@@ -60,7 +59,7 @@ pub(super) async fn check_release(
 ) -> Result<Success, ApiError> {
     call.request.query().deny_unknown(&[])?;
     // Use a microversion in which nodes can be addressed by name.
-    let cx = RequestContext { caller: &call.caller, rule: authorise::ENTRY_GET, version: Microversion::MAX };
+    let cx = RequestContext { caller: &call.caller, rule: call.access.rule, version: Microversion::MAX };
     call.app.check_release(cx, &Ident { text: node, json_suffix: false }).await?;
     Ok(Success::empty(StatusCode::NO_CONTENT))
 }

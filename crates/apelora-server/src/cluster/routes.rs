@@ -12,6 +12,7 @@ use utoipa::openapi::{ComponentsBuilder, OpenApiBuilder, PathItem};
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
+use super::extractors::RouteAccess;
 use super::{audit, confirmations, fence_records, maintenance, members, past_states, settings};
 use crate::app::App;
 use crate::auth::Caller;
@@ -47,7 +48,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
 enum RouteRules {
     /// The caller needs the given rule.
     Single(RuleName),
-    /// The handler itself checks this rule, against the node named in the URL.
+    /// The handler receives this rule and checks it against the node named in the URL.
     CheckedByHandler(RuleName),
     /// A caller who passes the rule `all` sees every node. One who passes only `own` sees their project's
     /// nodes.
@@ -70,8 +71,8 @@ impl RouteRules {
         }
     }
 
-    /// Returns the policy rule to list for this route in the OpenAPI document.
-    const fn documented_rule(self) -> RuleName {
+    /// Returns the rule that the handler receives and that the OpenAPI document lists.
+    const fn main_rule(self) -> RuleName {
         match self {
             Self::Single(rule) | Self::CheckedByHandler(rule) | Self::Nodes { all: rule, .. } => rule,
         }
@@ -93,13 +94,15 @@ impl Routes {
         let mut router = self.0;
         for (path, item) in &mut paths.paths {
             let Some((method, operation)) = operation(item) else { continue };
-            openapi::add_common_parts(operation, path, rules.documented_rule());
+            openapi::add_common_parts(operation, path, rules.main_rule());
             // The audit trail also has other formats and checks `Accept` itself.
             let json_only = path != audit::AUDIT;
             let check = move |mut request: Request, next: Next| async move {
                 match check(rules, method, json_only, &request) {
                     Ok(visible_nodes) => {
-                        request.extensions_mut().insert(visible_nodes);
+                        request
+                            .extensions_mut()
+                            .insert(RouteAccess { rule: rules.main_rule(), visible_nodes });
                         next.run(request).await
                     }
                     Err(error) => error.into_response(),
