@@ -62,3 +62,30 @@ impl ScopeTypes {
             .collect()
     }
 }
+
+/// Creates a rule for system-scoped and project-scoped tokens. The rule has no deprecated predecessor.
+pub(crate) const fn rule(
+    name: &'static str,
+    check: &'static str,
+    description: &'static str,
+    operations: &'static [(&'static str, &'static str)],
+) -> BuiltInRule<'static> {
+    let scopes = ScopeTypes::SYSTEM_OR_PROJECT;
+    BuiltInRule { name, check, scopes, deprecated: None, description, operations }
+}
+
+impl BuiltInRule<'static> {
+    /// Adds the deprecated rule that this one replaces.
+    pub(crate) const fn replaces(self, name: &'static str, check: &'static str) -> Self {
+        Self { deprecated: Some(DeprecatedRule { name, check }), ..self }
+    }
+
+    /// Adds this rule's former default expression, which is now deprecated.
+    pub(crate) const fn with_deprecated(self, check: &'static str) -> Self {
+        self.replaces(self.name, check)
+    }
+
+    pub(crate) const fn with_scopes(self, scopes: ScopeTypes) -> Self {
+        Self { scopes, ..self }
+    }
+}

@@ -3,12 +3,12 @@
 // Apelora serves few of these requests. The rules exist so that existing policy files load without warnings,
 // and so that endpoints added later are protected by default.
 
-use super::{
+use super::expressions::{
     DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_ADMIN, SYSTEM_MEMBER_OR_OWNER_ADMIN,
     SYSTEM_MEMBER_OR_OWNER_MEMBER, SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_PROJECT_MEMBER,
-    SYSTEM_OR_PROJECT_READER, SYSTEM_READER, rule,
+    SYSTEM_OR_PROJECT_READER, SYSTEM_READER,
 };
-use crate::built_in_rule::{BuiltInRule, ScopeTypes};
+use crate::built_in_rule::{BuiltInRule, ScopeTypes, rule};
 
 /// The built-in rules for node actions and agent requests.
 pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[

@@ -2,8 +2,8 @@
 //!
 //! They concern the whole deployment, so owners and lessees of nodes have no access.
 
-use super::{DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_ADMIN, SYSTEM_READER, rule};
-use crate::built_in_rule::BuiltInRule;
+use super::expressions::{DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_ADMIN, SYSTEM_READER};
+use crate::built_in_rule::{BuiltInRule, rule};
 
 /// The built-in rules for the cluster API.
 pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[

@@ -1,7 +1,6 @@
 //! Helper rules, which do not belong to a particular API request.
 
-use super::rule;
-use crate::built_in_rule::{BuiltInRule, ScopeTypes};
+use crate::built_in_rule::{BuiltInRule, ScopeTypes, rule};
 
 const fn helper(name: &'static str, check: &'static str, description: &'static str) -> BuiltInRule<'static> {
     rule(name, check, description, &[]).with_scopes(ScopeTypes::ANY)

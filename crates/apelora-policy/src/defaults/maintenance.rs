@@ -1,10 +1,10 @@
 //! Rules for maintenance entries and the maintenance flag.
 
-use super::{
+use super::expressions::{
     API_READER, DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
-    SYSTEM_OR_PROJECT_READER, SYSTEM_READER, rule,
+    SYSTEM_OR_PROJECT_READER, SYSTEM_READER,
 };
-use crate::built_in_rule::BuiltInRule;
+use crate::built_in_rule::{BuiltInRule, rule};
 
 /// The built-in rules for maintenance.
 pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[

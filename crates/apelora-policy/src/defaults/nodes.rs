@@ -1,12 +1,12 @@
 //! Rules to create, read, change and delete nodes.
 
-use super::{
+use super::expressions::{
     ADMIN_OR_SERVICE, API_READER, DEPRECATED_ADMIN, DEPRECATED_READER, NODE_CREATOR, PROJECT_ADMIN,
     SYSTEM_ADMIN, SYSTEM_MEMBER, SYSTEM_MEMBER_OR_OWNER_ADMIN, SYSTEM_MEMBER_OR_OWNER_MEMBER,
     SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN, SYSTEM_OR_OWNER_READER, SYSTEM_OR_PROJECT_MEMBER,
-    SYSTEM_OR_PROJECT_READER, SYSTEM_READER, rule,
+    SYSTEM_OR_PROJECT_READER, SYSTEM_READER,
 };
-use crate::built_in_rule::{BuiltInRule, ScopeTypes};
+use crate::built_in_rule::{BuiltInRule, ScopeTypes, rule};
 
 const PATCH_NODE: &[(&str, &str)] = &[("PATCH", "/nodes/{node_ident}")];
 
