@@ -19,20 +19,15 @@ mod state_history;
 
 pub use apelora_fencing::OpenEnum;
 pub use apelora_fencing::record::VoidReason;
-pub use audit::{AuditRow, AuditTrail};
-pub use confirmation::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, TrustAgain, Trusted};
-pub use fence_record::{Evidence, FenceRecord, FenceRecords};
-pub use maintenance::{
-    Link, MaintainedNode, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage,
-};
-pub use member::{
-    BmcMap, Check, Condition, InstanceCounts, Leader, LeaderState, Member, MemberVerdict, Members,
-    OpenFenceRecord, Power, PowerLock, Proof, Reason,
-};
-pub use member_detail::{Explanation, GuardOutcome, Instance, MapEntry, MemberDetail, Recovery, StoredProof};
-pub use service::{MaintenanceApi, Service};
-pub use settings::{Setting, Settings};
-pub use state_history::{PastState, PastStates};
+pub use audit::*;
+pub use confirmation::*;
+pub use fence_record::*;
+pub use maintenance::*;
+pub use member::*;
+pub use member_detail::*;
+pub use service::*;
+pub use settings::*;
+pub use state_history::*;
 
 #[cfg(test)]
 mod tests {

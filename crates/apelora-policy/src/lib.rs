@@ -24,6 +24,7 @@ mod literal;
 mod parse;
 mod policy_file;
 pub mod python;
+pub mod rule_names;
 mod rules;
 mod sample;
 mod target;

@@ -5,6 +5,7 @@
 //! sections 2 to 4.
 
 use apelora_maintenance::{Authority, Entry, NodeFacts, Scope};
+pub(crate) use apelora_policy::rule_names::*;
 use apelora_policy::{EntryTarget, PolicyTarget, Rank};
 use tracing::debug;
 
@@ -13,36 +14,6 @@ use crate::error::ApiError;
 
 /// The name of a policy rule.
 pub(crate) type RuleName = &'static str;
-
-pub(crate) const NODE_CREATE: RuleName = "baremetal:node:create";
-pub(crate) const NODE_CREATE_OWN: RuleName = "baremetal:node:create:self_owned_node";
-pub(crate) const NODE_DELETE: RuleName = "baremetal:node:delete";
-pub(crate) const NODE_DELETE_OWN: RuleName = "baremetal:node:delete:self_owned_node";
-pub(crate) const NODE_GET: RuleName = "baremetal:node:get";
-pub(crate) const NODE_GET_UNFILTERED: RuleName = "baremetal:node:get:filter_threshold";
-pub(crate) const NODE_LIST: RuleName = "baremetal:node:list";
-pub(crate) const NODE_LIST_ALL: RuleName = "baremetal:node:list_all";
-pub(crate) const NODE_UPDATE: RuleName = "baremetal:node:update";
-pub(crate) const NODE_UPDATE_OWNER_IN_USE: RuleName = "baremetal:node:update_owner_provisioned";
-pub(crate) const NODE_STATES_GET: RuleName = "baremetal:node:get_states";
-pub(crate) const NODE_SET_POWER: RuleName = "baremetal:node:set_power_state";
-pub(crate) const HISTORY_GET: RuleName = "baremetal:node:history:get";
-pub(crate) const MAINTENANCE_SET: RuleName = "baremetal:node:set_maintenance";
-pub(crate) const MAINTENANCE_CLEAR: RuleName = "baremetal:node:clear_maintenance";
-pub(crate) const ENTRY_GET: RuleName = "baremetal:node:maintenance:get";
-pub(crate) const ENTRY_ADD: RuleName = "baremetal:node:maintenance:add";
-pub(crate) const ENTRY_REMOVE: RuleName = "baremetal:node:maintenance:remove";
-pub(crate) const ENTRIES_LIST: RuleName = "apelora:maintenance:list";
-pub(crate) const ENTRIES_LIST_ALL: RuleName = "apelora:maintenance:list_all";
-pub(crate) const MEMBER_GET: RuleName = "apelora:member:get";
-pub(crate) const MEMBER_CONFIRM_OFF: RuleName = "apelora:member:confirm_off";
-pub(crate) const MEMBER_TRUST: RuleName = "apelora:member:trust";
-pub(crate) const MEMBER_END_BOOT: RuleName = "apelora:member:end_boot";
-pub(crate) const AUDIT_GET: RuleName = "apelora:audit:get";
-pub(crate) const SETTINGS_GET: RuleName = "apelora:settings:get";
-pub(crate) const DRIVER_GET: RuleName = "baremetal:driver:get";
-pub(crate) const SHOW_PASSWORD: RuleName = "show_password";
-pub(crate) const SHOW_INSTANCE_SECRETS: RuleName = "show_instance_secrets";
 
 /// The policy rules that a request about a node needs.
 #[derive(Debug, Clone, Copy)]

@@ -9,6 +9,7 @@ use super::expressions::{
     SYSTEM_OR_PROJECT_READER, SYSTEM_READER,
 };
 use crate::built_in_rule::{BuiltInRule, ScopeTypes, rule};
+use crate::rule_names;
 
 /// The built-in rules for node actions and agent requests.
 pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[
@@ -35,7 +36,7 @@ pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[
         "Choose the boot device of a node.",
         &[("PUT", "/nodes/{node_ident}/management/boot_device")],
     )
-    .replaces("baremetal:node:set_maintenance", DEPRECATED_ADMIN),
+    .replaces(rule_names::MAINTENANCE_SET, DEPRECATED_ADMIN),
     rule(
         "baremetal:node:get_indicator_state",
         SYSTEM_OR_PROJECT_READER,
@@ -61,14 +62,14 @@ pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "baremetal:node:get_states",
+        rule_names::NODE_STATES_GET,
         SYSTEM_OR_PROJECT_READER,
         "See the states of a node.",
         &[("GET", "/nodes/{node_ident}/states")],
     )
     .with_deprecated(DEPRECATED_READER),
     rule(
-        "baremetal:node:set_power_state",
+        rule_names::NODE_SET_POWER,
         SYSTEM_OR_PROJECT_MEMBER,
         "Switch a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/power")],
@@ -80,14 +81,14 @@ pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[
         "Choose the boot mode of a node.",
         &[("PUT", "/nodes/{node_ident}/states/boot_mode")],
     )
-    .replaces("baremetal:node:set_power_state", DEPRECATED_ADMIN),
+    .replaces(rule_names::NODE_SET_POWER, DEPRECATED_ADMIN),
     rule(
         "baremetal:node:set_secure_boot",
         SYSTEM_OR_PROJECT_MEMBER,
         "Switch secure boot of a node on or off.",
         &[("PUT", "/nodes/{node_ident}/states/secure_boot")],
     )
-    .replaces("baremetal:node:set_power_state", DEPRECATED_ADMIN),
+    .replaces(rule_names::NODE_SET_POWER, DEPRECATED_ADMIN),
     rule(
         "baremetal:node:set_provision_state",
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
@@ -245,7 +246,7 @@ pub(super) const ACTIONS: &[BuiltInRule<'static>] = &[
     )
     .with_scopes(ScopeTypes::ANY),
     rule(
-        "baremetal:driver:get",
+        rule_names::DRIVER_GET,
         SYSTEM_READER,
         "See the hardware types.",
         &[("GET", "/drivers"), ("GET", "/drivers/{driver_name}")],

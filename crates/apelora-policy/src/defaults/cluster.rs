@@ -4,11 +4,12 @@
 
 use super::expressions::{DEPRECATED_ADMIN, DEPRECATED_READER, SYSTEM_ADMIN, SYSTEM_READER};
 use crate::built_in_rule::{BuiltInRule, rule};
+use crate::rule_names;
 
 /// The built-in rules for the cluster API.
 pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
     rule(
-        "apelora:member:get",
+        rule_names::MEMBER_GET,
         SYSTEM_READER,
         "See the cluster's members, the decisions about them, their proofs and their fence records.",
         &[
@@ -22,30 +23,30 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
     )
     .with_deprecated(DEPRECATED_READER),
     rule(
-        "apelora:member:confirm_off",
+        rule_names::MEMBER_CONFIRM_OFF,
         SYSTEM_ADMIN,
         "Confirm that a member is off. Its instances then start elsewhere.",
         &[("POST", "/apelora/v1/members/{member}/confirm-off")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "apelora:member:trust",
+        rule_names::MEMBER_TRUST,
         SYSTEM_ADMIN,
         "Trust a member's BMC again. The member may then be switched off.",
         &[("POST", "/apelora/v1/members/{member}/trust")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "apelora:member:end_boot",
+        rule_names::MEMBER_END_BOOT,
         SYSTEM_ADMIN,
         "Confirm that a member hangs and is not booting. It may then be switched off.",
         &[("POST", "/apelora/v1/members/{member}/end-boot")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
-    rule("apelora:audit:get", SYSTEM_READER, "Read the audit trail.", &[("GET", "/apelora/v1/audit")])
+    rule(rule_names::AUDIT_GET, SYSTEM_READER, "Read the audit trail.", &[("GET", "/apelora/v1/audit")])
         .with_deprecated(DEPRECATED_READER),
     rule(
-        "apelora:settings:get",
+        rule_names::SETTINGS_GET,
         SYSTEM_READER,
         "See the effective settings and the BMC map, without secrets.",
         &[("GET", "/apelora/v1/settings")],

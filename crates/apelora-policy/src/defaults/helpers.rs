@@ -1,6 +1,7 @@
 //! Helper rules, which do not belong to a particular API request.
 
 use crate::built_in_rule::{BuiltInRule, ScopeTypes, rule};
+use crate::rule_names;
 
 const fn helper(name: &'static str, check: &'static str, description: &'static str) -> BuiltInRule<'static> {
     rule(name, check, description, &[]).with_scopes(ScopeTypes::ANY)
@@ -15,12 +16,12 @@ pub(super) const HELPERS: &[BuiltInRule<'static>] = &[
     ),
     helper("public_api", "is_public_api:True", "A request to a path that needs no authentication."),
     helper(
-        "show_password",
+        rule_names::SHOW_PASSWORD,
         "!",
         "See the secrets among the driver settings. Nobody, unless a file says otherwise.",
     ),
     helper(
-        "show_instance_secrets",
+        rule_names::SHOW_INSTANCE_SECRETS,
         "!",
         "See the secrets among the instance settings. Nobody, unless a file says otherwise.",
     ),

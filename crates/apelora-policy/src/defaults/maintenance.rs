@@ -5,18 +5,19 @@ use super::expressions::{
     SYSTEM_OR_PROJECT_READER, SYSTEM_READER,
 };
 use crate::built_in_rule::{BuiltInRule, rule};
+use crate::rule_names;
 
 /// The built-in rules for maintenance.
 pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
     rule(
-        "baremetal:node:set_maintenance",
+        rule_names::MAINTENANCE_SET,
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Take a node out of service through the maintenance flag.",
         &[("PUT", "/nodes/{node_ident}/maintenance")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "baremetal:node:clear_maintenance",
+        rule_names::MAINTENANCE_CLEAR,
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Put a node back into service: release every maintenance entry.",
         &[("DELETE", "/nodes/{node_ident}/maintenance")],
@@ -25,7 +26,7 @@ pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
     // The following rules copy the text of older rules instead of referring to them, so that overriding an
     // older rule does not silently change them.
     rule(
-        "baremetal:node:maintenance:get",
+        rule_names::ENTRY_GET,
         SYSTEM_OR_PROJECT_READER,
         "List the maintenance entries of a node.",
         &[
@@ -36,14 +37,14 @@ pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
     )
     .with_deprecated(DEPRECATED_READER),
     rule(
-        "baremetal:node:maintenance:add",
+        rule_names::ENTRY_ADD,
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Add a typed maintenance entry to a node, which takes it out of service.",
         &[("POST", "/nodes/{node_ident}/maintenance")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "baremetal:node:maintenance:remove",
+        rule_names::ENTRY_REMOVE,
         SYSTEM_OR_OWNER_MEMBER_AND_LESSEE_ADMIN,
         "Release a maintenance entry. The caller also needs enough authority on the node.",
         &[
@@ -53,13 +54,13 @@ pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "apelora:maintenance:list",
+        rule_names::ENTRIES_LIST,
         API_READER,
         "List the maintenance entries of the nodes of the caller's own project, owned or leased.",
         &[("GET", "/apelora/v1/maintenance")],
     ),
     rule(
-        "apelora:maintenance:list_all",
+        rule_names::ENTRIES_LIST_ALL,
         SYSTEM_READER,
         "List the maintenance entries of all nodes.",
         &[("GET", "/apelora/v1/maintenance")],

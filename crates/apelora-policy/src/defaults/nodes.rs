@@ -7,51 +7,52 @@ use super::expressions::{
     SYSTEM_OR_PROJECT_READER, SYSTEM_READER,
 };
 use crate::built_in_rule::{BuiltInRule, ScopeTypes, rule};
+use crate::rule_names;
 
 const PATCH_NODE: &[(&str, &str)] = &[("PATCH", "/nodes/{node_ident}")];
 
 /// Creates a rule for reading a node. The rule replaces the deprecated `baremetal:node:get`.
 const fn get(name: &'static str, check: &'static str, description: &'static str) -> BuiltInRule<'static> {
     rule(name, check, description, &[("GET", "/nodes/{node_ident}")])
-        .replaces("baremetal:node:get", DEPRECATED_READER)
+        .replaces(rule_names::NODE_GET, DEPRECATED_READER)
 }
 
 /// Creates a rule for changing a node. The rule replaces the deprecated `baremetal:node:update`.
 const fn update(name: &'static str, check: &'static str, description: &'static str) -> BuiltInRule<'static> {
-    rule(name, check, description, PATCH_NODE).replaces("baremetal:node:update", DEPRECATED_ADMIN)
+    rule(name, check, description, PATCH_NODE).replaces(rule_names::NODE_UPDATE, DEPRECATED_ADMIN)
 }
 
 /// The built-in rules for nodes.
 pub(super) const NODES: &[BuiltInRule<'static>] = &[
-    rule("baremetal:node:create", NODE_CREATOR, "Create a node, with any owner.", &[("POST", "/nodes")])
+    rule(rule_names::NODE_CREATE, NODE_CREATOR, "Create a node, with any owner.", &[("POST", "/nodes")])
         .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "baremetal:node:create:self_owned_node",
+        rule_names::NODE_CREATE_OWN,
         ADMIN_OR_SERVICE,
         "Create a node that belongs to the caller's own project.",
         &[("POST", "/nodes")],
     ),
     rule(
-        "baremetal:node:list",
+        rule_names::NODE_LIST,
         API_READER,
         "List the nodes of the caller's own project, owned or leased.",
         &[("GET", "/nodes"), ("GET", "/nodes/detail")],
     )
     .with_deprecated("rule:baremetal:node:get"),
     rule(
-        "baremetal:node:list_all",
+        rule_names::NODE_LIST_ALL,
         SYSTEM_READER,
         "List all nodes.",
         &[("GET", "/nodes"), ("GET", "/nodes/detail")],
     )
     .with_deprecated("rule:baremetal:node:get"),
     get(
-        "baremetal:node:get",
+        rule_names::NODE_GET,
         SYSTEM_OR_PROJECT_READER,
         "See a node. Callers without this right get a 404, as if it did not exist.",
     ),
     get(
-        "baremetal:node:get:filter_threshold",
+        rule_names::NODE_GET_UNFILTERED,
         SYSTEM_READER,
         "See all fields of a node. Other callers need the rules of single fields.",
     ),
@@ -107,7 +108,7 @@ pub(super) const NODES: &[BuiltInRule<'static>] = &[
         "Retire a node, or take it back into service.",
     ),
     update(
-        "baremetal:node:update",
+        rule_names::NODE_UPDATE,
         SYSTEM_OR_PROJECT_MEMBER,
         "Change the fields of a node that have no rule of their own.",
     ),
@@ -126,17 +127,17 @@ pub(super) const NODES: &[BuiltInRule<'static>] = &[
     )
     .with_deprecated("rule:baremetal:node:update"),
     rule(
-        "baremetal:node:update_owner_provisioned",
+        rule_names::NODE_UPDATE_OWNER_IN_USE,
         SYSTEM_ADMIN,
         "Change the owner of a node that is in use.",
         PATCH_NODE,
     )
     .with_deprecated(DEPRECATED_ADMIN)
     .with_scopes(ScopeTypes { system: true, ..ScopeTypes::ANY }),
-    rule("baremetal:node:delete", SYSTEM_ADMIN, "Delete a node.", &[("DELETE", "/nodes/{node_ident}")])
+    rule(rule_names::NODE_DELETE, SYSTEM_ADMIN, "Delete a node.", &[("DELETE", "/nodes/{node_ident}")])
         .with_deprecated(DEPRECATED_ADMIN),
     rule(
-        "baremetal:node:delete:self_owned_node",
+        rule_names::NODE_DELETE_OWN,
         PROJECT_ADMIN,
         "Delete a node that belongs to the caller's own project.",
         &[("DELETE", "/nodes/{node_ident}")],
@@ -144,19 +145,19 @@ pub(super) const NODES: &[BuiltInRule<'static>] = &[
     rule("baremetal:node:disable_cleaning", SYSTEM_ADMIN, "Switch cleaning of a node off.", PATCH_NODE)
         .with_deprecated("rule:baremetal:node:update"),
     rule(
-        "baremetal:node:history:get",
+        rule_names::HISTORY_GET,
         SYSTEM_OR_OWNER_READER,
         "Read the history of a node.",
         &[("GET", "/nodes/{node_ident}/history"), ("GET", "/nodes/{node_ident}/history/{event_ident}")],
     )
-    .replaces("baremetal:node:get", DEPRECATED_READER),
+    .replaces(rule_names::NODE_GET, DEPRECATED_READER),
     rule(
         "baremetal:node:inventory:get",
         SYSTEM_OR_OWNER_READER,
         "Read the inventory of a node.",
         &[("GET", "/nodes/{node_ident}/inventory")],
     )
-    .replaces("baremetal:node:get", DEPRECATED_READER),
+    .replaces(rule_names::NODE_GET, DEPRECATED_READER),
     rule("baremetal:node:update:shard", SYSTEM_ADMIN, "Move a node to another shard.", PATCH_NODE),
     rule(
         "baremetal:node:update:parent_node",
