@@ -1,10 +1,10 @@
 //! The effective settings: `GET /apelora/v1/settings`.
 
-use apelora_fencing::status::SettingStatus;
+use apelora_fencing::status::{SettingStatus, ValueSource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{BmcMap, Leader, MapEntry};
+use crate::{BmcMap, Leader, MapEntry, OpenEnum};
 
 /// The effective settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -29,7 +29,8 @@ pub struct Setting {
     /// The value. Values of secrets are never shown.
     pub value: String,
     /// Where the value was set: `default`, `file`, `environment` or `flag`.
-    pub source: String,
+    #[schema(value_type = String)]
+    pub source: OpenEnum<ValueSource>,
 }
 
 impl From<&SettingStatus> for Setting {

@@ -189,8 +189,23 @@ pub struct SettingStatus {
     pub name: String,
     /// The setting's value as text. It never contains a secret.
     pub value: String,
-    /// Where the value comes from: `default`, `file`, `environment` or `flag`.
-    pub source: String,
+    /// Where the value comes from.
+    pub source: OpenEnum<ValueSource>,
+}
+
+/// Where the value of a setting comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum ValueSource {
+    /// The built-in default.
+    Default,
+    /// The configuration file.
+    File,
+    /// The environment.
+    Environment,
+    /// The command line.
+    Flag,
 }
 
 impl MemberStatus {

@@ -1,7 +1,7 @@
 //! The Settings page.
 
-use apelora_api::{Setting, Settings};
-use apelora_fencing::status::MapCondition;
+use apelora_api::{OpenEnum, Setting, Settings};
+use apelora_fencing::status::{MapCondition, ValueSource};
 use maud::{Markup, html};
 
 use crate::failure_timeline::protocol_name;
@@ -83,13 +83,13 @@ fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {
     }
 }
 
-fn source_label(source: &str) -> Markup {
+fn source_label(source: &OpenEnum<ValueSource>) -> Markup {
     html! {
-        @match source {
-            "default" => span.quiet { "default" },
-            "file" => "configuration file",
-            "flag" => "command line",
-            other => (other),
+        @match source.known() {
+            Some(ValueSource::Default) => span.quiet { "default" },
+            Some(ValueSource::File) => "configuration file",
+            Some(ValueSource::Flag) => "command line",
+            Some(ValueSource::Environment) | None => (source),
         }
     }
 }

@@ -227,7 +227,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
         settings: vec![SettingStatus {
             name: "APELORA_BMC_FENCE_AFTER_SECS".to_owned(),
             value: "30".to_owned(),
-            source: "default".to_owned(),
+            source: "default".into(),
         }],
     }
 }

@@ -350,7 +350,7 @@ async fn settings_are_shown_with_their_source_and_without_secrets() {
         config.settings = vec![apelora_fencing::status::SettingStatus {
             name: "APELORA_LISTEN".to_owned(),
             value: "127.0.0.1:0".to_owned(),
-            source: "flag".to_owned(),
+            source: "flag".into(),
         }];
     };
     let lab = Lab::configured(&mut set).await;

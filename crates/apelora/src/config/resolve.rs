@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt;
 use std::path::{Path, PathBuf};
 
-use apelora_fencing::status::SettingStatus;
+use apelora_fencing::OpenEnum;
+use apelora_fencing::status::{SettingStatus, ValueSource};
 use apelora_store::DatabaseUrl;
 
 use super::error::UsageError;
@@ -23,19 +23,6 @@ pub(crate) trait Configuration: Sized {
     fn build(values: &RawValues) -> Result<Self, UsageError>;
 }
 
-/// The source of a value.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ValueSource {
-    /// The built-in default.
-    Default,
-    /// The TOML file at the given path.
-    File(PathBuf),
-    /// The environment.
-    Environment,
-    /// The command line.
-    Flag,
-}
-
 /// A value and its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Value {
@@ -46,6 +33,8 @@ pub(crate) struct Value {
 /// The unparsed value of each setting, after later sources have overridden earlier ones.
 pub(crate) struct RawValues {
     values: BTreeMap<&'static str, Value>,
+    /// The path of the configuration file. It is empty if there is none.
+    file: PathBuf,
     bmc_secrets: Vec<String>,
 }
 
@@ -68,7 +57,7 @@ impl RawValues {
         environment: &[(OsString, OsString)],
         flags: &[(&'static SettingSpec, String)],
     ) -> Result<Self, UsageError> {
-        let mut this = Self { values: BTreeMap::new(), bmc_secrets: Vec::new() };
+        let mut this = Self { values: BTreeMap::new(), file: PathBuf::new(), bmc_secrets: Vec::new() };
         for setting in specs {
             if let Some(default) = setting.default() {
                 this.insert(setting, default.to_owned(), ValueSource::Default);
@@ -159,8 +148,9 @@ impl RawValues {
                     )));
                 }
             };
-            self.insert(setting, text, ValueSource::File(path.to_owned()));
+            self.insert(setting, text, ValueSource::File);
         }
+        path.clone_into(&mut self.file);
         Ok(())
     }
 
@@ -180,11 +170,25 @@ impl RawValues {
 
     /// Returns the setting's name as spelled in its source: file key, environment variable or flag.
     pub(crate) fn label(&self, setting: &SettingSpec) -> String {
-        match self.get(setting).map(|v| &v.origin) {
-            None | Some(ValueSource::Default) => format!("{setting} (built-in default)"),
-            Some(ValueSource::File(path)) => format!("{setting} ({})", path.display()),
-            Some(ValueSource::Environment) => format!("{} (environment)", setting.env()),
-            Some(ValueSource::Flag) => format!("--{} (flag)", setting.flag()),
+        let source = self.source(setting);
+        let name = match source {
+            ValueSource::Default | ValueSource::File => setting.to_string(),
+            ValueSource::Environment => setting.env(),
+            ValueSource::Flag => format!("--{}", setting.flag()),
+        };
+        format!("{name} ({})", self.describe_source(source))
+    }
+
+    fn source(&self, setting: &SettingSpec) -> ValueSource {
+        self.get(setting).map_or(ValueSource::Default, |value| value.origin)
+    }
+
+    fn describe_source(&self, source: ValueSource) -> String {
+        match source {
+            ValueSource::Default => "built-in default".to_owned(),
+            ValueSource::File => self.file.display().to_string(),
+            ValueSource::Environment => "environment".to_owned(),
+            ValueSource::Flag => "flag".to_owned(),
         }
     }
 
@@ -193,7 +197,7 @@ impl RawValues {
             .iter()
             .filter_map(|setting| {
                 let value = self.get(setting).filter(|value| value.origin != ValueSource::Default)?;
-                Some((setting.name, display_value(setting, value), value.origin.to_string()))
+                Some((setting.name, display_value(setting, value), self.describe_source(value.origin)))
             })
             .collect();
         let mut effective: Vec<_> = settings.iter().map(|setting| self.effective(setting)).collect();
@@ -201,7 +205,7 @@ impl RawValues {
         effective.extend(self.bmc_secrets.iter().map(|name| SettingStatus {
             name: name.clone(),
             value: HIDDEN.to_owned(),
-            source: ValueSource::Environment.kind().to_owned(),
+            source: OpenEnum::Known(ValueSource::Environment),
         }));
         Provenance { explicit, effective, bmc_secrets: self.bmc_secrets }
     }
@@ -211,19 +215,7 @@ impl RawValues {
         SettingStatus {
             name: setting.env(),
             value: value.map_or_else(String::new, |value| display_value(setting, value)),
-            source: value.map_or(&ValueSource::Default, |value| &value.origin).kind().to_owned(),
-        }
-    }
-}
-
-impl ValueSource {
-    /// Returns the kind of source.
-    const fn kind(&self) -> &'static str {
-        match self {
-            Self::Default => "default",
-            Self::File(_) => "file",
-            Self::Environment => "environment",
-            Self::Flag => "flag",
+            source: OpenEnum::Known(self.source(setting)),
         }
     }
 }
@@ -234,17 +226,6 @@ fn display_value(setting: &SettingSpec, value: &Value) -> String {
         Exposure::Visible => value.text.clone(),
         Exposure::WithoutPassword => without_password(&value.text),
         Exposure::Hidden => HIDDEN.to_owned(),
-    }
-}
-
-impl fmt::Display for ValueSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Default => f.write_str("built-in default"),
-            Self::File(path) => write!(f, "{}", path.display()),
-            Self::Environment => f.write_str("environment"),
-            Self::Flag => f.write_str("flag"),
-        }
     }
 }
 
