@@ -24,7 +24,7 @@ use crate::status::millis;
 pub use hardware::ReportedHardware;
 
 /// Number of BMCs that are checked at the same time.
-pub const CONCURRENT_CHECKS: usize = 8;
+pub(crate) const CONCURRENT_CHECKS: usize = 8;
 
 /// Threshold above which a MAAS power query counts as too slow.
 ///
@@ -151,25 +151,41 @@ impl CheckRow {
     }
 }
 
-/// Checks the BMCs of the members in `selected`, or of all members if `selected` is empty.
+/// Checks several BMCs concurrently, and returns the rows in the order of `targets`.
 ///
-/// The check never changes a power state. `timeout` is the time limit per member, and `now` is used to check
-/// certificate expiry. The returned rows are sorted by member.
-///
-/// # Errors
-/// Fails if a member in `selected` is not in `map`. The error lists all such members.
-pub async fn check(
+/// The check never changes a power state. `timeout` is the time limit per BMC, and `now` is used to check
+/// certificate expiry. `on_progress` is called each time the check of a BMC ends.
+pub async fn check_all(
+    providers: &Providers,
+    targets: Vec<Target>,
+    timeout: Duration,
+    now: OffsetDateTime,
+    on_progress: impl Fn(),
+) -> Vec<CheckRow> {
+    let mut rows: Vec<_> = stream::iter(targets.into_iter().enumerate())
+        .map(|(index, target)| async move {
+            (index, check_target(providers, &target, Instant::now() + timeout, now).await)
+        })
+        .buffer_unordered(CONCURRENT_CHECKS)
+        .inspect(|_| on_progress())
+        .collect()
+        .await;
+    rows.sort_by_key(|(index, _)| *index);
+    let mut rows: Vec<_> = rows.into_iter().map(|(_, row)| row).collect();
+    fail_shared_keys(&mut rows);
+    rows
+}
+
+/// Runs [`check_all`] on the result of [`targets`].
+#[cfg(test)]
+pub(crate) async fn check(
     providers: &Providers,
     map: &BmcMap,
     selected: &[MemberName],
     timeout: Duration,
     now: OffsetDateTime,
 ) -> Result<Vec<CheckRow>, NotMapped> {
-    let rows = stream::iter(targets(map, selected)?)
-        .map(|target| async move { check_target(providers, &target, Instant::now() + timeout, now).await });
-    let mut rows: Vec<_> = rows.buffered(CONCURRENT_CHECKS).collect().await;
-    fail_shared_keys(&mut rows);
-    Ok(rows)
+    Ok(check_all(providers, targets(map, selected)?, timeout, now, || ()).await)
 }
 
 /// Returns the BMCs to check, one per member and provider. An empty `selected` means all members.
@@ -196,7 +212,7 @@ pub fn targets(map: &BmcMap, selected: &[MemberName]) -> Result<Vec<Target>, Not
 /// Marks a BMC's check as failed if its pinned certificate shares its key with a BMC at another address.
 ///
 /// A shared key is a factory default. Other devices have it too, so the pin does not identify the BMC.
-pub fn fail_shared_keys(rows: &mut [CheckRow]) {
+fn fail_shared_keys(rows: &mut [CheckRow]) {
     let key = |row: &CheckRow| {
         let certificate = row.certificate.as_ref().filter(|certificate| certificate.pinned)?;
         let address = row.target.split('/').next()?.to_owned();

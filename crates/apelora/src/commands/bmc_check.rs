@@ -7,11 +7,8 @@ use apelora_fencing::MemberName;
 use apelora_fencing::map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
 use apelora_worker::bmc_map::MapFile;
-use apelora_worker::check::{
-    CONCURRENT_CHECKS, CheckRow, ReportedHardware, check_target, fail_shared_keys, targets,
-};
+use apelora_worker::check::{CheckRow, ReportedHardware, check_all, targets};
 use apelora_worker::{IncusConfig, Providers};
-use futures_util::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 
 use super::worker;
@@ -37,7 +34,12 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Failu
     let incus = config.incus;
     let result = runtime.block_on(async {
         let map = load_map(MapFile::new(config.bmcs.bmc_map, config.bmcs.lab_san_vms)).await?;
-        let mut rows = check_all(&providers, &map, only).await?;
+        let targets = targets(&map, only.as_slice()).map_err(Failure::escaped)?;
+        let bar = progress_bar(Some(targets.len() as u64), "{bar:40} {pos}/{len} BMCs")
+            .unwrap_or_else(ProgressBar::hidden);
+        let now = system::now().assume_utc();
+        let mut rows = check_all(&providers, targets, BMC_TIMEOUT, now, || bar.inc(1)).await;
+        bar.finish_and_clear();
         compare_hardware_uuids(incus, &map, &mut rows).await;
         Ok::<_, Failure>(rows)
     });
@@ -77,33 +79,6 @@ pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
             Err(Failure::escaped(loaded.problem.as_deref().unwrap_or("there is no BMC map")))
         }
     }
-}
-
-/// Checks the BMCs of all members, or just of the member `only`. The result is sorted by member name and then
-/// by provider.
-async fn check_all(
-    providers: &Providers,
-    map: &BmcMap,
-    only: Option<MemberName>,
-) -> Result<Vec<CheckRow>, Failure> {
-    let targets = targets(map, only.as_slice()).map_err(Failure::escaped)?;
-    let bar = progress_bar(Some(targets.len() as u64), "{bar:40} {pos}/{len} BMCs")
-        .unwrap_or_else(ProgressBar::hidden);
-    let now = system::now().assume_utc();
-    let mut rows: Vec<_> = stream::iter(targets.into_iter().enumerate())
-        .map(|(index, target)| async move {
-            let deadline = tokio::time::Instant::now() + BMC_TIMEOUT;
-            (index, check_target(providers, &target, deadline, now).await)
-        })
-        .buffer_unordered(CONCURRENT_CHECKS)
-        .inspect(|_| bar.inc(1))
-        .collect()
-        .await;
-    bar.finish_and_clear();
-    rows.sort_by_key(|(index, _)| *index);
-    let mut rows: Vec<_> = rows.into_iter().map(|(_, row)| row).collect();
-    fail_shared_keys(&mut rows);
-    Ok(rows)
 }
 
 fn render(rows: &[CheckRow]) -> String {
