@@ -19,7 +19,7 @@ pub struct Members {
     /// The current leader, and the age of its status report.
     pub leader: Leader,
     /// The status of the BMC map that the leader uses. Null until a leader has written a report.
-    pub map: Option<BmcMap>,
+    pub map: Option<BmcMapStatus>,
     /// The members, sorted by name.
     pub members: Vec<Member>,
 }
@@ -62,7 +62,7 @@ pub struct Member {
     /// The latest reading of the member's BMC.
     pub check: Option<Check>,
     /// The power state, if the latest reading returned one.
-    pub power: Option<Power>,
+    pub power: Option<ReportedPower>,
     /// Whether the member's BMC is distrusted. Apelora does not use a distrusted BMC until an operator trusts
     /// it again.
     pub distrusted: bool,
@@ -168,7 +168,8 @@ pub struct Check {
 
 /// The power state that a member's BMC reports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct Power {
+#[schema(as = Power)]
+pub struct ReportedPower {
     /// The age of the reading in seconds.
     pub age_secs: f64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
@@ -264,7 +265,8 @@ pub struct Leader {
 
 /// Whether the BMC map can be used.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct BmcMap {
+#[schema(as = BmcMap)]
+pub struct BmcMapStatus {
     /// `none`: there is no map, and no member is ever switched off. `valid`: the map is in use. `invalid`: no
     /// member is switched off until the map is corrected.
     #[schema(value_type = String)]
@@ -300,7 +302,7 @@ impl From<OpenEnum<ReasonCode>> for Reason {
     }
 }
 
-impl From<&MapStatus> for BmcMap {
+impl From<&MapStatus> for BmcMapStatus {
     fn from(map: &MapStatus) -> Self {
         Self {
             condition: OpenEnum::Known(map.condition),

@@ -4,7 +4,7 @@ use apelora_fencing::status::{SettingStatus, ValueSource};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{BmcMap, Leader, MapEntry, OpenEnum};
+use crate::{BmcMapStatus, Leader, MapEntry, OpenEnum};
 
 /// The effective settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -16,7 +16,7 @@ pub struct Settings {
     /// The settings of the Apelora server that sent this response.
     pub server: Vec<Setting>,
     /// The status of the BMC map that the leader uses. Null until a leader has written a report.
-    pub map: Option<BmcMap>,
+    pub map: Option<BmcMapStatus>,
     /// The entries of the BMC map, sorted by member.
     pub map_entries: Vec<MapEntry>,
 }

@@ -52,7 +52,7 @@ pub(crate) enum TokenVerdict {
 }
 
 /// Keystone's answer to a login.
-pub(crate) enum Login {
+pub(crate) enum LoginResponse {
     Accepted {
         token: Token,
         lifetime: Duration,
@@ -120,7 +120,7 @@ impl KeystoneApi {
         &self,
         credentials: &Credentials,
         deadline: Instant,
-    ) -> Result<Login, KeystoneError> {
+    ) -> Result<LoginResponse, KeystoneError> {
         let request = Request::new(Method::Post, &self.tokens_path)
             .header(ACCEPT, JSON)
             .header(CONTENT_TYPE, JSON)
@@ -131,8 +131,8 @@ impl KeystoneApi {
         let answer = self.send(request, deadline).await?;
         match answer.status {
             201 => parse_login(&answer),
-            401 => Ok(Login::Refused(401)),
-            400 | 403 | 404 if is_from_keystone(&answer) => Ok(Login::Refused(answer.status)),
+            401 => Ok(LoginResponse::Refused(401)),
+            400 | 403 | 404 if is_from_keystone(&answer) => Ok(LoginResponse::Refused(answer.status)),
             _ => Err(unexpected_status(&answer)),
         }
     }
@@ -154,7 +154,7 @@ impl KeystoneApi {
     }
 }
 
-fn parse_login(answer: &Answer) -> Result<Login, KeystoneError> {
+fn parse_login(answer: &Answer) -> Result<LoginResponse, KeystoneError> {
     let token = answer.headers.get(X_SUBJECT_TOKEN).and_then(|value| Token::parse(value.as_bytes()).ok());
     let token = token.ok_or(KeystoneError::InvalidAnswer("the log-in gives no token"))?;
     // Both timestamps come from Keystone's clock, so clock skew between the hosts does not affect the
@@ -167,7 +167,7 @@ fn parse_login(answer: &Answer) -> Result<Login, KeystoneError> {
         })
         .filter(|lifetime| !lifetime.is_zero())
         .ok_or(KeystoneError::InvalidAnswer("the log-in gives no lifetime"))?;
-    Ok(Login::Accepted { token, lifetime: lifetime.min(MAX_LIFETIME) })
+    Ok(LoginResponse::Accepted { token, lifetime: lifetime.min(MAX_LIFETIME) })
 }
 
 /// Builds the error for an answer with an unexpected HTTP status.

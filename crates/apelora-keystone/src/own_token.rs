@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{KeystoneApi, Login};
+use crate::api::{KeystoneApi, LoginResponse};
 use crate::error::DEFAULT_RETRY_AFTER;
 use crate::{AccountError, AuthError, Credentials, KeystoneError, Token};
 
@@ -77,7 +77,7 @@ impl OwnToken {
             return Err(AuthError::OwnCredentials { reason, retry_after });
         }
         match api.log_in(&self.credentials, deadline).await? {
-            Login::Accepted { token, lifetime } => {
+            LoginResponse::Accepted { token, lifetime } => {
                 let mut state = self.state();
                 state.generation += 1;
                 let issued = IssuedToken {
@@ -92,7 +92,7 @@ impl OwnToken {
                 tracing::debug!(life = ?lifetime, "obtained a Keystone token for this service");
                 Ok(issued)
             }
-            Login::Refused(status) => {
+            LoginResponse::Refused(status) => {
                 let reason = AccountError::Login(status);
                 self.state().refused = Some((reason, start + self.login_pause));
                 Err(AuthError::OwnCredentials {

@@ -7,7 +7,7 @@ use time::OffsetDateTime;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{ExpiredTokens, KeystoneApi, Login, TokenVerdict};
+use crate::api::{ExpiredTokens, KeystoneApi, LoginResponse, TokenVerdict};
 use crate::cache::{CacheKey, CacheLookup, TokenCache, ValidationOutcome};
 use crate::error::DEFAULT_RETRY_AFTER;
 use crate::failure_log::FailureLog;
@@ -125,8 +125,8 @@ impl Validator {
             .map_err(|_| KeystoneError::Deadline)?;
         let login = self.0.api.log_in(account, deadline).await.map_err(AuthError::from);
         match login.inspect_err(|refusal| self.0.failure_log.record_failure(refusal))? {
-            Login::Accepted { token, .. } => Ok(Some(token)),
-            Login::Refused(_) => Ok(None),
+            LoginResponse::Accepted { token, .. } => Ok(Some(token)),
+            LoginResponse::Refused(_) => Ok(None),
         }
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::{Entry, FloorRefusal, Scope, registry};
+use crate::{Entry, FloorRefusal, Scope, entry_types};
 
 /// Why a change was refused. The node is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,12 +127,12 @@ impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UnknownType(name) => {
-                write!(f, "Unknown maintenance type '{name}'. Known types are: {}", registry::assertable_names())
+                write!(f, "Unknown maintenance type '{name}'. Known types are: {}", entry_types::assertable_names())
             }
             Self::ReservedType(name) => write!(
                 f,
                 "Maintenance type '{name}' is reserved and cannot be asserted. Known types are: {}",
-                registry::assertable_names()
+                entry_types::assertable_names()
             ),
             Self::SystemOnly(name) => write!(
                 f,

@@ -3,7 +3,7 @@
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::registry::FAULT;
+use crate::entry_types::FAULT;
 use crate::{Scope, json};
 
 /// Maximum length of a typed entry's reason in bytes of UTF-8: the capacity of a MariaDB TEXT column.
@@ -24,7 +24,7 @@ pub const LEGACY_REASON_MAX_CHARS: usize = 4_096;
 pub struct Entry {
     /// The entry's id.
     pub uuid: Uuid,
-    /// The entry's type. This is usually a name from [`crate::registry`], but a newer version of Apelora may
+    /// The entry's type. This is usually a name from [`crate::entry_types`], but a newer version of Apelora may
     /// have stored an unknown name.
     pub entry_type: String,
     /// Free text. It is never interpreted.
@@ -56,7 +56,7 @@ impl Entry {
     ///
     /// Only power locks of system scope count. Tenants' entries never affect the cluster.
     pub fn locks_power(&self) -> bool {
-        self.scope == Scope::System && crate::registry::locks_power(&self.entry_type)
+        self.scope == Scope::System && crate::entry_types::locks_power(&self.entry_type)
     }
 
     /// The planned end of the work that a power lock protects (`extra.until`), in UTC.
@@ -98,7 +98,7 @@ impl Entry {
     ///
     /// Such entries have no floor: only the policy rules decide who may release them.
     pub fn is_reserved(&self) -> bool {
-        crate::registry::is_reserved(&self.entry_type)
+        crate::entry_types::is_reserved(&self.entry_type)
     }
 
     /// Returns the string at `key` in `extra`. Returns `None` if the value is missing or not a string.

@@ -13,12 +13,12 @@ mod audit_history;
 mod authority;
 mod denial;
 mod entry;
+pub mod entry_types;
 pub mod json;
 mod node;
 mod operation;
 mod plan;
 mod reason;
-pub mod registry;
 mod scope;
 
 pub use audit_history::{AuditEvent, HistoryEvent, MaintenanceAction};

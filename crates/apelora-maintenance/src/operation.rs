@@ -23,7 +23,7 @@ pub enum Operation {
     /// Asserting a power lock again updates the caller's existing lock: the reason is replaced and `extra` is
     /// merged. Omitted values are kept.
     Add {
-        /// The entry's type. It must be listed in [`crate::registry`] and must not be reserved.
+        /// The entry's type. It must be listed in [`crate::entry_types`] and must not be reserved.
         entry_type: String,
         /// The reason, at most 65,535 bytes.
         reason: Option<String>,

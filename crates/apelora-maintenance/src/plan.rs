@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use crate::audit_history::Recorder;
-use crate::registry::{self, FAULT, LEGACY};
+use crate::entry_types::{self, FAULT, LEGACY};
 use crate::{
     AuditEvent, Authority, Blocker, BlockerReason, Denial, EXTRA_MAX_BYTES, Entry, FaultKind, HistoryEvent,
     LEGACY_REASON_MAX_CHARS, LockedNode, MIGRATION, MaintenanceAction, NOTE_MAX_BYTES, Operation,
@@ -329,7 +329,7 @@ impl<'a> Draft<'a> {
         reason: Option<&str>,
         extra: Option<&str>,
     ) -> Result<Outcome, Denial> {
-        match registry::find(entry_type) {
+        match entry_types::find(entry_type) {
             None => return Err(Denial::UnknownType(entry_type.to_owned())),
             Some(t) if t.reserved => return Err(Denial::ReservedType(entry_type.to_owned())),
             Some(t) if t.locks_power && self.actor.scope != Some(Scope::System) => {
@@ -339,7 +339,7 @@ impl<'a> Draft<'a> {
         }
         check_text("reason", reason, REASON_MAX_BYTES)?;
         check_text("extra", extra, EXTRA_MAX_BYTES)?;
-        if registry::locks_power(entry_type) {
+        if entry_types::locks_power(entry_type) {
             check_until(extra)?;
         }
         let scope = self.actor.scope.ok_or(Denial::NoAuthority)?;

@@ -1,7 +1,7 @@
 //! Computes the text of `maintenance_reason`.
 
 use crate::entry::{Entry, REASON_MAX_BYTES};
-use crate::registry::LEGACY;
+use crate::entry_types::LEGACY;
 
 /// Combines the active entries, in order, into the single `maintenance_reason` that older clients see.
 ///

@@ -1,7 +1,7 @@
 //! The Holds page: the maintenance entries of all nodes.
 
 use apelora_api::{MaintenanceEntry, NodeEntry, NodeEntryPage};
-use apelora_maintenance::{Scope, registry};
+use apelora_maintenance::{Scope, entry_types};
 use maud::{Markup, html};
 use std::collections::BTreeSet;
 
@@ -125,7 +125,7 @@ fn filter_form(viewer: &Viewer, filter: &HoldFilter) -> Markup {
             label { "Type"
                 select name="type" {
                     option value="" { "all types" }
-                    @for entry_type in registry::TYPES {
+                    @for entry_type in entry_types::TYPES {
                         option value=(entry_type.name) selected[filter.entry_type == entry_type.name] { (type_name(entry_type.name)) }
                     }
                 }
@@ -156,7 +156,7 @@ fn filter_form(viewer: &Viewer, filter: &HoldFilter) -> Markup {
 
 /// Whether the page offers to release the hold. Fault entries are excluded: Apelora releases them itself.
 pub(crate) fn is_releasable(placed: &NodeEntry) -> bool {
-    placed.releasable && placed.entry.entry_type != registry::FAULT
+    placed.releasable && placed.entry.entry_type != entry_types::FAULT
 }
 
 /// Renders a table of holds in which the user can select the ones they may release.
@@ -207,8 +207,8 @@ fn table(clock: PageTime, rows: &[&NodeEntry], has_checkboxes: bool) -> Markup {
 /// Returns the display name of an entry type.
 pub(crate) fn type_name(entry_type: &str) -> String {
     match entry_type {
-        registry::OPERATOR_HOLD => "hold".to_owned(),
-        registry::LEGACY => "maintenance flag".to_owned(),
+        entry_types::OPERATOR_HOLD => "hold".to_owned(),
+        entry_types::LEGACY => "maintenance flag".to_owned(),
         other => other.replace('_', " "),
     }
 }
@@ -216,7 +216,7 @@ pub(crate) fn type_name(entry_type: &str) -> String {
 /// Shows an entry type in its colour.
 pub(crate) fn type_tag(entry_type: &str) -> Markup {
     let tone = match entry_type {
-        registry::FAULT | registry::HARDWARE_FAILURE => Tone::Wrong,
+        entry_types::FAULT | entry_types::HARDWARE_FAILURE => Tone::Wrong,
         _ => Tone::Wait,
     };
     html! { span.tag.(tone.class()) { (type_name(entry_type)) } }
@@ -229,7 +229,7 @@ pub(crate) fn author(entry: &MaintenanceEntry) -> Markup {
     let scope = entry.scope.known();
     html! {
         @match (&entry.asserted_by, scope) {
-            _ if entry.entry_type == registry::FAULT => span.quiet { "Apelora" },
+            _ if entry.entry_type == entry_types::FAULT => span.quiet { "Apelora" },
             (Some(user), scope) => {
                 bdi { (user) }
                 @if let Some(scope @ (Scope::Owner | Scope::Lessee)) = scope { " " span.tag { (scope) } }

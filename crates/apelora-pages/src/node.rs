@@ -1,7 +1,7 @@
 //! The page of one node: why it is out of service, and what happened to it.
 
 use apelora_api::{MaintenanceEntries, MaintenanceEntry};
-use apelora_maintenance::{Scope, registry};
+use apelora_maintenance::{Scope, entry_types};
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
@@ -125,7 +125,7 @@ fn add_hold_form(viewer: &Viewer, types: &[&str]) -> Markup {
 /// Renders the type and reason fields for a new hold. After a rejected submission, `refused` supplies their
 /// values.
 pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
-    let selected_type = refused.map_or(registry::OPERATOR_HOLD, |form| form.get("type"));
+    let selected_type = refused.map_or(entry_types::OPERATOR_HOLD, |form| form.get("type"));
     html! {
         label { "Type"
             select name="type" {
@@ -138,7 +138,7 @@ pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
 
 /// Whether the page offers to release the entry. Fault entries are excluded: Apelora releases them itself.
 fn is_releasable(entry: &MaintenanceEntry, permissions: &HoldPermissions) -> bool {
-    entry.entry_type != registry::FAULT && permissions.may_release(&entry.uuid)
+    entry.entry_type != entry_types::FAULT && permissions.may_release(&entry.uuid)
 }
 
 fn headline(name: &str, entries: &[MaintenanceEntry], permissions: &HoldPermissions) -> Headline {
@@ -193,7 +193,7 @@ fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &Hold
 /// Renders an entry's release button, or a hint if the user may not release it.
 fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldPermissions) -> Markup {
     html! {
-        @if entry.entry_type == registry::FAULT {
+        @if entry.entry_type == entry_types::FAULT {
             span.quiet { "ends when the fault is over" }
         } @else if is_releasable(entry, permissions) {
             (release_form(viewer, entry))
@@ -208,7 +208,7 @@ fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldPer
 /// Renders the release button. A power lock needs a second click, because releasing it allows a power-off.
 fn release_form(viewer: &Viewer, entry: &MaintenanceEntry) -> Markup {
     let hold = html! { input type="hidden" name="hold" value=(entry.uuid); };
-    if !registry::locks_power(&entry.entry_type) {
+    if !entry_types::locks_power(&entry.entry_type) {
         return html! { form method="post" { (hold) (submit(FormAction::Release, "", "Release")) } };
     }
     let refused = viewer.refused_form(FormAction::Release, Some(&entry.uuid));

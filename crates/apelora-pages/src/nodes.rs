@@ -1,6 +1,6 @@
 //! The Nodes page: search all nodes, and add a hold to several at once.
 
-use apelora_maintenance::registry;
+use apelora_maintenance::entry_types;
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -33,7 +33,7 @@ pub struct NodeList {
 
 /// The filters in the URL of the Nodes page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeFilter {
+pub struct NodesQuery {
     /// Search text, matched against the name, UUID, projects, state, resource class, description and reason.
     pub text: String,
     /// `true` selects nodes that are out of service, `false` nodes in service, and an empty string all nodes.
@@ -42,7 +42,7 @@ pub struct NodeFilter {
     pub marker: String,
 }
 
-impl NodeFilter {
+impl NodesQuery {
     /// Parses the query string of the page's URL. Unknown arguments are ignored.
     pub fn parse(query: &str) -> Self {
         let form = Form::parse(query.as_bytes());
@@ -96,7 +96,7 @@ fn query_string(pairs: &[(&str, &str)]) -> String {
 pub fn nodes(
     viewer: &Viewer,
     matching: &[Node],
-    filter: &NodeFilter,
+    filter: &NodesQuery,
     may_add: impl Fn(&Node) -> bool,
 ) -> String {
     let visible = &matching[..matching.len().min(PAGE_SIZE)];
@@ -133,8 +133,8 @@ pub fn is_page_full(matching: &[Node]) -> bool {
     matching.len() > PAGE_SIZE
 }
 
-fn headline(visible: &[Node], has_more: bool, filter: &NodeFilter) -> Headline {
-    let is_filtered = *filter != NodeFilter::default();
+fn headline(visible: &[Node], has_more: bool, filter: &NodesQuery) -> Headline {
+    let is_filtered = *filter != NodesQuery::default();
     let out_of_service = visible.iter().filter(|node| node.maintenance == Some(true)).count();
     let title = match (visible.len(), is_filtered) {
         (0, true) => "No node matches.".to_owned(),
@@ -154,7 +154,7 @@ fn headline(visible: &[Node], has_more: bool, filter: &NodeFilter) -> Headline {
     }
 }
 
-fn filter_form(filter: &NodeFilter) -> Markup {
+fn filter_form(filter: &NodesQuery) -> Markup {
     html! {
         form #filter.card.row role="search" action=(Section::Nodes.url()) {
             label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="name, project, class, reason"; }
@@ -173,7 +173,7 @@ fn filter_form(filter: &NodeFilter) -> Markup {
 /// Returns the node's maintenance reason, with entry types replaced by their display names.
 fn display_reasons(node: &Node) -> String {
     let display = |reason: &str| match reason.split_once(": ") {
-        Some((prefix, rest)) if registry::TYPES.iter().any(|entry_type| entry_type.name == prefix) => {
+        Some((prefix, rest)) if entry_types::TYPES.iter().any(|entry_type| entry_type.name == prefix) => {
             format!("{}: {rest}", type_name(prefix))
         }
         _ => reason.to_owned(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{MaintenanceEntry, NodeEntry, NodeEntryPage};
-use apelora_maintenance::registry;
+use apelora_maintenance::entry_types;
 use maud::{Markup, html};
 
 use crate::form::{Form, FormAction, submit};
@@ -119,7 +119,7 @@ fn hold_summary(clock: PageTime, entry: &MaintenanceEntry) -> Markup {
 
 fn release_form(viewer: &Viewer, selected: &[&NodeEntry]) -> Markup {
     let refused = viewer.refused_form(FormAction::Release, None);
-    let locks = selected.iter().filter(|placed| registry::locks_power(&placed.entry.entry_type));
+    let locks = selected.iter().filter(|placed| entry_types::locks_power(&placed.entry.entry_type));
     let has_foreign_lock =
         locks.clone().any(|placed| placed.entry.asserted_by.as_ref() != Some(&viewer.name));
     let note = refused.map_or("", |form| form.get("note"));
@@ -128,7 +128,7 @@ fn release_form(viewer: &Viewer, selected: &[&NodeEntry]) -> Markup {
             form.row method="post" {
                 @if locks.count() > 0 {
                     p.whole {
-                        "A " (type_name(registry::POWER_LOCK)) " is among them. Its server is then switched off if it does not answer."
+                        "A " (type_name(entry_types::POWER_LOCK)) " is among them. Its server is then switched off if it does not answer."
                     }
                 }
                 label.wide {

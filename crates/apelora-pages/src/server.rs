@@ -5,7 +5,7 @@ use apelora_fencing::condition::MemberState;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_maintenance::registry::POWER_LOCK;
+use apelora_maintenance::entry_types::POWER_LOCK;
 use maud::{Markup, html};
 
 use crate::failure_timeline::{self, protocol_name};

@@ -4,8 +4,8 @@ use apelora_api::{AuditRow, Leader, LeaderState, Member, MemberDetail, Members, 
 use maud::{Markup, html};
 
 use crate::audit_text;
+use crate::failure_forecast;
 use crate::failure_timeline;
-use crate::forecast;
 use crate::headline::{explanation, headline};
 use crate::layout::{Section, Viewer};
 use crate::member_state::{self, Tone, badge};
@@ -48,7 +48,7 @@ pub fn servers(
         @for detail in failures { (failure_timeline::card(clock, detail, false)) }
         (server_grid(&members.members))
         (state_timeline::card(&members.leader, past_states))
-        (forecast::table(members))
+        (failure_forecast::table(members))
         (audit_text::recent_events(clock, audit_rows))
         p.quiet { (leader_summary(&members.leader)) }
     };

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use crate::check_operand::{self, LeftSide};
 use crate::format_string::{FormatError, FormatString};
-use crate::left_side::{self, LeftSide};
 use crate::parse::{Expr, ParseError, RuleSyntaxError, parse};
 
 /// A compiled rule.
@@ -170,7 +170,7 @@ impl CheckKind {
         }
         let expected = match FormatString::parse(expected) {
             Ok(format) => format,
-            Err(FormatError::WholeTarget) if kind == "role" || left_side::parse(kind).is_ok() => {
+            Err(FormatError::WholeTarget) if kind == "role" || check_operand::parse(kind).is_ok() => {
                 return Ok(Self::Malformed);
             }
             Err(error) => {
@@ -181,7 +181,7 @@ impl CheckKind {
             let lowercase = expected.constant().map(str::to_lowercase);
             return Ok(Self::Role { expected, lowercase });
         }
-        match left_side::parse(kind) {
+        match check_operand::parse(kind) {
             Ok(LeftSide::Literal(value)) => Ok(Self::Literal { value, expected }),
             Ok(LeftSide::Path(path)) => Ok(Self::Credential { path, expected }),
             Err(reason) => Err(CheckError::LeftSide { check: text.to_owned(), reason }),

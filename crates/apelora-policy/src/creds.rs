@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::python;
+use crate::python_format;
 
 /// The scope of a caller's token: system, domain or project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -136,7 +136,9 @@ impl Creds {
     /// Creates credentials from an arbitrary JSON object. The value of `system_scope`, if set, is copied to
     /// the key `system`.
     pub fn from_map(mut values: Map<String, Value>) -> Self {
-        if let Some(scope) = values.get("system_scope").filter(|scope| python::is_truthy(scope)).cloned() {
+        if let Some(scope) =
+            values.get("system_scope").filter(|scope| python_format::is_truthy(scope)).cloned()
+        {
             values.insert("system".to_owned(), scope);
         }
         let roles = Roles::from_value(values.get("roles"));
@@ -145,7 +147,7 @@ impl Creds {
 
     /// The scope of the caller's token.
     pub fn token_scope(&self) -> TokenScope {
-        let is_set = |name| self.values.get(name).is_some_and(python::is_truthy);
+        let is_set = |name| self.values.get(name).is_some_and(python_format::is_truthy);
         if is_set("system_scope") {
             TokenScope::System
         } else if is_set("domain_id") {

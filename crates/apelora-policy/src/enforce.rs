@@ -11,7 +11,7 @@ use crate::creds::{Creds, Roles, TokenScope};
 use crate::explain::Trace;
 use crate::format_string::FormatString;
 use crate::limits::{MAX_CHECKS, MAX_DEPTH};
-use crate::python;
+use crate::python_format;
 use crate::rules::{Rule, Rules};
 use crate::target::PolicyTarget;
 
@@ -338,7 +338,7 @@ fn any_matches(value: &Value, path: &[String], expected: &str) -> Result<bool, U
 }
 
 fn value_matches(value: &Value, path: &[String], expected: &str) -> Result<bool, Undecidable> {
-    let Some((first, rest)) = path.split_first() else { return Ok(python::to_str(value) == expected) };
+    let Some((first, rest)) = path.split_first() else { return Ok(python_format::to_str(value) == expected) };
     let Value::Object(fields) = value else { return Err(Undecidable::Path) };
     fields.get(first).map_or(Ok(false), |inner| any_matches(inner, rest, expected))
 }
@@ -360,14 +360,14 @@ fn describe_operands(check: &RuleCheck, creds: &Creds, target: &PolicyTarget<'_>
         CheckKind::Rule { .. } => String::new(),
         CheckKind::Role { expected, .. } => match creds.value("roles") {
             None => "the caller has no roles".to_owned(),
-            Some(roles) => format!("{} in {}", describe_expected(expected), python::to_str(roles)),
+            Some(roles) => format!("{} in {}", describe_expected(expected), python_format::to_str(roles)),
         },
         CheckKind::Literal { value, expected } => {
             format!("'{value}' against {}", describe_expected(expected))
         }
         CheckKind::Credential { path, expected } => {
             let value = path.first().and_then(|first| creds.value(first));
-            let value = value.map_or(Cow::Borrowed("nothing"), python::to_str);
+            let value = value.map_or(Cow::Borrowed("nothing"), python_format::to_str);
             format!("the caller has {value}, wanted is {}", describe_expected(expected))
         }
     }

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
-use crate::python;
+use crate::python_format;
 use crate::target::{PolicyTarget, TargetValue};
 
 /// Maximum width and precision. Without a limit, `%(key)999999999s` would build a text of that size.
@@ -203,9 +203,9 @@ impl Placeholder {
     fn convert<'t>(&self, value: TargetValue<'t>) -> Result<Cow<'t, str>, NotANumber> {
         let text = match (self.conversion, value) {
             (Conversion::Str, TargetValue::Text(text)) => Cow::Borrowed(text),
-            (Conversion::Str, TargetValue::Value(value)) => python::to_str(value),
-            (Conversion::Repr, TargetValue::Text(text)) => Cow::Owned(python::repr_text(text)),
-            (Conversion::Repr, TargetValue::Value(value)) => Cow::Owned(python::repr(value)),
+            (Conversion::Str, TargetValue::Value(value)) => python_format::to_str(value),
+            (Conversion::Repr, TargetValue::Text(text)) => Cow::Owned(python_format::repr_text(text)),
+            (Conversion::Repr, TargetValue::Value(value)) => Cow::Owned(python_format::repr(value)),
             (Conversion::Str | Conversion::Repr, TargetValue::Null) => Cow::Borrowed("None"),
             _ => return self.format_number(value).map(|number| Cow::Owned(self.pad(number, true))),
         };

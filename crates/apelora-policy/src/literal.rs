@@ -1,6 +1,6 @@
 //! Literal values in rules, and their conversion to strings for comparison.
 
-use crate::python;
+use crate::python_format;
 
 /// A value that Python reads as a literal.
 #[derive(Debug)]
@@ -28,19 +28,19 @@ impl Literal {
 
     fn repr(self) -> String {
         match self {
-            Self::Text(text) => python::repr_text(&text),
+            Self::Text(text) => python_format::repr_text(&text),
             // Python writes every non-ASCII byte as \xNN. `repr_text` escapes only unprintable characters, so
             // the printable ones are escaped here.
             Self::Bytes(bytes) => {
                 let text: String = bytes.iter().map(|byte| char::from(*byte)).collect();
-                let out: String = python::repr_text(&text)
+                let out: String = python_format::repr_text(&text)
                     .chars()
                     .map(|c| if c.is_ascii() { c.to_string() } else { format!("\\x{:02x}", u32::from(c)) })
                     .collect();
                 format!("b{out}")
             }
             Self::Int(digits) => digits,
-            Self::Float(number) => python::format_float(number),
+            Self::Float(number) => python_format::format_float(number),
             Self::Constant(name) => name.to_owned(),
             Self::List(items) => format!("[{}]", join_reprs(items)),
             Self::Tuple(items) if items.len() == 1 => format!("({},)", join_reprs(items)),

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use apelora_maintenance::{LockedNode, Outcome, Plan, registry};
+use apelora_maintenance::{LockedNode, Outcome, Plan, entry_types};
 use time::{Duration, PrimitiveDateTime};
 
 use crate::auth::Caller;
@@ -23,7 +23,7 @@ pub(crate) fn check(caller: &Caller, locked: &LockedNode, plan: &Plan) -> Result
     if !caller.authority_settings.machine_accounts.contains(&caller.user) {
         return Ok(());
     }
-    match entries.iter().find(|entry| entry.entry_type != registry::LEGACY) {
+    match entries.iter().find(|entry| entry.entry_type != entry_types::LEGACY) {
         None => Ok(()),
         Some(entry) => Err(ApiError::forbidden(format!(
             "Cannot release maintenance entry {} (type {}, scope {}) of node {}: the user {} is in machine_accounts and can \

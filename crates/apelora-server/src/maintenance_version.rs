@@ -8,9 +8,9 @@
 use apelora_api::{MaintenanceApi, Service};
 use http::{HeaderMap, Method, StatusCode};
 
+use crate::baremetal_route::{self, Route};
 use crate::error::ApiError;
 use crate::request::BufferedRequest;
-use crate::route::{self, Route};
 use crate::{BadVersion, Microversion, microversion};
 
 /// The service type of the typed maintenance API in the `OpenStack-API-Version` header.
@@ -58,7 +58,7 @@ impl Versions {
     ) -> Option<Microversion> {
         let BadVersion::Minor { requested, .. } = error else { return None };
         let minor: u64 = requested.strip_prefix("1.")?.parse().ok()?;
-        let route = route::parse(request.uri.path(), false).ok()?;
+        let route = baremetal_route::parse(request.uri.path(), false).ok()?;
         let has_maintenance_version =
             microversion::standard_header_version(&request.headers, SERVICE_TYPE).is_some();
         let is_supported = match route {

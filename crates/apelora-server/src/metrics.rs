@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
-use apelora_maintenance::{Scope, registry};
+use apelora_maintenance::{Scope, entry_types};
 use apelora_store::{EntryCount, Retries, Store};
 use http::{Method, StatusCode};
 use prometheus_client::collector::Collector;
@@ -277,7 +277,7 @@ impl Metrics {
 
     fn set_entries(&self, counts: Vec<EntryCount>) {
         self.entries.clear();
-        for entry_type in registry::TYPES {
+        for entry_type in entry_types::TYPES {
             for scope in Scope::ALL {
                 let labels =
                     EntryLabels { r#type: entry_type.name.to_owned(), scope: scope.as_str().to_owned() };

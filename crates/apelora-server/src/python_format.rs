@@ -1,6 +1,6 @@
 //! Formats and parses values like Python, because Ironic's messages contain Python notation.
 
-pub(crate) use apelora_policy::python::{repr, repr_text};
+pub(crate) use apelora_policy::python_format::{repr, repr_text};
 use serde_json::Value;
 
 /// Parses an integer like Python's `int` and returns the normalized digits.

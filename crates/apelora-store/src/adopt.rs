@@ -1,6 +1,6 @@
 //! Adds Apelora's tables to the database of a running Ironic, and removes them again.
 
-use apelora_maintenance::registry;
+use apelora_maintenance::entry_types;
 use sea_query::{Expr, ExprTrait, Query};
 use time::PrimitiveDateTime;
 
@@ -230,8 +230,8 @@ fn guard_statements(engine: Engine) -> Vec<String> {
     let has_typed_entry = |node: &str| {
         format!(
             "EXISTS (SELECT 1 FROM node_maintenance WHERE node_id = {node} AND type NOT IN ('{}', '{}'))",
-            registry::LEGACY,
-            registry::FAULT
+            entry_types::LEGACY,
+            entry_types::FAULT
         )
     };
     match engine {
@@ -312,7 +312,7 @@ async fn drop_own_schema(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbE
     remove_triggers(&mut conn).await?;
     let mut cleared = 0;
     if has_table("node_maintenance") {
-        let (legacy, fault) = (registry::LEGACY, registry::FAULT);
+        let (legacy, fault) = (entry_types::LEGACY, entry_types::FAULT);
         let clear_faults = format!(
             "UPDATE nodes SET fault = NULL WHERE fault IS NOT NULL AND id IN \
              (SELECT node_id FROM node_maintenance WHERE type NOT IN ('{legacy}', '{fault}'))"

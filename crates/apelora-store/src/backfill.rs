@@ -1,6 +1,6 @@
 //! Reconciles the maintenance flag and the entries of every node, in batches.
 
-use apelora_maintenance::{Authority, LockedNode, MIGRATION, Operation, Plan, Stamp, plan, registry};
+use apelora_maintenance::{Authority, LockedNode, MIGRATION, Operation, Plan, Stamp, entry_types, plan};
 use sea_query::{Cond, Expr, ExprTrait, Order, Query};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
@@ -239,10 +239,10 @@ fn count_changes(report: &mut BackfillReport, plan: &Plan, before: &LockedNode) 
             as u64
     };
     let count_created = |name: &str| plan.insertions().iter().filter(|e| e.entry_type == name).count() as u64;
-    report.legacy_made += count_created(registry::LEGACY);
-    report.fault_made += count_created(registry::FAULT);
-    report.legacy_ended += count_released(registry::LEGACY);
-    report.fault_ended += count_released(registry::FAULT);
+    report.legacy_made += count_created(entry_types::LEGACY);
+    report.fault_made += count_created(entry_types::FAULT);
+    report.legacy_ended += count_released(entry_types::LEGACY);
+    report.fault_ended += count_released(entry_types::FAULT);
     report.amended += plan.amendments().len() as u64;
     report.flags_raised += u64::from(plan.flag() && !before.node.maintenance);
     if plan.repair_summary().is_some() {

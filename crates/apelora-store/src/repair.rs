@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use apelora_maintenance::{LEGACY_REASON_MAX_CHARS, Plan, registry};
+use apelora_maintenance::{LEGACY_REASON_MAX_CHARS, Plan, entry_types};
 use time::{Duration, PrimitiveDateTime};
 
 use crate::Engine;
@@ -32,7 +32,7 @@ fn select_contradictions(engine: Engine, after: i64) -> Sql {
         Engine::Sqlite | Engine::Postgres => text.to_owned(),
     };
     let prefix = |text: &str| format!("substr(coalesce({}, ''), 1, {LEGACY_REASON_MAX_CHARS})", exact(text));
-    let (legacy, fault) = (registry::LEGACY, registry::FAULT);
+    let (legacy, fault) = (entry_types::LEGACY, entry_types::FAULT);
     Sql::plain(format!(
         "SELECT n.id FROM (\
            SELECT node_id, count(*) AS entries, min(type) AS first_type, min(reason) AS first_reason, \

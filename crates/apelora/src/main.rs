@@ -5,11 +5,11 @@
 
 mod cleanup;
 mod cli;
+mod command_error;
 mod commands;
 mod config;
 #[cfg(feature = "demo")]
 mod demo;
-mod failure;
 mod filesystem;
 #[cfg(test)]
 mod generated_docs;

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::command_error::CommandError;
 use crate::printable::printable_json;
 
 /// How results are printed.
@@ -21,12 +21,13 @@ pub(crate) enum Format {
 ///
 /// # Errors
 /// Fails if the output cannot be written.
-pub(crate) fn print(format: Format, text: &str, json: &impl Serialize) -> Result<(), Failure> {
+pub(crate) fn print(format: Format, text: &str, json: &impl Serialize) -> Result<(), CommandError> {
     let mut out = io::stdout().lock();
     match format {
         Format::Text => writeln!(out, "{text}")?,
         Format::Json => {
-            let json = serde_json::to_string_pretty(json).map_err(|error| Failure::from_error(&error))?;
+            let json =
+                serde_json::to_string_pretty(json).map_err(|error| CommandError::from_error(&error))?;
             writeln!(out, "{}", printable_json(&json))?;
         }
     }
@@ -38,7 +39,7 @@ pub(crate) fn print(format: Format, text: &str, json: &impl Serialize) -> Result
 ///
 /// # Errors
 /// Fails if the output cannot be written.
-pub(crate) fn print_raw(text: &str) -> Result<(), Failure> {
+pub(crate) fn print_raw(text: &str) -> Result<(), CommandError> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
     out.flush()?;
@@ -62,8 +63,8 @@ pub(crate) fn print_message(message: &str) {
 }
 
 /// Prints the error of a command that failed.
-pub(crate) fn print_error(failure: &Failure) {
-    if !matches!(failure, Failure::OutputClosed | Failure::AlreadyReported) {
+pub(crate) fn print_error(failure: &CommandError) {
+    if !matches!(failure, CommandError::OutputClosed | CommandError::AlreadyReported) {
         print_message(&format!("apelora: {failure}"));
     }
 }

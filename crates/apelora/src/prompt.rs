@@ -2,10 +2,10 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use crate::failure::Failure;
+use crate::command_error::CommandError;
 
 /// Returns the `--reason` argument, or prompts the user with `question` if it is missing.
-pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String, Failure> {
+pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String, CommandError> {
     match argument {
         Some(reason) => Ok(reason),
         None if io::stdin().is_terminal() => ask(question),
@@ -14,12 +14,12 @@ pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String,
 }
 
 /// The error for a missing `--reason` when there is no terminal to ask for it.
-pub(crate) fn missing_reason_error() -> Failure {
-    Failure::usage("standard input is not a terminal; give the reason as --reason TEXT")
+pub(crate) fn missing_reason_error() -> CommandError {
+    CommandError::usage("standard input is not a terminal; give the reason as --reason TEXT")
 }
 
 /// Asks a question and returns the answer.
-pub(crate) fn ask(question: &str) -> Result<String, Failure> {
+pub(crate) fn ask(question: &str) -> Result<String, CommandError> {
     let mut out = io::stderr().lock();
     write!(out, "{question} ")?;
     out.flush()?;

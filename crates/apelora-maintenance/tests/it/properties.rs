@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use apelora_maintenance::{
     Authority, BlockerReason, Denial, Entry, FaultKind, LockedNode, Operation, Plan, Scope, combined_reason,
-    registry,
+    entry_types,
 };
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -57,7 +57,7 @@ fn kind() -> impl Strategy<Value = FaultKind> {
 fn operation() -> impl Strategy<Value = Op> {
     // Every registered type, plus an unknown one.
     let types =
-        (0..=registry::TYPES.len()).prop_map(|i| registry::TYPES.get(i).map_or("nonsense", |t| t.name));
+        (0..=entry_types::TYPES.len()).prop_map(|i| entry_types::TYPES.get(i).map_or("nonsense", |t| t.name));
     prop_oneof![
         3 => reason().prop_map(|reason| Op::Fixed(Operation::Set { reason })),
         1 => Just(Op::Fixed(Operation::SetFlag)),
@@ -141,11 +141,11 @@ fn assert_valid_plan(
         "the flag is true exactly while an entry exists"
     );
     assert_eq!(after.node.maintenance_reason, combined_reason(&after.entries));
-    assert!(after.entries.iter().all(|e| e.entry_type != registry::POWER_LOCK || e.locks_power()));
-    for reserved in [registry::LEGACY, registry::FAULT] {
+    assert!(after.entries.iter().all(|e| e.entry_type != entry_types::POWER_LOCK || e.locks_power()));
+    for reserved in [entry_types::LEGACY, entry_types::FAULT] {
         assert!(after.entries.iter().filter(|e| e.entry_type == reserved).count() <= 1);
     }
-    let kind = after.entries.iter().find(|e| e.entry_type == registry::FAULT).map(|fault| {
+    let kind = after.entries.iter().find(|e| e.entry_type == entry_types::FAULT).map(|fault| {
         let extra: serde_json::Value = serde_json::from_str(fault.extra.as_deref().unwrap()).unwrap();
         extra["fault"].as_str().unwrap().to_owned()
     });
@@ -154,7 +154,7 @@ fn assert_valid_plan(
         after.entries.iter().map(|e| (&e.entry_type, e.scope, &e.asserted_by_project)).collect();
     assert_eq!(keys.len(), after.entries.len(), "one hold per type, scope and project");
     // Only an authorised caller releases a typed entry. Only the caller's own power lock can be modified.
-    for entry in before.entries.iter().filter(|e| !registry::is_reserved(&e.entry_type)) {
+    for entry in before.entries.iter().filter(|e| !entry_types::is_reserved(&e.entry_type)) {
         match after.entries.iter().find(|e| e.uuid == entry.uuid) {
             Some(survivor) if entry.locks_power() && entry.asserted_by == actor.user => {
                 assert!(survivor == entry || matches!(operation, Operation::Add { .. }));
@@ -214,10 +214,10 @@ fn assert_valid_denial(before: &LockedNode, denial: &Denial, actor: &Authority, 
         Denial::Duplicate { existing } => assert!(before.entries.contains(existing)),
         Denial::NoAuthority => assert_eq!(actor.scope, None),
         Denial::SystemOnly(name) => {
-            assert!(registry::locks_power(name) && actor.scope != Some(Scope::System));
+            assert!(entry_types::locks_power(name) && actor.scope != Some(Scope::System));
         }
         Denial::UnknownType(name) => assert_eq!(name, "nonsense"),
-        Denial::ReservedType(name) => assert!(registry::is_reserved(name)),
+        Denial::ReservedType(name) => assert!(entry_types::is_reserved(name)),
         Denial::BadText { .. } => panic!("{denial}"),
         Denial::NoSuchEntry(_) => {}
     }

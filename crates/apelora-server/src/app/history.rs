@@ -4,8 +4,8 @@ use apelora_store::{Direction, HistoryColumn, HistoryQuery, HistoryRecord, Store
 
 use super::{App, RequestContext, store_error};
 use crate::authorise;
+use crate::baremetal_route::Ident;
 use crate::error::ApiError;
-use crate::route::Ident;
 
 /// The history records of one node, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,14 +1,14 @@
 //! Changes the maintenance flag and entries, and decides who may see and release them.
 
-use apelora_maintenance::{Authority, Entry, LockedNode, Operation, Plan, Scope, Stamp, plan, registry};
+use apelora_maintenance::{Authority, Entry, LockedNode, Operation, Plan, Scope, Stamp, entry_types, plan};
 use apelora_store::{ChangedNode, NodeColumn, NodeKey};
 use uuid::Uuid;
 
 use super::{App, RequestContext, check_access, store_error};
 use crate::auth::{Caller, CallerKind};
 use crate::authorise::{self, RuleName};
+use crate::baremetal_route::Ident;
 use crate::error::ApiError;
-use crate::route::Ident;
 use crate::{machine_accounts, node_ident};
 
 /// The entries of one node, limited to what the caller may see.
@@ -57,7 +57,7 @@ impl App {
             plan_operation(caller, &operation, &current, authorise::ENTRY_REMOVE, &stamp).is_ok()
         };
         Ok(PermittedChanges {
-            add: registry::assertable()
+            add: entry_types::assertable()
                 .filter(|entry_type| may_add && (is_operator || !entry_type.locks_power))
                 .map(|entry_type| entry_type.name)
                 .collect(),

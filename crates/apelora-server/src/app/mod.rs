@@ -21,9 +21,9 @@ pub(crate) use maintenance::{NodeEntries, PermittedChanges, RedactedEntry};
 
 use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, RuleName};
+use crate::baremetal_route::Ident;
 use crate::config::ClockAndIds;
 use crate::error::ApiError;
-use crate::route::Ident;
 use crate::{Microversion, node_ident};
 
 /// `Retry-After` while the database is unavailable, in seconds.

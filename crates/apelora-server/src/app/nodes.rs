@@ -6,11 +6,11 @@ use apelora_store::{LockedRow, NodeChange, NodeColumn, NodeFilter, NodePatch, No
 use super::maintenance::plan_operation;
 use super::{App, RequestContext, change_error, store_error};
 use crate::authorise::{self, RequiredRules, VisibleNodes};
+use crate::baremetal_route::Ident;
 use crate::error::ApiError;
 use crate::node::create::NewNode;
 use crate::node::patch::Patch;
 use crate::node::state_rules;
-use crate::route::Ident;
 
 impl App {
     /// Returns a page of the nodes that the caller may see, optionally filtered by project.

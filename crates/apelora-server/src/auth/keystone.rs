@@ -9,9 +9,9 @@ use http::{HeaderMap, request};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
+use crate::baremetal_route;
 use crate::config::{KeystoneAuth, StartError};
 use crate::error::ApiError;
-use crate::route;
 
 pub(crate) const TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
 /// An alternative token header, used by object storage clients. Ironic accepts it too.
@@ -86,7 +86,7 @@ impl TokenAuth {
         };
         // Use the path that the router sees. Otherwise percent-encoding could bypass the access rules of an
         // application credential.
-        let path = route::decode_path(parts.uri.path());
+        let path = baremetal_route::decode_path(parts.uri.path());
         let auth_request = AuthRequest {
             token: &token,
             service_token: service_token.as_ref(),

@@ -1,6 +1,7 @@
 //! The handlers of the Bare Metal API. Each one reads the request, calls one service and renders the response.
 
 mod drivers;
+pub(crate) mod endpoints;
 mod history;
 mod maintenance;
 mod node_list;
@@ -18,12 +19,12 @@ use http::StatusCode;
 pub(crate) use maintenance::entry_to_response;
 
 use crate::app::{App, RequestContext};
-use crate::endpoints::{self, ApiOperation};
+use crate::baremetal_route::{self, NoRoute, Route};
 use crate::error::ApiError;
 use crate::request::AuthenticatedRequest;
 use crate::response::Success;
-use crate::route::{self, NoRoute, Route};
 use crate::{authorise, microversion};
+use endpoints::ApiOperation;
 use routed_request::RoutedRequest;
 
 /// The path template of the matched route. It is stored in the response's `http::Extensions`.
@@ -36,7 +37,7 @@ pub(crate) async fn dispatch(
     Extension(authenticated): Extension<Arc<AuthenticatedRequest>>,
 ) -> Response {
     let strip_json = microversion::strips_json_suffix(&authenticated.request.headers);
-    let route = match route::parse(authenticated.request.uri.path(), strip_json) {
+    let route = match baremetal_route::parse(authenticated.request.uri.path(), strip_json) {
         Ok(route) => route,
         Err(NoRoute::Unknown) => return ApiError::route_not_found().into_response(),
         Err(NoRoute::NoResource) => return ApiError::resource_not_found().into_response(),

@@ -7,12 +7,12 @@ use serde_json::Value;
 use super::node_list;
 use super::routed_request::RoutedRequest;
 use crate::authorise::RuleName;
+use crate::baremetal_route::Route;
 use crate::error::ApiError;
 use crate::node::render::{self, RenderContext, Selection};
 use crate::node::{create as creation, patch};
 use crate::python_format;
 use crate::response::Success;
-use crate::route::Route;
 
 /// Handles `POST /v1/nodes`.
 pub(super) async fn create(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use crate::Microversion;
 use crate::app::{App, RequestContext};
+use crate::baremetal_route::{Ident, Route};
 use crate::error::ApiError;
 use crate::node::render::RenderContext;
 use crate::request::BufferedRequest;
-use crate::route::{Ident, Route};
 
 /// A request with its route, caller and version: the input of a handler.
 #[derive(Debug)]

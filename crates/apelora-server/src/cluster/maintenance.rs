@@ -10,9 +10,9 @@ use crate::Microversion;
 use crate::app::{RequestContext, VisibleEntry};
 use crate::args::PAGE_MAX;
 use crate::baremetal::entry_to_response;
+use crate::baremetal_route::Ident;
 use crate::error::ApiError;
 use crate::response::Success;
-use crate::route::Ident;
 
 const ENTRIES: &str = "/apelora/v1/maintenance";
 

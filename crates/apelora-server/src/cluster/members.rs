@@ -3,8 +3,8 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use apelora_api::{
-    BmcMap, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
-    MemberVerdict, Members, OpenEnum, OpenFenceRecord, Power, PowerLock, Proof, Reason, Recovery,
+    BmcMapStatus, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
+    MemberVerdict, Members, OpenEnum, OpenFenceRecord, PowerLock, Proof, Reason, Recovery, ReportedPower,
     StoredProof,
 };
 use apelora_fencing::name::MemberName;
@@ -36,7 +36,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError
     let snapshot = call.app.snapshot().await?;
     Ok(Json(Members {
         leader: snapshot.leader(),
-        map: snapshot.report().map(|report| BmcMap::from(&report.map)),
+        map: snapshot.report().map(|report| BmcMapStatus::from(&report.map)),
         members: snapshot.member_names().iter().map(|name| member(&snapshot, name)).collect(),
     }))
 }
@@ -173,9 +173,12 @@ fn check(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<C
     })
 }
 
-fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<Power> {
+fn power(snapshot: &ClusterSnapshot, verdict: Option<&MemberStatus>) -> Option<ReportedPower> {
     let reading = verdict?.power.as_ref()?;
-    Some(Power { age_secs: secs(snapshot.current_age(reading.age_ms)?), state: reading.state.clone() })
+    Some(ReportedPower {
+        age_secs: secs(snapshot.current_age(reading.age_ms)?),
+        state: reading.state.clone(),
+    })
 }
 
 fn counts(verdict: Option<&MemberStatus>) -> InstanceCounts {

@@ -1,6 +1,6 @@
 //! The effective settings: `GET /apelora/v1/settings`.
 
-use apelora_api::{BmcMap, MapEntry, Setting, Settings};
+use apelora_api::{BmcMapStatus, MapEntry, Setting, Settings};
 
 use super::extractors::{AllowedRequest, Json};
 use crate::error::ApiError;
@@ -20,7 +20,7 @@ pub(super) async fn show(call: AllowedRequest) -> Result<Json<Settings>, ApiErro
         leader: snapshot.leader(),
         worker: report.iter().flat_map(|report| report.settings.iter().map(Setting::from)).collect(),
         server: call.app.settings().iter().map(Setting::from).collect(),
-        map: report.map(|report| BmcMap::from(&report.map)),
+        map: report.map(|report| BmcMapStatus::from(&report.map)),
         map_entries: report.iter().flat_map(|report| report.map.members.iter().map(MapEntry::from)).collect(),
     }))
 }

@@ -7,7 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::args::parse_bool;
-use crate::route::decode_path;
+use crate::baremetal_route::decode_path;
 
 /// The path segment of the maintenance resource, without and with the `.json` suffix that old clients append.
 const MAINTENANCE: [&str; 2] = ["maintenance", "maintenance.json"];

@@ -8,7 +8,7 @@ mod schemas;
 use std::collections::BTreeMap;
 
 use apelora_api::{Link, MaintenanceApi, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, Service};
-use apelora_maintenance::registry;
+use apelora_maintenance::entry_types;
 use bytes::Bytes;
 use utoipa::openapi::path::{Operation, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
@@ -20,7 +20,7 @@ use utoipa::openapi::{
 
 use crate::Microversion;
 use crate::authorise::RuleName;
-use crate::endpoints::{ApiEndpoint, ApiOperation, ENDPOINTS};
+use crate::baremetal::endpoints::{ApiEndpoint, ApiOperation, ENDPOINTS};
 use crate::microversion::LEGACY_HEADER;
 use schemas::{Error, MaintenanceReason};
 
@@ -64,7 +64,7 @@ fn build() -> OpenApi {
             "basic",
             SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Basic).build()),
         );
-    let types: Vec<_> = registry::TYPES.iter().map(|t| format!("`{}`: {}", t.name, t.summary)).collect();
+    let types: Vec<_> = entry_types::TYPES.iter().map(|t| format!("`{}`: {}", t.name, t.summary)).collect();
     OpenApiBuilder::new()
         .info(
             InfoBuilder::new()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, NodeEntryPage};
 use apelora_fencing::record::RecordStatus;
-use apelora_maintenance::{json as maintenance_json, registry};
+use apelora_maintenance::{entry_types, json as maintenance_json};
 use apelora_pages::{FlashMessage, Form, FormAction};
 use http::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -273,7 +273,7 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
             "{name} has no node, and the lock is a hold of the node. Create its node first."
         ))
     })?;
-    let hold = json!({"type": registry::POWER_LOCK, "reason": reason, "extra": extra});
+    let hold = json!({"type": entry_types::POWER_LOCK, "reason": reason, "extra": extra});
     let added = page.add_hold(node, &hold).await?;
     let entry: MaintenanceEntry = page.parse_response(added)?;
 

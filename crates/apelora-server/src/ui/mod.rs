@@ -3,11 +3,11 @@
 //! A page calls the API as the requesting user and renders the responses. It therefore shows exactly what the
 //! API would show that user. Forms call the API too.
 
+mod browser_middleware;
 mod change_events;
 mod forms;
 mod login;
 mod pages;
-mod protection;
 mod static_files;
 
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 
 use crate::request_pipeline::{self, Api};
+pub(crate) use browser_middleware::redirect_browsers;
 pub(crate) use change_events::OpenPages;
-pub(crate) use protection::redirect_browsers;
 
 /// Returns the routes of the web UI.
 ///
@@ -32,5 +32,5 @@ pub(crate) fn routes(api: &Arc<Api>, open_pages: Arc<OpenPages>, apis: Router, d
         .merge(login::routes(api))
         .merge(static_files::routes())
         .merge(pages)
-        .layer(from_fn_with_state(Arc::clone(api), protection::protect))
+        .layer(from_fn_with_state(Arc::clone(api), browser_middleware::protect))
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use apelora_api::{AuditTrail, MaintenanceEntries, MemberDetail, Members, NodeEntryPage, PastStates};
-use apelora_maintenance::{NodeFacts, Scope, registry};
+use apelora_maintenance::{NodeFacts, Scope, entry_types};
 use apelora_pages::{
-    AuditFilter, FlashMessage, Form, FormAction, HoldFilter, HoldPermissions, Node, NodeFilter, NodeList,
+    AuditFilter, FlashMessage, Form, FormAction, HoldFilter, HoldPermissions, Node, NodeList, NodesQuery,
     Section, ServerPermissions, Viewer,
 };
 use axum::Router;
@@ -264,7 +264,7 @@ pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
 }
 
 async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
-    let filter = NodeFilter::parse(page.query());
+    let filter = NodesQuery::parse(page.query());
     let (mut found, mut marker) = (Vec::new(), filter.marker.clone());
     for _ in 0..NODE_REQUESTS_MAX {
         let part: NodeList = page.get(&filter.api_url(&marker)).await?;
@@ -292,7 +292,7 @@ pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     }
     let is_operator =
         authorise::authority(&page.request.caller, &NodeFacts::default()).scope == Some(Scope::System);
-    let types: Vec<_> = registry::assertable()
+    let types: Vec<_> = entry_types::assertable()
         .filter(|entry_type| is_operator || !entry_type.locks_power)
         .map(|entry_type| entry_type.name)
         .collect();

@@ -1,7 +1,7 @@
 //! Leader settings.
 
 use apelora_fencing::Limits;
-use apelora_maintenance::registry;
+use apelora_maintenance::entry_types;
 
 /// Settings of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +18,6 @@ pub struct LeaderConfig {
 impl LeaderConfig {
     /// Creates the settings, taking `power_locking_types` from the registry of entry types.
     pub fn new(limits: Limits, host: impl Into<String>) -> Self {
-        Self { limits, host: host.into(), power_locking_types: registry::power_locking_names() }
+        Self { limits, host: host.into(), power_locking_types: entry_types::power_locking_names() }
     }
 }

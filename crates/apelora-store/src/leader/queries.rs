@@ -5,7 +5,7 @@ use std::time::Duration;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::name::{MemberName, RecordId};
 use apelora_fencing::record::Persisted;
-use apelora_maintenance::registry;
+use apelora_maintenance::entry_types;
 
 use super::fence_record::StoredRecord;
 use super::member::MemberMap;
@@ -56,7 +56,7 @@ impl Store {
         let mut conn = self.snapshot().await?;
         let read = async {
             let now = clock::read(&mut conn, self.clock_offset()).await?;
-            let members = read_members(&mut conn, &registry::power_locking_names()).await?;
+            let members = read_members(&mut conn, &entry_types::power_locking_names()).await?;
             let mut checks = status_tables::checks(&mut conn, now).await?;
             let stored = members.into_iter().map(|(name, m)| MemberDetails {
                 row: m.model.row(now.as_duration()),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use apelora_maintenance::{Entry, LockedNode, Plan, Scope, registry};
+use apelora_maintenance::{Entry, LockedNode, Plan, Scope, entry_types};
 use sea_query::{Cond, Expr, ExprTrait, Func, Order, Query};
 use time::PrimitiveDateTime;
 
@@ -92,7 +92,7 @@ pub(crate) async fn find_node_by_fault(conn: &mut Conn, reference: &str) -> Resu
     let fault = Query::select()
         .column("node_id")
         .from(TABLE)
-        .and_where(Expr::col("type").eq(registry::FAULT))
+        .and_where(Expr::col("type").eq(entry_types::FAULT))
         .and_where(conn.engine().contains("extra", reference))
         .take();
     let select =

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use apelora_maintenance::registry;
+use apelora_maintenance::entry_types;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value};
@@ -199,7 +199,7 @@ pub(crate) struct MaintenanceAddArgs {
 }
 
 fn type_help() -> String {
-    let types = registry::assertable_names();
+    let types = entry_types::assertable_names();
     format!("Type of the entry: {types}. Only a power_lock prevents Apelora from switching the server off")
 }
 

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use super::db;
 use crate::cli::AdoptArgs;
+use crate::command_error::CommandError;
 use crate::config::{DatabaseOptions, EnvVars};
-use crate::failure::Failure;
 use crate::output::{Format, print, print_message};
 use crate::system;
 
@@ -23,7 +23,7 @@ const LIMITS: ConnectionLimits = ConnectionLimits { connect: IRONIC_TIMEOUT, hea
 /// How far the clocks of this host and the database may differ without a warning.
 const CLOCK_TOLERANCE: time::Duration = time::Duration::seconds(5);
 
-pub(super) fn run(args: AdoptArgs, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: AdoptArgs, environment: EnvVars) -> Result<(), CommandError> {
     let AdoptArgs { ironic_url, guard, undo: _, dry_run, database } = args;
     db::execute(database, environment, async |config, format| match ironic_url {
         Some(url) => adopt(config, &url, guard, dry_run, format).await,
@@ -37,7 +37,7 @@ async fn adopt(
     guard: bool,
     dry_run: bool,
     format: Format,
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let url = base_url(url)?;
     let store_config = config.database.store_config();
     let ironic = Store::inspect_ironic(&store_config).await?;
@@ -121,7 +121,7 @@ fn guard_text(has_guard: bool, guard_error: Option<&str>) -> String {
     }
 }
 
-async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result<(), Failure> {
+async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result<(), CommandError> {
     let store_config = config.database.store_config();
     let ironic = Store::inspect_ironic(&store_config).await?;
     let mut json = json!({
@@ -191,7 +191,7 @@ fn warnings(ironic: &IronicDatabase, now: PrimitiveDateTime) -> Vec<String> {
 }
 
 /// Returns the URL without `/v1` and trailing slashes.
-fn base_url(url: &str) -> Result<String, Failure> {
+fn base_url(url: &str) -> Result<String, CommandError> {
     let base = url.trim_end_matches('/');
     let base = base.strip_suffix("/v1").unwrap_or(base).trim_end_matches('/');
     let is_url = ["http://", "https://"].iter().any(|scheme| {
@@ -200,7 +200,9 @@ fn base_url(url: &str) -> Result<String, Failure> {
     if is_url && base.len() <= 255 {
         return Ok(base.to_owned());
     }
-    Err(Failure::Failed(format!("--ironic-url: '{url}' is not the URL of an API; give http://HOST:PORT")))
+    Err(CommandError::Failed(format!(
+        "--ironic-url: '{url}' is not the URL of an API; give http://HOST:PORT"
+    )))
 }
 
 /// Checks that Ironic answers at `url`. On failure, returns a warning to show to the user.

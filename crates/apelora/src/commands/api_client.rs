@@ -4,25 +4,29 @@ use apelora_client::{Client, ClientError};
 use serde::Serialize;
 
 use crate::cli::ClientArgs;
+use crate::command_error::CommandError;
 use crate::config::{EnvVars, openstack_env};
-use crate::failure::Failure;
 use crate::output::{Format, print};
 use crate::printable::printable;
 use crate::system::single_thread_runtime;
 
 /// Creates the client for a command. Also returns the output format.
-pub(super) fn create(common: ClientArgs, environment: EnvVars) -> Result<(Client, Format), Failure> {
+pub(super) fn create(common: ClientArgs, environment: EnvVars) -> Result<(Client, Format), CommandError> {
     let variables = openstack_env(&environment)?;
     let (settings, _) = common.config.load(environment)?;
     Ok((Client::new(settings.into_config(variables))?, common.output.format))
 }
 
 /// Runs client requests to completion, blocking the current thread.
-pub(super) fn block_on<T>(requests: impl Future<Output = Result<T, ClientError>>) -> Result<T, Failure> {
+pub(super) fn block_on<T>(requests: impl Future<Output = Result<T, ClientError>>) -> Result<T, CommandError> {
     Ok(single_thread_runtime()?.block_on(requests)?)
 }
 
 /// Prints `sentence` (escaped for the terminal) or `json`, depending on `format`.
-pub(super) fn print_result(format: Format, sentence: &str, json: &impl Serialize) -> Result<(), Failure> {
+pub(super) fn print_result(
+    format: Format,
+    sentence: &str,
+    json: &impl Serialize,
+) -> Result<(), CommandError> {
     print(format, &printable(sentence), json)
 }

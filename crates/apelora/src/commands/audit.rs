@@ -8,14 +8,14 @@ use apelora_fencing::write::{AuditAction, RecordOutcome};
 
 use super::api_client;
 use crate::cli::{AuditCommand, AuditListArgs, AuditOutputFormat, ClientArgs, OutputArgs};
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{Format, print, print_raw, terminal_width};
 use crate::printable::{printable, whole_seconds};
 use crate::system::single_thread_runtime;
 use crate::table::{Fit, Table};
 
-pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), CommandError> {
     let AuditCommand::List(args) = command;
     let AuditListArgs {
         member,
@@ -42,7 +42,11 @@ pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Fai
 }
 
 /// Reads all rows, page by page.
-fn fetch_rows(client: &Client, filter: &AuditSearch, limit: Option<u32>) -> Result<Vec<AuditRow>, Failure> {
+fn fetch_rows(
+    client: &Client,
+    filter: &AuditSearch,
+    limit: Option<u32>,
+) -> Result<Vec<AuditRow>, CommandError> {
     api_client::block_on(async {
         let mut rows: Vec<AuditRow> = Vec::new();
         let mut remaining = limit;
@@ -65,7 +69,7 @@ fn stream(
     filter: &AuditSearch,
     format: AuditTextFormat,
     limit: Option<u32>,
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let mut remaining = limit;
     let mut cursor = AuditCursor::default();
     let mut first = true;

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use super::bmc_check;
 use crate::cli::{BmcCertificateArgs, ConfigArgs};
+use crate::command_error::CommandError;
 use crate::config::{BmcCheckOptions, EnvVars};
-use crate::failure::Failure;
 use crate::output::{print, print_message, terminal_width};
 use crate::table::render_fields;
 use crate::{logging, prompt};
@@ -36,7 +36,7 @@ struct CertificateReport {
     pinned: Vec<String>,
 }
 
-pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), CommandError> {
     let BmcCertificateArgs { member, yes, replace, common } = args;
     let format = common.output.format;
     let check = check_command(&member, &common.config);
@@ -49,13 +49,13 @@ pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), 
     let map = runtime.block_on(bmc_check::load_map(MapFile::new(Some(path.clone()), lab_vms.clone())))?;
     let name = MemberName::from(member.as_str());
     let entry =
-        map.get(&name).ok_or_else(|| Failure::escaped(format!("the BMC map does not name {member}")))?;
+        map.get(&name).ok_or_else(|| CommandError::escaped(format!("the BMC map does not name {member}")))?;
     let (_, bmc) = redfish_provider(entry).ok_or_else(|| {
-        Failure::escaped(format!(
+        CommandError::escaped(format!(
             "{member} is not switched off over Redfish, and only Redfish has certificates"
         ))
     })?;
-    let certificate = runtime.block_on(fetch_certificate(bmc, TIMEOUT)).map_err(Failure::escaped)?;
+    let certificate = runtime.block_on(fetch_certificate(bmc, TIMEOUT)).map_err(CommandError::escaped)?;
     let pins = pins(bmc);
     let report = build_report(&member, bmc, &certificate, pins);
     print(format, &render(&report), &report)?;
@@ -68,7 +68,7 @@ pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), 
         return Ok(());
     }
     if !pins.is_empty() && !replace {
-        return Err(Failure::escaped(format!(
+        return Err(CommandError::escaped(format!(
             "the BMC of {member} shows the certificate {}, and the BMC map pins {}. Find out why: a reset, a new board or \
              another device at this address. Only if the new one is right, repeat this with --replace",
             certificate.fingerprint(),
@@ -148,18 +148,22 @@ fn render(report: &CertificateReport) -> String {
 }
 
 /// Whether the user confirmed the fingerprint, with `--yes FINGERPRINT` or at the prompt.
-fn is_confirmed(certificate: &CertificateSummary, yes: Option<&str>, path: &Path) -> Result<bool, Failure> {
+fn is_confirmed(
+    certificate: &CertificateSummary,
+    yes: Option<&str>,
+    path: &Path,
+) -> Result<bool, CommandError> {
     let normalize = |text: &str| text.replace(':', "").to_ascii_uppercase();
     match yes {
         Some(fingerprint) if normalize(fingerprint) == normalize(&certificate.fingerprint()) => Ok(true),
-        Some(fingerprint) => Err(Failure::escaped(format!(
+        Some(fingerprint) => Err(CommandError::escaped(format!(
             "--yes {fingerprint} is not the fingerprint of this certificate: another device may answer at this address. Nothing \
              was written"
         ))),
         None if io::stdin().is_terminal() => {
             print_message("\nCompare the SHA-256 fingerprint with the one on the BMC's own page or console.");
             let answer = prompt::ask(&format!("Is it the same? Type yes to pin it in {}:", path.display()))?;
-            if answer == "yes" { Ok(true) } else { Err(Failure::escaped("nothing was written")) }
+            if answer == "yes" { Ok(true) } else { Err(CommandError::escaped("nothing was written")) }
         }
         None => {
             print_message(
@@ -180,21 +184,21 @@ fn write_pin(
     member: &MemberName,
     entry: &Arc<MapEntry>,
     certificate: &CertificateSummary,
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let index = redfish_provider(entry).map_or(0, |(index, _)| index);
     edit::update_file(path, |before| {
         let parse = |text: &[u8]| {
             BmcMap::parse(text, lab_vms)
-                .map_err(|error| Failure::escaped(format!("nothing was written: {error}")))
+                .map_err(|error| CommandError::escaped(format!("nothing was written: {error}")))
         };
         if parse(before)?.get(member) != Some(entry) {
-            return Err(Failure::escaped(format!(
+            return Err(CommandError::escaped(format!(
                 "nothing was written: the entry of {member} was changed just now; try again"
             )));
         }
-        let text = std::str::from_utf8(before).map_err(Failure::escaped)?;
+        let text = std::str::from_utf8(before).map_err(CommandError::escaped)?;
         let after = edit::with_pin(text, member, index > 0, &certificate.fingerprint())
-            .ok_or_else(|| Failure::escaped("the BMC map has no such entry"))?;
+            .ok_or_else(|| CommandError::escaped("the BMC map has no such entry"))?;
         let map = parse(after.as_bytes())?;
         let is_pinned = map
             .get(member)
@@ -203,7 +207,7 @@ fn write_pin(
         if is_pinned {
             Ok(after.into_bytes())
         } else {
-            Err(Failure::escaped(
+            Err(CommandError::escaped(
                 "nothing was written: the entry could not be changed; write the line by hand",
             ))
         }

@@ -13,8 +13,8 @@ use indicatif::ProgressBar;
 
 use super::worker;
 use crate::cli::BmcCheckArgs;
+use crate::command_error::CommandError;
 use crate::config::{EnvVars, UsageError};
-use crate::failure::Failure;
 use crate::output::{print, print_message, progress_bar, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
@@ -24,7 +24,7 @@ use crate::{logging, system};
 /// the worker does during a power-off.
 const BMC_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let format = args.common.output.format;
     let (config, _) = args.common.config.load(environment.clone())?;
     logging::init(&config.log);
@@ -34,20 +34,20 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Failu
     let incus = config.incus;
     let result = runtime.block_on(async {
         let map = load_map(MapFile::new(config.bmcs.bmc_map, config.bmcs.lab_san_vms)).await?;
-        let targets = targets(&map, only.as_slice()).map_err(Failure::escaped)?;
+        let targets = targets(&map, only.as_slice()).map_err(CommandError::escaped)?;
         let bar = progress_bar(Some(targets.len() as u64), "{bar:40} {pos}/{len} BMCs")
             .unwrap_or_else(ProgressBar::hidden);
         let now = system::now().assume_utc();
         let mut rows = check_all(&providers, targets, BMC_TIMEOUT, now, || bar.inc(1)).await;
         bar.finish_and_clear();
         compare_hardware_uuids(incus, &map, &mut rows).await;
-        Ok::<_, Failure>(rows)
+        Ok::<_, CommandError>(rows)
     });
     // A thread that reads from a hanging file system cannot be stopped. It must not keep the process alive.
     runtime.shutdown_background();
     let rows = result?;
     print(format, &render(&rows), &rows)?;
-    if rows.iter().all(CheckRow::passed) { Ok(()) } else { Err(Failure::AlreadyReported) }
+    if rows.iter().all(CheckRow::passed) { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
 
 /// Compares the BMC map with the hardware UUIDs that the members report. If the cluster is unavailable,
@@ -68,7 +68,7 @@ async fn compare_hardware_uuids(incus: Result<IncusConfig, UsageError>, map: &Bm
 }
 
 /// Loads the BMC map and prints its warnings. Fails if the map is missing or invalid.
-pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
+pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, CommandError> {
     let loaded = file.load().await;
     for warning in &loaded.warnings {
         print_message(&format!("warning: {}", printable(warning)));
@@ -76,7 +76,7 @@ pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
     match loaded.state {
         MapState::Valid(map) => Ok(map),
         MapState::Invalid | MapState::Absent => {
-            Err(Failure::escaped(loaded.problem.as_deref().unwrap_or("there is no BMC map")))
+            Err(CommandError::escaped(loaded.problem.as_deref().unwrap_or("there is no BMC map")))
         }
     }
 }

@@ -5,8 +5,8 @@ use apelora_worker::check::ReportedHardware;
 use serde_json::{Value, json};
 
 use crate::cli::{BmcMapArgs, MapProvider};
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{print_message, print_raw};
 use crate::printable::printable;
 use crate::system::single_thread_runtime;
@@ -14,10 +14,10 @@ use crate::system::single_thread_runtime;
 /// The part of `--address` that is replaced by the member's name.
 const MEMBER_PLACEHOLDER: &str = "{member}";
 
-pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandError> {
     let BmcMapArgs { address, user, provider, config } = args;
     if !address.contains(MEMBER_PLACEHOLDER) {
-        return Err(Failure::usage(format_args!(
+        return Err(CommandError::usage(format_args!(
             "--address {address}: must contain {MEMBER_PLACEHOLDER}, because each member has a BMC of its own"
         )));
     }
@@ -25,7 +25,7 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), Failure>
     let runtime = single_thread_runtime()?;
     let hardware = runtime
         .block_on(ReportedHardware::read(&incus))
-        .map_err(|error| Failure::escaped(format!("the cluster cannot be read: {error}")))?;
+        .map_err(|error| CommandError::escaped(format!("the cluster cannot be read: {error}")))?;
     let mut lines = Vec::new();
     for (member, uuid) in hardware.members() {
         let Some(uuid) = uuid else {
@@ -46,7 +46,7 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), Failure>
     }
     let map = format!("{{\"members\": {{\n{}\n}}}}\n", lines.join(",\n"));
     BmcMap::parse(map.as_bytes(), &[])
-        .map_err(|error| Failure::escaped(format!("no map can be made: {error}")))?;
+        .map_err(|error| CommandError::escaped(format!("no map can be made: {error}")))?;
     print_raw(&map)
 }
 

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 use super::server;
 use crate::cli::{DbArgs, DbCommand};
+use crate::command_error::CommandError;
 use crate::config::{DatabaseOptions, EnvVars};
-use crate::failure::Failure;
 use crate::output::{Format, print, print_message, progress_bar};
 use crate::{logging, system};
 
 /// The number of nodes per backfill transaction. Larger batches would block other requests for longer.
 pub(super) const BACKFILL_BATCH: u32 = 100;
 
-pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
         DbCommand::Upgrade(args) => execute(args, environment, upgrade),
         DbCommand::Status(args) => execute(args, environment, status),
@@ -29,14 +29,14 @@ pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), Failur
 pub(super) fn execute(
     args: DbArgs,
     environment: EnvVars,
-    action: impl AsyncFnOnce(&DatabaseOptions, Format) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    action: impl AsyncFnOnce(&DatabaseOptions, Format) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     let (config, _) = args.config.load(environment)?;
     logging::init(&config.log);
     system::single_thread_runtime()?.block_on(action(&config, args.output.format))
 }
 
-async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
     let store_config = config.database.store_config();
     let before = Store::status(&store_config).await?;
     let mut after = Store::upgrade(&store_config).await?;
@@ -64,7 +64,7 @@ async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), Failure
     print(format, &text, &json)
 }
 
-async fn status(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+async fn status(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
     let store_config = config.database.store_config();
     let status = Store::status(&store_config).await?;
     let database = config.database.database_url.to_string();
@@ -84,7 +84,7 @@ async fn status(config: &DatabaseOptions, format: Format) -> Result<(), Failure>
     print(format, &text, &json)
 }
 
-async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
     let store = Store::connect(&config.database.store_config()).await?;
     let report = backfill_and_close(store, config).await?;
     print(format, &report_text(&report), &report_json(&report))
@@ -92,11 +92,11 @@ async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), Failur
 
 /// Records that the database was restored from a backup. This invalidates the stored proofs that members are
 /// off, because they may be outdated.
-async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failure> {
+async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
     let store_config = config.database.store_config();
     let status = Store::status(&store_config).await?;
     if status.current == 0 {
-        return Err(Failure::Failed(format!(
+        return Err(CommandError::Failed(format!(
             "{} has no schema: give the database that was restored (--config or --database-url)",
             config.database.database_url
         )));
@@ -118,7 +118,7 @@ async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Failur
 pub(super) async fn backfill_and_close(
     store: Store,
     config: &DatabaseOptions,
-) -> Result<BackfillReport, Failure> {
+) -> Result<BackfillReport, CommandError> {
     let host = config.database.host.clone().unwrap_or_else(system::host_name);
     let bar = progress_bar(None, "{bar:40} {pos}/{len} nodes, {eta} left");
     let mut throttle = ProgressThrottle::default();

@@ -3,11 +3,11 @@
 use apelora_server::Gateway;
 
 use crate::cli::ConfigArgs;
+use crate::command_error::CommandError;
 use crate::config::{EnvVars, GatewayOptions};
-use crate::failure::Failure;
 use crate::{logging, signals, systemd};
 
-pub(super) fn run(args: ConfigArgs<GatewayOptions>, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: ConfigArgs<GatewayOptions>, environment: EnvVars) -> Result<(), CommandError> {
     let (config, provenance) = args.load(environment)?;
     logging::init(&config.log);
     logging::log_settings(&provenance);

@@ -2,13 +2,13 @@
 
 use super::api_client;
 use crate::cli::{HistoryCommand, NodeArgs};
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{print, terminal_width};
 use crate::printable::whole_seconds;
 use crate::table::{Fit, Table};
 
-pub(super) fn run(command: HistoryCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: HistoryCommand, environment: EnvVars) -> Result<(), CommandError> {
     let HistoryCommand::List(NodeArgs { node, common }) = command;
     let (client, format) = api_client::create(common, environment)?;
     let records = api_client::block_on(client.history(&node))?;

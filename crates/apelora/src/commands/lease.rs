@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use super::{server, worker};
 use crate::cli::LeaseCommand;
+use crate::command_error::CommandError;
 use crate::config::{DatabaseSettings, EnvVars};
-use crate::failure::Failure;
 use crate::output::{print, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
@@ -21,7 +21,7 @@ use crate::{logging, system};
 /// Overall timeout for reading the storage leases. Each sanlock request also has its own, shorter timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), CommandError> {
     let LeaseCommand::Check(args) = command;
     let format = args.output.format;
     let (config, _) = args.config.load(environment)?;
@@ -30,7 +30,7 @@ pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), Fai
     let runtime = system::single_thread_runtime()?;
     let (rows, problems) = runtime.block_on(read_leases(&hosts, config.database))?;
     print(format, &render(&rows), &rows)?;
-    if problems.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported) }
+    if problems.is_empty() { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
 
 /// Reads the storage leases from the local sanlock daemon. Also returns the lockspaces that could not be
@@ -38,7 +38,7 @@ pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), Fai
 async fn read_leases(
     hosts: &LeaseConfig,
     database: Option<DatabaseSettings>,
-) -> Result<(Vec<LeaseReportRow>, BTreeMap<String, String>), Failure> {
+) -> Result<(Vec<LeaseReportRow>, BTreeMap<String, String>), CommandError> {
     let source = LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into());
     let current = source.read(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
     let problems = current.problems_by_lockspace(hosts);
@@ -55,7 +55,7 @@ async fn read_leases(
 /// Online.
 async fn stored_leases(
     database: DatabaseSettings,
-) -> Result<BTreeMap<MemberName, Vec<RecordedLease>>, Failure> {
+) -> Result<BTreeMap<MemberName, Vec<RecordedLease>>, CommandError> {
     let store = Store::connect(&StoreConfig::new(database.database_url)).await?;
     let host = database.host.unwrap_or_else(system::host_name);
     let stored = store.persisted(&LeaderConfig::new(Limits::PRODUCTION, host)).await;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use apelora_client::Client;
 use apelora_client::api::{MaintenanceEntry, Member, NewMaintenanceEntry, NodeEntry};
-use apelora_maintenance::registry::{FAULT, POWER_LOCK};
+use apelora_maintenance::entry_types::{FAULT, POWER_LOCK};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -14,8 +14,8 @@ use crate::cli::{
     MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs, MaintenanceSetArgs,
     NodeArgs, NodeFilterArgs, NodeSelectionArgs,
 };
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{Format, print, print_message, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table, render_fields};
@@ -23,7 +23,7 @@ use crate::table::{Fit, Table, render_fields};
 /// The placeholder for a name that the caller may not see.
 const HIDDEN: &str = "(hidden)";
 
-pub(super) fn run(command: MaintenanceCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: MaintenanceCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
         MaintenanceCommand::Set(args) => set(args, environment),
         MaintenanceCommand::Unset(args) => unset(args, environment),
@@ -33,7 +33,7 @@ pub(super) fn run(command: MaintenanceCommand, environment: EnvVars) -> Result<(
     }
 }
 
-fn set(args: MaintenanceSetArgs, environment: EnvVars) -> Result<(), Failure> {
+fn set(args: MaintenanceSetArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     let MaintenanceSetArgs { node, reason, .. } = args;
     api_client::block_on(client.set_maintenance(&node, reason.as_deref()))?;
@@ -43,7 +43,7 @@ fn set(args: MaintenanceSetArgs, environment: EnvVars) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unset(args: NodeArgs, environment: EnvVars) -> Result<(), Failure> {
+fn unset(args: NodeArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     let node = args.node;
     api_client::block_on(client.clear_maintenance(&node))?;
@@ -51,7 +51,7 @@ fn unset(args: NodeArgs, environment: EnvVars) -> Result<(), Failure> {
     api_client::print_result(format, &format!("Released every maintenance entry of node {node}."), &json)
 }
 
-fn add(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), Failure> {
+fn add(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     let new = NewMaintenanceEntry {
         entry_type: args.entry_type,
@@ -129,7 +129,7 @@ fn entry_text(entry: &MaintenanceEntry) -> String {
     )
 }
 
-fn list(args: MaintenanceListArgs, environment: EnvVars) -> Result<(), Failure> {
+fn list(args: MaintenanceListArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     match args.node {
         Some(node) => {
@@ -174,7 +174,7 @@ fn all_nodes_table(entries: &[NodeEntry]) -> String {
         .render(terminal_width())
 }
 
-fn remove(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), Failure> {
+fn remove(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     let MaintenanceRemoveArgs { nodes, selection, all, reason, entry_type, note, .. } = args;
     let only_named = selection == NodeSelectionArgs::default();
@@ -204,7 +204,7 @@ fn remove(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), Failu
         }
         (None, _) => {
             let message = "give a node and the uuid of its entry, or nodes with --all or --reason";
-            return Err(Failure::usage(message));
+            return Err(CommandError::usage(message));
         }
     };
     let nodes = maintenance_bulk::select(&client, nodes, selection)?;

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::{api_client, node};
 use crate::cli::{NodeFilterArgs, NodeSelectionArgs};
-use crate::failure::Failure;
+use crate::command_error::CommandError;
 use crate::output::{Format, print, terminal_width};
 use crate::table::{Fit, Table};
 
@@ -65,14 +65,14 @@ pub(super) fn select(
     client: &Client,
     named: Vec<String>,
     selection: NodeSelectionArgs,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, CommandError> {
     let filtered = selection.filter != NodeFilterArgs::default();
     let mut nodes = named;
     if let Some(file) = &selection.nodes_from {
         nodes.extend(read_node_file(file)?);
     }
     if filtered && (selection.nodes_from.is_some() || !nodes.is_empty()) {
-        return Err(Failure::usage("name nodes, or select them with filters, not both"));
+        return Err(CommandError::usage("name nodes, or select them with filters, not both"));
     }
     if filtered {
         let found = api_client::block_on(client.nodes(&names_query(selection.filter)))?;
@@ -83,8 +83,8 @@ pub(super) fn select(
     nodes.retain(|node| unique.insert(node.clone()));
     match nodes.is_empty() {
         false => Ok(nodes),
-        true if filtered => Err(Failure::Failed("no node was found with these filters".to_owned())),
-        true => Err(Failure::usage("no node is given; name nodes, or use --nodes-from or a filter")),
+        true if filtered => Err(CommandError::Failed("no node was found with these filters".to_owned())),
+        true => Err(CommandError::usage("no node is given; name nodes, or use --nodes-from or a filter")),
     }
 }
 
@@ -94,13 +94,13 @@ pub(super) fn names_query(filter: NodeFilterArgs) -> NodeSearch {
 }
 
 /// Reads one node name or UUID per line, skipping `#` comments. The file `-` is standard input.
-fn read_node_file(file: &Path) -> Result<Vec<String>, Failure> {
+fn read_node_file(file: &Path) -> Result<Vec<String>, CommandError> {
     let text = match file.as_os_str() == "-" {
         true => io::read_to_string(io::stdin()),
         false => fs::read_to_string(file),
     };
     let text =
-        text.map_err(|error| Failure::usage(format_args!("--nodes-from: {}: {error}", file.display())))?;
+        text.map_err(|error| CommandError::usage(format_args!("--nodes-from: {}: {error}", file.display())))?;
     let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(node, _)| node).trim());
     Ok(lines.filter(|node| !node.is_empty()).map(str::to_owned).collect())
 }
@@ -108,13 +108,13 @@ fn read_node_file(file: &Path) -> Result<Vec<String>, Failure> {
 /// Applies `change` to each of `nodes`, and prints a table of the results.
 ///
 /// # Errors
-/// Returns [`Failure::AlreadyReported`] if the API refused the change for any node.
+/// Returns [`CommandError::AlreadyReported`] if the API refused the change for any node.
 pub(super) fn run(
     client: &Client,
     format: Format,
     nodes: &[String],
     change: &BulkChange,
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let shows_progress = nodes.len() > 1 && io::stderr().is_terminal();
     let results = api_client::block_on(change_all(client, nodes, change, shows_progress));
     if shows_progress {
@@ -123,7 +123,7 @@ pub(super) fn run(
     let results = results?;
     print(format, &table(&results), &results)?;
     match results.iter().any(|node| [NodeOutcome::Refused, NodeOutcome::NotTried].contains(&node.result)) {
-        true => Err(Failure::AlreadyReported),
+        true => Err(CommandError::AlreadyReported),
         false => Ok(()),
     }
 }

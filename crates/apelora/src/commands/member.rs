@@ -12,14 +12,14 @@ use serde_json::Value;
 
 use super::{api_client, evidence_table, member_confirm_off, member_list, member_work};
 use crate::cli::{BmcTrustArgs, ClientArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs};
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{print, print_raw, terminal_width};
 use crate::printable::{printable, printable_json, whole_seconds};
 use crate::prompt;
 use crate::table::{Fit, Table, hanging_indent, render_fields};
 
-pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
         MemberCommand::List(common) => list(common, environment),
         MemberCommand::Show(args) => show(args, environment),
@@ -29,7 +29,7 @@ pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), Fa
     }
 }
 
-fn list(common: ClientArgs, environment: EnvVars) -> Result<(), Failure> {
+fn list(common: ClientArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(common, environment)?;
     let members = api_client::block_on(client.members())?;
     print(format, &member_list::render(&members, terminal_width()), &members)
@@ -101,7 +101,7 @@ pub(super) fn ago(secs: f64) -> String {
     format!("{} ago", format_duration(age))
 }
 
-fn show(args: MemberShowArgs, environment: EnvVars) -> Result<(), Failure> {
+fn show(args: MemberShowArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     let detail = api_client::block_on(client.member(&args.member))?;
     print(format, &detail_text(&detail), &detail)
@@ -230,7 +230,7 @@ fn instance_table(instances: &[Instance]) -> String {
 }
 
 /// Runs `member end-boot`.
-fn end_boot(args: EndBootArgs, environment: EnvVars) -> Result<(), Failure> {
+fn end_boot(args: EndBootArgs, environment: EnvVars) -> Result<(), CommandError> {
     let EndBootArgs { member, reason, common } = args;
     let reason = prompt::reason(reason, "How do you know that it hangs?")?;
     let (client, format) = api_client::create(common, environment)?;
@@ -244,7 +244,7 @@ fn end_boot(args: EndBootArgs, environment: EnvVars) -> Result<(), Failure> {
 }
 
 /// Runs `bmc trust`.
-pub(super) fn trust(args: BmcTrustArgs, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn trust(args: BmcTrustArgs, environment: EnvVars) -> Result<(), CommandError> {
     let reason = prompt::reason(args.reason, "What was wrong, and how was it put right?")?;
     let (client, format) = api_client::create(args.common, environment)?;
     let trusted = api_client::block_on(client.trust(&args.member, &reason))?;
@@ -257,12 +257,12 @@ pub(super) fn trust(args: BmcTrustArgs, environment: EnvVars) -> Result<(), Fail
 }
 
 /// Runs `fence explain`.
-pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn explain(args: FenceExplainArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     let explanation = api_client::block_on(client.explain(&args.member))?;
     if args.world {
         let Some(world) = &explanation.world else {
-            return Err(Failure::escaped(format!(
+            return Err(CommandError::escaped(format!(
                 "no decision was made yet: {}",
                 explanation.leader.sentence
             )));

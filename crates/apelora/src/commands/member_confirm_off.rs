@@ -2,29 +2,29 @@
 
 use std::io::{self, IsTerminal as _};
 
-use apelora_client::api::{FenceRecord, Member, MemberDetail, Power};
+use apelora_client::api::{FenceRecord, Member, MemberDetail, ReportedPower};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::record::EvidenceTopic;
 
 use super::api_client;
 use super::member::{ago, check_summary, status_text};
 use crate::cli::ConfirmOffArgs;
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{print_message, terminal_width};
 use crate::printable::{printable, whole_seconds};
 use crate::prompt;
 use crate::table::render_fields;
 
-pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), CommandError> {
     let ConfirmOffArgs { member, reason: reason_arg, yes, incarnation, although_it_reads_on, common } = args;
     if yes.is_none() && !io::stdin().is_terminal() {
-        return Err(Failure::usage(format_args!(
+        return Err(CommandError::usage(format_args!(
             "standard input is not a terminal; repeat the member's name as --yes {member}"
         )));
     }
     if let Some(repeated) = yes.as_deref().filter(|repeated| *repeated != member) {
-        return Err(Failure::usage(format_args!(
+        return Err(CommandError::usage(format_args!(
             "--yes {repeated}: is not {member}; repeat the name of the member that is off"
         )));
     }
@@ -36,14 +36,14 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Fail
     print_message(&summary(&detail));
     // Skip this check for an Online member: the API refuses that confirmation with its own explanation.
     if running_power(&detail.member).is_some() && !although_it_reads_on && !detail.member.online {
-        return Err(Failure::Failed(format!(
+        return Err(CommandError::Failed(format!(
             "not confirmed: the BMC of {member} reports that the server runs. Look at the server. Only if you see that it is \
              off, repeat this with --although-it-reads-on"
         )));
     }
     let reason = prompt::reason(reason_arg, "How do you know that it is off?")?;
     if yes.is_none() && prompt::ask("Type the member's name to confirm:")? != member {
-        return Err(Failure::Failed("not confirmed: that is not the member's name".to_owned()));
+        return Err(CommandError::Failed("not confirmed: that is not the member's name".to_owned()));
     }
     // The incarnation that was just shown, unless the caller named one.
     let incarnation = incarnation.unwrap_or(detail.member.incarnation);
@@ -60,7 +60,7 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Fail
 }
 
 /// Returns the BMC's latest power reading if it shows the server as running, otherwise `None`.
-fn running_power(member: &Member) -> Option<&Power> {
+fn running_power(member: &Member) -> Option<&ReportedPower> {
     member.power.as_ref().filter(|power| power.state.known().is_some_and(PowerState::is_running))
 }
 

@@ -7,8 +7,8 @@ use apelora_client::api::{MaintenanceEntry, MemberDetail, NewMaintenanceEntry, P
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::record::RecordStatus;
+use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_maintenance::json::format_iso;
-use apelora_maintenance::registry::POWER_LOCK;
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{Evacuation, EvacuationOutcome, evacuate};
 use serde_json::{Map, Value, json};
@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use super::api_client;
 use crate::cli::{WorkCommand, WorkStartArgs, WorkStopArgs};
+use crate::command_error::CommandError;
 use crate::config::{EnvVars, Flags, Sources, UsageError, load};
-use crate::failure::Failure;
 use crate::output::{print, print_message};
 use crate::printable::{printable, whole_seconds};
 use crate::system;
@@ -25,7 +25,7 @@ use crate::system;
 /// Timeout for an evacuation. Moving a virtual machine with much memory takes minutes.
 const EVACUATION_TIMEOUT: Duration = Duration::from_secs(4 * 3_600);
 
-pub(super) fn run(command: WorkCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: WorkCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
         WorkCommand::Start(args) => start(args, environment),
         WorkCommand::Stop(args) => stop(args, environment),
@@ -44,14 +44,16 @@ pub(super) fn describe_lock(lock: &PowerLock) -> String {
     format!("stays on for {asserted_by}{reason}{until}")
 }
 
-fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
+fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> {
     let WorkStartArgs { member, reason, until, evacuate, incus, common } = args;
     if let Some(until) = until.filter(|until| *until <= system::now()) {
         let (until, now) = (format_iso(until), whole_seconds(&format_iso(system::now())));
-        return Err(Failure::usage(format_args!("--until: {until} is in the past; it is now {now} (UTC)")));
+        return Err(CommandError::usage(format_args!(
+            "--until: {until} is in the past; it is now {now} (UTC)"
+        )));
     }
     if !reason.chars().any(char::is_alphanumeric) {
-        return Err(Failure::usage("--reason: describe the work; whoever is on call will read it"));
+        return Err(CommandError::usage("--reason: describe the work; whoever is on call will read it"));
     }
     // Validate the cluster settings before anything is changed.
     let file = common.config.config.clone();
@@ -59,7 +61,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
     let (client, format) = api_client::create(common, environment)?;
     let before = api_client::block_on(client.member(&member))?;
     let node =
-        before.member.node_uuid.clone().ok_or_else(|| Failure::Failed(missing_node_message(&before)))?;
+        before.member.node_uuid.clone().ok_or_else(|| CommandError::Failed(missing_node_message(&before)))?;
     let mut extra = Map::new();
     extra.extend(until.map(|until| ("until".to_owned(), Value::from(format_iso(until)))));
     extra.extend(evacuate.then(|| ("evacuated".to_owned(), Value::from(true))));
@@ -69,7 +71,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
     // Read the member again: the worker may have sent a power-off before the lock was set.
     let now = api_client::block_on(client.member(&member))?.member;
     let Some(lock) = now.power_locks.iter().find(|lock| lock.entry_uuid == entry.uuid) else {
-        return Err(Failure::Failed(format!(
+        return Err(CommandError::Failed(format!(
             "{member} is NOT locked: its node changed at the same moment. Repeat this command"
         )));
     };
@@ -81,7 +83,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), Failure> {
         ));
         run_evacuation(incus, &member, Evacuation::Begin).map_err(|error| {
                 let error = printable(&error);
-                Failure::Failed(format!(
+                CommandError::Failed(format!(
                     "{member} is locked, but was not evacuated: {error}\nThe lock stays. Repeat this command, or end it with \
                      `apelora member work stop {member}`"
                 ))
@@ -163,7 +165,7 @@ fn missing_node_message(detail: &MemberDetail) -> String {
     )
 }
 
-fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
+fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
     let WorkStopArgs { member, note, switch_off, evacuate, incus, common } = args;
     let file = common.config.config.clone();
     let (client, format) = api_client::create(common, environment.clone())?;
@@ -171,7 +173,7 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
     let is_evacuated = before.is_evacuated();
     let would_be_switched_off = before.is_offline() && !before.fenced && !before.power_locks.is_empty();
     if would_be_switched_off && !switch_off {
-        return Err(Failure::Failed(format!(
+        return Err(CommandError::Failed(format!(
             "{member} is not Online: without its lock, Apelora switches it off at once, even while it boots. Wait until \
              `apelora member list` says Online, and repeat this. If it has failed and nobody works on it, add --switch-off"
         )));
@@ -201,7 +203,7 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), Failure> {
                 .and_then(|incus| run_evacuation(&incus, &member, Evacuation::End));
             restored = result.map_err(|error| {
                 let error = printable(&error);
-                Failure::Failed(format!(
+                CommandError::Failed(format!(
                     "{text}\nIts instances were not brought back: {error}\nRepeat it with `apelora member work stop {member} \
                      --evacuate`, or on a member of the cluster with `incus cluster restore {member}`"
                 ))

@@ -29,11 +29,11 @@ mod version;
 mod worker;
 
 use crate::cli::{BmcCommand, Cli, Command};
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 
 /// Runs a command. `environment` is the complete environment of the process.
-pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), Failure> {
+pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
     match cli.command {
         Command::Server(args) => server::run(args, environment),
         Command::Gateway(args) => gateway::run(args, environment),
@@ -43,7 +43,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), Failure> {
         #[cfg(feature = "demo")]
         Command::Demo(args) => demo::run(args, &environment),
         #[cfg(not(feature = "demo"))]
-        Command::Demo { .. } => Err(Failure::Failed(
+        Command::Demo { .. } => Err(CommandError::Failed(
             "this program was built without the demo; `cargo run --release -- demo` in Apelora's sources runs it".to_owned(),
         )),
         Command::Node(command) => node::run(*command, environment),

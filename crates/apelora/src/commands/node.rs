@@ -10,8 +10,8 @@ use crate::cli::{
     NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs, NodeListArgs,
     NodeSetArgs,
 };
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{Format, print, terminal_width};
 use crate::printable::printable;
 use crate::prompt;
@@ -21,7 +21,7 @@ use crate::table::{Fit, Table, render_fields};
 const DEFAULT_FIELDS: [&str; 7] =
     ["uuid", "name", "provision_state", "maintenance", "maintenance_reason", "owner", "lessee"];
 
-pub(super) fn run(command: NodeCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: NodeCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
         NodeCommand::List(args) => list(args, environment),
         NodeCommand::Show(args) => show(args, environment),
@@ -32,7 +32,7 @@ pub(super) fn run(command: NodeCommand, environment: EnvVars) -> Result<(), Fail
     }
 }
 
-fn list(args: NodeListArgs, environment: EnvVars) -> Result<(), Failure> {
+fn list(args: NodeListArgs, environment: EnvVars) -> Result<(), CommandError> {
     let has_fields = !args.fields.is_empty();
     let fields = if has_fields { args.fields.clone() } else { DEFAULT_FIELDS.map(str::to_owned).to_vec() };
     let query = query(args.filter, fields);
@@ -81,13 +81,13 @@ fn display_value(value: &Value) -> String {
     }
 }
 
-fn show(args: NodeArgs, environment: EnvVars) -> Result<(), Failure> {
+fn show(args: NodeArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     print_node(format, &api_client::block_on(client.node(&args.node))?)
 }
 
 /// Prints a node with all fields.
-fn print_node(format: Format, node: &Node) -> Result<(), Failure> {
+fn print_node(format: Format, node: &Node) -> Result<(), CommandError> {
     let values = node.0.iter().filter(|(name, _)| !is_link(name));
     let text =
         render_fields(values.map(|(name, value)| (name.as_str(), display_value(value))), terminal_width());
@@ -99,7 +99,7 @@ fn is_link(name: &str) -> bool {
     matches!(name, "links" | "ports" | "portgroups" | "states" | "volume")
 }
 
-fn create(args: NodeCreateArgs, environment: EnvVars) -> Result<(), Failure> {
+fn create(args: NodeCreateArgs, environment: EnvVars) -> Result<(), CommandError> {
     let mut fields = Map::new();
     fields.insert("driver".to_owned(), args.driver.into());
     if let Some(uuid) = args.uuid {
@@ -115,7 +115,7 @@ fn create(args: NodeCreateArgs, environment: EnvVars) -> Result<(), Failure> {
     print_node(format, &api_client::block_on(client.create_node(&fields))?)
 }
 
-fn set(args: NodeSetArgs, environment: EnvVars) -> Result<(), Failure> {
+fn set(args: NodeSetArgs, environment: EnvVars) -> Result<(), CommandError> {
     let driver = args.driver.as_deref().map(|driver| ("driver", driver));
     let mut patch: Vec<_> = driver
         .into_iter()
@@ -131,7 +131,7 @@ fn set(args: NodeSetArgs, environment: EnvVars) -> Result<(), Failure> {
         patch.push(PatchOp::Remove { path: format!("/{}", field.trim_start_matches('/')) });
     }
     if patch.is_empty() {
-        return Err(Failure::usage(
+        return Err(CommandError::usage(
             "nothing to change; give a field, as in --owner PROJECT or --unset owner",
         ));
     }
@@ -164,16 +164,16 @@ fn escape_pointer(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }
 
-fn delete(args: NodeDeleteArgs, environment: EnvVars) -> Result<(), Failure> {
+fn delete(args: NodeDeleteArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     if !args.yes && io::stdin().is_terminal() && !confirm_delete(&args.node)? {
-        return Err(Failure::Failed("not deleted".to_owned()));
+        return Err(CommandError::Failed("not deleted".to_owned()));
     }
     api_client::block_on(client.delete_node(&args.node))?;
     api_client::print_result(format, &format!("Deleted node {}.", args.node), &json!({"deleted": args.node}))
 }
 
-fn confirm_delete(node: &str) -> Result<bool, Failure> {
+fn confirm_delete(node: &str) -> Result<bool, CommandError> {
     let question = format!("Delete node {} with its entries and its history? [y/N]", printable(node));
     Ok(matches!(prompt::ask(&question)?.trim(), "y" | "Y" | "yes"))
 }

@@ -9,11 +9,11 @@ use clap::{Command, CommandFactory as _};
 use clap_complete::Shell;
 
 use crate::cli::Cli;
+use crate::command_error::CommandError;
 use crate::config::sample;
-use crate::failure::Failure;
 
 /// Writes `apelora.toml`, `man/` and `completions/` into a directory.
-pub(super) fn write(folder: &Path) -> Result<(), Failure> {
+pub(super) fn write(folder: &Path) -> Result<(), CommandError> {
     let (man, completions) = (folder.join("man"), folder.join("completions"));
     fs::create_dir_all(&man)?;
     fs::create_dir_all(&completions)?;

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use super::api_client;
 use crate::cli::{CallerArgs, PolicyCheckArgs, PolicyCommand};
+use crate::command_error::CommandError;
 use crate::config::{EnvVars, UsageError, openstack_env};
-use crate::failure::Failure;
 use crate::output::print;
 use crate::printable::printable;
 
-pub(super) fn run(command: PolicyCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: PolicyCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
         PolicyCommand::Check(args) => check(*args, environment),
         PolicyCommand::Sample => crate::output::print_raw(&sample()),
@@ -28,7 +28,7 @@ pub(super) fn run(command: PolicyCommand, environment: EnvVars) -> Result<(), Fa
     }
 }
 
-fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), Failure> {
+fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), CommandError> {
     let variables = openstack_env(&environment);
     let (config, _) = args.common.config.load(environment)?;
     let rules = compile(&config.policy)?;
@@ -65,7 +65,7 @@ fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), Failure> {
         "warnings": rules.warnings().iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
     print(args.common.output.format, &text(&rules, &explanations, rank), &json)?;
-    if allowed { Ok(()) } else { Err(Failure::AlreadyReported) }
+    if allowed { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
 
 fn text(rules: &Rules, explanations: &[PolicyExplanation], rank: Option<Rank>) -> String {
@@ -110,10 +110,10 @@ fn creds(caller: CallerArgs, policy: &PolicyFiles) -> Creds {
 }
 
 /// Compiles the policy in the same way as the server.
-fn compile(policy: &PolicyFiles) -> Result<Rules, Failure> {
+fn compile(policy: &PolicyFiles) -> Result<Rules, CommandError> {
     policy.compile().map_err(|error| {
         let lines: Vec<_> = error.lines().map(|line| printable(line).into_owned()).collect();
-        Failure::Failed(lines.join("\n"))
+        CommandError::Failed(lines.join("\n"))
     })
 }
 

@@ -8,11 +8,11 @@ use apelora_store::{BackfillProgress, Store, StoreConfig};
 
 use super::db::{BACKFILL_BATCH, ProgressThrottle};
 use crate::cli::ConfigArgs;
+use crate::command_error::CommandError;
 use crate::config::{EnvVars, ServerOptions};
-use crate::failure::Failure;
 use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
 
-pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), CommandError> {
     let (config, provenance) = args.load(environment)?;
     let warning = filesystem::check(&config.database.database_url)?;
     logging::init(&config.log);
@@ -24,7 +24,7 @@ pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Resu
     tokio::runtime::Runtime::new()?.block_on(serve(config, provenance.effective))
 }
 
-async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<(), Failure> {
+async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
     let host = config.database.host.unwrap_or_else(system::host_name);
     let store = Store::connect(&StoreConfig::new(config.database.database_url)).await?;
@@ -47,7 +47,7 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
         if store.record_pin(config.server.pin_max_microversion.is_some()).await? {
             backfill(&store, &host).await?;
         }
-        Ok::<_, Failure>(())
+        Ok::<_, CommandError>(())
     };
     // The backfill may take long. It can be interrupted at any time, and the next start continues it.
     tokio::select! {
@@ -83,7 +83,7 @@ pub(super) async fn close_store(store: &Store) {
 }
 
 /// Runs the backfill and logs its progress.
-async fn backfill(store: &Store, host: &str) -> Result<(), Failure> {
+async fn backfill(store: &Store, host: &str) -> Result<(), CommandError> {
     let mut throttle = ProgressThrottle::default();
     let mut log_progress = |progress: BackfillProgress| {
         if throttle.should_report(progress) {
@@ -96,6 +96,6 @@ async fn backfill(store: &Store, host: &str) -> Result<(), Failure> {
 }
 
 /// Creates the API server, with the system clock and random ids, and binds its listening socket.
-pub(super) async fn bind(config: ServerConfig, store: Store) -> Result<Server, Failure> {
+pub(super) async fn bind(config: ServerConfig, store: Store) -> Result<Server, CommandError> {
     Ok(Server::bind(config, store, ClockAndIds::new(system::now, system::new_id)).await?)
 }

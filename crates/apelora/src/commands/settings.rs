@@ -4,13 +4,13 @@ use apelora_client::api::{Setting, Settings};
 
 use super::api_client;
 use crate::cli::SettingsCommand;
+use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::failure::Failure;
 use crate::output::{print, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
 
-pub(super) fn run(command: SettingsCommand, environment: EnvVars) -> Result<(), Failure> {
+pub(super) fn run(command: SettingsCommand, environment: EnvVars) -> Result<(), CommandError> {
     let SettingsCommand::Show(common) = command;
     let (client, format) = api_client::create(common, environment)?;
     let settings = api_client::block_on(client.settings())?;

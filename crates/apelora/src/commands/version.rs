@@ -3,10 +3,10 @@
 use apelora_server::Microversion;
 use serde_json::json;
 
-use crate::failure::Failure;
+use crate::command_error::CommandError;
 use crate::output::{self, Format};
 
-pub(super) fn print(format: Format) -> Result<(), Failure> {
+pub(super) fn print(format: Format) -> Result<(), CommandError> {
     let version = env!("CARGO_PKG_VERSION");
     let (min, max) = (Microversion::MIN, Microversion::MAX);
     output::print(

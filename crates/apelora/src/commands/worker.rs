@@ -14,11 +14,11 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::server;
 use crate::cli::WorkerArgs;
+use crate::command_error::CommandError;
 use crate::config::{BmcSettings, EnvVars, Provenance, UsageError, WorkerOptions};
-use crate::failure::Failure;
 use crate::{filesystem, logging, signals, system, systemd};
 
-pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let (settings, provenance) = args.config.load(environment.clone())?;
     let warning = filesystem::check(&settings.database.database_url)?;
     let leases = lease_hosts(settings.leases.sanlock_hosts.as_deref())?;
@@ -47,7 +47,7 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Failure
         if was_requested {
             Ok(())
         } else {
-            Err(Failure::Failed("the worker stopped because of an error; see its log".to_owned()))
+            Err(CommandError::Failed("the worker stopped because of an error; see its log".to_owned()))
         }
     });
     // A thread that reads from a hanging file system cannot be stopped. It must not keep the process alive.
@@ -55,7 +55,7 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Failure
     result
 }
 
-async fn connect(settings: &WorkerOptions) -> Result<Store, Failure> {
+async fn connect(settings: &WorkerOptions) -> Result<Store, CommandError> {
     let url = &settings.database.database_url;
     if url.engine() == Engine::Sqlite {
         tracing::info!("{url} is a file: the server and the worker that use it must run on this host");
@@ -144,7 +144,7 @@ pub(super) async fn bind(
     store: Store,
     secrets: Arc<dyn SecretSource>,
     notices: Option<UnboundedSender<Notice>>,
-) -> Result<Worker, Failure> {
+) -> Result<Worker, CommandError> {
     let dependencies = Dependencies {
         store,
         clock: Arc::new(system::BootClock),
@@ -154,7 +154,7 @@ pub(super) async fn bind(
         notices,
     };
     apelora_worker::bind(config, dependencies).await.map_err(|error| match error {
-        WorkerError::Listen { .. } => Failure::Failed(error.to_string()),
-        _ => Failure::usage(error),
+        WorkerError::Listen { .. } => CommandError::Failed(error.to_string()),
+        _ => CommandError::usage(error),
     })
 }

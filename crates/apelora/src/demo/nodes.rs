@@ -2,7 +2,7 @@
 //!
 //! A dozen nodes are spread over three projects. In addition, each cluster member has a node.
 
-use apelora_maintenance::registry::{HARDWARE_FAILURE, OPERATOR_HOLD};
+use apelora_maintenance::entry_types::{HARDWARE_FAILURE, OPERATOR_HOLD};
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Scope};
 
 /// A node of the demo.

@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 
 use crate::cli::{DemoCommand, DemoMemberArgs};
+use crate::command_error::CommandError;
 use crate::demo::control::{ControlRequest, ControlResponse, DemoEvent, send, socket_folder};
-use crate::failure::Failure;
 use crate::output::print_raw;
 use crate::printable::printable;
 
-pub(super) fn run(command: DemoCommand, environment: &[(OsString, OsString)]) -> Result<(), Failure> {
+pub(super) fn run(command: DemoCommand, environment: &[(OsString, OsString)]) -> Result<(), CommandError> {
     let (event, DemoMemberArgs { member, demo }) = match command {
         DemoCommand::Break(args) => {
             (if args.lose_power { DemoEvent::LosePower } else { DemoEvent::Break }, args.target)
@@ -18,8 +18,8 @@ pub(super) fn run(command: DemoCommand, environment: &[(OsString, OsString)]) ->
         DemoCommand::Heal(target) => (DemoEvent::Heal, target),
     };
     let folder = socket_folder(environment, &std::env::temp_dir());
-    match send(&folder, demo, &ControlRequest { event, member }).map_err(|e| Failure::from_error(&e))? {
+    match send(&folder, demo, &ControlRequest { event, member }).map_err(|e| CommandError::from_error(&e))? {
         ControlResponse::Done(sentence) => print_raw(&format!("{}\n", printable(&sentence))),
-        ControlResponse::Refused(error) => Err(Failure::escaped(error)),
+        ControlResponse::Refused(error) => Err(CommandError::escaped(error)),
     }
 }

@@ -3,14 +3,14 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use crate::failure::Failure;
+use crate::command_error::CommandError;
 use crate::output::print_raw;
 
 /// Prints the introduction. If `needs_endpoint` is set, the example commands include the API's non-default
 /// address.
 ///
 /// `env_file` is the file with the worker's environment.
-pub(super) fn print(url: &str, needs_endpoint: bool, env_file: &Path) -> Result<(), Failure> {
+pub(super) fn print(url: &str, needs_endpoint: bool, env_file: &Path) -> Result<(), CommandError> {
     let program = program(std::env::args_os().next().as_deref());
     print_raw(&render(url, needs_endpoint, &program, env_file))
 }

@@ -20,13 +20,13 @@ use tokio::sync::watch;
 
 use super::{server, worker};
 use crate::cli::DemoArgs;
+use crate::command_error::CommandError;
 use crate::config::{
     Configuration, EnvVars, Flags, LogFormat, LogSettings, Provenance, ServerOptions, Sources, WorkerOptions,
     load,
 };
 use crate::demo::control::{ControlSocket, socket_folder};
 use crate::demo::{DemoCluster, event_log, populate};
-use crate::failure::Failure;
 use crate::{logging, signals, system};
 
 /// The usual port of the Bare Metal API.
@@ -38,7 +38,7 @@ const LOG: &str = "warn,apelora_worker::notice=off";
 /// How often the worker refreshes its list of instances. The default of a minute is too slow for a demo.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Result<(), Failure> {
+pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Result<(), CommandError> {
     if let Some(command) = args.command {
         return control::run(command, environment);
     }
@@ -50,18 +50,18 @@ pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Resul
     result
 }
 
-async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> Result<(), Failure> {
+async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
     let url = format!("sqlite://{}", folder.join("demo.db").display());
-    let database = DatabaseUrl::parse(&url).map_err(|e| Failure::from_error(&e))?;
+    let database = DatabaseUrl::parse(&url).map_err(|e| CommandError::from_error(&e))?;
     let store = Store::connect(&StoreConfig::new(database)).await?;
     let (failure_sender, failures) = unbounded_channel();
     let seed = u64::from_be_bytes(system::new_id().into_bytes()[..8].try_into().unwrap_or_default());
     let cluster = DemoCluster::start(&folder.join("cluster"), seed, system::unix_time(), failure_sender)
         .await
-        .map_err(|e| Failure::from_error(&e))?;
+        .map_err(|e| CommandError::from_error(&e))?;
     let hardware = |name: &str| cluster.hardware_uuid(name);
-    populate(&store, &stamp_hours_ago, &hardware).await.map_err(|e| Failure::from_error(&e))?;
+    populate(&store, &stamp_hours_ago, &hardware).await.map_err(|e| CommandError::from_error(&e))?;
     let server = bind(&store, &url, listen, &cluster).await?;
     let (notice_sender, notices) = unbounded_channel();
     let secrets = Arc::new(EnvironmentSecrets::new(cluster.secrets().clone()));
@@ -70,7 +70,7 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> 
 
     let url = server.url();
     let port = url.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT);
-    let control = ControlSocket::open(socket_dir, port).map_err(|e| Failure::from_error(&e))?;
+    let control = ControlSocket::open(socket_dir, port).map_err(|e| CommandError::from_error(&e))?;
     let env_file = cluster.write_environment(folder)?;
     introduction::print(&url, port != DEFAULT_PORT, &env_file)?;
     let trail = event_log::AuditReader::from_now(store.clone()).await;
@@ -103,7 +103,7 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> 
 }
 
 /// Configures a worker for the simulated cluster, with the same settings as any other worker.
-fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Failure> {
+fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, CommandError> {
     let (settings, provenance) = load_settings::<WorkerOptions>(url, cluster.environment())?;
     let providers = ProviderSettings::default();
     let config = worker::worker_config(settings, providers, LeaseConfig::default(), false, provenance);
@@ -113,7 +113,10 @@ fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Failu
 }
 
 /// Loads the settings of the demo's server or worker from `environment`, with `url` as the database.
-fn load_settings<C: Configuration>(url: &str, mut environment: EnvVars) -> Result<(C, Provenance), Failure> {
+fn load_settings<C: Configuration>(
+    url: &str,
+    mut environment: EnvVars,
+) -> Result<(C, Provenance), CommandError> {
     environment.extend([("APELORA_DATABASE_URL".into(), url.into()), ("APELORA_HOST".into(), HOST.into())]);
     Ok(load(&Sources { file: None, environment, flags: Flags::new(Vec::new()) })?)
 }
@@ -131,7 +134,7 @@ async fn bind(
     url: &str,
     listen: Option<SocketAddr>,
     cluster: &DemoCluster,
-) -> Result<Server, Failure> {
+) -> Result<Server, CommandError> {
     let bind_to = async |address: SocketAddr| {
         let environment = vec![("APELORA_LISTEN".into(), address.to_string().into())];
         let (_, provenance) = load_settings::<ServerOptions>(url, environment)?;

@@ -7,9 +7,9 @@ use http::Method;
 
 use crate::Microversion;
 use crate::authorise::{self, RuleName};
+use crate::baremetal_route::Route;
 use crate::error::ApiError;
 use crate::response;
-use crate::route::Route;
 
 /// What an endpoint does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -279,10 +279,10 @@ pub(crate) fn find(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::route;
+    use crate::baremetal_route;
 
     fn outcome(method: &str, path: &str, minor: u16) -> Result<Option<ApiOperation>, u16> {
-        let route = route::parse(path, false).unwrap();
+        let route = baremetal_route::parse(path, false).unwrap();
         let method = Method::from_bytes(method.as_bytes()).unwrap();
         find(&route, &method, Microversion::new(minor))
             .map(|e| e.map(|e| e.operation))

@@ -1,4 +1,4 @@
-//! Parses paths into typed routes.
+//! Parses the paths of the Bare Metal API into typed routes.
 //!
 //! No router library is used, because Ironic's routing is unusual. It accepts paths without `v1`, with one
 //! trailing slash, or with a `.json` suffix. Its routing errors also differ from its other errors. Source:

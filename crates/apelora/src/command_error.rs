@@ -13,7 +13,7 @@ use crate::printable::printable;
 
 /// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum CommandError {
     /// An option or a setting is invalid: exit code 2.
     #[error(transparent)]
     Usage(#[from] UsageError),
@@ -29,7 +29,7 @@ pub(crate) enum Failure {
     OutputClosed,
 }
 
-impl Failure {
+impl CommandError {
     /// Creates a failure from an error and its causes.
     pub(crate) fn from_error(error: &(dyn Error + 'static)) -> Self {
         Self::Failed(error_chain(error))
@@ -66,7 +66,7 @@ fn error_chain(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for CommandError {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Setting(_) | ClientError::Input(_) => Self::usage(error),
@@ -76,7 +76,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-impl From<StartError> for Failure {
+impl From<StartError> for CommandError {
     fn from(error: StartError) -> Self {
         match error {
             StartError::Listen { .. } => Self::Failed(error.to_string()),
@@ -85,19 +85,19 @@ impl From<StartError> for Failure {
     }
 }
 
-impl From<ConnectError> for Failure {
+impl From<ConnectError> for CommandError {
     fn from(error: ConnectError) -> Self {
         Self::from_error(&error)
     }
 }
 
-impl From<StoreError> for Failure {
+impl From<StoreError> for CommandError {
     fn from(error: StoreError) -> Self {
         Self::from_error(&error)
     }
 }
 
-impl From<std::io::Error> for Failure {
+impl From<std::io::Error> for CommandError {
     fn from(error: std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
             Self::OutputClosed
