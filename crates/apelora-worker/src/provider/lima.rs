@@ -46,7 +46,7 @@ struct ListedVm {
 
 /// Why `limactl` failed.
 #[derive(Debug, thiserror::Error)]
-enum CommandError {
+enum LimactlError {
     /// The command could not be started.
     #[error("it cannot be started: {0}")]
     Start(io::Error),
@@ -113,7 +113,7 @@ impl LimaSession {
         let detail =
             |result: &dyn fmt::Display| Redactor::default().answer(format_args!("limactl stop: {result}"));
         match self.run(&["stop", "--force", "--", &self.vm], deadline).await {
-            Err(err @ CommandError::Start(_)) => (SendAnswer::NotSent(ReasonCode::LabCommand), detail(&err)),
+            Err(err @ LimactlError::Start(_)) => (SendAnswer::NotSent(ReasonCode::LabCommand), detail(&err)),
             Err(err) => (SendAnswer::Unanswered, detail(&err)),
             Ok(output) if output.status.success() => (SendAnswer::Accepted, detail(&output)),
             Ok(output) => (SendAnswer::Declined, detail(&output)),
@@ -127,10 +127,10 @@ impl LimaSession {
             permanent_error(ReasonCode::LabCommand, detail)
         };
         let output = self.run(&["list", "--json"], deadline).await.map_err(|err| match err {
-            CommandError::Deadline => {
+            LimactlError::Deadline => {
                 BmcError { reason: ReasonCode::Deadline, transient: true, ..list_error(err.to_string()) }
             }
-            CommandError::Start(err) => {
+            LimactlError::Start(err) => {
                 list_error(format!("{} cannot be started: {err}", self.settings.limactl.display()))
             }
             err => list_error(err.to_string()),
@@ -149,22 +149,22 @@ impl LimaSession {
     }
 
     /// Runs `limactl`. Kills it at the deadline, or if it prints too much.
-    async fn run(&self, arguments: &[&str], deadline: Instant) -> Result<CommandOutput, CommandError> {
+    async fn run(&self, arguments: &[&str], deadline: Instant) -> Result<CommandOutput, LimactlError> {
         let mut command = Command::new(&self.settings.limactl);
         command.args(arguments).env_clear().current_dir("/").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let variables = [("PATH", &self.settings.path), ("HOME", &self.settings.home)];
         command.envs(variables.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
-        let mut child = command.spawn().map_err(CommandError::Start)?;
+        let mut child = command.spawn().map_err(LimactlError::Start)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let collected = async {
             tokio::try_join!(
-                async { child.wait().await.map_err(CommandError::Io) },
+                async { child.wait().await.map_err(LimactlError::Io) },
                 read_all(stdout, MAX_STDOUT_BYTES),
                 async { Ok(read_prefix(stderr, MAX_STDERR_BYTES).await) },
             )
         };
-        let result = timeout_at(deadline, collected).await.unwrap_or(Err(CommandError::Deadline));
+        let result = timeout_at(deadline, collected).await.unwrap_or(Err(LimactlError::Deadline));
         if result.is_err() {
             drop(child.kill().await);
         }
@@ -173,12 +173,12 @@ impl LimaSession {
 }
 
 /// Reads the whole output. Fails if it is longer than `max` bytes.
-async fn read_all(reader: Option<impl AsyncRead + Unpin>, max: usize) -> Result<Vec<u8>, CommandError> {
+async fn read_all(reader: Option<impl AsyncRead + Unpin>, max: usize) -> Result<Vec<u8>, LimactlError> {
     let mut read = Vec::new();
     if let Some(reader) = reader {
-        reader.take(max as u64 + 1).read_to_end(&mut read).await.map_err(CommandError::Io)?;
+        reader.take(max as u64 + 1).read_to_end(&mut read).await.map_err(LimactlError::Io)?;
     }
-    if read.len() > max { Err(CommandError::TooMuchOutput) } else { Ok(read) }
+    if read.len() > max { Err(LimactlError::TooMuchOutput) } else { Ok(read) }
 }
 
 /// Reads the first `max` bytes. Discards the rest, so that the command is not blocked.
