@@ -6,18 +6,15 @@ use std::time::Duration;
 use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
-use apelora_worker::bmc_check::{
-    CONCURRENT_CHECKS, CheckRow, ReportedHardware, check_target, fail_shared_keys, targets,
-};
+use apelora_worker::bmc_check::{CheckRow, ReportedHardware, check_all, targets};
 use apelora_worker::bmc_map::MapFile;
 use apelora_worker::{IncusConfig, Providers};
-use futures_util::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 
 use super::worker;
 use crate::cli::BmcCheckArgs;
+use crate::command_error::CommandError;
 use crate::config::{EnvVars, UsageError};
-use crate::failure::Failure;
 use crate::output::{print, print_message, progress_bar, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
@@ -27,7 +24,7 @@ use crate::{logging, system};
 /// the worker does during a power-off.
 const BMC_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Failure> {
+pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let format = args.common.output.format;
     let (config, _) = args.common.config.load(environment.clone())?;
     logging::init(&config.log);
@@ -37,15 +34,20 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Failu
     let incus = config.incus;
     let result = runtime.block_on(async {
         let map = load_map(MapFile::new(config.bmcs.bmc_map, config.bmcs.lab_san_vms)).await?;
-        let mut rows = check_all(&providers, &map, only).await?;
+        let targets = targets(&map, only.as_slice()).map_err(CommandError::escaped)?;
+        let bar = progress_bar(Some(targets.len() as u64), "{bar:40} {pos}/{len} BMCs")
+            .unwrap_or_else(ProgressBar::hidden);
+        let now = system::now().assume_utc();
+        let mut rows = check_all(&providers, targets, BMC_TIMEOUT, now, || bar.inc(1)).await;
+        bar.finish_and_clear();
         compare_hardware_uuids(incus, &map, &mut rows).await;
-        Ok::<_, Failure>(rows)
+        Ok::<_, CommandError>(rows)
     });
     // A thread that reads from a hanging file system cannot be stopped. It must not keep the process alive.
     runtime.shutdown_background();
     let rows = result?;
     print(format, &render(&rows), &rows)?;
-    if rows.iter().all(CheckRow::passed) { Ok(()) } else { Err(Failure::AlreadyReported) }
+    if rows.iter().all(CheckRow::passed) { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
 
 /// Compares the BMC map with the hardware UUIDs that the members report. If the cluster is unavailable,
@@ -66,7 +68,7 @@ async fn compare_hardware_uuids(incus: Result<IncusConfig, UsageError>, map: &Bm
 }
 
 /// Loads the BMC map and prints its warnings. Fails if the map is missing or invalid.
-pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
+pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, CommandError> {
     let loaded = file.load().await;
     for warning in &loaded.warnings {
         print_message(&format!("warning: {}", printable(warning)));
@@ -74,36 +76,9 @@ pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, Failure> {
     match loaded.state {
         MapState::Valid(map) => Ok(map),
         MapState::Invalid | MapState::Absent => {
-            Err(Failure::escaped(loaded.problem.as_deref().unwrap_or("there is no BMC map")))
+            Err(CommandError::escaped(loaded.problem.as_deref().unwrap_or("there is no BMC map")))
         }
     }
-}
-
-/// Checks the BMCs of all members, or just of the member `only`. The result is sorted by member name and then
-/// by provider.
-async fn check_all(
-    providers: &Providers,
-    map: &BmcMap,
-    only: Option<MemberName>,
-) -> Result<Vec<CheckRow>, Failure> {
-    let targets = targets(map, only.as_slice()).map_err(Failure::escaped)?;
-    let bar = progress_bar(Some(targets.len() as u64), "{bar:40} {pos}/{len} BMCs")
-        .unwrap_or_else(ProgressBar::hidden);
-    let now = system::now().assume_utc();
-    let mut rows: Vec<_> = stream::iter(targets.into_iter().enumerate())
-        .map(|(index, target)| async move {
-            let deadline = tokio::time::Instant::now() + BMC_TIMEOUT;
-            (index, check_target(providers, &target, deadline, now).await)
-        })
-        .buffer_unordered(CONCURRENT_CHECKS)
-        .inspect(|_| bar.inc(1))
-        .collect()
-        .await;
-    bar.finish_and_clear();
-    rows.sort_by_key(|(index, _)| *index);
-    let mut rows: Vec<_> = rows.into_iter().map(|(_, row)| row).collect();
-    fail_shared_keys(&mut rows);
-    Ok(rows)
 }
 
 fn render(rows: &[CheckRow]) -> String {
