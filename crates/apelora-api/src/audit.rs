@@ -26,7 +26,7 @@ pub struct AuditRow {
     /// The UUID of the row.
     #[schema(format = "uuid")]
     pub uuid: String,
-    /// The time, in UTC.
+    /// When the action happened, in UTC.
     #[schema(format = "date-time")]
     pub at: String,
     /// The user who acted. For automatic actions, this is Apelora itself.
@@ -45,7 +45,7 @@ pub struct AuditRow {
     pub outcome: OpenEnum<RecordOutcome>,
     /// The reason code of the outcome.
     pub reason_code: Option<String>,
-    /// The UUID of the node.
+    /// The UUID of the node that this row is about.
     pub node_uuid: Option<String>,
     /// The name that the node had when the row was written.
     pub node_name: Option<String>,

@@ -27,11 +27,11 @@ pub struct FenceRecord {
     pub id: String,
     /// The name of the member.
     pub member: String,
-    /// The member's incarnation.
+    /// The member's incarnation when the record was created.
     pub incarnation: u64,
     /// The hardware UUID in the BMC map. Null for the test provider `lima`.
     pub hardware_uuid: Option<String>,
-    /// `intent`, `sent`, `fenced`, `failed`, `refused` or `superseded`.
+    /// The record's status: `intent`, `sent`, `fenced`, `failed`, `refused` or `superseded`.
     #[schema(value_type = String)]
     pub status: OpenEnum<RecordStatus>,
     /// Why the power-off ended with this status.
@@ -45,7 +45,7 @@ pub struct FenceRecord {
     pub target: String,
     /// SHA-256 digest of the BMC map that was used, in hex.
     pub mapping_sha256: String,
-    /// How long the member had been Offline, in seconds.
+    /// How long the member had been Offline when the record was created, in seconds.
     pub offline_for_secs: f64,
     /// Number of members in the cluster.
     pub members_total: u32,
@@ -57,7 +57,7 @@ pub struct FenceRecord {
     pub responder: String,
     /// The member that supplied a second member list, to cross-check the list from `responder`.
     pub second: Option<String>,
-    /// When the member last came Online after being away, in UTC.
+    /// When the member's status last changed to Online, in UTC.
     pub last_online_at: Option<String>,
     /// The time of the previous power-off with the same member name or hardware UUID, in UTC.
     pub last_power_off_at: Option<String>,
@@ -65,7 +65,7 @@ pub struct FenceRecord {
     pub epoch: u64,
     /// The id of the worker process that created the record.
     pub holder: String,
-    /// The epoch of the latest leader that took over the open fence record from a previous leader.
+    /// The epoch of the last leader that took over this record while it was open.
     pub adopted_epoch: Option<u64>,
     /// When the intent was committed, in UTC.
     pub intent_at: String,
@@ -82,19 +82,19 @@ pub struct FenceRecord {
     pub off_readings: u32,
     /// Number of BMC readings that failed or did not return Off.
     pub other_readings: u32,
-    /// The observations and actions, in order. Null in lists.
+    /// The observations and actions, in order. Null in responses that list records.
     pub evidence: Option<Vec<Evidence>>,
 }
 
 /// An observation or an action during a power-off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Evidence {
-    /// The time, in UTC.
+    /// When the observation or action took place, in UTC.
     pub at: String,
     /// Seconds since the fence record was created. If a new leader took the record over, the count starts at
     /// the takeover.
     pub offset_secs: f64,
-    /// `incus`, `identity`, `power` or `send`.
+    /// What the evidence is about: `incus`, `identity`, `power` or `send`.
     #[schema(value_type = String)]
     pub kind: OpenEnum<EvidenceTopic>,
     /// The result: a power state, a response or a reason code.

@@ -60,7 +60,7 @@ pub struct MaintenanceEntries {
 pub struct NodeEntryPage {
     /// The entries of the nodes that the caller may see.
     pub maintenance: Vec<NodeEntry>,
-    /// The URL of the next page, if there may be one.
+    /// The URL of the next page. Absent if this page is known to be the last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
@@ -89,9 +89,9 @@ pub struct MaintainedNode {
     pub uuid: String,
     /// The name of the node.
     pub name: Option<String>,
-    /// The project that owns it.
+    /// The project that owns the node.
     pub owner: Option<String>,
-    /// The project that leases it.
+    /// The project that leases the node.
     pub lessee: Option<String>,
 }
 

@@ -46,7 +46,7 @@ pub struct Member {
     pub incarnation: u64,
     /// Whether the member was Online when a leader last read the member list.
     pub online: bool,
-    /// Seconds since the member last came Online after being away.
+    /// Seconds since the member last came back Online.
     pub last_online_secs: Option<f64>,
     /// Whether the member is proven off, so that its instances may start on other members.
     pub fenced: bool,
@@ -78,7 +78,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether the cluster lists the member as Offline. Falls back on `online` if the status is unknown.
+    /// Whether the cluster lists the member as Offline. Returns `!self.online` if `status` is `None`.
     pub fn is_offline(&self) -> bool {
         self.status.as_ref().map_or(!self.online, |status| *status == ListedStatus::Offline)
     }
@@ -98,7 +98,7 @@ pub struct Condition {
     pub state: MemberState,
     /// Whether the condition lasts until an operator does something.
     pub needs_person: bool,
-    /// Whether Apelora will switch the member off without an operator.
+    /// Whether Apelora will switch the member off automatically.
     pub will_be_switched_off: bool,
     /// A code for the cause of the condition, such as what blocks the instance restarts.
     pub reason: Option<String>,
@@ -145,7 +145,7 @@ pub struct Proof {
 /// A power-off in progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct OpenFenceRecord {
-    /// The UUID of its fence record.
+    /// The UUID of the power-off's fence record.
     #[schema(format = "uuid")]
     pub id: String,
     /// `intent`: nothing was sent yet. `sent`: a power-off was sent, or may have been sent.
@@ -182,17 +182,17 @@ pub struct ReportedPower {
 pub struct InstanceCounts {
     /// Instances that restart on another member.
     pub restart: usize,
-    /// Stopped instances that move to another member and are not started.
+    /// Stopped instances that move to another member and stay stopped.
     #[serde(rename = "move")]
     pub moved: usize,
-    /// Instances that stay on the member.
+    /// The number of instances that stay on the member.
     pub stay: usize,
 }
 
 /// A maintenance entry that prevents Apelora from switching a member off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PowerLock {
-    /// The UUID of the entry.
+    /// The UUID of the `power_lock` maintenance entry.
     #[schema(format = "uuid")]
     pub entry_uuid: String,
     /// The UUID of the entry's node.
@@ -229,8 +229,8 @@ pub enum LeaderState {
 /// The current leader, and the age of its status report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Leader {
-    /// `leading` if a worker holds the leader lease, otherwise `none`. The value is `unknown` if Apelora's
-    /// database has lost quorum.
+    /// Whether a worker holds the leader lease: `leading`, `none`, or `unknown` if Apelora's database has
+    /// lost quorum.
     #[schema(value_type = String)]
     pub state: OpenEnum<LeaderState>,
     /// Identifies the worker process that holds the leader lease. A worker gets a new id each time it starts.
@@ -238,13 +238,13 @@ pub struct Leader {
     pub holder: Option<String>,
     /// The number of the current leadership. It grows with every new leader.
     pub epoch: Option<u64>,
-    /// Seconds until the lease expires, unless it is renewed.
+    /// Seconds until the leader lease expires, unless it is renewed.
     pub lease_expires_in_secs: Option<f64>,
     /// The name of the worker that wrote the latest report.
     pub worker: Option<String>,
     /// Whether `worker` runs with `--dry-run` and therefore never switches a member off.
     pub dry_run: Option<bool>,
-    /// The age of the latest report in seconds.
+    /// The age of the leader's latest status report, in seconds.
     pub status_age_secs: Option<f64>,
     /// The epoch of the leader that wrote the latest status report.
     pub status_epoch: Option<u64>,
@@ -287,7 +287,7 @@ pub struct Reason {
     pub code: OpenEnum<ReasonCode>,
     /// The meaning of the code. Null for a code that this version of Apelora does not know.
     pub sentence: Option<String>,
-    /// What to do about it.
+    /// What an operator can do to fix the problem.
     pub remedy: Option<String>,
 }
 

@@ -20,7 +20,7 @@ pub struct MemberDetail {
     pub leader: Leader,
     /// The member, as in the list of all members.
     pub member: Member,
-    /// The UUID of the member's node. The field `member` contains the same UUID.
+    /// The UUID of the member's node. Same as `member.node_uuid`.
     pub node_uuid: Option<String>,
     /// The hardware UUID that the member last reported.
     ///
@@ -32,7 +32,7 @@ pub struct MemberDetail {
     pub mapped: Option<MapEntry>,
     /// The results of all guards in the latest decision, in order.
     pub guards: Vec<GuardOutcome>,
-    /// The latest proofs, newest first. They include invalid ones.
+    /// The member's latest proofs, newest first, including those that are no longer valid.
     pub proofs: Vec<StoredProof>,
     /// The latest fence records with their evidence, newest first.
     pub records: Vec<FenceRecord>,
@@ -111,7 +111,7 @@ pub struct Instance {
     /// The instance's name.
     pub name: String,
     /// The plan for the instance if its member fails: `restart`, `move` or `stay`. Null if the leader's
-    /// report does not contain the instance.
+    /// status document does not list the instance.
     #[schema(value_type = Option<String>)]
     pub plan: Option<OpenEnum<PlanKind>>,
     /// The member that the instance restarts on or moves to.
@@ -127,7 +127,8 @@ pub struct Instance {
 pub struct Recovery {
     /// The incarnation of the member that failed.
     pub incarnation: u64,
-    /// `planned`, `moving`, `moved`, `starting`, `done`, `stays`, `gave_up` or `proof_lost`.
+    /// The restart's current step: `planned`, `moving`, `moved`, `starting`, `done`, `stays`, `gave_up` or
+    /// `proof_lost`.
     #[schema(value_type = String)]
     pub step: OpenEnum<RestartStep>,
     /// Number of attempts of the current step.
@@ -147,7 +148,7 @@ pub struct Explanation {
     pub member: String,
     /// The member's condition, as a summary for people.
     pub condition: Condition,
-    /// The decision about the member.
+    /// The decision on whether to switch the member off.
     pub judged: Option<MemberVerdict>,
     /// The results of all guards, in order.
     pub guards: Vec<GuardOutcome>,

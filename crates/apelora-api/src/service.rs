@@ -22,8 +22,8 @@ pub struct MaintenanceApi {
     pub microversion: Option<String>,
     /// The service type that selects the typed maintenance API in the `OpenStack-API-Version` header.
     pub service_type: String,
-    /// The lowest version for `service_type`.
+    /// The lowest version that clients can request with `service_type`.
     pub min_version: String,
-    /// The highest version for `service_type`.
+    /// The highest version that clients can request with `service_type`.
     pub max_version: String,
 }

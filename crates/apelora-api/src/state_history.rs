@@ -4,10 +4,10 @@ use apelora_fencing::condition::MemberState;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The states that members had during the last 24 hours, in the order in which they began.
+/// The states that members had during the last 24 hours, sorted by start time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PastStates {
-    /// The states.
+    /// One item for each period that a member spent in a state.
     pub states: Vec<PastState>,
 }
 

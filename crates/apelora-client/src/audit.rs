@@ -15,7 +15,7 @@ const MAX_PAGE_SIZE: u32 = 1_000;
 /// Selects rows of the audit trail. All given conditions must match.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuditSearch {
-    /// The cluster member.
+    /// The cluster member that the rows concern.
     pub member: Option<String>,
     /// The node's uuid, or its name at the time of the event.
     pub node: Option<String>,
@@ -33,7 +33,7 @@ pub struct AuditSearch {
     pub newest_first: bool,
 }
 
-/// The text format of a page.
+/// The text format in which a page of audit rows is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuditTextFormat {
     /// JSON lines: one object on each line.

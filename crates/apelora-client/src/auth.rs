@@ -17,20 +17,20 @@ pub enum Auth {
     /// Without authentication, for a server that does not require it.
     #[default]
     None,
-    /// With user and password in each request.
+    /// Sends the user name and password with each request.
     HttpBasic {
-        /// The user.
+        /// The user name.
         user: String,
         /// The password.
         password: SecretString,
     },
     /// With an existing Keystone token.
     Token(SecretString),
-    /// With a login at Keystone.
+    /// By logging in to Keystone.
     Keystone(Box<Login>),
 }
 
-/// A login at Keystone: `POST /v3/auth/tokens` (Identity API v3).
+/// The parameters for logging in to Keystone (`POST /v3/auth/tokens`).
 #[derive(Debug, Clone)]
 pub struct Login {
     /// Keystone's URL, with or without `/v3`.
@@ -73,9 +73,9 @@ pub enum IdOrName {
     Id(String),
     /// Identified by a name, which is unique only within a domain.
     Name {
-        /// The name.
+        /// The name of the user or project.
         name: String,
-        /// The domain.
+        /// The Keystone domain that the name belongs to.
         domain: Domain,
     },
 }

@@ -33,7 +33,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The default address of `apelora server`.
 const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:6385";
 
-/// The characters to encode: all except the unreserved ones of RFC 3986.
+/// The characters to percent-encode: all except the unreserved characters of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Connection timeout and response size limits. A page of a thousand detailed nodes takes a few MiB.
@@ -108,7 +108,8 @@ pub(crate) struct ApiCall {
     /// The path and query, relative to the API's base URL.
     path: String,
     body: Bytes,
-    /// If the request needs typed maintenance, the feature name to use in error messages.
+    /// The feature to name in the error if the server lacks typed maintenance. `None` if the request does not
+    /// need typed maintenance.
     typed_feature: Option<&'static str>,
 }
 
@@ -136,7 +137,7 @@ impl ApiCall {
     }
 }
 
-/// The query of a list request.
+/// The URL query string of a list request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Query(String);
 
@@ -347,7 +348,7 @@ impl Client {
         Ok(true)
     }
 
-    /// Returns the address and credentials. Logs in if necessary.
+    /// Returns the API server's address and the credentials for it. Logs in if necessary.
     async fn session(&self) -> Result<Arc<ResolvedServer>, ClientError> {
         let mut session = self.session.lock().await;
         if let Some(session) = &*session {
@@ -401,10 +402,10 @@ fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<BaseUrl, Cl
     Ok(BaseUrl::parse(setting, url, plain_http)?.without_version("v1"))
 }
 
-/// Whether a request that failed with a temporary error certainly changed nothing.
+/// Whether it is certain that a refused request changed nothing.
 ///
-/// This is true for reads, and for writes refused with `Retry-After`. Any other error might have come from a
-/// proxy after the server made the change.
+/// This is true for reads, and for writes refused with `Retry-After`. Without that header, the error might
+/// have come from a proxy after the server made the change.
 fn had_no_effect(call: &ApiCall, refusal: &Refusal) -> bool {
     call.is_read() || refusal.retry_after.is_some()
 }

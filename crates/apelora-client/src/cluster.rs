@@ -20,7 +20,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
-    /// server has no such list.
+    /// server does not offer this endpoint.
     pub async fn members(&self) -> Result<Members, ClientError> {
         self.get_json(MEMBERS.to_owned())
             .await

@@ -31,14 +31,13 @@ impl Client {
         Ok(self.call_json::<MaintenanceEntries>(&call).await?.maintenance)
     }
 
-    /// Reads the active entries of all nodes that the caller may see.
+    /// Reads the active entries of all nodes that the user may see.
     ///
-    /// If `stale_only` is set, returns only the maintenance entries whose project no longer owns or leases
-    /// the node.
+    /// If `stale_only` is set, returns only the entries whose project no longer owns or leases the node.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
-    /// server has no such list.
+    /// server does not offer this endpoint.
     pub async fn entries_of_all_nodes(&self, stale_only: bool) -> Result<Vec<NodeEntry>, ClientError> {
         let query = Query::new([("stale", stale_only.then_some("true"))]);
         let entries = self.pages::<NodeEntryPage>("/apelora/v1/maintenance", &query).await;

@@ -74,12 +74,12 @@ pub enum ClientError {
         /// The lowest API version that the server supports.
         lowest: Version,
     },
-    /// The server does not have this resource in any version.
+    /// The server does not offer this resource in any API version.
     #[error(
         "this server does not have {feature}; upgrade it, or check that the endpoint is an Apelora server"
     )]
     Unsupported {
-        /// The requested resource.
+        /// The name of the feature that the server lacks.
         feature: &'static str,
     },
     /// The answer does not match the Bare Metal API.

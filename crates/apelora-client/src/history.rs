@@ -20,7 +20,7 @@ pub struct HistoryRecord {
     pub event_type: Option<String>,
     /// What happened.
     pub event: Option<String>,
-    /// The service that wrote the record.
+    /// The host name of the service that wrote the record.
     pub conductor: Option<String>,
     /// The user who caused the event.
     pub user: Option<String>,

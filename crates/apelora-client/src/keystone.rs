@@ -1,4 +1,4 @@
-//! Logs in at Keystone. Its answer also contains the address of the Bare Metal API.
+//! Logs in to Keystone, and reads the address of the Bare Metal API from the response.
 //!
 //! Source: Identity API v3, *Authentication and token management* and *Service catalog*.
 
@@ -52,8 +52,9 @@ pub(crate) fn login_request(address: &BaseUrl, login: &Login) -> Result<Request,
         .body(Bytes::from_owner(buffer)))
 }
 
-/// Parses Keystone's response to a login. Its error messages are discarded, because they may echo the
-/// credentials.
+/// Parses Keystone's response to a login.
+///
+/// Keystone's error messages are discarded, because they may echo the credentials.
 pub(crate) fn parse_login_answer(answer: &Answer, address: &BaseUrl) -> Result<LoginResult, ClientError> {
     let id = request_id(&answer.headers).map(|id| format!(" (request {id})")).unwrap_or_default();
     let status = answer.status;

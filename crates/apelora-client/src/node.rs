@@ -34,7 +34,7 @@ impl Node {
     }
 }
 
-/// Selects nodes and their fields.
+/// The filters for listing nodes, and the node fields to return.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeSearch {
     /// If set, selects only nodes whose maintenance flag has this value.
@@ -57,12 +57,12 @@ pub enum PatchOp {
     Add {
         /// The path, such as `/owner` or `/extra/rack`.
         path: String,
-        /// The value.
+        /// The new value.
         value: Value,
     },
     /// Removes a value.
     Remove {
-        /// The path.
+        /// The JSON pointer of the value to remove.
         path: String,
     },
 }

@@ -20,12 +20,13 @@ pub struct OpenStackEnv {
     pub ca_file: Option<PathBuf>,
 }
 
-/// Reads the `OS_*` variables. `get` looks up a variable by name; an empty value counts as missing.
+/// Reads the `OS_*` environment variables through `get`. An empty value counts as missing.
 ///
 /// `OS_AUTH_TYPE` is `none`, `http_basic`, `password` (or `v3password`), `token` (or `v3token`),
-/// `v3applicationcredential` or `admin_token` (a token that is sent unchanged). The default depends on the
-/// other variables: `password` or `token` if `OS_AUTH_URL` is set, `admin_token` if only a token is set, and
-/// `none` if neither is.
+/// `v3applicationcredential` or `admin_token` (a token that is sent unchanged). Its default is:
+///
+/// - with `OS_AUTH_URL`: `token` if `OS_TOKEN` is set, else `password`;
+/// - without `OS_AUTH_URL`: `admin_token` if `OS_TOKEN` is set, else `none`.
 ///
 /// # Errors
 /// Fails if a variable is missing or contradicts another one.

@@ -34,8 +34,8 @@ impl Drill {
     ///
     /// * An Online member whose BMC read Off at least `distrust_after` ago. A second Off reading would show
     ///   that the BMC contradicts the cluster.
-    /// * A member that fell silent since its last reading.
-    /// * The member that was read least recently.
+    /// * A member that fell silent since its BMC was last read.
+    /// * The member whose BMC was read least recently.
     pub(crate) fn next_member(
         &self,
         now: BootTime,
@@ -109,11 +109,11 @@ impl Drill {
 /// What is known about the member whose BMC was read.
 pub(crate) struct DrillContext {
     pub(crate) cluster: ClusterStatus,
-    /// Whether the member's BMC map entry was marked as distrusted when the database was last read.
+    /// Whether the member's BMC was distrusted when the database was last read.
     pub(crate) distrusted: bool,
 }
 
-/// A member's status in the cluster, for the drill.
+/// A member's status in the cluster, reduced to what the drill needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClusterStatus {
     /// The member has been Online without interruption.

@@ -27,7 +27,7 @@ use crate::ids::MemberName;
 pub struct MapSha([u8; 32]);
 
 impl MapSha {
-    /// Creates the digest from its bytes, as read from a record.
+    /// Creates the digest from its raw bytes.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
@@ -86,7 +86,7 @@ pub enum CipherSuite {
 pub struct SecretName(String);
 
 impl SecretName {
-    /// The name of the variable.
+    /// The name of the environment variable.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -105,7 +105,7 @@ pub enum Access {
         system: Option<String>,
         /// The user name on the BMC.
         user: String,
-        /// The variable that contains the password.
+        /// The environment variable that contains the password.
         secret: SecretName,
         /// A file with the only certificates trusted for this BMC.
         ///
@@ -120,7 +120,7 @@ pub enum Access {
         address: Address,
         /// The user name on the BMC, at most 16 bytes.
         user: String,
-        /// The variable that contains the password.
+        /// The environment variable that contains the password.
         secret: SecretName,
         /// The environment variable that contains the BMC key (Kg), if the BMC has one.
         kg_secret: Option<SecretName>,
@@ -131,7 +131,7 @@ pub enum Access {
     Maas {
         /// Host and port of the MAAS; the default port is 5443.
         address: Address,
-        /// The machine's system id in that MAAS.
+        /// The machine's `system_id` in MAAS.
         system: String,
         /// The environment variable that contains the API key.
         secret: SecretName,
@@ -159,7 +159,7 @@ impl Access {
     }
 }
 
-/// The entry of one member.
+/// One member's entry in the BMC map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MapEntry {
     /// How to reach the BMC.
@@ -204,7 +204,7 @@ impl MapEntry {
     }
 }
 
-/// A valid map.
+/// A validated BMC map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BmcMap {
     sha: MapSha,
@@ -302,11 +302,11 @@ pub enum MapError {
     /// The entries of two members use the same BMC, or could refer to the same server.
     #[error("members `{a}` and `{b}` {problem}; correct one of them")]
     Conflict {
-        /// The first member.
+        /// The name of the first conflicting member.
         a: String,
-        /// The second member.
+        /// The name of the second conflicting member.
         b: String,
-        /// What they have in common.
+        /// What the two members' entries have in common but must not share.
         problem: &'static str,
     },
 }

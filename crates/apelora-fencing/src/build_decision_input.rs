@@ -123,7 +123,7 @@ fn shared_hardware(reported: &[(&MemberName, SystemUuid)]) -> BTreeSet<SystemUui
     reported.iter().map(|(_, uuid)| *uuid).filter(|uuid| !seen.insert(*uuid)).collect()
 }
 
-/// Compares the hardware UUID that a member reports with the UUID in its BMC map entry.
+/// Compares a member's self-reported hardware UUID to the one in the BMC map.
 fn compare_hardware(own_uuid: Option<SystemUuid>, entry: Option<&Arc<MapEntry>>) -> HardwareMatch {
     let Some(entry) = entry else { return HardwareMatch::Unverified };
     match (own_uuid, entry.identity.uuid()) {

@@ -16,7 +16,7 @@ use crate::time::BootTime;
 pub enum ListedStatus {
     /// `Online`.
     Online,
-    /// `Offline`.
+    /// `Offline`: the cluster receives no heartbeats from the member.
     Offline,
     /// `Blocked`: alive, but waiting until all members have the same version.
     Blocked,
@@ -32,16 +32,16 @@ pub enum ListedStatus {
 /// The status of a member that is evacuated, or is being evacuated or restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EvacuationStatus {
-    /// `Evacuated`.
+    /// The status `Evacuated`: Incus has moved or stopped the member's instances.
     Evacuated,
-    /// `Evacuating`.
+    /// The status `Evacuating`: Incus is moving or stopping the member's instances.
     Evacuating,
-    /// `Restoring`.
+    /// The status `Restoring`: Incus is undoing the member's evacuation.
     Restoring,
 }
 
 impl ListedStatus {
-    /// Parses a status.
+    /// Parses a member status as Incus reports it.
     pub fn from_name(name: &str) -> Self {
         match name {
             "Online" => Self::Online,
@@ -124,7 +124,7 @@ pub struct LastHeartbeat {
 
 /// The time of a heartbeat on the cluster's clock, in seconds since 1970 (UTC).
 ///
-/// It is only compared for equality.
+/// Heartbeat times are only compared for equality.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HeartbeatTime(pub i64);
 
@@ -175,12 +175,12 @@ impl ClusterView {
         Ok(Self { requested_at, responder, leader, members })
     }
 
-    /// The time just before the request was sent.
+    /// The time just before the member list was requested.
     pub const fn requested_at(&self) -> BootTime {
         self.requested_at
     }
 
-    /// The member that answered.
+    /// The member that returned this member list.
     pub const fn responder(&self) -> &MemberName {
         &self.responder
     }
@@ -248,7 +248,9 @@ impl SecondView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Healing {
-    /// Healing is off, according to Incus or, if the setting is unreadable, according to the operator.
+    /// Incus reports that healing is off.
+    ///
+    /// Also used if the setting is unreadable but an operator has attested that healing is off.
     Off,
     /// Incus reports that healing is on. This overrides an operator's attestation that it is off.
     On,

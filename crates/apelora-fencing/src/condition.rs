@@ -59,7 +59,7 @@ impl MemberState {
     /// All states, most urgent first.
     pub const ALL: &[Self] = Self::VARIANTS;
 
-    /// The stable name.
+    /// Returns the state's stable, machine-readable name.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
@@ -153,7 +153,7 @@ impl Condition {
 pub struct PowerLock {
     /// Who set it.
     pub set_by: String,
-    /// Why it was set.
+    /// Why the power lock was set.
     pub reason: Option<String>,
     /// When the power lock was set, as Unix time.
     pub since: Duration,

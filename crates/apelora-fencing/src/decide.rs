@@ -22,7 +22,7 @@ pub enum Action {
     ///
     /// This applies if the guards forbid a power-off, but the BMC can still be read safely.
     Watch,
-    /// Do nothing.
+    /// Do not switch the member off.
     Refuse,
 }
 
@@ -36,7 +36,7 @@ impl Action {
 /// The decision about one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Verdict {
-    /// The member.
+    /// The member that the decision is about.
     pub member: MemberName,
     /// The result of every guard.
     pub findings: [Finding; GUARDS.len()],
@@ -52,7 +52,7 @@ impl Verdict {
 
     /// Explains the verdict in one sentence.
     ///
-    /// If the member is proven off, the sentence says so. Otherwise it says why a guard refuses, or that all
+    /// The sentence states the first of these that applies: the member is proven off, a guard refuses, or all
     /// guards hold.
     pub fn sentence(&self) -> String {
         let refusals = || self.findings.iter().filter(|f| !f.holds());

@@ -32,10 +32,11 @@ pub struct World {
     /// Whether to refuse power-offs in a failure domain whose members are all Offline
     /// (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Whether a single member list is enough: `APELORA_INCUS_SINGLE_VIEW` is set and there is no second
-    /// list.
+    /// Whether the decision may rely on a single member list.
+    ///
+    /// True if `APELORA_INCUS_SINGLE_VIEW` is set and no second list is available.
     pub single_view: bool,
-    /// Whether a power-off requires that the member's hardware UUID was checked against the BMC map.
+    /// Whether a member may be switched off only if its reported hardware UUID matches the BMC map.
     #[serde(default)]
     pub verified_only: bool,
     /// All members in the cluster's member list or the BMC map, sorted by name.
@@ -48,13 +49,13 @@ pub struct World {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ViewFacts {
-    /// Whether the list can be used.
+    /// Whether the member list can be used.
     pub readable: bool,
     /// Whether the member that answered reports its own status as Online.
     pub responder_online: bool,
     /// Whether the leader of the cluster's database is listed as Online.
     pub leader_online: bool,
-    /// Whether the cluster restarts instances itself.
+    /// Whether Incus's own cluster healing (`cluster.healing_threshold`) is on.
     pub healing: Healing,
 }
 
@@ -73,11 +74,11 @@ pub struct LeaseFacts {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberFacts {
-    /// Its name.
+    /// The member's name.
     pub name: MemberName,
     /// Its status; `None` if the cluster does not list it.
     pub status: Option<ListedStatus>,
-    /// Its failure domain, if it has one.
+    /// The member's failure domain, if it has one.
     pub failure_domain: Option<String>,
     /// How long the member has been Offline without interruption; `None` if it is not Offline.
     #[serde(rename = "offline_for_ms", with = "ms::option")]
@@ -122,7 +123,7 @@ pub struct MemberFacts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HardwareMatch {
-    /// The UUIDs are equal.
+    /// The member reports the same UUID as the BMC map lists.
     Verified,
     /// The UUIDs differ, so the BMC belongs to another server.
     Different,
@@ -137,9 +138,9 @@ pub enum HardwareMatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BmcPause {
-    /// The error.
+    /// The error that caused the back-off.
     pub reason: ReasonCode,
-    /// The time left.
+    /// The time until the pause ends.
     #[serde(rename = "left_ms", with = "ms")]
     pub left: Duration,
 }

@@ -110,11 +110,11 @@ pub struct BmcError {
 /// The BMC to connect to, together with the version of the BMC map that names it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Target {
-    /// The member.
+    /// The member that the BMC belongs to.
     pub member: MemberName,
     /// The member's entry in the map.
     pub entry: Arc<MapEntry>,
-    /// The version of the map.
+    /// The SHA digest that identifies the version of the BMC map.
     pub map: MapSha,
 }
 
@@ -130,7 +130,7 @@ pub enum Effect {
     StartPass(Ticket),
     /// Commit this write.
     Commit(Ticket, Write),
-    /// Commit the permit for a power-off to the database, then keep the permit with the BMC session.
+    /// Commit a power-off permit to the database, and keep it for the BMC session's `SendOff`.
     Permit(Ticket, crate::proof::PermitRequest),
     /// Open a BMC session before the given deadline. The ticket identifies the session in `Read`, `SendOff`
     /// and `Close`.
@@ -149,7 +149,7 @@ pub enum Effect {
     Renew,
     /// Send [`Event::Woke`] at the given time. A newer `Wake` replaces an older one.
     Wake(BootTime),
-    /// Leadership has ended: stop everything and release the lease.
+    /// Leadership has ended: stop everything and release the leader lease.
     StepDown(StepDownCause),
 }
 

@@ -18,7 +18,7 @@ use crate::stored_rows::ProofKind;
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Guard {
-    /// The configured grace period is long enough.
+    /// The configured grace period is not below the allowed minimum.
     Configuration,
     /// The member list is readable.
     View,
@@ -38,7 +38,7 @@ pub enum Guard {
     Lease,
     /// The BMC map is valid and names the member.
     Mapping,
-    /// The member's BMC map entry does not use the lab-only Lima provider, or the settings allow Lima.
+    /// If the member's BMC map entry uses the lab-only Lima provider, the settings must allow it.
     Lab,
     /// The worker does not run on the member.
     OwnHost,
@@ -85,12 +85,12 @@ pub enum MeasuredValue {
     Time {
         /// The measured duration; `None` if there is nothing to measure.
         value: Option<Duration>,
-        /// The limit.
+        /// The limit that `value` is compared with.
         limit: Duration,
     },
     /// The number of Offline members and the size of the cluster.
     Offline {
-        /// Members that count as Offline.
+        /// The number of members that count as Offline.
         offline: usize,
         /// The total number of members in the cluster.
         total: usize,
@@ -100,7 +100,7 @@ pub enum MeasuredValue {
 /// The result of one guard for one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Finding {
-    /// The guard.
+    /// The guard that was evaluated.
     pub guard: Guard,
     /// Why the guard refuses; `None` when it holds.
     pub refusal: Option<ReasonCode>,

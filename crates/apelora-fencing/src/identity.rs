@@ -102,7 +102,7 @@ impl SystemUuid {
 /// What a member reports as its own hardware UUID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OwnUuid {
-    /// The member was not asked, or its answer could not be read.
+    /// The member was not asked for its hardware UUID, or its answer could not be read.
     #[default]
     Unread,
     /// The member has no UUID, or only a firmware placeholder.
@@ -128,10 +128,10 @@ impl OwnUuid {
         }
     }
 
-    /// Whether the member's hardware was replaced since the UUID `stored` was stored.
+    /// Whether this reading shows that the member's hardware was replaced. `stored` is the previous UUID.
     ///
-    /// A server never loses its UUID. So if a member had a UUID and now reports none, its hardware was
-    /// replaced.
+    /// A member that had a UUID and now reports none counts as replaced, because a server never loses its
+    /// UUID.
     pub fn replaces(self, stored: Option<SystemUuid>) -> bool {
         stored.is_some_and(|stored| match self {
             Self::Unread => false,
@@ -178,12 +178,12 @@ pub enum RawIdentity {
     Missing,
 }
 
-/// The identity that the BMC map requires, and how it is compared.
+/// The identity that a BMC must report, according to the BMC map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MappedIdentity {
-    /// Redfish: the BMC must report exactly this UUID. Other byte orders are not accepted.
+    /// Redfish: the BMC must report this UUID, in the same byte order.
     ///
-    /// The comparison ignores case.
+    /// Letter case is ignored.
     Exact(SystemUuid),
     /// IPMI: the BMC must report this UUID, in any of the three byte orders.
     AnyOrder(SystemUuid),
@@ -191,7 +191,7 @@ pub enum MappedIdentity {
     LabName(String),
 }
 
-/// How a reported identity matched the map.
+/// How the identity reported by a BMC matched the BMC map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum IdentityMatch {
     /// The UUID, and the byte order it was reported in.
@@ -200,7 +200,7 @@ pub enum IdentityMatch {
     LabName(String),
 }
 
-/// Why a reported identity does not match the map.
+/// Why the identity reported by a BMC does not match the BMC map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Error)]
 pub enum IdentityError {
     /// The BMC reports no UUID.
@@ -220,16 +220,16 @@ pub enum IdentityError {
         /// The identity in the map.
         mapped: String,
     },
-    /// The BMC reports the mapped UUID in another byte order.
+    /// The reported UUID differs from the UUID in the BMC map only in byte order.
     ///
-    /// For Redfish, the byte order must be the same as in the BMC map.
+    /// For Redfish, the byte order must match too.
     #[error(
         "the BMC reports {reported}, which is the mapped {mapped} with its bytes in another order; configure {reported}"
     )]
     Swapped {
         /// The reported UUID.
         reported: SystemUuid,
-        /// The UUID in the map.
+        /// The hardware UUID in the BMC map.
         mapped: SystemUuid,
     },
 }
@@ -263,7 +263,7 @@ impl MappedIdentity {
         }
     }
 
-    /// Compares the identity that a BMC reported with the mapped one.
+    /// Compares the identity that a BMC reported with this identity from the BMC map.
     ///
     /// # Errors
     /// Fails if the reported identity is missing, invalid or different.

@@ -105,7 +105,9 @@ pub struct RecordId(pub Uuid);
 #[serde(transparent)]
 pub struct HolderId(pub Uuid);
 
-/// The fencing token of the leader lease. It increases each time a worker acquires the lease.
+/// A number that increases each time a worker acquires the leader lease.
+///
+/// The database refuses writes of an earlier epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);

@@ -1,4 +1,4 @@
-//! All durations and limits of the protocol, and the constraints that make them safe.
+//! All durations and limits of the fencing protocol, and the constraints that make them safe.
 
 use std::time::Duration;
 
@@ -53,8 +53,9 @@ pub struct Limits {
     pub readback_slow: Duration,
     /// How long the leader keeps polling the BMC after a power-off request.
     ///
-    /// If an earlier leader sent the request, the period starts when the current leader takes over the
-    /// power-off. The first Off reading then extends the period, to leave time for a second one.
+    /// If the leader took over the power-off from an earlier leader, the period starts at the takeover. In
+    /// that case, the first Off reading extends the period, to leave time for the second Off reading that a
+    /// proof needs.
     pub readback_deadline: Duration,
     /// Minimum time between the two Off readings of a proof, if this leader sent a power-off request.
     pub off_gap_sent: Duration,
@@ -72,13 +73,14 @@ pub struct Limits {
     pub drill_round: Duration,
     /// How often a BMC is read if its member has been proven off for longer than `loop_guard`.
     pub slow_recheck_interval: Duration,
-    /// Maximum number of concurrent BMC readings for watches. Readings that recheck a proof have their own
-    /// limit of the same size.
+    /// Maximum number of watched BMCs that are read concurrently.
+    ///
+    /// The same limit applies separately to the BMCs of members that are already proven off.
     pub max_concurrent_reads: usize,
     /// How long a BMC may read Off for an Online member before it is distrusted.
     ///
-    /// The time is measured between two Off readings. Incus notices a dead member sooner than this, so a real
-    /// failure never causes distrust.
+    /// The time is measured between two Off readings. Incus marks a dead member Offline in less time, so a
+    /// correct BMC is not distrusted when its server really fails.
     pub distrust_after: Duration,
     /// The polling interval for the BMC of a member that is being watched or was recently switched off.
     ///
@@ -96,14 +98,14 @@ pub struct Limits {
     ///
     /// It is also the longest possible time between a member's last heartbeat and its failure.
     pub heartbeat_round: Duration,
-    /// A failure within this time after a power lock's release counts as a reboot.
+    /// How long after a power lock's release a newly silent member counts as rebooting.
     ///
-    /// Incus needs a while to notice that a member is down, so the server may already have been rebooting
-    /// when the lock was released. The rule does not apply if the member sent a heartbeat after the release.
+    /// Incus needs a while to notice that a member is down, so the reboot may have begun before the release.
+    /// A member that sent a heartbeat after the release does not count as rebooting.
     pub unlock_pause: Duration,
-    /// The maximum time that instance restarts wait for the storage lease of a switched-off member to end.
+    /// The longest time to delay a recovery while the switched-off member still holds a storage lease.
     ///
-    /// The lease of a host that is off counts as dead after about 160 s.
+    /// A storage lease counts as dead about 160 s after its host goes off.
     pub lease_delay: Duration,
     /// The interval between audit rows while a power-off keeps being refused for the same reasons.
     pub audit_repeat_interval: Duration,

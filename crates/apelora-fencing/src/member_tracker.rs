@@ -20,7 +20,7 @@ pub(crate) struct TrackedMember {
     pub(crate) offline_since: Option<BootTime>,
     /// The start of the current unbroken run of passes in which the member was alive.
     pub(crate) online_since: Option<BootTime>,
-    /// The start of the current unbroken run of passes in which the member was not listed as alive.
+    /// The time since which no pass has seen the member listed as alive.
     pub(crate) away_since: Option<BootTime>,
     /// The BMC error that caused a back-off, and the time at which the back-off ends.
     pub(crate) bmc_pause: Option<(ReasonCode, BootTime)>,
@@ -30,8 +30,9 @@ pub(crate) struct TrackedMember {
     pub(crate) watch: Option<Watch>,
     /// When the member's BMC last read Off. The field is cleared when the BMC reports a running system.
     pub(crate) off_at: Option<BootTime>,
-    /// When the BMC read On after an Off reading. The field is only set if that Off reading is not stored in
-    /// the database.
+    /// When the BMC's reading changed from Off to On. A later pass uses this to detect the boot.
+    ///
+    /// The time is recorded here only if the database does not list the member as down yet.
     pub(crate) power_back_at: Option<BootTime>,
     /// When the member's BMC was last read to check an existing proof.
     pub(crate) rechecked_at: Option<BootTime>,
@@ -105,7 +106,7 @@ impl Reachability {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberTracker {
     pub(crate) members: BTreeMap<MemberName, TrackedMember>,
-    /// When the latest member list was requested; `None` after a gap in observation.
+    /// When the latest member list was requested. Reset to `None` when observation is interrupted.
     pub(crate) series_view_at: Option<BootTime>,
     /// When the latest readable member list was requested. Unlike `series_view_at`, this field is not reset
     /// after a gap between passes.
@@ -114,18 +115,20 @@ pub(crate) struct MemberTracker {
     pub(crate) database_leader: Option<MemberName>,
 }
 
-/// The consequences of the time gap between two consecutive member lists.
+/// Says whether too much time passed between two consecutive member lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ViewGap {
-    /// Whether observation was interrupted. If so, each member's time in its current status restarts from
-    /// zero.
+    /// Whether observation was interrupted. If so, the timers for how long each member has had its status are
+    /// reset.
     pub(crate) series_broken: bool,
-    /// Whether the gap was long enough to assume that the whole cluster was down.
+    /// Whether the gap between two member lists suggests that the whole cluster was down.
     pub(crate) cluster_away: bool,
 }
 
 impl MemberTracker {
-    /// Resets the timers of how long each member has had its status. Call this after a gap in observation.
+    /// Resets the timers that measure how long each member has had its status.
+    ///
+    /// Call this after a gap in observation.
     pub(crate) fn reset(&mut self) {
         for tracked in self.members.values_mut() {
             tracked.end_series();
@@ -190,10 +193,11 @@ impl MemberTracker {
         }
     }
 
-    /// Finds another member that fell silent right after the power-off of `switched_off` at time `sent`.
+    /// Finds another member that stopped answering right after `switched_off` was sent a power-off.
     ///
-    /// The BMC may have switched off that member by mistake. A member is skipped if Incus still lists it as
-    /// alive after it has not answered for `Limits::silent_after_send`.
+    /// The BMC may have switched off that other member by mistake. `sent` is the time of the power-off
+    /// request. A member is no longer suspected if it stopped answering more than `Limits::silent_after_send`
+    /// ago and Incus still lists it as alive.
     pub(crate) fn fell_silent_after(
         &self,
         switched_off: &MemberName,
@@ -228,7 +232,7 @@ impl MemberTracker {
         self.members.get_key_value(&suspect.name).map(|(name, _)| name)
     }
 
-    /// All members that are being watched, each with its watch.
+    /// Returns the members whose BMCs are being watched, each with the state of its watch.
     pub(crate) fn watches(&self) -> impl Iterator<Item = (&MemberName, &Watch)> {
         self.members.iter().filter_map(|(member, tracked)| Some((member, tracked.watch.as_ref()?)))
     }

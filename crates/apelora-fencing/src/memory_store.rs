@@ -25,7 +25,7 @@ mod row;
 
 pub use row::{DbTime, LeaderLeaseRow, RecordRow, StoredMember, StoredProof};
 
-/// The complete database.
+/// The fencing tables, held in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MemoryStore {
     /// The leader lease.
@@ -100,7 +100,7 @@ impl MemoryStore {
         }
     }
 
-    /// Returns everything that a pass reads.
+    /// Returns the stored state that the leader reads in each pass.
     pub fn read(&self, now: DbTime) -> StoredState {
         let open = self.records.iter().find(|r| r.status.is_open());
         let sends = self.records.iter().filter_map(|r| {
@@ -173,7 +173,7 @@ impl MemoryStore {
         self.members.entry(member.clone()).or_default().power_locked = locked;
     }
 
-    /// Marks `member`'s map entry as trusted again, on a person's request.
+    /// Marks `member`'s BMC as trusted again, on a person's request.
     pub fn trust(&mut self, member: &MemberName) {
         if let Some(row) = self.members.get_mut(member) {
             row.distrusted = false;

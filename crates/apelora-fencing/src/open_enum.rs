@@ -17,7 +17,7 @@ pub enum OpenEnum<T> {
 }
 
 impl<T: Copy> OpenEnum<T> {
-    /// Returns the value if this version knows it.
+    /// Returns the variant, or `None` if this version of Apelora does not know it.
     pub fn known(&self) -> Option<T> {
         match self {
             Self::Known(value) => Some(*value),

@@ -80,7 +80,9 @@ pub(crate) enum Phase {
     CommittingIntent(PowerOffPlan),
     /// Waits for the first BMC session to open. The permit has not been requested yet.
     OpeningSession(PowerOffPlan, Ticket),
-    /// Waits for a pass whose ticket is greater than `after`, so that the permit is based on fresh data.
+    /// Waits for a new pass, so that the permit is based on fresh data.
+    ///
+    /// Only a pass with a ticket (request id) greater than `after` counts as new.
     AwaitingPass { plan: PowerOffPlan, session: Ticket, after: Ticket },
     /// Waits for the commit of the permit.
     CommittingPermit { plan: PowerOffPlan, session: Ticket, permit: Permit },
@@ -91,8 +93,7 @@ pub(crate) enum Phase {
     CommittingAdoption(Option<Arc<MapEntry>>),
     /// Talks to the BMC: reads the power state and sends the power-off request.
     InDialogue(Dialogue),
-    /// Rereads the power-off record to find out whether a commit succeeded, because the database's reply was
-    /// lost.
+    /// The database's reply to a commit was lost. Rereads the record to learn whether the commit succeeded.
     ReadingBack(LostCommit),
     /// Waits for the database write that closes the record.
     ///
@@ -103,16 +104,17 @@ pub(crate) enum Phase {
 /// Identifies the commit for which the database's reply was lost.
 #[derive(Clone, Debug)]
 pub(crate) enum LostCommit {
-    /// The reply was lost while committing the intent or the permit. The leader abandons the power-off
-    /// without sending a request.
+    /// The database's reply to the commit of the intent or the permit was lost.
+    ///
+    /// The leader abandons the power-off without sending it to the BMC.
     Preparation,
-    /// The reply was lost while taking over an earlier leader's open record.
+    /// The database's reply was lost while this leader was taking over an earlier leader's open record.
     Adoption(Option<Arc<MapEntry>>),
     /// The commit of the record's final state.
     Final(FinalRecord),
 }
 
-/// A power-off in progress, or the open record of an earlier leader.
+/// The state of an unfinished power-off, started by this leader or by an earlier one.
 #[derive(Clone, Debug)]
 pub(crate) struct PowerOff {
     pub(crate) record: RecordId,
@@ -127,7 +129,7 @@ pub(crate) struct PowerOff {
 }
 
 impl PowerOff {
-    /// Creates the power-off of a new record, just before its intent is committed.
+    /// Creates the state of a new power-off, just before its intent is committed.
     pub(crate) fn new(
         record: RecordId,
         target: Target,
@@ -210,7 +212,7 @@ impl PowerOff {
         cx.effects.extend(self.session().map(Effect::Close));
     }
 
-    /// Closes the session and the record.
+    /// Closes the BMC session and the power-off record.
     fn close_record(&mut self, cx: &mut EventContext<'_>, reason: ReasonCode, proof: Option<PowerOffProof>) {
         self.close_session(cx);
         self.commit_final(cx, self.may_have_sent(), reason, proof);
@@ -532,7 +534,7 @@ impl PowerOff {
         }
     }
 
-    /// Returns `Some(ticket)` if the power-off is waiting for a pass newer than `ticket`.
+    /// If the power-off is waiting for a new pass, returns the ticket that this pass must come after.
     pub(crate) const fn awaited_pass_after(&self) -> Option<Ticket> {
         match self.phase {
             Phase::AwaitingPass { after, .. } => Some(after),
@@ -548,7 +550,7 @@ impl PowerOff {
         )
     }
 
-    /// The time of the next reading.
+    /// Returns when the BMC is due to be read next.
     pub(crate) const fn wake_at(&self) -> Option<BootTime> {
         match self.phase {
             Phase::InDialogue(Dialogue { step: DialogueStep::Waiting(_, at), .. }) => Some(at),

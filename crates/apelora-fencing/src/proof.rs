@@ -1,9 +1,9 @@
 //! Uses BMC readings to prove that a member is off.
 //!
 //! A [`PowerOffProof`] needs two consecutive Off readings. [`Reading::verify`] checks that they come from the
-//! mapped server, and an [`OffStreak`] counts them. The BMC's answer to a power-off request never counts
-//! (PROOF-READBACK in tests/data/fencing/README.md). Once committed, the proof is a database row, and
-//! [`crate::stored_rows::MemberRow::is_proven_off`] checks on each use that it is still valid.
+//! server named in the BMC map, and an [`OffStreak`] counts them. The BMC's answer to a power-off request is
+//! never proof (PROOF-READBACK in tests/data/fencing/README.md). Once committed, the proof is a database row,
+//! and [`crate::stored_rows::MemberRow::is_proven_off`] checks on each use that it is still valid.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub enum PowerState {
     PoweringOff,
     /// Paused, but still running.
     Paused,
-    /// Missing, null or an unknown state.
+    /// The BMC reported no power state, or one that Apelora does not know.
     Unknown,
 }
 
@@ -143,7 +143,7 @@ pub struct SendReport {
     pub began: BootTime,
     /// When the answer arrived, or when the worker stopped waiting for an answer.
     pub ended: BootTime,
-    /// The result.
+    /// The outcome of the power-off request.
     pub answer: SendAnswer,
     /// The BMC's status and message, limited in length and without secrets.
     pub detail: String,
@@ -171,7 +171,9 @@ pub enum OffOrigin {
 }
 
 impl OffOrigin {
-    /// The minimum time from the end of the first Off reading to the start of the second.
+    /// The minimum time between the two Off readings that a proof needs.
+    ///
+    /// It is measured from the end of the first reading to the start of the second.
     pub const fn gap(self, limits: &Limits) -> Duration {
         match self {
             Self::Sent(_) => limits.off_gap_sent,
@@ -190,7 +192,7 @@ pub struct OffStreak {
 }
 
 impl OffStreak {
-    /// Creates an empty streak.
+    /// Starts counting consecutive Off readings from zero.
     pub const fn new(origin: OffOrigin) -> Self {
         Self { origin, first: None }
     }
@@ -243,7 +245,7 @@ impl OffStreak {
 
 /// Proof that a server is off: two consecutive Off readings of its BMC.
 ///
-/// Both readings confirm the server's identity, and they are a minimum time apart.
+/// Each reading confirms the server's identity. A minimum time must pass between the two.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PowerOffProof {
     origin: OffOrigin,

@@ -52,7 +52,7 @@ impl ReadSessions {
         self.by_ticket.values().any(|session| session.member == *member)
     }
 
-    /// The number of sessions that were opened for `purpose`.
+    /// The number of current sessions with the given `purpose`.
     pub(crate) fn count(&self, purpose: ReadPurpose) -> usize {
         self.by_ticket.values().filter(|session| session.purpose == purpose).count()
     }

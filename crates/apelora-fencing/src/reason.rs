@@ -1,4 +1,4 @@
-//! All reason codes, each with its stable name, a sentence and a remedy.
+//! All reason codes, each with a stable name, an explanation and advice for the operator.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ macro_rules! reasons {
             /// All reason codes, in the order of their definition.
             pub const ALL: &'static [Self] = &[$(Self::$name,)+];
 
-            /// The stable name.
+            /// The reason code as a string that does not change between versions.
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $code,)+ }
             }

@@ -35,9 +35,9 @@ const MAX_STARTS_WITHOUT_EFFECT: u32 = 3;
 pub enum RestartStep {
     /// The instance must be moved.
     Planned,
-    /// A move was or may have been requested.
+    /// The request to move the instance was sent, or may have been sent.
     Moving,
-    /// The instance is at its target.
+    /// The instance has been moved to the target member.
     Moved,
     /// A start was or may have been requested.
     Starting,
@@ -56,7 +56,7 @@ impl RestartStep {
     /// All steps.
     pub const ALL: &[Self] = Self::VARIANTS;
 
-    /// The stable name.
+    /// Returns the step's name, which is stable across versions.
     pub fn as_str(self) -> &'static str {
         self.into()
     }
@@ -85,11 +85,11 @@ pub struct RecoveryRow {
     pub project: String,
     /// The instance's name.
     pub instance: String,
-    /// The target member; `None` if there is none.
+    /// The member to which the instance is moved, if one was chosen.
     pub target: Option<MemberName>,
     /// Whether to start the instance after the move. If `false`, the instance is only moved.
     pub start: bool,
-    /// The progress.
+    /// The step that the instance's restart has reached.
     pub step: RestartStep,
     /// How many times the current step has failed.
     pub attempts: u32,
@@ -97,10 +97,10 @@ pub struct RecoveryRow {
     pub detail: String,
 }
 
-/// Whether the next move or start is allowed.
+/// Whether a recovery may go on to move or start an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Permission {
-    /// It is allowed now.
+    /// The move or start is allowed now.
     Granted,
     /// The action is not allowed at the moment, for example because the cluster cannot be read. Ask again
     /// later.
@@ -116,17 +116,17 @@ pub enum InstanceLocation {
     Gone,
     /// The instance exists.
     At {
-        /// The member.
+        /// The member on which the instance is located.
         member: MemberName,
         /// Whether the instance runs.
         running: bool,
     },
 }
 
-/// The next action.
+/// What the worker must do next to restart an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RestartAction {
-    /// Store the restart's row in the database. The caller must do nothing else until the row is stored.
+    /// Store the restart's row in the database. This must complete before any other action starts.
     Save(RecoveryRow),
     /// Ask the cluster where the instance is.
     Locate,
@@ -143,7 +143,7 @@ pub enum RestartAction {
 /// The result of an action.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ActionResult {
-    /// The row of [`RestartAction::Save`] is stored.
+    /// The row that was passed in [`RestartAction::Save`] has been stored.
     Saved,
     /// The answer to [`RestartAction::Locate`].
     Located(InstanceLocation),
@@ -172,7 +172,7 @@ pub struct Restart {
     may_run_twice: bool,
     /// Members that were chosen as the target earlier. A pending move to one of them may still complete.
     earlier_targets: Vec<MemberName>,
-    /// Whether Incus reported that the last move or start succeeded, and Apelora has yet to verify that.
+    /// Whether Incus reported success for the last move or start, pending Apelora's own check.
     reported_done: bool,
     /// How many times the cluster reported a successful start, but the instance was not running afterwards.
     starts_without_effect: u32,
@@ -198,7 +198,7 @@ impl Restart {
         Self { stored: Some(row.clone()), ..Self::planned(row) }
     }
 
-    /// The current state.
+    /// The restart's current state, as a database row.
     pub const fn row(&self) -> &RecoveryRow {
         &self.row
     }

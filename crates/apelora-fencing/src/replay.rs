@@ -1,8 +1,12 @@
 //! Replays decisions from their stored inputs, for `apelora fence replay`.
 //!
-//! The input is a sequence of JSON documents, each of which may span several lines. A document is a [`World`]
-//! as stored with each decision, a test case from `guard-vectors.json` (an object with the key `input`), or
-//! that whole file (an object with the key `cases`). The output is one line of JSON per decision.
+//! The input is a sequence of JSON documents, which may span several lines. Each is one of:
+//!
+//! * a [`World`], as stored with each decision;
+//! * one test case from `guard-vectors.json` (an object with the key `input`);
+//! * all of `guard-vectors.json` (an object with the key `cases`).
+//!
+//! The output is one line of JSON per decision.
 
 use std::io::{self, BufRead, Write};
 use std::time::Duration;
@@ -38,7 +42,7 @@ pub enum ReplayError {
     /// A JSON document in the input is neither a [`World`] nor a test case.
     #[error("line {line}, field `{field}`: {problem}")]
     Document {
-        /// The line on which the document starts.
+        /// The input line on which the JSON document starts.
         line: usize,
         /// The path to the field.
         field: String,
@@ -58,7 +62,7 @@ pub enum ReplayError {
 pub struct ReplaySummary {
     /// The number of worlds (decision inputs) that were replayed.
     pub worlds: usize,
-    /// The number of worlds in which a member would be switched off.
+    /// The number of replayed decisions that would switch a member off.
     pub intents: usize,
 }
 
@@ -75,7 +79,7 @@ pub struct Case {
     pub expect: Option<Expected>,
 }
 
-/// The expected result of a case.
+/// The expected decision of a test case.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Expected {
@@ -125,7 +129,7 @@ pub struct CaseMember {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("`{field}` is not a number of seconds")]
 pub struct InvalidDuration {
-    /// The field.
+    /// The name of the invalid field.
     pub field: &'static str,
 }
 

@@ -53,7 +53,7 @@ pub struct Instance {
     pub priority: i64,
     /// Whether the instance was running (`volatile.last_state.power`).
     pub was_running: bool,
-    /// `cluster.evacuate`.
+    /// The instance's `cluster.evacuate` setting.
     pub evacuate: Evacuate,
     /// Whether the instance is deleted when it stops.
     pub ephemeral: bool,
@@ -78,11 +78,11 @@ pub struct MemberCapacity {
     pub online: bool,
     /// Whether the member's node is in maintenance. If so, the member gets no new instances.
     pub in_maintenance: bool,
-    /// The CPU architectures that it supports.
+    /// The CPU architectures that the member supports.
     pub architectures: Vec<String>,
-    /// Its free memory in bytes, if known.
+    /// The member's free memory in bytes, if known.
     pub free_memory: Option<u64>,
-    /// The number of instances on it.
+    /// The number of instances on the member.
     pub instances: usize,
 }
 
@@ -103,7 +103,7 @@ pub enum StayReason {
     Evacuate,
     /// The instance has backups, so Incus refuses to move it.
     Backups,
-    /// No member has the instance's architecture.
+    /// No member supports the instance's CPU architecture.
     Architecture,
     /// Every other member is either not Online or in maintenance.
     NoTarget,
@@ -112,7 +112,7 @@ pub enum StayReason {
 }
 
 impl StayReason {
-    /// The stable name.
+    /// Returns a stable, machine-readable name for this reason.
     pub fn as_str(self) -> &'static str {
         self.into()
     }

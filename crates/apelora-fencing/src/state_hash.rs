@@ -357,7 +357,7 @@ fn hash_latest(
     }
 }
 
-/// Hashes the state with one hasher for each member.
+/// Hashers for the fencing state: one per member, and one for everything else.
 #[derive(Clone, Debug)]
 pub struct StateHashers<H> {
     /// The hasher for values that do not belong to a particular member.

@@ -16,13 +16,13 @@ use crate::recovery::RestartStep;
 use crate::restart_plan::PlanKind;
 use crate::{OpenEnum, ReasonCode};
 
-/// The status report that the leader publishes in the database.
+/// The status document, which the leader publishes in the database.
 ///
-/// `W` is the type of the decision's input. Code that only passes this input on sets `W` to untyped JSON, so
-/// that it also accepts reports from newer versions.
+/// `W` is the type of the stored world. Code that only forwards the world uses untyped JSON here, so that it
+/// also accepts documents from newer workers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StatusDocument<W = World> {
-    /// The name of the worker's service (`APELORA_HOST`).
+    /// The worker's host name (`APELORA_HOST`).
     pub worker: String,
     /// Whether the worker runs with `--dry-run`, so that it decides but never sends a power-off.
     pub dry_run: bool,
@@ -30,7 +30,7 @@ pub struct StatusDocument<W = World> {
     pub pass: Option<PassStatus<W>>,
     /// The power-off in progress.
     pub in_progress: Option<InProgress>,
-    /// The BMC map.
+    /// The status of the BMC map file.
     pub map: MapStatus,
     /// All members of the latest pass, sorted by name.
     pub members: Vec<MemberStatus>,
@@ -58,7 +58,7 @@ pub struct PassStatus<W = World> {
 pub struct InProgress {
     /// The member to switch off.
     pub member: MemberName,
-    /// The id of its record.
+    /// The id of the power-off record.
     pub record: RecordId,
 }
 
@@ -74,7 +74,7 @@ pub enum MapCondition {
     Invalid,
 }
 
-/// The BMC map.
+/// The validity and the entries of the BMC map, as the status document reports them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapStatus {
     /// Whether the map is usable.
@@ -113,9 +113,9 @@ pub struct MemberStatus {
     /// it.
     #[serde(default)]
     pub condition: Option<Condition>,
-    /// `intent`, `watch` or `refuse`.
+    /// What the leader decided to do about the member: `intent`, `watch` or `refuse`.
     pub action: OpenEnum<Action>,
-    /// The verdict as one sentence.
+    /// The leader's decision about the member, as one sentence.
     pub sentence: String,
     /// The results of all guards, in order.
     pub guards: Vec<GuardStatus>,
@@ -151,29 +151,29 @@ pub struct CheckStatus {
     pub age_ms: u64,
     /// The reason code of a problem that would prevent a power-off, if any.
     pub reason: Option<OpenEnum<ReasonCode>>,
-    /// What was read, or what went wrong.
+    /// A description of the BMC's answer or of the failure.
     pub detail: String,
 }
 
 /// The power state that a member's BMC reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowerStatus {
-    /// How long ago it was read.
+    /// How long ago the power state was read, in milliseconds.
     pub age_ms: u64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
     pub state: OpenEnum<PowerState>,
 }
 
-/// The plan for one instance, or the progress of its restart.
+/// The restart plan for one instance, or the progress of its restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceStatus {
     /// Its project.
     pub project: String,
-    /// Its name.
+    /// The instance's name.
     pub name: String,
     /// `restart`, `move` or `stay`.
     pub plan: OpenEnum<PlanKind>,
-    /// The target member; `None` if the instance stays.
+    /// The member that the instance moves to; `None` if it is not moved.
     pub target: Option<MemberName>,
     /// The progress of the instance's restart; `None` before the restart begins.
     #[serde(default)]
@@ -182,7 +182,7 @@ pub struct InstanceStatus {
     pub sentence: String,
 }
 
-/// One setting in force.
+/// A setting and its effective value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingStatus {
     /// The environment variable's name.

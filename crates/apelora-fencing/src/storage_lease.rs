@@ -25,13 +25,13 @@ pub use report::{LeaseCode, LeaseReason, LeaseReportRow, ProofProgress};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum HostState {
-    /// The host's timestamp changed recently.
+    /// The host renewed its storage lease recently.
     Live,
     /// The host has not renewed its lease for eight times the I/O timeout.
     Fail,
     /// The host's timestamp has not changed for eight I/O timeouts plus the watchdog timeout.
     Dead,
-    /// The observer has not watched the host for long enough.
+    /// The local sanlock daemon has not watched the host long enough to know its state.
     Unknown,
     /// The lease was released, or never used.
     Free,
@@ -44,7 +44,7 @@ pub enum HostState {
 pub struct HostRow {
     /// The host id.
     pub host_id: u64,
-    /// The state; `None` if the host has no lease.
+    /// The host's state; `None` if it has no storage lease.
     pub state: Option<HostState>,
     /// The host id written in the lease.
     pub owner_id: u64,
@@ -68,9 +68,9 @@ pub struct HostRow {
 pub struct Observer {
     /// The observer's own host id in this lockspace.
     pub host_id: u64,
-    /// The current time on the observer's monotonic clock, in seconds.
+    /// The current time on this sanlock daemon's monotonic clock, in seconds.
     pub monotime: u64,
-    /// The observer's I/O timeout in seconds.
+    /// The local sanlock daemon's I/O timeout in seconds.
     pub io_timeout: u64,
     /// Whether this host has joined the lockspace and is not leaving it (sanlock reports `list=spaces`).
     pub joined: bool,
@@ -80,7 +80,7 @@ pub struct Observer {
     pub killing_pids: bool,
     /// `renew_fail`: the local sanlock daemon cannot renew its own lease.
     pub renew_fail: bool,
-    /// `corrupt_result`: 0 if no lease was corrupt.
+    /// sanlock's `corrupt_result`. It is 0 unless the daemon has found a corrupt lease.
     pub corrupt_result: i64,
     /// `renewal_last_result`: 1 means success.
     pub renewal_last_result: i64,
@@ -98,9 +98,9 @@ pub struct LeaseReading {
     /// Identifies the sanlock daemon's process. If the daemon changes or restarts, earlier readings no longer
     /// count.
     pub daemon: String,
-    /// The state of the observer.
+    /// The state of the local sanlock daemon, which took this reading.
     pub observer: Observer,
-    /// The hosts.
+    /// The storage lease of each host in the lockspace.
     pub hosts: Vec<HostRow>,
 }
 
@@ -108,25 +108,25 @@ pub struct LeaseReading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum DistrustReason {
-    /// The observing sanlock daemon is joining or leaving the lockspace.
+    /// The local sanlock daemon is joining or leaving the lockspace.
     NotJoined,
-    /// The observer lost its lease.
+    /// The local sanlock daemon lost its own lease.
     SpaceDead,
     /// The local sanlock daemon is killing the processes that use its lease.
     KillingPids,
-    /// The observer cannot renew its lease.
+    /// The local sanlock daemon cannot renew its own lease.
     RenewFail,
-    /// The observer read a corrupt lease.
+    /// The local sanlock daemon read a corrupt lease.
     #[strum(serialize = "corrupt_result")]
     Corrupt,
-    /// The observer's last renewal failed.
+    /// The local sanlock daemon's last renewal failed.
     #[strum(serialize = "renewal_last_result")]
     RenewalResult,
     /// The local sanlock daemon has not renewed its own lease for too long.
     OwnRenewalOld,
     /// The local sanlock daemon has not read this storage lease recently.
     RowCheckOld,
-    /// The observing sanlock daemon sees no other live host, which suggests that its own host is cut off.
+    /// The local sanlock daemon sees no other live host, which suggests that its own host is cut off.
     NoOtherLive,
 }
 
@@ -178,16 +178,15 @@ impl LeaseReading {
 }
 
 impl HostRow {
-    /// Whether the observer saw the storage lease stay unchanged for so long that the host's watchdog must
-    /// have fired.
+    /// Whether the storage lease stayed unchanged long enough for the host's watchdog to fire.
     ///
-    /// This is stricter than sanlock's `DEAD` state, because sanlock also counts time during which it did not
-    /// read the lease.
+    /// Only the time up to the last reading of the lease counts. This is stricter than sanlock's `DEAD`
+    /// state, which also counts the time since that reading.
     pub const fn unchanged_over_dead_time(&self) -> bool {
         self.unchanged_s() > self.dead_after_s()
     }
 
-    /// How long the observer has seen the lease stay unchanged, in seconds.
+    /// How long the local sanlock daemon has seen no renewal of the lease, in seconds.
     pub const fn unchanged_s(&self) -> u64 {
         self.last_check.saturating_sub(self.last_live)
     }
@@ -197,7 +196,7 @@ impl HostRow {
         self.io_timeout.saturating_mul(FAIL_TIMEOUTS).saturating_add(WATCHDOG_SECONDS)
     }
 
-    /// The time between two renewals, in seconds.
+    /// The time between two renewals of the storage lease, in seconds.
     pub const fn renewal_s(&self) -> u64 {
         self.io_timeout.saturating_mul(RENEWAL_TIMEOUTS)
     }
@@ -241,7 +240,7 @@ pub struct LeaseConfig {
 pub struct RecordedLease {
     /// The lockspace.
     pub lockspace: String,
-    /// The host id.
+    /// The member's sanlock host id in the lockspace.
     pub host_id: u64,
     /// sanlock's generation number. It increases each time a host joins the lockspace with this host id.
     pub generation: u64,
@@ -249,14 +248,14 @@ pub struct RecordedLease {
     pub owner_name: String,
 }
 
-/// The evidence from one lockspace.
+/// The evidence that a member's storage lease in one lockspace is dead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseEvidence {
-    /// The lease.
+    /// The storage lease that the member held while it was Online.
     pub lease: RecordedLease,
-    /// The lease's timestamp, which did not change.
+    /// The storage lease's renewal timestamp, which stayed the same between readings.
     pub timestamp: u64,
-    /// How long the observer saw the lease stay unchanged, in seconds.
+    /// How long the local sanlock daemon saw the storage lease stay unchanged, in seconds.
     pub unchanged_s: u64,
 }
 

@@ -28,7 +28,7 @@ pub enum RecordStatus {
     Fenced,
     /// Final: a power-off was or may have been sent, but the member was not proven off.
     Failed,
-    /// Final: nothing was sent.
+    /// Final: no power-off request was sent.
     Refused,
     /// Final: a person confirmed that the member is off before any power-off request was sent.
     Superseded,
@@ -60,7 +60,7 @@ pub struct OpenRecord {
     pub uuid: Option<SystemUuid>,
     /// The member's incarnation when the record was made.
     pub incarnation: Incarnation,
-    /// `Intent` or `Sent`.
+    /// The record's status, which is `Intent` or `Sent`.
     pub status: RecordStatus,
     /// The version of the BMC map that was in use when the power-off record was opened.
     pub map: MapSha,
@@ -99,7 +99,10 @@ impl ProofKind {
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum VoidReason {
-    /// Later evidence contradicted the proof: the BMC read On, or another member fell silent.
+    /// Later evidence contradicted the proof.
+    ///
+    /// Either the BMC read On, or another member fell silent after the power-off, which suggests that the
+    /// wrong server was switched off.
     Withdrawn,
     /// A later proof replaced it.
     Replaced,
@@ -112,7 +115,7 @@ pub enum VoidReason {
 pub enum EvidenceTopic {
     /// The cluster's state that led to the power-off.
     Incus,
-    /// Opening a BMC session, or a wrong hardware UUID.
+    /// An attempt to open a BMC session, or a reading with the wrong hardware UUID.
     Identity,
     /// A reading of the power state, or a failed attempt to read it.
     Power,
@@ -161,7 +164,7 @@ pub enum Boot<T> {
 }
 
 impl<T> Boot<T> {
-    /// The stable name, as stored.
+    /// Returns the name under which this state is stored in the database.
     pub const fn as_str(&self) -> Option<&'static str> {
         match self {
             Self::No => None,
@@ -230,9 +233,9 @@ pub enum BootSign {
     ReadsOff,
     /// The server has power again, after its BMC read Off or the whole cluster was down.
     PowerCameBack,
-    /// The whole cluster has been down at some point since the member's last heartbeat.
+    /// The whole cluster was down at some point after the member's last heartbeat.
     ///
-    /// For a booting member, the start of the boot is used instead of the heartbeat.
+    /// If the member is booting, only an outage after the start of that boot counts.
     ClusterWasAway,
 }
 
@@ -256,7 +259,7 @@ pub struct MemberColumns<P> {
     pub incarnation: Incarnation,
     /// Whether the member was Online when a leader last read the member list.
     pub online: bool,
-    /// When the member last came Online after being away.
+    /// When the member's status last changed to Online.
     pub last_online: Option<Duration>,
     /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
     pub proof: P,
@@ -275,8 +278,7 @@ pub struct MemberColumns<P> {
     pub boot: Boot<Duration>,
     /// The node that the BMC map assigns to the member.
     ///
-    /// If the map assigns a different node while the member has a power lock, the change waits until the lock
-    /// is released.
+    /// While the member has a power lock, it keeps its current node even if the map names a different one.
     pub node: Option<Uuid>,
 }
 
@@ -295,7 +297,7 @@ impl MemberRow {
 /// A recent power-off request that may have reached the BMC.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SendRow {
-    /// The member.
+    /// The member that the request was meant to switch off.
     pub member: MemberName,
     /// The hardware UUID of the server, used to recognize the member even if it was renamed.
     pub uuid: Option<SystemUuid>,

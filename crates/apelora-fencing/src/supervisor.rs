@@ -48,7 +48,7 @@ pub struct SupervisorSettings {
 }
 
 impl SupervisorSettings {
-    /// Whether there is a map entry and its protocol is allowed.
+    /// Whether `entry` is `Some` and these settings allow its BMC protocol.
     pub(crate) fn may_use(&self, entry: Option<&Arc<MapEntry>>) -> bool {
         entry.is_some_and(|e| self.allow_lab || e.provider() != Provider::Lima)
     }
@@ -57,7 +57,7 @@ impl SupervisorSettings {
 /// The leader lease that this worker acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Leadership {
-    /// The fencing token of the lease.
+    /// The epoch of this leader lease.
     pub epoch: Epoch,
     /// The id of this worker process.
     pub holder: HolderId,
@@ -94,7 +94,8 @@ pub struct Supervisor {
     /// The pass whose result is awaited, and when it was requested.
     pub(crate) awaited_pass: Option<(Ticket, BootTime)>,
     pub(crate) next_pass_at: BootTime,
-    /// Passes up to and including this ticket may not have seen this leader's latest commit.
+    /// The last ticket issued before this leader's latest commit. A pass with this or an earlier ticket may
+    /// have read outdated rows.
     pub(crate) stale_passes: Ticket,
     pub(crate) tracker: MemberTracker,
     pub(crate) lease_watch: LeaseWatch,
@@ -167,8 +168,7 @@ impl Supervisor {
 
     /// Whether the next pass should probe each member directly, at its own address.
     ///
-    /// Probing is needed while any member is down. Members that have been proven off for longer than
-    /// `Limits::loop_guard` are ignored.
+    /// Probing is needed while a member is down, unless it was proven off more than `Limits::loop_guard` ago.
     pub fn should_probe_members(&self) -> bool {
         // A permit needs a fresh member list, and waiting for the probes would delay the pass too long.
         if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) {
@@ -192,7 +192,7 @@ impl Supervisor {
         map.entry(member).filter(|e| self.settings.may_use(Some(e)))
     }
 
-    /// The row of `member` that the latest pass read.
+    /// Returns the database row of `member`, as read in the latest pass.
     fn stored_row(&self, member: &MemberName) -> Option<&MemberRow> {
         self.latest.as_ref()?.stored.members.get(member)
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BootTime(Duration);
 
-/// The offset of the zero point: `BootTime::default()` is this long before the machine booted.
+/// How long before the machine's boot the zero point of [`BootTime`] lies.
 const BEFORE_BOOT: Duration = Duration::from_secs(20 * 365 * 86_400);
 
 impl BootTime {

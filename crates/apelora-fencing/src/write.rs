@@ -1,10 +1,11 @@
 //! The leader's database writes, as data.
 //!
-//! Each write is one transaction. The transaction first updates the row of the leader lease, and is rolled
-//! back if the lease has another holder or epoch, or has expired by the database's clock
-//! (tests/data/fencing/lease.md section 2). Each variant of [`Write`] states its conditions and effects.
-//! [`crate::memory_store::MemoryStore`] implements them; the SQL store runs that implementation on the rows
-//! that it has locked.
+//! Each write is one transaction, which starts by updating the leader lease's row. It is rolled back if the
+//! lease has another holder or epoch, or has expired by the database's clock (tests/data/fencing/lease.md
+//! section 2).
+//!
+//! [`crate::memory_store::MemoryStore`] implements every [`Write`]. The SQL store locks the affected rows and
+//! then runs the same code on them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,17 +29,19 @@ pub enum Write {
     /// Stores the observed state of each member whose state has changed.
     ///
     /// * `Online`: stores when the member came Online. A new incarnation starts if the member was not stored
-    ///   as Online, or if its hardware UUID changed or is no longer reported. This invalidates any proof
-    ///   (audit action `cluster.member.returned`).
-    /// * `WasBack`: starts a new incarnation, but stores the member as not Online. The time when it came
-    ///   Online is estimated as its last heartbeat minus `Limits::heartbeat_round`. That time and the boot
-    ///   state are updated only if both the stored and the new heartbeat are known. Otherwise the member may
-    ///   not have been Online at all.
+    ///   as Online, or if its hardware UUID changed or is no longer reported. A new incarnation invalidates
+    ///   any proof (audit action `cluster.member.returned`).
+    /// * `WasBack`: starts a new incarnation, but stores the member as not Online. If both the stored and the
+    ///   new heartbeat time are known, the member has certainly been Online. Only in that case are its boot
+    ///   state and the time when it came Online updated. That time is estimated as the last heartbeat minus
+    ///   `Limits::heartbeat_round`.
     /// * `Away`: stores the member as not Online.
     Observed(Vec<Observation>),
     /// Stores signs that members may be booting. The write skips members that the database marks as Online.
     BootSigns(Vec<(MemberName, BootSign)>),
-    /// Stores the nodes that the BMC map assigns to members. Members without a row are skipped.
+    /// Stores which node the BMC map assigns to each member.
+    ///
+    /// Members that are not in the database are skipped.
     NodeBindings(Vec<(MemberName, Option<Uuid>)>),
     /// Stores which cluster the database belongs to.
     Cluster(ClusterId),
@@ -58,37 +61,38 @@ pub enum Write {
     Intent(Intent),
     /// Stores the permit and its time, and changes the record from `Intent` to `Sent`.
     ///
-    /// From then on the power-off counts as sent. The write is refused unless:
+    /// From then on the power-off counts as sent. The write is refused in each of these cases:
     ///
-    /// * The record has the current epoch and the digest of the current BMC map.
-    /// * The member's incarnation has not changed.
-    /// * The member is not stored as Online and has no valid proof.
-    /// * The member is not power-locked or booting, and its BMC is not distrusted.
+    /// * The record belongs to another epoch or to another version of the BMC map.
+    /// * The member's incarnation has changed.
+    /// * The member is stored as Online, or already has a valid proof.
+    /// * The member is power-locked or booting, or its BMC is distrusted.
     Permit(PermitRequest),
-    /// Takes over an earlier leader's open power-off record. The new leader only reads the BMC and sends no
-    /// request.
+    /// Takes over an earlier leader's open power-off record. The new leader reads the BMC, but never sends it
+    /// a power-off for this record.
     Adopt(RecordId),
     /// Closes the power-off record, stores its evidence and writes one audit row.
     ///
     /// The proof is stored only if the member's incarnation has not changed since the record was opened, and
     /// the member is not stored as Online. An existing valid proof, such as a person's confirmation, is kept.
     Final(FinalRecord),
-    /// Reads the status of a power-off record after the answer to a commit was lost.
+    /// Reads the status of a fence record after the answer to a commit was lost.
     ///
-    /// Like every write, this first updates the row of the leader lease. The row lock makes it wait until the
-    /// earlier transaction has committed or rolled back.
+    /// This counts as a write because it first updates the row of the leader lease. The update waits until
+    /// the unanswered transaction has committed or rolled back.
     ReadBack(RecordId),
     /// Stores a proof that needed no power-off: dead storage leases, or a BMC that already reads Off.
     ///
     /// The proof is stored under the same conditions as in [`Write::Final`].
     Proof(NewProof),
-    /// Withdraws a proof that later evidence contradicted, and writes an audit row. This happens even if
-    /// instance restarts have begun.
+    /// Withdraws a proof that later evidence contradicted, even if instance restarts have begun.
     ///
-    /// If the power came back, the member counts as booting. If another member fell silent after the
-    /// power-off, the BMCs of both members become distrusted.
+    /// The withdrawal is audited. Its other effects depend on the evidence:
+    ///
+    /// - If the member's power came back, the member counts as booting.
+    /// - If another member fell silent after the power-off, the BMCs of both members become distrusted.
     Withdraw(Withdrawal),
-    /// Stores those results of the periodic BMC checks that have changed.
+    /// Stores the drill results that have changed.
     Checked(Vec<Check>),
     /// Marks the member's proof as being used for restarting instances. The store refuses the write if the
     /// proof is no longer valid.
@@ -98,10 +102,10 @@ pub enum Write {
         /// The incarnation that the proof is for.
         incarnation: Incarnation,
     },
-    /// Records that a member was seen alive although it is proven off.
+    /// Records that a member was seen alive after it had been proven off.
     ///
-    /// The proof stays in the database, but restarts are blocked until there is a newer proof. The write is
-    /// refused if the member has no valid proof. It has no effect if the member's current proof is not of the
+    /// The proof stays in the database, but the member's instances are not restarted until there is a newer
+    /// proof. The write is refused if the member has no valid proof, and ignored if that proof is not of the
     /// given `kind`.
     SeenAlive {
         /// The member that is proven off.
@@ -130,7 +134,7 @@ impl Write {
 pub struct Observation {
     /// The member.
     pub member: MemberName,
-    /// The state.
+    /// What the leader observed about the member.
     pub state: ObservedMember,
 }
 
@@ -143,8 +147,10 @@ pub enum ObservedMember {
     Away(Option<HeartbeatTime>),
     /// The member is not Online, but may have been up since a leader last observed it.
     ///
-    /// This is assumed if its last heartbeat differs from the stored one. It is also assumed after a gap in
-    /// observation, if the heartbeat is unknown.
+    /// There are two cases:
+    ///
+    /// * Its last heartbeat differs from the stored one.
+    /// * Its last heartbeat is unknown, and no leader observed it for a while.
     WasBack(Option<LastHeartbeat>),
 }
 
@@ -169,7 +175,7 @@ pub struct OnlineDetails {
 pub struct AuditedRefusal {
     /// The member.
     pub member: MemberName,
-    /// All reasons.
+    /// All reasons why the power-off was refused.
     pub reasons: BTreeSet<ReasonCode>,
     /// The values that the guards checked.
     pub guard_values: GuardValues,
@@ -180,7 +186,7 @@ pub struct AuditedRefusal {
 pub struct GuardValues {
     /// How long the member has been Offline without interruption.
     pub offline_for: Duration,
-    /// The number of listed members.
+    /// The number of members in the cluster's member list.
     pub members_total: usize,
     /// The number of members that count as Offline.
     pub members_offline: usize,
@@ -207,7 +213,7 @@ pub struct Intent {
     pub map: MapSha,
     /// The values that the guards checked.
     pub guard_values: GuardValues,
-    /// The members that returned the first and the second member list.
+    /// The member that supplied the member list, and the member asked as a cross-check.
     pub witnesses: (MemberName, Option<MemberName>),
 }
 
@@ -220,7 +226,7 @@ pub enum RecordOutcome {
     Success,
     /// A power-off request may have reached the BMC, but the member was not proven off.
     Failed,
-    /// Nothing was sent.
+    /// No power-off request was sent to the BMC.
     Refused,
 }
 
@@ -234,12 +240,12 @@ impl RecordOutcome {
 /// The final state of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FinalRecord {
-    /// The record.
+    /// The id of the fence record to close.
     pub record: RecordId,
     /// The outcome of the power-off. If the member's incarnation has changed meanwhile, the store records
     /// `Failed` or `Refused` instead, with the reason `back_online`.
     pub outcome: RecordOutcome,
-    /// The reason.
+    /// The reason for the outcome.
     pub reason: ReasonCode,
     /// Whether a power-off was or may have been sent.
     pub sent: bool,
@@ -252,11 +258,13 @@ pub struct FinalRecord {
 /// One BMC reading or action during a power-off.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Evidence {
-    /// The time since this leader opened or adopted the record, on the boot-time clock.
+    /// The time since this leader opened the record or took it over.
+    ///
+    /// It is measured on the boot-time clock.
     pub offset: Duration,
     /// What happened.
     pub kind: EvidenceKind,
-    /// Details from the BMC provider, limited in length and without secrets.
+    /// Details reported by the BMC client. The text has a limited length and contains no secrets.
     pub detail: String,
 }
 
@@ -278,7 +286,7 @@ pub enum EvidenceKind {
 pub struct NewProof {
     /// The member that is proven off.
     pub member: MemberName,
-    /// The member's incarnation.
+    /// The member's incarnation for which the proof is valid.
     pub incarnation: Incarnation,
     /// What the proof is based on.
     pub source: ProofSource,
@@ -317,7 +325,7 @@ pub struct Withdrawal {
 /// An observation that contradicts a proof.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Contradiction {
-    /// The BMC reports this power state, which means that the server is running.
+    /// The BMC reports a power state in which the server is running.
     Reads(PowerState),
     /// Another member fell silent right after the power-off.
     ///
@@ -328,9 +336,9 @@ pub enum Contradiction {
 /// The result of one periodic BMC check.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Check {
-    /// The member.
+    /// The member whose BMC was checked.
     pub member: MemberName,
-    /// The finding.
+    /// The result of the BMC check.
     pub finding: CheckFinding,
 }
 
@@ -377,13 +385,13 @@ pub enum CommitError {
 pub struct AuditRow {
     /// What happened.
     pub action: AuditAction,
-    /// The member.
+    /// The member that the audit row is about.
     pub member: MemberName,
-    /// The record, if any.
+    /// The fence record that this row is about, if any.
     pub record: Option<RecordId>,
-    /// The outcome, for `cluster.member.power_off`.
+    /// The outcome of the power-off, if the row's action is `cluster.member.power_off`.
     pub outcome: Option<RecordOutcome>,
-    /// The reason.
+    /// The code that explains the action or its outcome, if any.
     pub reason: Option<ReasonCode>,
     /// Whether a power-off was or may have been sent.
     pub sent: bool,
@@ -409,7 +417,7 @@ pub enum AuditAction {
 }
 
 impl AuditAction {
-    /// The stable name.
+    /// Returns the action's name in the audit trail.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::PowerOff => "cluster.member.power_off",

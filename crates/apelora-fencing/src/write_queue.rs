@@ -1,7 +1,7 @@
 //! Queues the leader's writes and commits them one at a time.
 //!
-//! Writes to the record of the current power-off have priority. If a write's outcome is unknown, all other
-//! kinds of writes wait until a pass has read the database again.
+//! Writes to the open power-off record go first. After a write with an unknown outcome, most writes wait
+//! until a pass has reread the database; see [`WriteQueue::must_read_again`].
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,9 @@ use crate::write::{
     Write,
 };
 
-/// The writes that wait to be committed. `record` goes first; [`Self::pop`] defines the order of the rest.
+/// The writes that wait to be committed.
+///
+/// The write in the field `record` is committed first. [`Self::pop`] defines the order of the rest.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingWrites {
     /// The next write of the power-off record: `Permit`, `Adopt`, `Final` or `ReadBack`.
@@ -31,14 +33,14 @@ pub(crate) struct PendingWrites {
     pub(crate) bound: BTreeMap<MemberName, Option<Uuid>>,
     /// The id of the cluster to bind the database to, if that write is pending.
     pub(crate) cluster: Option<ClusterId>,
-    /// Proofs that were contradicted.
+    /// The proofs to withdraw, because later observations contradict them.
     pub(crate) withdrawals: Vec<Withdrawal>,
     /// The pending intent and its deadline. After the deadline, the data that justified the intent is too
     /// old.
     pub(crate) intent: Option<(Intent, BootTime)>,
     /// Results of the periodic BMC checks.
     pub(crate) checks: Vec<Check>,
-    /// Refusals to audit.
+    /// Refused power-offs that must be written to the audit trail.
     pub(crate) refusals: Vec<AuditedRefusal>,
 }
 
@@ -48,10 +50,10 @@ pub(crate) struct WriteQueue {
     pub(crate) pending: PendingWrites,
     /// The write whose answer is awaited.
     pub(crate) in_flight: Option<(Ticket, Write)>,
-    /// Set when a write has an unknown outcome or finds the database unavailable.
+    /// Whether writes must wait until a pass has reread the database.
     ///
-    /// Further writes then wait until a pass has reread the database. Updates of the power-off record are
-    /// exempt, unless they store a permit.
+    /// This is set when a write has an unknown outcome or finds the database unavailable. Updates of the
+    /// fence record do not wait, except for the one that stores the permit.
     pub(crate) must_read_again: bool,
 }
 
@@ -77,10 +79,10 @@ impl WriteQueue {
         Some(FinishedWrite { write, result })
     }
 
-    /// Puts a failed write back into the queue, unless other code repeats it anyway.
+    /// Puts a failed write back into the queue, unless it is retried elsewhere.
     ///
-    /// The next pass repeats refusals, intents, node and cluster bindings, and `Away` observations.
-    /// `PowerOff` repeats the writes to its record.
+    /// The next pass retries refusals, intents, node and cluster bindings, and `Away` observations. The
+    /// `PowerOff` state machine retries the writes to its fence record.
     fn requeue(&mut self, write: &Write) {
         match write {
             Write::Observed(observations) => {
@@ -119,7 +121,7 @@ impl WriteQueue {
         self.in_flight.is_some()
     }
 
-    /// Whether an uncommitted write records that `member` has come back.
+    /// Whether a write that marks `member` as having come back is not yet committed.
     pub(crate) fn has_unstored_return(&self, member: &MemberName) -> bool {
         let is_queued = self.pending.observed.get(member).is_some_and(ObservedMember::invalidates_proof);
         let is_in_flight = match &self.in_flight {

@@ -30,7 +30,7 @@ pub struct ClientIdentityError {
     /// Which input is invalid: a file path or, for in-memory PEM data, a label that names the certificate or
     /// key.
     pub origin: String,
-    /// The problem.
+    /// What is wrong with the certificate or key.
     pub problem: IdentityProblem,
 }
 
@@ -90,9 +90,9 @@ impl ClientIdentity {
         Self::parse(&certificate.display().to_string(), &chain, &key.display().to_string(), &secret)
     }
 
-    /// Parses the certificate and the key from PEM data. The caller must wipe its own copies.
+    /// Parses the certificate and the key from PEM data.
     ///
-    /// Both arguments may be the same buffer.
+    /// Both arguments may be the same buffer. The calling code must wipe the key from its own buffers.
     ///
     /// # Errors
     /// Fails if the certificate or the key is invalid.

@@ -1,4 +1,4 @@
-//! An HTTP/1.1 connection that belongs to one caller.
+//! A single HTTP/1.1 client connection.
 
 use std::future::{Future, poll_fn};
 use std::io::ErrorKind;
@@ -65,7 +65,7 @@ pub struct Connection {
 pub struct Peer {
     /// Opens the underlying byte streams.
     pub dial: Arc<dyn Dial>,
-    /// The address.
+    /// The peer's address.
     pub endpoint: Endpoint,
     /// The trusted certificates.
     pub trust: Trust,
@@ -248,11 +248,10 @@ impl Connection {
         self.send_now(request, deadline).await
     }
 
-    /// Like [`send`](Self::send), but starts writing as soon as the future is polled, without waiting for the
-    /// connection to become ready.
+    /// Like [`send`](Self::send), but starts writing as soon as the future is polled.
     ///
-    /// Use it after [`ready`](Self::ready) when there must be no delay between the caller's final check and
-    /// the first byte of the request.
+    /// Call [`ready`](Self::ready) first. Use this method when a request must follow a time-critical check
+    /// without delay.
     ///
     /// # Errors
     /// Fails in the same cases as [`send`](Self::send). Also returns [`HttpError::NotSent`] if the connection

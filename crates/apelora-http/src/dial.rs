@@ -21,7 +21,7 @@ pub type BoxIo = Box<dyn Io>;
 
 /// An open stream to a peer, before any TLS handshake.
 pub struct Dialed {
-    /// The stream.
+    /// The open byte stream to the peer.
     pub io: BoxIo,
     /// The peer's address, if it has one.
     pub peer: Option<SocketAddr>,

@@ -16,7 +16,7 @@ const HTTP_PORT: u16 = 80;
 pub enum Endpoint {
     /// HTTPS over TCP.
     Https(HostPort),
-    /// HTTP over TCP. Anybody on the network path can read and change it.
+    /// Unencrypted HTTP over TCP. Anybody on the network path can read and change the traffic.
     ///
     /// Code that constructs this variant must explain why plain HTTP is acceptable there.
     Http(HostPort),

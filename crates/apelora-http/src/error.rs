@@ -16,20 +16,20 @@ pub enum HttpError {
     /// The request or a part of it may have reached the peer.
     #[error("the request may have been sent, but no complete answer arrived: {cause}")]
     MaybeSent {
-        /// The reason.
+        /// Why no complete answer arrived.
         #[source]
         cause: Cause,
-        /// The status, if the head of the answer had arrived.
+        /// The HTTP status code, if the response headers had arrived.
         status: Option<u16>,
     },
     /// The answer exceeds a size limit, so the client closed the connection.
     #[error("the answer's {part} is larger than {limit} bytes")]
     TooLarge {
-        /// The part that is too large.
+        /// The part of the answer that is too large.
         part: Part,
         /// The limit, in bytes.
         limit: usize,
-        /// The status, if the head of the answer had arrived.
+        /// The HTTP status code, if the response headers had arrived.
         status: Option<u16>,
     },
     /// The peer's certificate was rejected, or TLS could not be negotiated. No request was sent.
@@ -42,7 +42,7 @@ pub enum HttpError {
         during: TimeoutPhase,
         /// Whether the request may have been sent.
         sent: bool,
-        /// The status, if the head of the answer had arrived.
+        /// The HTTP status, if the response headers had arrived.
         status: Option<u16>,
     },
 }
@@ -75,7 +75,7 @@ impl HttpError {
         }
     }
 
-    /// The answer's status, if its head had arrived before the error.
+    /// Returns the HTTP status, if the response headers arrived before the error.
     #[must_use]
     pub fn status(&self) -> Option<u16> {
         match self {
@@ -93,7 +93,7 @@ pub enum Cause {
     /// The name cannot be resolved.
     #[error("`{host}` cannot be resolved: {error}; check the name and the resolver of this host")]
     Resolve {
-        /// The name.
+        /// The host name that could not be resolved.
         host: String,
         /// The resolver's error.
         error: io::Error,
@@ -103,7 +103,7 @@ pub enum Cause {
     Connect {
         /// The address or the socket's path.
         to: String,
-        /// The system's error.
+        /// The operating system's error.
         error: io::Error,
     },
     /// The peer closed the connection.
@@ -118,7 +118,7 @@ pub enum Cause {
     /// The peer violates HTTP/1.1.
     #[error("the peer does not speak HTTP/1.1: {0}")]
     Protocol(String),
-    /// The request is invalid. This is a programming error of the caller.
+    /// The request is invalid. This is a bug in the code that built it.
     #[error("the request is not valid: {0}")]
     Request(String),
     /// An earlier request on this connection was aborted before its answer was complete.
@@ -126,7 +126,7 @@ pub enum Cause {
     Abandoned,
 }
 
-/// A part of an answer.
+/// The head or the body of an HTTP response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// The status line and the headers.
@@ -153,9 +153,9 @@ pub enum TimeoutPhase {
     Connecting,
     /// The TLS handshake.
     Handshake,
-    /// Waiting until the connection is ready.
+    /// Waiting until the open connection can accept a request.
     Ready,
-    /// Waiting for the head of the answer.
+    /// Waiting for the status line and headers of the answer.
     Head,
     /// Reading the body of the answer.
     Body,

@@ -42,7 +42,7 @@ where
         Self { peer, max_idle_time, pool: Mutex::new(Vec::new()) }
     }
 
-    /// The peer.
+    /// Returns the server that requests are forwarded to.
     #[must_use]
     pub fn peer(&self) -> &Peer {
         &self.peer

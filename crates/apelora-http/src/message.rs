@@ -115,7 +115,7 @@ impl From<Method> for hyper::Method {
 
 /// A complete answer.
 pub struct Answer {
-    /// The status, usually from 200 to 599. Informational answers are skipped.
+    /// The final HTTP status code, usually 200 to 599. Interim (1xx) answers are skipped.
     pub status: u16,
     /// The headers.
     pub headers: HeaderMap,

@@ -20,12 +20,12 @@ pub struct Traffic {
 
 /// One connection to a peer, opened on demand and reopened when it breaks.
 ///
-/// Unlike [`ConnectionPool`](crate::ConnectionPool), it can connect and send in separate steps. A power-off
-/// needs this to check its permit between the two.
+/// Unlike [`ConnectionPool`](crate::ConnectionPool), it can connect and send in separate steps. This lets the
+/// worker check its permit after connecting, just before it sends a power-off.
 pub struct PersistentConnection {
     peer: Peer,
-    /// The check that the peer's first certificate must pass. `None` unless the connection is
-    /// [`sticky`](Self::sticky).
+    /// The check for the peer's certificate when connecting for the first time. `None` unless the connection
+    /// is [`sticky`](Self::sticky).
     sticky_check: Option<CertificateCheck>,
     current: Option<Connection>,
     certificate: Option<Vec<u8>>,
@@ -34,7 +34,7 @@ pub struct PersistentConnection {
 }
 
 impl PersistentConnection {
-    /// Creates the connection without opening it.
+    /// Creates an unconnected `PersistentConnection` to `peer`.
     #[must_use]
     pub fn new(peer: Peer) -> Self {
         Self { peer, sticky_check: None, current: None, certificate: None, traffic: Traffic::default() }
@@ -55,7 +55,7 @@ impl PersistentConnection {
         &self.peer
     }
 
-    /// The peer's certificate on the latest accepted connection, in DER form.
+    /// The peer's certificate from the latest successful connection, in DER form.
     #[must_use]
     pub fn certificate(&self) -> Option<&[u8]> {
         self.certificate.as_deref()

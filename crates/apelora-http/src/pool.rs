@@ -26,7 +26,7 @@ impl ConnectionPool {
         Self { peer, max_idle, idle: Mutex::new(Vec::new()) }
     }
 
-    /// The peer.
+    /// The server that this pool connects to.
     #[must_use]
     pub fn peer(&self) -> &Peer {
         &self.peer

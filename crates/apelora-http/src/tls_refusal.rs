@@ -26,7 +26,7 @@ pub enum TlsRefusal {
     /// The certificate is for other hosts.
     #[error("the certificate is not for {expected} but for {}: {}", .presented.join(", "), self.remedy())]
     WrongName {
-        /// The name or address in the endpoint.
+        /// The host name or IP address that the client connected to.
         expected: String,
         /// The first few subject alternative names in the certificate.
         presented: Vec<String>,
@@ -41,7 +41,7 @@ pub enum TlsRefusal {
     /// Source: RFC 9525 section 6.5.
     #[error("the certificate has {expected} as a DNS name, not as an IP address: {}", self.remedy())]
     AddressAsDnsName {
-        /// The address in the endpoint.
+        /// The IP address that the client connected to.
         expected: String,
     },
     /// No trusted authority issued the certificate.
@@ -82,12 +82,12 @@ pub enum TlsRefusal {
     /// The file of trusted certificates cannot be used.
     #[error("the file of trusted certificates {} cannot be used: {reason}; {}", .path.display(), self.remedy())]
     TrustFile {
-        /// The file.
+        /// The path of the certificate file.
         path: PathBuf,
-        /// The reason.
+        /// Why the file cannot be used.
         reason: String,
     },
-    /// This system has no trusted roots.
+    /// This host has no trusted root certificates.
     #[error("this system has no trusted certificates: {}", self.remedy())]
     NoSystemRoots,
     /// Any other TLS error.

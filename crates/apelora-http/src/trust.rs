@@ -18,7 +18,7 @@ use crate::{ClientIdentity, TlsRefusal};
 /// Maximum size of a file with certificates or keys, in bytes.
 const FILE_LIMIT: u64 = 1 << 20;
 
-/// The trusted server certificates. The verification cannot be turned off.
+/// Which TLS server certificates to accept. There is no option to skip verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trust {
     /// Trusts the operating system's root certificates. The peer's certificate must match the endpoint's name
@@ -56,9 +56,9 @@ impl Trust {
 #[error("the file of pinned server certificates {} cannot be used: {reason}; put the server's own certificate into it, in PEM \
          form, and add the new one before a renewal", .path.display())]
 pub struct PinFileError {
-    /// The file.
+    /// The path of the file of pinned certificates.
     pub path: PathBuf,
-    /// The reason.
+    /// Why the file cannot be used.
     pub reason: String,
 }
 

@@ -95,15 +95,17 @@ impl Client {
         Ok(self.members_with_connection(deadline).await?.0)
     }
 
-    /// Reads the member list and the name of the member that answered.
+    /// Requests the member list, and also the name of the member that serves it.
     ///
-    /// Both requests use the same connection. Several members may share an address, so a second connection
+    /// The two requests use the same connection. Several members may share an address, so a second connection
     /// could reach a different member.
     ///
     /// # Errors
-    /// Fails if either request fails. The error is [`RefusalKind::NotClustered`] if the Incus daemon is not in a
-    /// cluster. It is [`Problem::ConnectionChanged`] if the connection broke, or was taken by a concurrent
-    /// call, between the two requests. In that case a retry may succeed.
+    /// Fails if either request fails, in particular with:
+    ///
+    /// * [`RefusalKind::NotClustered`] if the Incus daemon is not in a cluster.
+    /// * [`Problem::ConnectionChanged`] if the connection broke between the two requests, or a concurrent
+    ///   call took it. A retry may succeed.
     pub async fn view(&self, deadline: Instant) -> Result<View, IncusError> {
         let (server, server_connection) = self.server_with_connection(deadline).await?;
         if !server.clustered {
@@ -144,7 +146,7 @@ impl Client {
         self.all_instances(false, deadline).await
     }
 
-    /// Like [`instances`](Self::instances), but with [`Instance::has_backups`].
+    /// Like [`instances`](Self::instances), but also fills in [`Instance::has_backups`].
     ///
     /// This is much more expensive, because Incus reads the state of every instance.
     pub async fn instances_with_backups(&self, deadline: Instant) -> Result<Vec<Instance>, IncusError> {
@@ -181,8 +183,8 @@ impl Client {
 
     /// Asks Incus to reassign an instance to another member in the Incus database.
     ///
-    /// The instance must be stopped, or its member must be Offline. Incus checks neither locks nor the power
-    /// state to verify that the member is really off.
+    /// The instance must be stopped, or its member must be Offline. Incus does not verify that an Offline
+    /// member is really off.
     ///
     /// # Errors
     /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
@@ -234,12 +236,11 @@ impl Client {
         self.start_operation(ApiRequest::Restore { member }, deadline).await
     }
 
-    /// Waits until an operation ends, with requests of at most 30 s each.
+    /// Waits until an operation ends, using long polls of at most 30 s each.
     ///
     /// # Errors
-    /// Returns [`Problem::StillRunning`] if the operation has not ended by `deadline`. After any other
-    /// error the result is unknown, as with [`OperationOutcome::Unknown`]. An error never implies that the
-    /// operation failed: read the instance again to find out.
+    /// Returns [`Problem::StillRunning`] if the operation has not ended by `deadline`. After any other error,
+    /// the operation may have succeeded or failed. Read the instance again to find out.
     pub async fn wait(
         &self,
         operation: &OperationId,

@@ -1,4 +1,4 @@
-//! The common format of all answers (`tests/data/incus/README.md` section 1).
+//! The JSON envelope around every Incus response (`tests/data/incus/README.md` section 1).
 
 use apelora_http::Answer;
 use apelora_http::header::CONTENT_TYPE;

@@ -16,12 +16,12 @@ pub struct IncusError {
     pub endpoint: String,
     /// The method and path of the request.
     pub request: String,
-    /// The problem.
+    /// Why the request failed.
     #[source]
     pub problem: Problem,
 }
 
-/// Why a call failed.
+/// Why a request to Incus failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
     /// No complete answer arrived. The connection or the TLS handshake failed, or a time or size limit was
@@ -44,7 +44,7 @@ pub enum Problem {
         /// The invalid part: `status`, `content-type`, `body`, or the path of a field, such as
         /// `metadata[2].status`.
         field: String,
-        /// What is wrong with it.
+        /// What is wrong with that part of the answer.
         reason: String,
     },
     /// The server answered with a redirect. Redirects are never followed.
@@ -54,11 +54,11 @@ pub enum Problem {
     /// wrong resource.
     #[error("the name `{name}` of the {kind} is not used: {reason}")]
     Name {
-        /// The kind of object.
+        /// The kind of Incus object that the name refers to.
         kind: &'static str,
         /// The name, truncated to 80 characters.
         name: String,
-        /// The reason.
+        /// Why the name cannot be used.
         reason: NameProblem,
     },
     /// The operation had not ended by the deadline.
@@ -95,10 +95,10 @@ pub enum NameProblem {
 pub enum RefusalKind {
     /// Incus does not trust this client (`not authorized`, or `auth` is not `trusted`).
     Untrusted,
-    /// The client is trusted, but its certificate is restricted and does not permit the request (code 403 or
-    /// 500).
+    /// Incus trusts the client's certificate, but restricts it to certain projects.
     ///
-    /// The request concerns another project or the whole cluster.
+    /// The request was refused (code 403 or 500) because it concerns a different project or the whole
+    /// cluster.
     Restricted,
     /// The server is not part of a cluster.
     NotClustered,
@@ -106,7 +106,9 @@ pub enum RefusalKind {
     NotFound,
     /// Any other code from 400 to 499: the state of the cluster does not allow the request.
     Conflict,
-    /// Any other code: the Incus daemon, its database or a required member is currently not working.
+    /// An error code outside the range 400 to 499.
+    ///
+    /// The Incus daemon, its database or a required member is currently not working.
     Failed,
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
-/// The last heartbeat of an Offline member, as reported by the answering member.
+/// The last heartbeat of an Offline member, according to the member that returned the member list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LastHeartbeat {
     /// When the Incus database leader stored the heartbeat, in seconds since 1970 (UTC).

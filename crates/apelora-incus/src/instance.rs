@@ -10,7 +10,7 @@ use crate::error::{Problem, invalid_answer};
 use crate::strict_json::{ConfigSubset, JsonObject, UniqueMap, nullable};
 use crate::{Device, ServerBinding};
 
-/// An instance, as one member reports it. Project and name identify it.
+/// An instance as reported by one member. It is identified by its project and name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
     /// The instance's project.
@@ -64,9 +64,9 @@ pub struct InstanceConfig {
 pub enum Autostart {
     /// `boot.autostart` is not set, so the instance's last power state decides whether it starts.
     Unset,
-    /// The instance starts.
+    /// The instance starts when its server boots.
     Yes,
-    /// The instance does not start.
+    /// The instance does not start when its member boots.
     No,
     /// Any other value, such as `last-state` in newer versions of Incus.
     Other(String),
@@ -121,7 +121,7 @@ impl InstanceConfig {
         self.devices.iter().filter(|d| d.kind == "disk").filter_map(|d| d.pool.as_deref()).collect()
     }
 
-    /// How tightly the most restrictive device binds the instance to its server.
+    /// Returns the strictest [`ServerBinding`] among the instance's devices.
     #[must_use]
     pub fn server_binding(&self) -> ServerBinding {
         self.devices.iter().map(Device::server_binding).max().unwrap_or(ServerBinding::Free)
@@ -177,7 +177,7 @@ pub(crate) struct RawInstance {
     backups: Option<Option<Vec<IgnoredAny>>>,
 }
 
-/// Distinguishes a null from a missing value.
+/// Deserialises `null` as `Some(None)`, to distinguish it from a missing field.
 fn present<'de, T: Deserialize<'de>, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<T>>, D::Error> {

@@ -26,7 +26,7 @@ impl OperationId {
         is_uuid(path.strip_prefix(PREFIX)?).then(|| Self(path.to_owned()))
     }
 
-    /// The path.
+    /// The operation's URL path.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

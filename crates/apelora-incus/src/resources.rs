@@ -1,4 +1,4 @@
-//! A member's hardware inventory. The answer is large, and only the system UUID is kept.
+//! Extracts the system UUID from a member's hardware resources, discarding the rest.
 
 use serde::Deserialize;
 

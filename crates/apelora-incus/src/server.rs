@@ -18,7 +18,7 @@ pub struct ServerInfo {
     pub version: String,
     /// Whether the daemon belongs to a cluster.
     pub clustered: bool,
-    /// The CPU architectures that it supports.
+    /// The CPU architectures that the daemon supports.
     pub architectures: Vec<String>,
     /// The SHA-256 digest of the daemon's certificate, in lower-case hexadecimal digits.
     pub certificate_fingerprint: String,

@@ -39,7 +39,7 @@ pub(crate) fn nullable<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     Option::deserialize(deserializer)
 }
 
-/// Reads a list. Go writes an empty one as `null`.
+/// Deserializes a list, accepting `null` as empty. Go encodes an empty list that way.
 pub(crate) fn nullable_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {

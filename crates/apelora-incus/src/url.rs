@@ -19,9 +19,9 @@ pub enum UrlError {
     /// The text after `https://` is not a host with an optional port.
     #[error("`{url}` is not an Incus address: {reason}")]
     Host {
-        /// The address.
+        /// The invalid URL.
         url: String,
-        /// The reason.
+        /// Why the host or port is invalid.
         reason: EndpointError,
     },
 }

@@ -42,7 +42,7 @@ struct Contender {
 enum Run {
     /// External commands, run in sequence.
     Programs(Vec<Vec<String>>),
-    /// Our client, called in-process as the worker does.
+    /// Our client, called as a library, as in the worker.
     Here { off: bool },
     /// Our client, started as a separate process like the other clients.
     Program { off: bool },

@@ -56,7 +56,9 @@ impl fmt::Display for CipherSuite {
 /// The cipher suites allowed for a member's BMC: `cipher_suites` in the BMC map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Suites {
-    /// `[17]`: recommended once a read-only check of the BMC has succeeded with suite 17.
+    /// Only suite 17, written `[17]`.
+    ///
+    /// This is recommended once a read-only check has shown that the BMC supports suite 17.
     Only17,
     /// `[3]`: for a BMC that offers suite 17 but implements it incorrectly.
     Only3,
@@ -65,14 +67,14 @@ pub enum Suites {
     Prefer17,
 }
 
-/// The list contains suites that are not supported.
+/// The error for an unsupported list of cipher suites.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "cipher_suites {configured:?} cannot be used: write [17], [3] or [17, 3] (suites without authentication, integrity or \
      AES encryption are not supported)"
 )]
 pub struct SuitesError {
-    /// The configured list.
+    /// The cipher suite ids from the configuration.
     pub configured: Vec<u8>,
 }
 

@@ -13,8 +13,8 @@ use crate::target::{Target, Timers};
 
 /// An open IPMI 2.0 session at operator level, for reading the power state and powering off.
 ///
-/// Each method returns by its `deadline`, unless a datagram is just being sent. End the session with
-/// [`Self::close`]. Dropping it also sends Close Session, but does not wait for the answer.
+/// Each method returns by its `deadline`, except that a send in progress is completed first. End the session
+/// with [`Self::close`]. Dropping the session also sends Close Session, but does not wait for the answer.
 pub struct Conversation {
     driver: SessionDriver<UdpLink, OsEntropy>,
 }
@@ -37,10 +37,9 @@ impl Conversation {
         SessionDriver::open(&Udp, OsEntropy, target, timers, deadline).await.map(|driver| Self { driver })
     }
 
-    /// Reads the system GUID, checks it with `is_mapped`, then reads the power state (4 datagrams).
+    /// Reads the system GUID, checks it with `is_mapped`, then reads the power state.
     ///
-    /// As an exception, the first read after a power-off takes only 2 datagrams, because it reuses the GUID
-    /// that was verified before the power-off.
+    /// The first read after a power-off skips the GUID, which was verified before the power-off.
     ///
     /// # Errors
     /// Returns [`IpmiError::OtherSystem`] if `is_mapped` returns false or the GUID changed within the
@@ -54,20 +53,20 @@ impl Conversation {
         self.driver.read(is_mapped, deadline).await
     }
 
-    /// Sends one power-off request (2 datagrams). Call it right after [`Self::read`] has returned On or Off.
+    /// Sends one power-off request. Call it right after [`Self::read`] has returned On or Off.
     ///
-    /// A reading of Off also allows a power-off, because a BMC that has just restarted reports Off although
-    /// its server is running. The last read must have accepted the identity and shown no power control fault.
-    /// Each power-off needs a new reading and is never retried automatically.
+    /// That read must have confirmed the server's identity and shown no power control fault. Off is accepted
+    /// because a BMC that has just restarted reports Off for a running server. Each power-off needs a new
+    /// read and is never retried automatically.
     ///
-    /// The datagram is sent before the first await point, unless `not_after` has passed. The function waits
-    /// at most [`Timers::step`] for the answer. The return value never proves that the server is off, so read
-    /// the power state again.
+    /// The request is sent before the first await point. Nothing is sent if `not_after` has passed. The
+    /// function waits at most [`Timers::step`] for the answer. The return value never proves that the server
+    /// is off, so read the power state again.
     pub async fn force_off(&mut self, not_after: Instant, deadline: Instant) -> SendReport {
         self.driver.force_off(not_after, deadline).await
     }
 
-    /// Closes the session (2 datagrams). The result says whether the BMC confirmed it.
+    /// Closes the session. The result says whether the BMC confirmed the closing.
     pub async fn close(mut self, deadline: Instant) -> Closed {
         let confirmed = self.driver.close(deadline).await;
         Closed { confirmed, traffic: self.driver.traffic() }

@@ -23,7 +23,7 @@ pub struct Credentials {
     bmc_key: Option<SecretSlice<u8>>,
 }
 
-/// Why an account is invalid. The messages name the field, never its content.
+/// Why BMC credentials are invalid. Error messages never contain the credentials themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
     /// The user name is empty.
@@ -49,10 +49,11 @@ pub enum CredentialsError {
 }
 
 impl Credentials {
-    /// Validates an account. Lengths are counted in bytes of UTF-8.
+    /// Creates credentials, checking their lengths in UTF-8 bytes.
     ///
-    /// A BMC key of the form `0x` plus exactly 40 hexadecimal digits is decoded. Any other key is used
-    /// literally. The two forms cannot be confused, because a literal key has at most 20 bytes.
+    /// If `bmc_key` is `0x` followed by exactly 40 hexadecimal digits, it is decoded as hexadecimal. Any
+    /// other key is used literally. The two forms cannot be confused, because a literal key has at most 20
+    /// bytes.
     ///
     /// # Errors
     /// Fails if the user name or a secret is empty or too long for IPMI.

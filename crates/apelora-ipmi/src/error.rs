@@ -30,8 +30,8 @@ impl fmt::Display for Diagnostics {
 
 /// Why opening a session or reading from a BMC failed.
 ///
-/// The power state was not changed. Only [`crate::Conversation::force_off`] can change it, and that method
-/// returns a `SendReport` instead of this error.
+/// These operations never change the power state. A failure of [`crate::Conversation::force_off`] is reported
+/// as a `SendReport` instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IpmiError {
     /// The socket could not be created.
@@ -45,17 +45,17 @@ pub enum IpmiError {
     Deadline {
         /// The message that the client was waiting for.
         awaited: &'static str,
-        /// The last dropped datagram and socket error during the wait.
+        /// The last dropped datagram and the last socket error seen while waiting for the answer.
         diagnostics: Diagnostics,
     },
-    /// No attempt was answered.
+    /// The BMC sent no usable answer in any attempt.
     #[error("no usable {awaited} in {tries} tries{diagnostics}; {}", silence_remedy(.awaited))]
     Silent {
         /// The message that the client was waiting for.
         awaited: &'static str,
         /// The number of attempts.
         tries: u32,
-        /// The last dropped datagram and socket error during the wait.
+        /// The last dropped datagram and the last socket error seen while waiting for the answer.
         diagnostics: Diagnostics,
     },
     /// The BMC refused the proposed cipher suite, and the BMC map allows no other suite to fall back to.
@@ -66,7 +66,7 @@ pub enum IpmiError {
     SuiteRefused {
         /// The suite that was proposed.
         suite: CipherSuite,
-        /// The BMC's status.
+        /// The status code with which the BMC refused the suite.
         status: SetupStatus,
     },
     /// The BMC offers suite 3 instead of 17, but the BMC map allows only 17.
@@ -79,7 +79,7 @@ pub enum IpmiError {
     OtherSuite {
         /// The suite that was proposed.
         suite: CipherSuite,
-        /// The algorithms in the answer.
+        /// The algorithms that the BMC chose.
         answered: Algorithms,
     },
     /// Two conflicting answers to the same request arrived, one of which refuses the cipher suite. Either may
@@ -96,18 +96,18 @@ pub enum IpmiError {
     Setup {
         /// The handshake message that carried the error status.
         message: SetupMessage,
-        /// The status.
+        /// The status code that the BMC sent.
         status: SetupStatus,
     },
     /// The answer is malformed.
     #[error("the BMC's {message} is malformed ({detail}): not continued; use Redfish, or pin cipher_suites")]
     Malformed {
-        /// The message.
+        /// The handshake message that was malformed.
         message: SetupMessage,
-        /// What is wrong.
+        /// Which part of the message is malformed.
         detail: &'static str,
     },
-    /// The BMC offers a lower privilege level than operator.
+    /// The BMC offers only a privilege level below Operator.
     #[error(
         "the BMC offers privilege level {0} where operator (3) was asked: raise the channel's or the user's limit"
     )]
@@ -117,7 +117,7 @@ pub enum IpmiError {
         "wrong password, or somebody altered the handshake: check the secret (a BMC may have cut a long one)"
     )]
     Password,
-    /// The BMC did not prove that it has the same session key.
+    /// The BMC's session key differs from the client's, probably because `kg_secret` is wrong.
     #[error("the session keys differ: check kg_secret (the BMC key){}", bmc_key_remedy(*.configured))]
     BmcKey {
         /// Whether `kg_secret` is configured.
@@ -135,15 +135,15 @@ pub enum IpmiError {
     /// A request failed.
     #[error("{request}: {completion}")]
     Failed {
-        /// The request.
+        /// The name of the IPMI request.
         request: &'static str,
-        /// Its completion code.
+        /// The completion code that the BMC returned.
         completion: Completion,
     },
     /// An authenticated, successful answer has the wrong length.
     #[error("{request}: the answer has {len} bytes of data; the BMC is faulty and nothing is read from it")]
     WrongLength {
-        /// The request.
+        /// The name of the IPMI request.
         request: &'static str,
         /// The length of the data in bytes.
         len: usize,
@@ -160,9 +160,9 @@ pub enum IpmiError {
 }
 
 impl IpmiError {
-    /// Whether the error concerns the account.
+    /// Whether the error concerns the BMC user account.
     ///
-    /// Wait longer before a retry, because some BMCs lock accounts after a few failures.
+    /// After such an error, wait longer before retrying: some BMCs lock an account after a few failed logins.
     #[must_use]
     pub const fn concerns_credentials(&self) -> bool {
         matches!(

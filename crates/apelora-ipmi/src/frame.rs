@@ -1,6 +1,6 @@
 //! The RMCP header and the RMCP+ session header (IPMI 2.0, sections 13.1 and 13.6).
 
-/// Maximum size of a datagram in bytes. The largest valid datagram is 88 bytes long.
+/// Size limit for datagrams, in bytes. It is generous: valid datagrams have at most 88 bytes.
 pub(crate) const MAX_DATAGRAM: usize = 1024;
 
 /// RMCP version 1.0, the first byte of the RMCP header (IPMI 2.0, table 13-8).
@@ -132,7 +132,7 @@ pub(crate) fn build(payload_type: u8, session_id: [u8; 4], sequence: u32, payloa
     packet
 }
 
-/// Builds a setup message.
+/// Builds a packet of the RMCP+ session handshake.
 pub(crate) fn build_setup(message: SetupPayload, payload: &[u8]) -> Vec<u8> {
     build(message as u8, [0; 4], 0, payload)
 }

@@ -95,7 +95,7 @@ fn refusal_error(refusal: HandshakeRefusal, suite: CipherSuite, bmc_key: bool) -
     }
 }
 
-/// The result of an attempt.
+/// The result of one handshake attempt.
 enum AttemptOutcome<L> {
     Established(Box<Session>, L),
     /// No valid answer arrived in time.

@@ -13,9 +13,9 @@ use crate::frame::{DropReason, SetupPayload, build_setup, take};
 /// It is the lowest level that may switch the power. No higher one is ever requested.
 pub(crate) const OPERATOR: u8 = 3;
 
-/// The role byte of RAKP 1: operator level, and lookup by user name only (bit 4).
+/// The role byte of RAKP 1: Operator privilege level, plus "name-only lookup" (bit 4).
 ///
-/// Without that bit, some BMCs require that the account has exactly this level, and refuse administrators.
+/// Without bit 4, some BMCs accept only Operator accounts and refuse Administrator accounts.
 pub(crate) const ROLE: u8 = 0x10 | OPERATOR;
 
 /// A handshake message that the BMC sends.
@@ -117,14 +117,14 @@ pub(crate) enum HandshakeRefusal {
     Status(SetupMessage, SetupStatus),
     /// The BMC answered a proposal of suite 17 with suite 3. The client never continues such a handshake.
     CounterOffer,
-    /// The algorithm blocks are well-formed but differ from those proposed.
+    /// The BMC's answer is well-formed, but names other algorithms than the client proposed.
     Algorithms(Algorithms),
     /// The algorithm blocks have a wrong type, order or length.
     Blocks,
     /// The BMC offers a privilege level that is invalid or lower than Operator.
     Privilege(u8),
     SessionIdZero,
-    /// A successful answer has a length that is invalid for every suite.
+    /// The BMC's answer reports success, but its length fits no cipher suite.
     Length(SetupMessage),
     /// The authentication code in RAKP 2 is wrong: wrong password, or tampering.
     Password,
@@ -143,9 +143,9 @@ impl HandshakeRefusal {
             }
     }
 
-    /// Whether this refusal could have been caused by the network duplicating a datagram.
+    /// Whether a duplicated datagram could have caused this refusal.
     ///
-    /// A duplicate request can make the BMC start a second handshake and mix up the two.
+    /// A BMC that receives a request twice can start two handshakes and confuse them.
     pub(crate) const fn explained_by_duplicate(self) -> bool {
         match self {
             Self::Password | Self::BmcKey => true,

@@ -87,7 +87,7 @@ pub(crate) struct Exchange<'a> {
     pub(crate) sidm: [u8; 4],
     /// The BMC's session id in wire format.
     pub(crate) sidc: [u8; 4],
-    /// Our random number.
+    /// The client's random number for this handshake.
     pub(crate) rm: [u8; 16],
     /// The BMC's random number.
     pub(crate) rc: [u8; 16],
@@ -110,7 +110,7 @@ impl Exchange<'_> {
         verify_hmac(self.suite, self.credentials.password(), &parts, self.suite.hash_len(), code)
     }
 
-    /// Our proof for RAKP 3 that we know the password.
+    /// Computes the RAKP 3 authentication code, which proves that the client knows the password.
     pub(crate) fn rakp3(&self) -> HashValue {
         let parts: [&[u8]; 5] =
             [&self.rc, &self.sidm, &[self.role], &self.name_len(), self.credentials.user()];

@@ -14,9 +14,9 @@ const CONSOLE: u8 = 0x81;
 /// firmware.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IpmiCommand {
-    /// Set Session Privilege Level to operator. Every session starts at user level.
+    /// The command "Set Session Privilege Level", which raises the level from User to Operator.
     SetOperator,
-    /// Get System GUID, which identifies the server. Get Device GUID would identify the controller chip.
+    /// Get System GUID, which identifies the server. (Get Device GUID identifies only the BMC.)
     GetSystemGuid,
     /// Get Chassis Status.
     GetChassisStatus,

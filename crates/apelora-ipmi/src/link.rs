@@ -58,8 +58,8 @@ pub(crate) struct Udp;
 
 /// A connected UDP socket.
 ///
-/// The kernel drops datagrams from other senders once the socket is connected. Any that arrived earlier are
-/// filtered out by their source address.
+/// Once the socket is connected, the kernel accepts only the peer's datagrams. Others may have arrived before
+/// that, so this type also checks the source address.
 pub(crate) struct UdpLink {
     socket: UdpSocket,
     peer: SocketAddr,
@@ -94,7 +94,7 @@ impl DatagramLink for UdpLink {
     }
 }
 
-/// Counters and the latest errors of a conversation, kept across handshake attempts.
+/// Traffic counters and latest errors for one BMC. They are kept across handshake attempts.
 #[derive(Debug, Default)]
 pub(crate) struct LinkStats {
     pub(crate) traffic: Traffic,
@@ -115,8 +115,8 @@ impl LinkStats {
 
     /// Sends a datagram on a best-effort basis, retrying once after a socket error.
     ///
-    /// The kernel may report an error of an earlier datagram instead of sending this one. Such an error comes
-    /// from an ICMP message, which can be forged, so it is not treated as an answer.
+    /// A send can fail merely because an earlier datagram triggered an ICMP error. ICMP messages can be
+    /// forged, so the error does not count as the BMC's answer.
     pub(crate) async fn send(&mut self, link: &impl DatagramLink, datagram: &[u8], deadline: Instant) {
         for _ in 0..2 {
             match timeout_at(deadline, link.send(datagram)).await {

@@ -1,4 +1,4 @@
-//! Readings and results as plain data.
+//! Data types for BMC readings and power-off results.
 
 use std::fmt;
 
@@ -51,7 +51,7 @@ impl ChassisStatus {
     const POWER_ON: u8 = 1 << 0;
     const POWER_CONTROL_FAULT: u8 = 1 << 4;
 
-    /// The fault bits of the first byte.
+    /// The fault bits in the first byte of a Get Chassis Status response, with their names.
     const FAULTS: [(u8, &str); 4] = [
         (1 << 1, "power overload"),
         (1 << 2, "chassis interlock"),
@@ -59,7 +59,7 @@ impl ChassisStatus {
         (Self::POWER_CONTROL_FAULT, "power control fault"),
     ];
 
-    /// Parses three bytes, or four if the BMC reports front panel buttons.
+    /// Parses a Get Chassis Status response: three bytes, or four with front panel buttons.
     pub(crate) fn from_bytes(data: &[u8]) -> Option<Self> {
         match *data {
             [a, b, c] => Some(Self { required: [a, b, c], front_panel: None }),
@@ -143,11 +143,12 @@ impl fmt::Display for Completion {
 /// When the system GUID of a [`ChassisReading`] was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuidReadTime {
-    /// The client read the GUID just before this power state.
+    /// The client read the GUID just before it read the power state.
     InThisRead,
-    /// The client read the GUID earlier in this session, before the power-off.
+    /// The client reused the GUID that it read before the power-off.
     ///
-    /// This happens in the first read after a power-off. The session's keys prove that the same BMC answered.
+    /// It does so for the first reading after a power-off. The session's keys prove that the same BMC
+    /// answered.
     BeforeThePowerOff,
 }
 
@@ -156,7 +157,7 @@ pub enum GuidReadTime {
 pub struct ChassisReading {
     /// The system GUID as sent by the BMC.
     pub guid: SystemGuid,
-    /// When the system GUID was read.
+    /// Whether the system GUID was read together with the power state, or earlier in the session.
     pub guid_read_time: GuidReadTime,
     /// The power state in the chassis status.
     pub power: PowerState,
@@ -238,7 +239,7 @@ pub enum SendReport {
 }
 
 impl SendReport {
-    /// Whether the request may have changed the power state.
+    /// Whether the power-off request may have reached the BMC.
     #[must_use]
     pub const fn may_have_been_sent(self) -> bool {
         !matches!(self, Self::NotSent(_))

@@ -27,7 +27,7 @@ const MAX_UNANSWERED: u8 = 16;
 /// The "Next Header" field of the integrity trailer, always 7 (IPMI 2.0, table 13-8).
 const NEXT_HEADER: u8 = 0x07;
 
-/// The session has reached a limit. See [`LAST_SEQUENCE`] and [`MAX_UNANSWERED`].
+/// The session can send no more requests: it has reached [`LAST_SEQUENCE`] or [`MAX_UNANSWERED`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Exhausted;
 
@@ -44,7 +44,7 @@ pub(crate) struct Session {
     keys: SessionKeys,
     /// The client's session id, which the BMC puts in every packet that it sends.
     sidm: [u8; 4],
-    /// The BMC's session id, in every packet from us.
+    /// The BMC's session id. The client puts it in every packet that it sends.
     sidc: [u8; 4],
     /// The sequence number of our latest packet.
     sent_seq: u32,

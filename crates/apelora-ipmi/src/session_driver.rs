@@ -31,7 +31,7 @@ pub(crate) struct SessionDriver<L: DatagramLink, E: Entropy> {
     entropy: E,
     timers: Timers,
     stats: LinkStats,
-    /// The system GUID that passed the caller's identity check in this session.
+    /// The system GUID, once a read in this session has confirmed that it is the expected one.
     identity: Option<SystemGuid>,
     /// Whether the last read returned On or Off, and no power-off was attempted since.
     has_fresh_reading: bool,
@@ -239,9 +239,9 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
 }
 
 impl<L: DatagramLink, E: Entropy> Drop for SessionDriver<L, E> {
-    /// Closes the session with one datagram, if [`SessionDriver::close`] was not called.
+    /// Closes the session with one datagram, unless [`SessionDriver::close`] was already called.
     ///
-    /// This happens if the owning task was cancelled or panicked. Closing prevents a replay of captured
+    /// This covers tasks that are cancelled or panic. An open session would let an attacker replay captured
     /// packets.
     fn drop(&mut self) {
         if self.closed {

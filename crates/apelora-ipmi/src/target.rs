@@ -6,12 +6,12 @@ use std::time::Duration;
 use crate::cipher_suite::Suites;
 use crate::credentials::Credentials;
 
-/// A BMC and its account.
+/// A BMC to connect to, and the account to log in with.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The address and UDP port, usually 623. Answers from other addresses or ports are dropped.
     pub address: SocketAddr,
-    /// The operator account.
+    /// The credentials of a BMC account with IPMI's Operator privilege level.
     pub credentials: Credentials,
     /// The allowed cipher suites.
     pub suites: Suites,
@@ -25,12 +25,12 @@ pub struct Timers {
     pub step: Duration,
     /// Maximum number of attempts for a request in a session.
     pub tries: u32,
-    /// Maximum number of handshakes if the BMC does not answer.
+    /// Maximum number of handshake attempts if the BMC does not answer.
     pub handshakes: u32,
-    /// How long to keep listening after the BMC refuses a cipher suite.
+    /// How long to wait for the real answer after a handshake refusal that may be false.
     ///
-    /// The refusal may be forged, so the real answer may still arrive. This timeout also applies if a
-    /// duplicated datagram may have caused a refusal. For all other refusals, `step` applies.
+    /// This applies to cipher suite refusals, which may be forged, and to refusals that a duplicated datagram
+    /// may have caused. After any other refusal, the client waits for `step`.
     pub linger: Duration,
 }
 

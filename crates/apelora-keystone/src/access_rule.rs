@@ -10,7 +10,7 @@ use serde::Deserialize;
 pub struct AccessRule {
     /// The type of the service in Keystone's catalog.
     pub service: String,
-    /// The method in upper case.
+    /// The HTTP method, in upper case.
     pub method: String,
     /// The path pattern.
     ///
@@ -88,7 +88,7 @@ fn path_matches(pattern: &str, path: &str) -> bool {
     matched[parts.len()]
 }
 
-/// Lets each `**` match the empty string: a pattern that matches up to it also matches past it.
+/// Updates `matched` so that each `**` can also match the empty string.
 fn skip_empty_wildcards(parts: &[PatternPart], matched: &mut [bool]) {
     for (i, part) in parts.iter().enumerate() {
         if matches!(part, PatternPart::Anything) && matched[i] {

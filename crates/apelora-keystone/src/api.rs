@@ -45,7 +45,7 @@ pub(crate) enum ExpiredTokens {
 pub(crate) enum TokenVerdict {
     Valid(Box<Identity>),
     Unknown,
-    /// Keystone refuses the service's own token.
+    /// Keystone rejects the token of Apelora's service account.
     OwnTokenRefused,
     /// The service's own token is valid, but lacks the permission to validate other tokens.
     OwnTokenForbidden,
@@ -86,7 +86,7 @@ impl KeystoneApi {
         self.pool.send(request, deadline).await
     }
 
-    /// Asks Keystone to validate the token `subject`.
+    /// Asks Keystone whether `subject` is a valid token.
     pub(crate) async fn validate(
         &self,
         own_token: &Token,

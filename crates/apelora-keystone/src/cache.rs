@@ -109,7 +109,7 @@ impl TokenCache {
 
     /// Completes a validation that began at `start`.
     ///
-    /// The outcome is cached only if the token is valid or unknown to Keystone.
+    /// Only two outcomes are cached: the token is valid, or Keystone does not know the token.
     pub(crate) fn complete(
         &mut self,
         key: CacheKey,

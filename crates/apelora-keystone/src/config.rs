@@ -1,4 +1,4 @@
-//! Configuration of the token validation, and its errors.
+//! Settings for token validation, and the errors for invalid settings.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub struct Credentials {
     /// The project to scope the token to, or empty for system scope. Must be set for Apelora's service
     /// account.
     pub project_name: String,
-    /// The name of that project's domain.
+    /// The name of the project's domain.
     pub project_domain_name: String,
 }
 
@@ -56,7 +56,7 @@ pub struct ValidatorLimits {
     pub cache_entries: usize,
     /// How long to remember that Keystone rejected a token as unknown. Zero disables this negative cache.
     pub refusal_cache: Duration,
-    /// Maximum number of cached unknown tokens.
+    /// Maximum number of cached tokens that Keystone reported as unknown.
     pub refusal_cache_entries: usize,
     /// Maximum number of concurrent requests to Keystone.
     pub concurrent: usize,
@@ -93,16 +93,16 @@ pub enum ConfigError {
     Url {
         /// The URL, without the password that it may have contained.
         url: String,
-        /// The reason.
+        /// Why the URL is invalid.
         reason: String,
     },
-    /// The URL uses plain HTTP to another host.
+    /// The URL uses plain HTTP, but its host is not the local machine.
     #[error(
         "the Keystone URL `{0}` sends the password and every token without TLS to another host: use https, or \
          accept plain HTTP explicitly"
     )]
     PlainHttp(String),
-    /// A field of the service's account is missing.
+    /// A setting of the service's own Keystone account is missing.
     #[error("the service's own Keystone account has no {0}: set it")]
     Missing(&'static str),
     /// A limit is zero.

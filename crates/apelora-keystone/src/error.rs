@@ -18,19 +18,19 @@ pub enum AuthError {
     /// An outage is never reported as a 401. Expired cache entries are not used during an outage.
     #[error("Keystone gives no decision: {reason}")]
     Unavailable {
-        /// The reason.
+        /// Why the request to Keystone failed.
         reason: KeystoneError,
-        /// When the client should retry.
+        /// How long the client should wait before retrying.
         retry_after: Duration,
     },
-    /// The service's own account does not work: HTTP 503 and an alarm.
+    /// Apelora's Keystone service account does not work. This causes HTTP 503 and an alarm.
     ///
     /// No caller can be authenticated until an operator fixes the account.
     #[error("the service's own Keystone account does not work: {reason}")]
     OwnCredentials {
-        /// The reason.
+        /// What is wrong with the account.
         reason: AccountError,
-        /// When the client should retry.
+        /// How long the client should wait before retrying.
         retry_after: Duration,
     },
 }
@@ -56,7 +56,7 @@ impl AuthError {
         }
     }
 
-    /// When the client should retry. Returns `None` if the token is not valid.
+    /// How long the client should wait before retrying. Returns `None` if the token is not valid.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -88,7 +88,7 @@ pub enum InvalidToken {
     /// The token has expired.
     #[error("the token expired")]
     Expired,
-    /// The access rules of its application credential do not allow this request.
+    /// The token comes from an application credential whose access rules do not allow this request.
     #[error("the access rules of the application credential do not allow this request")]
     AccessRules,
     /// The request's service token is not valid.
@@ -135,7 +135,7 @@ pub enum KeystoneError {
     /// Keystone answered with an unexpected status.
     #[error("it answers with HTTP status {status}")]
     Status {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
         /// The value of `Retry-After`, limited to between one second and one minute.
         retry_after: Option<Duration>,
@@ -181,7 +181,7 @@ pub enum AccountError {
          the time"
     )]
     TokenRefused,
-    /// The account lacks the permission to validate tokens.
+    /// The service account lacks the permission to validate tokens.
     #[error("it may not validate tokens: give it the role `service` in its project")]
     Forbidden,
 }

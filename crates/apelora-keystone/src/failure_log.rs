@@ -21,8 +21,9 @@ struct LogState {
 }
 
 impl FailureLog {
-    /// Records that Keystone accepted or rejected a token. If Keystone was failing before, logs that it works
-    /// again.
+    /// Records that Keystone answered a validation, even if it rejected the token.
+    ///
+    /// If Keystone was failing before, logs that it works again.
     pub(crate) fn record_success(&self) {
         if std::mem::take(&mut self.state().failing) {
             tracing::info!("Keystone is validating tokens again");

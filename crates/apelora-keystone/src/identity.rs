@@ -46,9 +46,9 @@ pub struct ServiceIdentity {
     pub user_id: String,
     /// The id of the service user's domain.
     pub user_domain_id: Option<String>,
-    /// The id of its token's project.
+    /// The id of the project to which the service token is scoped.
     pub project_id: Option<String>,
-    /// The id of that project's domain.
+    /// The id of the domain that contains the project `project_id`.
     pub project_domain_id: Option<String>,
     /// The names of its roles.
     pub roles: Vec<String>,

@@ -49,7 +49,7 @@ pub struct AuthRequest<'a> {
     pub token: &'a Token,
     /// The value of `X-Service-Token`, if any.
     pub service_token: Option<&'a Token>,
-    /// The request's method, unchanged.
+    /// The request's HTTP method, exactly as received.
     pub method: &'a str,
     /// The request's raw path, without the query. It must be the same path that is used to route the request.
     pub path: &'a str,

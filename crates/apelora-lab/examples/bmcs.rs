@@ -37,7 +37,7 @@ use tokio::time::{Instant, sleep};
 ///
 /// This program cuts the simulated power instead, after the `HOOK` command has stopped the machine.
 const NEVER: Duration = Duration::from_secs(86_400 * 365);
-/// The poll interval for power-off requests.
+/// How often to check whether a BMC has received a power-off request.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The default delay between stopping a machine and reporting Off. The `delay` command changes it.
 const DEFAULT_DELAY: Duration = Duration::from_secs(1);

@@ -44,8 +44,9 @@ struct KeystoneState {
 }
 
 impl Keystone {
-    /// Creates a Keystone whose service account logs in with exactly `auth`. Issued tokens are valid for one
-    /// hour.
+    /// Creates a simulated Keystone that issues tokens valid for one hour.
+    ///
+    /// `auth` is the exact JSON object that the service account must send to log in.
     #[must_use]
     pub fn new(auth: Value) -> Self {
         Self {
@@ -94,7 +95,7 @@ impl Keystone {
         self.state().service_tokens.clear();
     }
 
-    /// Replaces the service account.
+    /// Sets the credentials that the service account must log in with.
     pub fn set_account(&self, auth: Value) {
         self.state().account = auth;
     }

@@ -13,7 +13,7 @@ pub struct ListenerHandle {
 }
 
 impl ListenerHandle {
-    /// The address on which it listens.
+    /// The address that the listener is bound to.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -64,7 +64,7 @@ impl Switch {
         state.on && state.off_at.is_none()
     }
 
-    /// Switches the machine off after the delay `delay`. Does nothing if the machine is already off.
+    /// Switches the machine off after `delay`. Does nothing if the machine is already off.
     pub fn power_off(&self, now: Instant, delay: Duration) {
         let mut state = self.lock_at(now);
         if delay.is_zero() {

@@ -30,7 +30,7 @@ impl ApiKey {
         self.0.expose_secret().split(':')
     }
 
-    /// Whether `text` contains one of the key's parts.
+    /// Whether `text` contains any of the API key's colon-separated parts.
     pub(crate) fn appears_in(&self, text: &str) -> bool {
         self.parts().any(|part| part.len() >= MIN_MATCH_LEN && text.contains(part))
     }

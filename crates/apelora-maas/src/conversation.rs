@@ -35,7 +35,7 @@ const FORM: &str = "application/x-www-form-urlencoded";
 pub struct Target {
     /// The endpoint of MAAS.
     pub endpoint: Endpoint,
-    /// The file with the trusted certificates. `None` means the system's roots.
+    /// The file with the trusted certificates. `None` uses the operating system's root certificates.
     pub ca_file: Option<PathBuf>,
     /// The system id of the machine: six letters and digits.
     pub system: String,
@@ -132,7 +132,7 @@ impl Conversation {
         Ok(uuid.map(|uuid| self.connection.quote(&uuid)))
     }
 
-    /// Makes MAAS query the BMC. Returns the power state, and MAAS's own word for it, sanitised for logging.
+    /// Makes MAAS query the BMC. Returns the power state, both parsed and as sanitised text for the log.
     pub async fn power(&mut self, deadline: Instant) -> Result<(PowerState, String), MaasError> {
         let answer = self
             .connection

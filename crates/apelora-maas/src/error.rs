@@ -40,10 +40,10 @@ pub enum MaasError {
     /// MAAS answered with a redirect.
     #[error("MAAS redirects the request (HTTP {0}), which is never followed: configure the final address")]
     Redirect(u16),
-    /// MAAS answered with some other status that is not 200.
+    /// MAAS answered with an unexpected HTTP status that no other variant covers.
     #[error("MAAS answers with HTTP {status}{}: {}", in_brackets(.message), status_remedy(*.status))]
     Status {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
         /// The error message from MAAS, truncated to one line.
         message: Option<String>,

@@ -4,11 +4,11 @@ use serde::Deserialize;
 
 use crate::MaasError;
 
-/// The only accepted power type.
+/// The only accepted MAAS power type. With other types, MAAS can report a running server as off:
 ///
-/// With other power types, MAAS can report a running server as off. With `redfish`, MAAS reports a starting
-/// server as off and skips the power-off. With `virsh`, it reports a paused virtual machine as off. With a
-/// PDU, it reports off even if only one of two power supplies is cut.
+/// * `redfish`: a starting server counts as off, and MAAS skips the power-off.
+/// * `virsh`: a paused virtual machine counts as off.
+/// * A PDU: a server counts as off even if only one of its two power supplies is cut.
 const POWER_TYPE: &str = "ipmi";
 
 /// The value of `NODE_TYPE.MACHINE` in MAAS. The other node types are devices and MAAS's own controllers.
@@ -29,7 +29,7 @@ pub(crate) struct Machine {
     is_dpu: bool,
 }
 
-/// The user of the API key.
+/// The MAAS user to whom the API key belongs.
 #[derive(Deserialize)]
 pub(crate) struct User {
     username: String,
@@ -58,10 +58,10 @@ pub enum Unusable {
     Owner {
         /// The owner of the machine.
         owner: String,
-        /// The user of the API key.
+        /// The MAAS user to whom the API key belongs.
         user: String,
     },
-    /// The system id belongs to a device, a controller or a DPU.
+    /// The system id belongs to a MAAS device, a rack or region controller, or a DPU.
     #[error("it is not a machine but a device, a controller or a DPU: correct the system id")]
     NotAMachine,
 }

@@ -43,14 +43,14 @@ pub enum PowerOffAnswer {
     Denied(u16),
     /// The status was 3xx. Redirects are not followed.
     Redirected(u16),
-    /// Any other status. MAAS may still have switched the machine off.
+    /// MAAS answered with any other HTTP status. It may have switched the machine off anyway.
     Failed {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
         /// The error message from MAAS, truncated to one line.
         message: Option<String>,
     },
-    /// No status was received.
+    /// No HTTP status arrived, or the status was 200 but the body was incomplete.
     None(HttpError),
 }
 

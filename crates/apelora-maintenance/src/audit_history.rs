@@ -20,7 +20,7 @@ const TRUNCATION_MARK: &str = " ... [truncated] ... ";
 /// Its event type is `maintenance` and its severity `INFO`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryEvent {
-    /// The record's id.
+    /// The UUID of the history row.
     pub uuid: Uuid,
     /// The time of the change, in UTC and whole seconds.
     pub at: PrimitiveDateTime,
@@ -30,7 +30,7 @@ pub struct HistoryEvent {
     pub user: Option<String>,
     /// The user's project, truncated to the column size.
     pub project: Option<String>,
-    /// This service's name.
+    /// The host name of the service that made the change.
     pub conductor: String,
     /// The node's `provision_state`.
     pub state: Option<String>,
@@ -101,7 +101,7 @@ pub struct AuditEvent {
 
 /// Collects the history and audit rows of one change.
 ///
-/// Their ids are derived from the stamp, in the order of the events.
+/// Each row's id is derived from the stamp and a sequence number.
 pub(crate) struct Recorder<'a> {
     node: &'a NodeFacts,
     stamp: &'a Stamp,

@@ -20,7 +20,7 @@ pub enum Denial {
     BadText {
         /// The field: `reason`, `extra`, `extra.until` or `note`.
         field: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the field's value.
         problem: TextProblem,
     },
     /// An entry of the same type, scope and project is already active (409).
@@ -66,15 +66,15 @@ pub struct Blocker {
 pub enum BlockerReason {
     /// Policy forbids it.
     Policy,
-    /// The entry's scope outranks the caller's. The value is the caller's scope.
+    /// The entry has a higher scope than the caller. Contains the caller's scope.
     Outranked(Option<Scope>),
     /// The caller has the same scope as the entry, but a different project asserted the entry. The value is
     /// that project.
     OtherProject(String),
-    /// The entry is another user's power lock, and the caller gave no note. The values are that user and the
-    /// time when the lock was set.
+    /// The entry is another user's power lock, and the caller gave no note.
     ///
-    /// The note must say why the release is safe.
+    /// Releasing such a lock requires a note that says why this is safe. The fields say who set the lock, and
+    /// when.
     LockedBy(String, PrimitiveDateTime),
 }
 

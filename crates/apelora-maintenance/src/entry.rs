@@ -27,11 +27,11 @@ pub struct Entry {
     /// The entry's type. This is usually a name from [`crate::entry_types`], but a newer version of Apelora may
     /// have stored an unknown name.
     pub entry_type: String,
-    /// Free text. It is never interpreted.
+    /// The reason, as free text. Apelora never interprets it.
     pub reason: Option<String>,
     /// The scope of the caller who asserted the entry.
     pub scope: Scope,
-    /// The user who asserted it: a user id, an http_basic user, [`crate::CONDUCTOR`] or [`crate::MIGRATION`].
+    /// Who created the entry: a user id, an http_basic user, [`crate::CONDUCTOR`] or [`crate::MIGRATION`].
     pub asserted_by: String,
     /// The asserter's project. It is empty for Apelora itself and for callers without a project.
     pub asserted_by_project: String,

@@ -8,10 +8,11 @@
 /// `PUT …/maintenance` creates such an entry, at most one per node. Only the policy rules decide who may
 /// release the entry.
 pub const LEGACY: &str = "legacy";
-/// The entry type for a fault that Apelora detected. A node has at most one such entry. Policy alone decides
-/// who may release it.
+/// The entry type for a fault that Apelora detected.
+///
+/// A node has at most one such entry. It has no floor, so only the policy rules decide who may release it.
 pub const FAULT: &str = "fault";
-/// A hardware problem that a person asserted.
+/// The entry type for a hardware problem that a person reported.
 pub const HARDWARE_FAILURE: &str = "hardware_failure";
 /// A hold without a more specific type.
 pub const OPERATOR_HOLD: &str = "operator_hold";
@@ -81,8 +82,8 @@ pub fn find(name: &str) -> Option<&'static EntryType> {
 
 /// Whether the type `name` is reserved for entries that Apelora creates itself.
 ///
-/// Policy alone decides who may release such entries. Unknown types count as not reserved, which is stricter,
-/// because a newer Apelora may have added them.
+/// Policy alone decides who may release such entries. An unknown type, perhaps from a newer Apelora, counts
+/// as not reserved, so the stricter release rules apply to it.
 pub fn is_reserved(name: &str) -> bool {
     find(name).is_some_and(|t| t.reserved)
 }

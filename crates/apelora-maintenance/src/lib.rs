@@ -3,9 +3,9 @@
 //! A node is out of service while it has at least one *entry*: a typed reason with an author and a scope.
 //! Each entry is released separately. This crate computes the effect of each change to a node's entries.
 //!
-//! The caller locks the node, reads it and its entries into a [`LockedNode`] and calls [`plan()`]. The result
-//! is a [`Plan`] or a [`Denial`]. A plan holds everything to write in the same transaction: entries, flag,
-//! reason, fault, history and audit. A denial holds the error for the client.
+//! To make a change, lock the node's database row, read the node and its entries into a [`LockedNode`], and
+//! call [`plan()`]. The result is a [`Plan`] or a [`Denial`]. A plan holds everything to write in the same
+//! transaction: entries, flag, reason, fault, history and audit. A denial holds the error for the client.
 //!
 //! Source of the rules: `docs/maintenance.md`.
 

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use crate::Entry;
 
-/// The columns of `nodes` that the planner reads.
+/// The columns of `nodes` that are needed to plan a maintenance change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeFacts {
     /// The node's UUID (`nodes.uuid`).
@@ -30,7 +30,7 @@ pub struct NodeFacts {
     pub provision_updated_at: Option<PrimitiveDateTime>,
 }
 
-/// A node and its active entries, read under the node's lock.
+/// A node and its active entries, read while the node's database row is locked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LockedNode {
     /// The node's columns.
@@ -52,7 +52,7 @@ pub struct Stamp {
     pub entry: Uuid,
     /// The time of the change, in UTC and whole seconds.
     pub at: PrimitiveDateTime,
-    /// This service's name, for `node_history.conductor`.
+    /// The host name of the service that makes the change, stored in `node_history.conductor`.
     pub host: String,
 }
 

@@ -3,10 +3,10 @@
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-/// A requested change.
+/// A requested change to a node's maintenance entries.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
-    /// `PUT …/maintenance`: create the legacy entry, or replace its reason (null removes it).
+    /// `PUT …/maintenance`: create the legacy entry, or replace its reason. `None` clears the reason.
     Set {
         /// The reason, truncated to 4,096 characters.
         reason: Option<String>,
@@ -15,8 +15,9 @@ pub enum Operation {
     ///
     /// Creates a legacy entry without a reason, unless a legacy entry already exists.
     SetFlag,
-    /// `DELETE …/maintenance` and `PATCH /maintenance false`: release all entries. If the caller may not
-    /// release one of them, all of them stay.
+    /// Release all entries (`DELETE …/maintenance` or `PATCH /maintenance false`).
+    ///
+    /// Nothing is released unless the caller may release every entry.
     ReleaseAll,
     /// `POST …/maintenance`: assert a typed entry.
     ///
@@ -27,7 +28,7 @@ pub enum Operation {
         entry_type: String,
         /// The reason, at most 65,535 bytes.
         reason: Option<String>,
-        /// The JSON text of an object, at most 65,535 bytes.
+        /// Type-specific data as a serialized JSON object, at most 65,535 bytes.
         extra: Option<String>,
     },
     /// `DELETE …/maintenance/{entry}`: release one entry.
@@ -44,7 +45,7 @@ pub enum Operation {
         kind: FaultKind,
         /// A human-readable description of the fault.
         reason: Option<String>,
-        /// Additional keys for `extra`, such as `fence_record`.
+        /// Additional keys for the entry's `extra` object, such as `fence_record`.
         extra: Map<String, Value>,
     },
     /// Release the fault entry, if there is one.
@@ -54,12 +55,12 @@ pub enum Operation {
     },
     /// Update the entries to match the flag after another service, such as Ironic, has changed it.
     Reconcile,
-    /// Release all entries because the node is being deleted. The caller must be allowed to release them.
+    /// Release all entries because the node is being deleted. The user must be allowed to release them.
     DeleteNode,
 }
 
 impl Operation {
-    /// Releases one entry without a note.
+    /// Creates a [`Self::Release`] operation without a note.
     pub const fn release(entry: Uuid) -> Self {
         Self::Release { entry, note: None }
     }

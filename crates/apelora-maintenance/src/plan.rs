@@ -58,17 +58,17 @@ impl Plan {
         &self.insert
     }
 
-    /// Rows to update.
+    /// The updates to existing entries.
     pub fn amendments(&self) -> &[Amendment] {
         &self.amend
     }
 
-    /// Rows to delete.
+    /// The ids of the entries to delete.
     pub fn deletions(&self) -> &[Uuid] {
         &self.delete
     }
 
-    /// The new value of `nodes.maintenance`: whether an entry exists.
+    /// The new value of `nodes.maintenance`. It is `true` if the node will have any entry.
     pub fn flag(&self) -> bool {
         !self.entries.is_empty()
     }
@@ -120,7 +120,7 @@ impl Plan {
         self
     }
 
-    /// Notes in the plan's audit row that `repairs` earlier reconciliations got no audit row.
+    /// Adds to the plan's audit row the number of earlier repairs that were not audited.
     #[must_use]
     pub fn with_unrecorded_count(mut self, repairs: u32) -> Self {
         let event = self.audit.iter_mut().find(|event| event.action == MaintenanceAction::Reconciled);
@@ -186,7 +186,9 @@ pub fn plan(
 /// The state of the node while the plan is built.
 struct Draft<'a> {
     locked: &'a LockedNode,
-    /// The author of the changes: [`MIGRATION`] during the reconciliation, then the caller.
+    /// The authority to which changes are attributed.
+    ///
+    /// This is [`MIGRATION`] while flag and entries are reconciled, and the requester's authority afterwards.
     actor: &'a Authority,
     stamp: &'a Stamp,
     entries: Vec<Entry>,
@@ -431,8 +433,9 @@ impl<'a> Draft<'a> {
 
     /// Checks that the caller may release all entries at once. Skips `legacy` and `fault` entries.
     ///
-    /// A power lock always fails the check and must be released by its id. Someone who clears the flag or
-    /// deletes the node might not know that a technician is working on the server.
+    /// Always fails if the node has a power lock, which must be released explicitly by its id. This is
+    /// because a user who clears the flag or deletes the node might not know that a technician is working on
+    /// the server.
     fn check_release_all(&self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
         let blockers: Vec<_> = self
             .entries
@@ -480,13 +483,14 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Inserts an entry in `asserted_at` order, after any ties. The store sorts entries the same way.
+    /// Inserts an entry in `asserted_at` order, after entries with the same time. The store uses the same
+    /// order.
     fn insert(&mut self, entry: Entry) {
         let index = self.entries.partition_point(|e| e.asserted_at <= entry.asserted_at);
         self.entries.insert(index, entry);
     }
 
-    /// Releases the entries that match `predicate`, without checking authority. Check it before calling this.
+    /// Releases the entries that match `predicate`. Does not check that the actor may release them.
     fn release_matching(&mut self, note: Option<&str>, predicate: impl Fn(&Entry) -> bool) -> Outcome {
         let (released, remaining): (Vec<_>, Vec<_>) = self.entries.drain(..).partition(predicate);
         self.entries = remaining;
@@ -557,7 +561,7 @@ fn check_text(field: &'static str, text: Option<&str>, max_bytes: usize) -> Resu
     Err(Denial::BadText { field, problem })
 }
 
-/// Rejects an `extra.until` that is not a valid timestamp. Otherwise the entry could never be reported as
+/// Rejects an `extra.until` that is not a valid timestamp. An entry with such a value would never become
 /// overdue.
 fn check_until(extra: Option<&str>) -> Result<(), Denial> {
     match json::parse_object(extra).get("until") {

@@ -12,11 +12,11 @@ use strum::{Display, IntoStaticStr};
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Scope {
-    /// A member of the project in `nodes.lessee`.
+    /// A user of the project in `nodes.lessee`.
     Lessee,
-    /// A member of the project in `nodes.owner`.
+    /// A user of the project in `nodes.owner`.
     Owner,
-    /// An operator of the whole deployment, or the service itself.
+    /// An operator of the whole deployment, or Apelora itself.
     System,
 }
 
@@ -30,7 +30,7 @@ impl Scope {
     }
 }
 
-/// The text is not the name of a scope.
+/// The error for a string that is not the name of a scope.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a scope; scopes are system, owner and lessee")]
 pub struct UnknownScope(pub String);

@@ -12,7 +12,7 @@ use crate::time_format::PageTime;
 
 /// Maximum number of rows per page.
 const PAGE_SIZE: u32 = 50;
-/// Export formats with their names.
+/// The export formats, each as query value and display name.
 const FORMATS: [(&str, &str); 2] = [("csv", "CSV"), ("json", "JSON")];
 /// Maximum number of bytes of an audit row's evidence shown on the page. Exports are not truncated.
 const EVIDENCE_MAX: usize = 4_000;

@@ -10,7 +10,7 @@ use crate::layout;
 // `DOCUMENTS` and `FILES`: paths relative to the root of the repository, and contents.
 include!(concat!(env!("OUT_DIR"), "/documents.rs"));
 
-/// The address of the table of contents.
+/// The URL path of the documentation's table of contents.
 const BASE_URL: &str = "/ui/docs/";
 const SUMMARY: &str = "docs/SUMMARY.md";
 

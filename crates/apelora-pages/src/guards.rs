@@ -1,4 +1,4 @@
-//! The conditions for switching a server off, in plain words.
+//! Describes the guards to operators in plain words.
 
 use apelora_api::GuardOutcome;
 use apelora_fencing::guard::Guard;
@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use crate::text::prose;
 
-/// Describes a satisfied guard (a condition for a power-off).
+/// Returns the sentence to show when `guard` is satisfied.
 fn description(guard: Guard) -> &'static str {
     match guard {
         Guard::Configuration => "The waiting time before a power-off is long enough",

@@ -12,7 +12,8 @@ pub struct LoginForm<'a> {
     pub error: &'a str,
     /// The URL to open after a successful login.
     pub next: &'a str,
-    /// The form of the failed login. The page shows it again without the password.
+    /// The values submitted in the failed login attempt. The page fills them in again, except for the
+    /// password.
     pub submitted: &'a Form,
 }
 

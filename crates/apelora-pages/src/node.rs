@@ -18,13 +18,13 @@ use crate::time_format::PageTime;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Node {
-    /// The UUID.
+    /// The node's UUID.
     pub uuid: String,
     /// The name.
     pub name: Option<String>,
     /// The project that owns it.
     pub owner: Option<String>,
-    /// The project that leases it.
+    /// The project that leases the node.
     pub lessee: Option<String>,
     /// The provision state, for example `active`.
     pub provision_state: Option<String>,
@@ -32,11 +32,11 @@ pub struct Node {
     pub power_state: Option<String>,
     /// The driver.
     pub driver: Option<String>,
-    /// The description.
+    /// The node's free-text description.
     pub description: Option<String>,
     /// The resource class.
     pub resource_class: Option<String>,
-    /// Whether it is out of service.
+    /// Whether the node is out of service.
     pub maintenance: Option<bool>,
     /// The reasons why the node is out of service, combined into one string.
     pub maintenance_reason: Option<String>,
@@ -52,7 +52,7 @@ pub struct NodeHistory {
 /// A record of a node's history.
 #[derive(Clone, Debug, Deserialize)]
 pub struct HistoryRecord {
-    /// When it happened, in UTC.
+    /// When the event happened, in UTC.
     pub created_at: Option<String>,
     /// What happened.
     pub event: Option<String>,

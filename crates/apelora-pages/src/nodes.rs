@@ -26,7 +26,7 @@ const ADD_HOLD_URL: &str = "/ui/holds/add";
 pub struct NodeList {
     /// The nodes.
     pub nodes: Vec<Node>,
-    /// The URL of the next page, if there may be one.
+    /// The URL of the next page. `None` if this page is known to be the last.
     #[serde(default)]
     pub next: Option<String>,
 }
@@ -91,8 +91,8 @@ fn query_string(pairs: &[(&str, &str)]) -> String {
 
 /// Renders the Nodes page.
 ///
-/// `matching` lists the nodes to show. If they exceed the page size, a "Next page" link replaces the rest.
-/// `may_add` says whether the user may add a hold to a node.
+/// `matching` lists the nodes to show. If they do not fit on one page, only the first page is shown, with a
+/// "Next page" link. `may_add` says whether the user may add a hold to a node.
 pub fn nodes(
     viewer: &Viewer,
     matching: &[Node],

@@ -25,9 +25,9 @@ const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
 /// The changes that the user may make on a server's page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerPermissions {
-    /// Confirm that the server is off.
+    /// Whether the user may confirm that the server is off.
     pub confirm_off: bool,
-    /// Trust the server's BMC again.
+    /// Whether the user may mark the server's BMC as trusted again.
     pub trust: bool,
     /// Confirm that the server is hung rather than booting.
     pub end_boot: bool,
@@ -107,7 +107,7 @@ fn headline(detail: &MemberDetail) -> Headline {
     }
 }
 
-/// Shows which conditions prevent a power-off.
+/// Shows which guards prevent a power-off.
 fn decision_card(clock: PageTime, detail: &MemberDetail) -> Markup {
     let member = &detail.member;
     // Do not list obvious reasons as problems, such as that the server is healthy or already off.
@@ -457,7 +457,7 @@ fn recovery_status(instance: &Instance, member: &Member) -> Markup {
     }
 }
 
-/// Whether the instance's plan is `restart` and its recovery has not begun.
+/// Whether a restart of the instance is planned but has not begun.
 fn is_plain_restart(instance: &Instance) -> bool {
     instance.recovery.is_none() && instance.plan.as_ref().and_then(OpenEnum::known) == Some(PlanKind::Restart)
 }

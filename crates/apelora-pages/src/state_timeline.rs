@@ -11,7 +11,9 @@ use crate::text::{count, server_url, url_encode};
 use crate::time_format::format_secs;
 
 const DAY_SECS: f64 = 24.0 * 3_600.0;
-/// Maximum number of timeline rows, one per server. Larger clusters omit the servers that ran the whole time.
+/// Maximum number of lanes in the timeline. Each lane shows one server.
+///
+/// If there are more servers, those that ran the whole time are omitted.
 const MAX_LANES: usize = 12;
 /// Minimum width of a segment in seconds, so that short states stay visible.
 const MIN_WIDTH_SECS: f64 = 240.0;

@@ -59,7 +59,7 @@ pub(crate) fn matches_search(search: &str, mut fields: impl Iterator<Item = impl
     search.is_empty() || fields.any(|field| field.as_ref().to_lowercase().contains(&search))
 }
 
-/// Formats a number with its noun.
+/// Formats a count followed by `noun`, adding a plural "s" if needed.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")

@@ -490,7 +490,7 @@ fn the_settings_page_names_secrets_and_sources() {
     }
 }
 
-/// Enum-like fields, whose values select what a page shows.
+/// JSON fields that contain an enum value rather than free text.
 const ENUM_FIELDS: [&str; 10] =
     ["state", "status", "kind", "step", "plan", "scope", "type", "code", "action", "outcome"];
 

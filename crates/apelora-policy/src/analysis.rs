@@ -11,7 +11,7 @@ use crate::{creds, target};
 /// How invalid checks and cyclic rules are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strictness {
-    /// The files are refused.
+    /// Loading the policy files fails.
     Refuse,
     /// Faulty rules are loaded anyway. A decision fails only if its evaluation reaches the faulty check or
     /// cycle.
@@ -29,7 +29,9 @@ pub(crate) fn resolve(rules: &mut [Rule], by_name: &HashMap<String, usize>, fall
     }
 }
 
-/// Adds to `problems` all invalid checks, reference cycles, exceeded limits and negated invalid rules.
+/// Checks `rules` and appends each problem to `problems`.
+///
+/// It detects invalid checks, reference cycles, exceeded limits, and `not` applied to an invalid rule.
 pub(crate) fn collect_problems(rules: &[Rule], strictness: Strictness, problems: &mut Vec<PolicyProblem>) {
     if strictness == Strictness::Refuse {
         rules.iter().for_each(|rule| reject_invalid_checks(rule, problems));
@@ -67,7 +69,9 @@ struct Reference {
     negated: bool,
 }
 
-/// The references, check count and depth of a single rule. References are not followed.
+/// A rule's references to other rules, its number of checks and its nesting depth.
+///
+/// The numbers do not include the referenced rules.
 struct RuleSummary {
     edges: Vec<Reference>,
     checks: usize,

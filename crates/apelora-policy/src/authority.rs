@@ -24,8 +24,7 @@ pub enum Rank {
 /// The settings that decide which callers are operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuthoritySettings {
-    /// Every caller is an operator, because the authentication cannot distinguish callers (`noauth`,
-    /// `http_basic`).
+    /// Whether every API user counts as an operator. This is the case with `noauth` and `http_basic`.
     pub one_trust_domain: bool,
     /// Whether project administrators have system authority, as in older deployments.
     ///

@@ -7,7 +7,7 @@ use crate::creds::TokenScope;
 pub struct BuiltInRule<'a> {
     /// The name, such as `baremetal:node:get`.
     pub name: &'a str,
-    /// The rule's text.
+    /// The rule's default expression.
     pub check: &'a str,
     /// The token scopes that the rule accepts.
     pub scopes: ScopeTypes,
@@ -19,7 +19,7 @@ pub struct BuiltInRule<'a> {
     pub operations: &'a [(&'a str, &'a str)],
 }
 
-/// An older rule that was replaced.
+/// A deprecated policy rule that a newer rule has replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeprecatedRule<'a> {
     /// The old name, often the same as the new one. If a policy file defines a rule with the old name, that
@@ -29,7 +29,7 @@ pub struct DeprecatedRule<'a> {
     pub check: &'a str,
 }
 
-/// The token scopes that a rule accepts. If none is set, it accepts all.
+/// The token scopes that a rule accepts. A rule that specifies no scope accepts every scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[expect(missing_docs, reason = "the kinds are documented at TokenScope")]
 pub struct ScopeTypes {
@@ -39,7 +39,7 @@ pub struct ScopeTypes {
 }
 
 impl ScopeTypes {
-    /// Any token.
+    /// Accepts tokens of any scope. Setting no field means "no restriction".
     pub const ANY: Self = Self { system: false, domain: false, project: false };
     /// Tokens with system or project scope. Most built-in rules accept these.
     pub const SYSTEM_OR_PROJECT: Self = Self { system: true, domain: false, project: true };

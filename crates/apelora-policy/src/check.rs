@@ -36,8 +36,9 @@ pub(crate) enum CheckKind {
     Literal { value: String, expected: FormatString },
     /// A comparison with one of the caller's credentials, such as `project_id:…`.
     Credential { path: Vec<String>, expected: FormatString },
-    /// A check that is not `@`, `!` or `kind:match`. It is always false, and using it under `not` is an
-    /// error.
+    /// A check that does not have the form `@`, `!` or `kind:match`.
+    ///
+    /// It is always false. Negating it with `not` is an error.
     Malformed,
     /// A check that cannot be evaluated for any caller. A policy file that contains one is rejected.
     Invalid(CheckError),

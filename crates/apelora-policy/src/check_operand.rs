@@ -12,12 +12,12 @@ use crate::literal::{Literal, parse_escape};
 /// Maximum nesting of brackets.
 const MAX_DEPTH: usize = 32;
 
-/// The parsed left-hand side.
+/// The parsed left-hand side of a policy check (the part before the colon).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LeftSide {
     /// The text of a literal.
     Literal(String),
-    /// The path into the credentials.
+    /// A dotted path to a value in the credentials, split at the dots.
     Path(Vec<String>),
 }
 

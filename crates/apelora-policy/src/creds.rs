@@ -13,7 +13,7 @@ pub enum TokenScope {
     System,
     /// A token with `domain_id` and without system scope.
     Domain,
-    /// Any other token, including an unscoped one.
+    /// A project-scoped token. Unscoped tokens count as project-scoped too.
     Project,
 }
 
@@ -45,7 +45,7 @@ pub struct Identity {
     pub roles: Vec<String>,
     /// Keystone's `is_admin_project` flag. The value is true unless the token says otherwise.
     pub is_admin_project: bool,
-    /// Whether the request path is public.
+    /// Whether the request's path is accessible without authentication.
     pub is_public_api: bool,
     pub service_user_id: Option<String>,
     pub service_user_domain_id: Option<String>,
@@ -81,7 +81,7 @@ impl Default for Identity {
 /// is on.
 pub(crate) const SERVICE_PROJECT_KEY: &str = "config.service_project_name";
 
-/// The names of all credentials of an [`Identity`] that a rule can use.
+/// The attributes of an [`Identity`] that a policy rule can refer to.
 pub(crate) const NAMES: [&str; 17] = [
     "user_id",
     "user_domain_id",
@@ -114,7 +114,7 @@ pub struct Creds {
 pub(crate) enum Roles {
     /// The credentials have no key `roles`.
     Absent,
-    /// The names in lower case.
+    /// The role names in lower case.
     Names(Vec<String>),
     /// The value is not a list of strings, so role checks cannot be evaluated.
     Unusable,
@@ -123,7 +123,7 @@ pub(crate) enum Roles {
 impl Creds {
     /// Creates the credentials of a caller.
     ///
-    /// `elevated_service_project` is the project whose services count as operators, or `None` if
+    /// Service accounts in `elevated_service_project` are treated as operators. Pass `None` if
     /// `APELORA_SERVICE_ROLE_ELEVATED` is off.
     pub fn from_identity(identity: &Identity, elevated_service_project: Option<&str>) -> Self {
         let Value::Object(mut values) = json!(identity) else { unreachable!("a struct is a JSON object") };

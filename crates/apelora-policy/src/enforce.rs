@@ -20,9 +20,9 @@ use crate::target::PolicyTarget;
 pub struct PolicyDecision<'r> {
     /// Whether the rule allows the request.
     pub allowed: bool,
-    /// The rule and the check that decided.
+    /// The rule, and the check within it, that determined the result.
     ///
-    /// The explanatory sentence is built only when this value is displayed.
+    /// Its text is formatted only when the value is displayed.
     pub reason: DecisionReason<'r>,
 }
 
@@ -39,9 +39,9 @@ pub struct DecisionReason<'r> {
 pub enum DecidedBy<'r> {
     /// The result of this check determined the decision.
     Check {
-        /// The check's original text.
+        /// The check as it is written in the policy rule.
         text: &'r str,
-        /// The result of the check.
+        /// Whether the check passed.
         holds: bool,
     },
     /// The rule gives the same result for everybody.
@@ -56,9 +56,9 @@ pub enum DecidedBy<'r> {
     /// A check cannot be evaluated for the given credentials and target. The request is refused, even if
     /// other checks would allow it.
     Undecided {
-        /// The check's original text.
+        /// The check as it is written in the policy rule.
         text: &'r str,
-        /// Why it cannot be evaluated.
+        /// Why the check cannot be evaluated.
         reason: Undecidable,
     },
     /// The rule does not exist, and there is no default rule.
@@ -71,7 +71,7 @@ pub enum Undecidable {
     /// The caller's roles are not a list of strings.
     #[error("the roles of the caller are not a list of strings")]
     Roles,
-    /// A dotted path such as `a.b` accesses a field of a credential that is not a mapping.
+    /// A dotted path such as `a.b` is used, but the credential `a` is not a mapping.
     #[error("the path leads into a credential that has no fields")]
     Path,
     /// A numeric placeholder, such as `%(key)d`, got a value that is not a number.
@@ -85,7 +85,7 @@ pub enum Undecidable {
     Cycle,
 }
 
-/// The name does not belong to a built-in rule.
+/// The error returned for a rule name that is not built in.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a rule of this service; rules that exist only in a file cannot be used here")]
 pub struct NotRegistered(pub String);
@@ -324,9 +324,9 @@ impl<'r> Evaluator<'r, '_> {
     }
 }
 
-/// Whether the value at `path` equals `expected`. In a list, one matching element is enough.
+/// Whether the value at `path` equals `expected`. A list matches if any of its elements does.
 ///
-/// A list within a list is compared as text.
+/// A list nested directly in another list is compared as text.
 fn any_matches(value: &Value, path: &[String], expected: &str) -> Result<bool, Undecidable> {
     let Value::Array(items) = value else { return value_matches(value, path, expected) };
     for item in items {

@@ -31,7 +31,7 @@ use crate::target::PolicyTarget;
 /// Maximum length of a line in bytes.
 const MAX_LINE_BYTES: u64 = 8 * 1024 * 1024;
 
-/// The number of lines by result.
+/// Counts how many input lines had each result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EvalSummary {
     /// Lines with the result `allow`.

@@ -1,4 +1,4 @@
-//! Explains a decision with all evaluated checks, for `policy check`.
+//! Explains a policy decision by listing the evaluated checks. Used by `apelora policy check`.
 
 use std::fmt;
 
@@ -36,7 +36,7 @@ pub struct EvaluatedCheck {
     pub note: String,
 }
 
-/// Collects the checks of a decision.
+/// Records the checks that are evaluated during a policy decision.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     steps: Vec<EvaluatedCheck>,

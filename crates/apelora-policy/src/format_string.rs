@@ -10,10 +10,10 @@ use serde_json::Value;
 use crate::python_format;
 use crate::target::{PolicyTarget, TargetValue};
 
-/// Maximum width and precision. Without a limit, `%(key)999999999s` would build a text of that size.
+/// Maximum width or precision of a placeholder. Without it, `%(key)999999999s` would allocate a gigabyte.
 const MAX_WIDTH: usize = 1_000;
 
-/// A parsed right-hand side.
+/// The parsed text after the colon of a policy check, such as `%(node.owner)s`.
 #[derive(Debug, Clone)]
 pub(crate) struct FormatString {
     parts: Vec<FormatPart>,
@@ -49,7 +49,7 @@ enum Conversion {
     Octal,
 }
 
-/// Why a right-hand side is invalid.
+/// Why the format string after the colon of a policy check is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FormatError {
     /// The string ends in the middle of a `%` conversion.
@@ -64,17 +64,18 @@ pub(crate) enum FormatError {
     /// The width or precision is `*` or above the limit.
     #[error("a width or precision is '*' or over {MAX_WIDTH}")]
     Width,
-    /// A placeholder has no `(key)`. For the one exception, see `WholeTarget`.
+    /// A placeholder has no `(key)`. A lone `%s` or `%r` is reported as `WholeTarget` instead.
     #[error("'%' is not followed by a '(key)'")]
     MissingKey,
     /// The only placeholder is a `%s` or `%r` without a key.
     ///
-    /// Python would format the whole target as one string. That is valid, but the check could never match.
+    /// Python accepts this and substitutes the whole target dictionary, so the policy check could never
+    /// match.
     #[error("'%' is not followed by a '(key)'")]
     WholeTarget,
 }
 
-/// A value of the target is not a number, but the conversion needs one.
+/// A numeric placeholder such as `%(key)d` refers to a value that is not a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NotANumber;
 

@@ -21,8 +21,8 @@ pub struct Source<'a> {
 impl<'a> Source<'a> {
     /// Sorts policy files into the order in which they apply. Later files override earlier ones.
     ///
-    /// The main policy file comes first, then the files of the folder `policy.d` by name. Files whose names
-    /// begin with a dot are left out. The caller must leave out sub-folders.
+    /// `main` comes first. The files in `folder` (`policy.d`) follow, sorted by name, except those whose
+    /// names begin with a dot. `folder` must not include subdirectories.
     pub fn sorted(main: Option<Self>, folder: Vec<Self>) -> Vec<Self> {
         let base_name = |source: &Source<'a>| source.name.rsplit('/').next().unwrap_or(source.name);
         let mut folder: Vec<_> =
@@ -32,7 +32,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// A rule of a file.
+/// A rule as defined in a policy file.
 #[derive(Debug, Clone)]
 pub(crate) struct FileRule {
     pub(crate) name: String,
@@ -140,7 +140,7 @@ impl FileParser {
         Ok(())
     }
 
-    /// Collects the pairs that `<<` merges. Later pairs override earlier ones.
+    /// Collects the key-value pairs of a YAML merge key (`<<`). Later pairs override earlier ones.
     fn merge(
         &mut self,
         line: usize,

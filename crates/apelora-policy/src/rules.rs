@@ -30,7 +30,7 @@ impl Default for RuleSettings {
 /// Where a rule comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RuleOrigin {
-    /// The built-in text.
+    /// The rule's built-in default.
     Default,
     /// The built-in rule and its deprecated predecessor, joined by `or` because `enforce_new_defaults` is
     /// off.

@@ -46,7 +46,7 @@ pub struct EntryTarget<'a> {
     pub asserted_by_project: &'a str,
 }
 
-/// The keys that a target can have in addition to the caller's credentials.
+/// The policy target's keys that describe the node and the maintenance entry.
 pub(crate) const NAMES: [&str; 7] = [
     "node.owner",
     "node.lessee",
@@ -57,7 +57,7 @@ pub(crate) const NAMES: [&str; 7] = [
     "maintenance.asserted_by_project",
 ];
 
-/// A value of a target.
+/// The value of one key in a [`PolicyTarget`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum TargetValue<'a> {
     Null,
@@ -83,7 +83,7 @@ impl<'a> PolicyTarget<'a> {
         Self { base: Base::Creds(creds), node: Some(node), entry: None }
     }
 
-    /// Adds a maintenance entry of the node.
+    /// Adds one of the node's maintenance entries to the policy target.
     #[must_use]
     pub const fn with_entry(self, entry: EntryTarget<'a>) -> Self {
         Self { entry: Some(entry), ..self }

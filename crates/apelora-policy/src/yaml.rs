@@ -61,10 +61,10 @@ pub(crate) fn parse(text: &str) -> Result<Option<Arc<Yaml>>, LocatedProblem> {
     Ok(builder.root)
 }
 
-/// Maps the number of each tab-indented line to the length of its indentation.
+/// Finds lines indented with tabs. Returns the length of their indentation, keyed by line number.
 ///
-/// Such tabs are valid inside a multi-line string, but not before a key or value. Ironic rejects the invalid
-/// ones, whereas our YAML library misses some.
+/// YAML allows such tabs inside a multi-line string, but not before a key or value. Our YAML library accepts
+/// some invalid tabs that Ironic rejects, so we check them ourselves.
 fn tab_indents(text: &str) -> HashMap<usize, usize> {
     let indent_len = |line: &str| line.len() - line.trim_start_matches([' ', '\t']).len();
     text.lines()

@@ -1,4 +1,4 @@
-//! The connection to a BMC: one at a time, always to the same peer.
+//! Maintains a single HTTP connection to one BMC.
 
 use apelora_http::header::{self, HeaderName, HeaderValue};
 use apelora_http::{
@@ -89,7 +89,7 @@ impl BmcConnection {
     }
 }
 
-/// Checks that the certificate's key is not a factory key that many devices share.
+/// Rejects a certificate whose key is a factory default shared by many devices.
 pub(crate) fn reject_factory_key(leaf: Option<&[u8]>) -> Result<(), HttpError> {
     let key = leaf.and_then(|leaf| CertificateSummary::from_der(leaf).key_sha256);
     let Some(key) = key else {

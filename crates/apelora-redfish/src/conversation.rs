@@ -28,9 +28,9 @@ const RESET_ANSWER_LIMIT: usize = 64 << 10;
 /// In the ComputerSystem schema, the `ResetType` value `ForceOff` means "turn the unit off immediately".
 const FORCE_OFF: &str = r#"{"ResetType":"ForceOff"}"#;
 
-/// A conversation with a BMC about one system.
+/// A series of requests to a BMC, all about the same Redfish system.
 ///
-/// All deadlines are absolute. They cover the whole call, including a new connection.
+/// A method's deadline covers the whole call, including any reconnect.
 pub struct Conversation {
     connection: BmcConnection,
     system: SystemPath,
@@ -90,7 +90,7 @@ impl Conversation {
         })
     }
 
-    /// The path of the system.
+    /// Returns the system's Redfish resource path.
     #[must_use]
     pub fn system(&self) -> &SystemPath {
         &self.system
@@ -110,14 +110,13 @@ impl Conversation {
 
     /// Whether a `ForceOff` may have reached the BMC.
     ///
-    /// The flag is set before the first byte can be sent, and stays set if the call is cancelled. It returns
-    /// to its previous value only if the call certainly sent no byte.
+    /// Every power-off attempt counts, even a cancelled one, unless it certainly sent no byte.
     #[must_use]
     pub fn may_have_sent(&self) -> bool {
         self.may_have_sent
     }
 
-    /// The traffic so far.
+    /// Returns the counters for the HTTP traffic with the BMC so far.
     #[must_use]
     pub fn traffic(&self) -> Traffic {
         self.connection.http.traffic()
@@ -147,12 +146,13 @@ impl Conversation {
     /// Asks the BMC to switch the system off immediately. Sends at most one POST.
     ///
     /// `latest` must be this conversation's latest reading, must show a known power state, and can be used
-    /// only once. Even a reading of Off allows the power-off, because a BMC that has just restarted reports
-    /// Off although its server is running.
+    /// only once. Even a reading of Off allows the power-off, because a BMC that has just restarted can
+    /// report Off while its server is running.
     ///
-    /// `may_start` is called immediately before the first byte can be sent, after reconnecting if that is
-    /// necessary. If it returns false, nothing is sent. The answer does not prove that the server is off, so
-    /// read the power state afterwards.
+    /// `may_start` is called after any reconnect, immediately before sending. If it returns false, nothing is
+    /// sent.
+    ///
+    /// The BMC's answer does not prove that the server is off, so read the power state afterwards.
     pub async fn force_off(
         &mut self,
         latest: &SystemReading,
@@ -201,7 +201,7 @@ impl Conversation {
         }
     }
 
-    /// Marks the latest reading as used. Returns the reset URI if that reading allows a power-off.
+    /// Returns the reset URI if `latest` allows a power-off. Each reading can be used only once.
     fn consume_reading(&mut self, latest: &SystemReading) -> Result<String, NotSent> {
         if !std::mem::take(&mut self.has_fresh_reading) || latest.reading != self.last_reading {
             return Err(NotSent::NotFresh);

@@ -21,7 +21,7 @@ pub enum RedfishError {
         in_brackets(.message)
     )]
     Auth {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
@@ -29,7 +29,7 @@ pub enum RedfishError {
     /// The BMC answered with a non-200 status that no other variant covers.
     #[error("the BMC answers {path} with HTTP {status}{}: {}", in_brackets(.message), status_remedy(*.status))]
     Status {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
         /// The requested path.
         path: String,
@@ -44,7 +44,7 @@ pub enum RedfishError {
          and the BMC's own address"
     )]
     Redirect {
-        /// The status.
+        /// The HTTP status code of the redirect.
         status: u16,
         /// The requested path.
         path: String,
@@ -126,7 +126,7 @@ impl RedfishError {
     /// Whether a retry may soon succeed.
     ///
     /// Returns true if the connection failed, the answer was incomplete, or the BMC is busy (429) or starting
-    /// (5xx). Other errors need an operator. Do not retry immediately after the BMC has refused the account.
+    /// (5xx). Other errors need an operator. In particular, do not retry a refused login immediately.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {

@@ -6,7 +6,9 @@
 /// One key per line: the SHA-256 digest of the public key, a space, and the key's origin.
 const FACTORY_KEYS: &str = include_str!("factory_keys.txt");
 
-/// Returns the origin of a known factory key, or `None`. `key` is the SHA-256 digest of the public key.
+/// Returns where a TLS key comes from, if it is a known factory default.
+///
+/// `key` is the SHA-256 digest of the public key.
 pub(crate) fn origin(key: &[u8; 32]) -> Option<&'static str> {
     let digits = key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     FACTORY_KEYS.lines().find_map(|line| line.strip_prefix(digits.as_str())).map(str::trim_start)

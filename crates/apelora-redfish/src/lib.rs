@@ -1,18 +1,19 @@
 //! A Redfish client that reads a system's identity and power state, and sends `ForceOff`.
 //!
-//! It does nothing else. It reports what it read ([`SystemReading`]) and what happened to a request
-//! ([`SendReport`]). The caller decides whether the identity is correct, whether the power may be switched,
-//! and what proves that a server is off. This crate enforces the rules of the protocol:
+//! It reports what it read ([`SystemReading`]) and what happened to a request ([`SendReport`]). The calling
+//! code decides whether the identity is correct, whether the power may be switched, and what proves that a
+//! server is off. This crate guarantees the following:
 //!
-//! * The certificate is verified before credentials are sent, against the operating system's root
-//!   certificates, one CA file, or pinned fingerprints. This cannot be turned off. A certificate with a
-//!   factory key that many devices share is always refused.
+//! * The BMC's certificate is always verified before credentials are sent. It is checked against the
+//!   operating system's root certificates, one CA file, or pinned fingerprints. A certificate with a factory
+//!   key that many devices share is always refused.
 //! * Credentials are sent only to the configured origin. A GET follows one redirect if that only adds or
 //!   removes a trailing slash.
 //! * All connections of a [`Conversation`] go to the same peer: address and certificate must not change.
 //! * `ForceOff` is sent at most once per reading, and only to the reset target of the system that was read. A
-//!   callback lets the caller veto it at the last moment. The power state must be known, but may be Off: a
-//!   BMC that has just restarted reports Off although its server is running.
+//!   callback can veto it at the last moment.
+//! * `ForceOff` requires a known power state. Off is accepted too, because a BMC that has just restarted can
+//!   report Off while its server is running.
 //! * Text from the BMC is truncated to one line, and discarded if it contains the credentials.
 //! * [`Conversation::may_have_sent`] becomes true before the first byte of a `ForceOff` can be sent.
 //!

@@ -90,27 +90,27 @@ impl NotSent {
 pub enum ResetAnswer {
     /// The status was 2xx.
     Accepted {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
     },
     /// The status was 401 or 403: the account is not allowed to reset the system. Send no further requests
     /// with this account.
     Denied {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
     /// The status was 3xx. Redirects are not followed.
     Redirected {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
     },
     /// The BMC answered with any other HTTP status. The caller should reread the power state.
     ///
     /// Many BMCs answer 400 or 409 if the system is already off.
     Rejected {
-        /// The status.
+        /// The HTTP status code.
         status: u16,
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,

@@ -13,7 +13,7 @@ use crate::{RedfishError, SystemPath};
 pub struct SystemReading {
     /// The path of the system.
     pub system: SystemPath,
-    /// The reported UUID.
+    /// The hardware UUID that the BMC reported.
     pub uuid: ReportedUuid,
     /// The reported power state.
     pub power: PowerState,
@@ -27,7 +27,9 @@ pub struct SystemReading {
     pub(crate) reading: ReadingId,
 }
 
-/// Identifies a reading by the id of its conversation and a sequence number that starts at 1.
+/// Identifies a reading by the id of its `Conversation` and a sequence number.
+///
+/// Sequence numbers start at 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ReadingId {
     pub(crate) conversation: u64,
@@ -50,7 +52,7 @@ impl SystemReading {
 pub enum ReportedUuid {
     /// Missing, null or empty.
     Missing,
-    /// Not 8-4-4-4-12 hexadecimal digits.
+    /// The UUID does not have the standard form of 8-4-4-4-12 hexadecimal digits.
     Malformed,
     /// The UUID as reported, in upper or lower case.
     Text(String),
@@ -68,7 +70,7 @@ impl ReportedUuid {
         }
     }
 
-    /// The text, if it is a valid UUID.
+    /// Returns the UUID as text, or `None` if it is missing or malformed.
     #[must_use]
     pub fn text(&self) -> Option<&str> {
         match self {

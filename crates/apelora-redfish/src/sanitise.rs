@@ -11,7 +11,8 @@ const MAX_CHARS: usize = 160;
 
 /// Sanitises text from the BMC for logging and storage.
 ///
-/// A BMC may quote the request that it refuses. A text that contains the credentials is dropped.
+/// Text that contains the credentials is replaced by a placeholder. This can happen when a BMC quotes a
+/// request in its error message.
 pub(crate) fn quote(text: &str, authorization: &HeaderValue) -> String {
     // Scan past the truncation point, to catch credentials that straddle it.
     let beginning: String = text.trim_start().chars().take(2 * MAX_CHARS).collect();

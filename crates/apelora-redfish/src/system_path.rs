@@ -1,4 +1,4 @@
-//! The path of a computer system.
+//! The URL path of a Redfish `ComputerSystem` resource.
 
 /// The collection of computer systems. Every Redfish service has it at this path (DSP0266 section 6.4).
 pub(crate) const SYSTEMS: &str = "/redfish/v1/Systems";
@@ -10,7 +10,7 @@ const RESET: &str = "/Actions/ComputerSystem.Reset";
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SystemPath(String);
 
-/// The text is not the path of a computer system.
+/// The error for a string that is not the path of a Redfish `ComputerSystem`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a system's path is /redfish/v1/Systems/ and one more segment, for example /redfish/v1/Systems/1")]
 pub struct SystemPathError;

@@ -1,4 +1,4 @@
-//! A configured BMC and its system.
+//! The configuration of a BMC and of the Redfish system that it controls.
 
 use apelora_http::{Endpoint, Trust};
 use uuid::Uuid;

@@ -23,7 +23,8 @@ const ENOSPC: i32 = -28;
 /// An entry of the daemon's list of lockspaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LockspaceEntry {
-    /// The raw name. The lockspace's hosts can be queried only if the name needs no escaping.
+    /// The lockspace's name as raw bytes. If the name needs escaping, the lockspace's hosts cannot be
+    /// queried.
     pub(crate) name: Vec<u8>,
     pub(crate) host_id: u64,
     pub(crate) membership: Membership,

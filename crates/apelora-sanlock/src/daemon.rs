@@ -51,7 +51,7 @@ type HostsResult = Result<Vec<LockspaceHost>, SanlockError>;
 struct SnapshotReader<'a> {
     socket: &'a Path,
     deadline: Instant,
-    /// The process id of the daemon that answered first. `Some(None)` if the OS did not report it.
+    /// The id of the process that answered the first command. `Some(None)` if the OS did not report it.
     pid: Option<Option<i32>>,
 }
 
@@ -180,9 +180,9 @@ impl SnapshotReader<'_> {
     }
 }
 
-/// Adds the hosts in `hosts_by_name` to the lockspaces in `current`.
+/// Fills in the hosts of each lockspace in `current`. `hosts_by_name` is keyed by lockspace name.
 ///
-/// If a lockspace was added, removed or changed between the requests to the daemon, it is reported as
+/// A lockspace that was added, removed or changed while the daemon was being queried is reported as
 /// unreadable.
 fn assemble(
     list: &[LockspaceEntry],

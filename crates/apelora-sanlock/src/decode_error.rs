@@ -21,7 +21,7 @@ pub enum DecodeError {
     /// A state record has an unexpected kind.
     #[error("it has a record of kind {0}, which does not belong there")]
     Kind(u32),
-    /// A record's text is missing or too long.
+    /// The text of a sanlock state record is missing or too long.
     #[error("a record's text has {0} bytes")]
     TextLength(usize),
     /// A record's text is not NUL-terminated, or contains an embedded NUL.
@@ -42,12 +42,12 @@ pub enum DecodeError {
     /// A host occurs twice, or its id is not between 1 and 2000.
     #[error("host id {0} is there twice or outside 1 to 2000")]
     HostId(u64),
-    /// The state of a host is unknown.
+    /// A host has a state code that this client does not recognise.
     #[error("host {host_id} has state {state}, which is unknown")]
     State {
         /// The host id.
         host_id: u64,
-        /// The number of the state.
+        /// The numeric state code that sanlock reported.
         state: u32,
     },
     /// Two parts of an answer contradict each other.

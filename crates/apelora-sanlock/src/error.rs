@@ -25,7 +25,7 @@ pub enum SanlockError {
          (systemctl start sanlock) and see its log for why"
     )]
     NoListener {
-        /// The socket.
+        /// The path of the sanlock socket.
         socket: PathBuf,
     },
     /// This user may not use the socket.
@@ -34,7 +34,7 @@ pub enum SanlockError {
          SupplementaryGroups=sanlock in its systemd unit) and start again"
     )]
     Permission {
-        /// The socket.
+        /// The path of the sanlock daemon's socket.
         socket: PathBuf,
     },
     /// The daemon does not accept connections.
@@ -42,13 +42,13 @@ pub enum SanlockError {
         "the sanlock daemon at {socket} takes no connections: it is stopped, or stuck in I/O; see `sanlock client status`"
     )]
     Busy {
-        /// The socket.
+        /// The path of the sanlock daemon's socket.
         socket: PathBuf,
     },
     /// The connection failed for another reason.
     #[error("no connection to {socket}: {kind}")]
     Connect {
-        /// The socket.
+        /// The path of the sanlock daemon's socket.
         socket: PathBuf,
         /// The operating system's error.
         kind: io::ErrorKind,
@@ -56,7 +56,7 @@ pub enum SanlockError {
     /// The connection broke.
     #[error("the connection broke during `{command}`: {kind}; the daemon may have ended")]
     Io {
-        /// The command.
+        /// The command that was sent to the daemon.
         command: DaemonCommand,
         /// The operating system's error.
         kind: io::ErrorKind,
@@ -67,7 +67,7 @@ pub enum SanlockError {
          `sanlock client status`"
     )]
     Deadline {
-        /// The command.
+        /// The sanlock command that timed out.
         command: DaemonCommand,
     },
     /// The answer is too long.
@@ -75,7 +75,7 @@ pub enum SanlockError {
         "the answer to `{command}` is longer than the {limit} bytes that it can have; is this sanlock's socket?"
     )]
     TooLong {
-        /// The command.
+        /// The command that was sent to the daemon.
         command: DaemonCommand,
         /// The maximum length in bytes.
         limit: usize,
@@ -86,9 +86,9 @@ pub enum SanlockError {
          the daemon (sanlock 3.8 speaks version 0)"
     )]
     Version {
-        /// The major version.
+        /// The daemon's major protocol version.
         major: u32,
-        /// The minor version.
+        /// The daemon's minor protocol version.
         minor: u32,
     },
     /// The answer is invalid.
@@ -97,15 +97,15 @@ pub enum SanlockError {
          and of a version that this program knows?"
     )]
     Malformed {
-        /// The command.
+        /// The command whose answer is malformed.
         command: DaemonCommand,
-        /// What is wrong with it.
+        /// What is wrong with the answer.
         problem: DecodeError,
     },
     /// The daemon refused the command.
     #[error("the daemon answers `{command}` with error {result}")]
     Refused {
-        /// The command.
+        /// The refused command.
         command: DaemonCommand,
         /// The daemon's error number, which is negative.
         result: i32,
@@ -151,7 +151,7 @@ pub enum SanlockError {
         /// The lockspace's name.
         name: String,
     },
-    /// The answers of one reading came from different daemon processes.
+    /// The sanlock daemon was restarted in the middle of a reading.
     #[error("the daemon was restarted while it was asked; ask again")]
     OtherDaemon,
 }

@@ -1,4 +1,4 @@
-//! The data that a daemon reports.
+//! The data that a sanlock daemon reports.
 
 use std::fmt;
 
@@ -54,7 +54,7 @@ pub struct DaemonStatus {
     pub monotime: u64,
     /// Whether the local daemon uses a watchdog. The setting of other hosts is not visible.
     pub use_watchdog: bool,
-    /// Its version, such as `3.8.5`.
+    /// The daemon's version, such as `3.8.5`.
     pub version: String,
 }
 
@@ -67,16 +67,16 @@ pub struct LockspaceHost {
     pub host_id: u64,
     /// The state that the daemon reports. The value is `None` if the host has released its storage lease.
     pub state: Option<HostState>,
-    /// The host id in the lease.
+    /// The owner's host id, as written in the storage lease.
     pub owner_id: u64,
     /// How many times this host id has joined the lockspace.
     pub generation: u64,
     /// The time of the storage lease's last renewal, in seconds on its holder's clock. The value is 0 if the
     /// holder has released the lease.
     pub timestamp: u64,
-    /// When the daemon last read the lease.
+    /// When the local sanlock daemon last read this storage lease.
     pub last_check: u64,
-    /// When the daemon last saw the timestamp change.
+    /// When the local sanlock daemon last saw a new `timestamp` in this lease.
     pub last_live: u64,
     /// The I/O timeout in the lease, in seconds.
     pub io_timeout: u64,
@@ -116,19 +116,18 @@ pub struct Lockspace {
 /// A lockspace that could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
-    /// Its name.
+    /// The lockspace's name.
     pub name: String,
-    /// The reason.
+    /// Why the lockspace could not be read.
     pub error: SanlockError,
 }
 
 /// A snapshot of a sanlock daemon and its lockspaces.
 ///
-/// The host data is read first and the daemon's clock afterwards, so the data never appears fresher than it
-/// is.
+/// The daemon's clock is read after the host data, so the computed age of that data is never too low.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DaemonSnapshot {
-    /// The daemon.
+    /// The status of the sanlock daemon itself.
     pub daemon: DaemonStatus,
     /// The lockspaces that were read completely.
     pub lockspaces: Vec<Lockspace>,

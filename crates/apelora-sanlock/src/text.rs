@@ -38,7 +38,7 @@ impl<'a> Pairs<'a> {
         Ok(value)
     }
 
-    /// Parses a number without a sign.
+    /// Parses the value of `key` as an unsigned integer.
     pub(crate) fn unsigned(&self, key: &'static str) -> Result<u64, DecodeError> {
         let digits = self.bytes(key)?;
         number(digits).ok_or(DecodeError::Value(key))

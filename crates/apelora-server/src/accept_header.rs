@@ -69,7 +69,7 @@ impl Accept {
     }
 }
 
-/// Returns the weight of the most specific range that matches a type.
+/// Returns the `q` weight of the most specific media range that matches `main/sub`.
 fn weight(ranges: &[MediaRange], main: &str, sub: &str) -> u16 {
     let specificity = |r: &&MediaRange| (r.main != "*", r.sub != "*");
     ranges

@@ -21,7 +21,7 @@ pub(crate) struct Admission {
     wait_max: Duration,
 }
 
-/// Why a request was rejected.
+/// Why the overloaded server rejected a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rejection {
     /// The queue is full.
@@ -51,7 +51,7 @@ impl Admission {
         }
     }
 
-    /// Waits for a slot. Dropping the permit frees it.
+    /// Waits until the request may run. It counts as running until the returned value is dropped.
     pub(crate) async fn acquire(&self) -> Result<OwnedSemaphorePermit, Rejection> {
         if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
             return Ok(slot);
@@ -70,7 +70,7 @@ impl Admission {
     }
 }
 
-/// A place in the queue.
+/// Counts one request as waiting in the admission queue, until this value is dropped.
 struct QueuePlace<'a>(&'a AtomicUsize);
 
 impl<'a> QueuePlace<'a> {

@@ -75,7 +75,7 @@ impl Args {
         }
     }
 
-    /// Returns a UUID argument in the format of the database.
+    /// Returns a UUID argument, normalised to the form in which the database stores UUIDs.
     pub(crate) fn uuid(&self, name: &str) -> Result<Option<String>, ApiError> {
         self.get(name).map(|value| uuid(name, value)).transpose()
     }
@@ -124,7 +124,9 @@ impl Args {
         format!("{base}{path}?{}", query.append_pair("marker", &last.to_string()).finish())
     }
 
-    /// Returns unique lower-case names from a comma-separated list. The argument may be repeated.
+    /// Parses the argument `name` as a comma-separated list, in lower case and without duplicates.
+    ///
+    /// If the argument is repeated, its lists are joined.
     pub(crate) fn names(&self, name: &str) -> Result<Option<Vec<String>>, ApiError> {
         let texts: Vec<&str> = match self.get(name) {
             None => return Ok(None),
@@ -142,7 +144,7 @@ impl Args {
     }
 }
 
-/// The accepted spellings of booleans.
+/// The accepted spellings of `false`.
 const FALSE: [&str; 6] = ["0", "f", "false", "n", "no", "off"];
 const TRUE: [&str; 6] = ["1", "on", "t", "true", "y", "yes"];
 

@@ -1,8 +1,7 @@
-//! Decides what a caller may do: policy rules, and the caller's authority over a node.
+//! Decides what a caller may do, based on the policy rules and the caller's authority.
 //!
-//! A change of a node is checked twice. The first check reads the node without a lock, so that forbidden
-//! requests never take the lock. The second check runs under the lock. Source: tests/data/policy/README.md
-//! sections 2 to 4.
+//! A change to a node is checked twice: before locking the node's row, and again under that lock. The first
+//! check keeps forbidden requests from taking the lock. Source: tests/data/policy/README.md sections 2 to 4.
 
 use apelora_maintenance::{Authority, Entry, NodeFacts, Scope};
 pub(crate) use apelora_policy::rule_names::*;
@@ -145,7 +144,7 @@ fn scope(rank: Rank) -> Scope {
     }
 }
 
-/// Which nodes a list contains.
+/// The nodes that a user may see when listing nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum VisibleNodes {
     /// All nodes.
@@ -181,13 +180,14 @@ pub(crate) fn visible_nodes(
 
 /// Decides the owner of a new node. `requested` is the owner in the request.
 ///
-/// If the caller has no system scope and passes the rule for self-owned nodes, the owner is the caller's
-/// project. If that caller has no project, the node gets no owner, as in Ironic. Any other caller must pass
-/// `rule`, and may then choose any owner. Source: tests/data/ironic/README.md section 3.1;
-/// tests/data/policy/README.md, rows of `POST /v1/nodes`.
+/// * If the caller has no system scope and passes `NODE_CREATE_OWN`, the owner is the caller's project, if
+///   any.
+/// * Any other caller must pass `rule`, and may choose any owner.
+///
+/// Source: tests/data/ironic/README.md section 3.1; tests/data/policy/README.md, rows of `POST /v1/nodes`.
 ///
 /// # Errors
-/// Returns 403 if policy denies the request, and 400 if the requested owner is not the caller's project.
+/// Returns 403 if policy denies the request, and 400 if the caller may not choose the requested owner.
 pub(crate) fn new_node_owner(
     caller: &Caller,
     rule: RuleName,

@@ -20,7 +20,7 @@ pub(crate) enum Route {
     Nodes,
     /// `/v1/nodes/detail`
     NodesDetail,
-    /// `/v1/nodes//` and `/v1/nodes//...`
+    /// A path with an empty node name: `/v1/nodes//` or `/v1/nodes//...`.
     MissingIdent,
     /// `/v1/nodes/{ident}`
     Node(Ident),
@@ -50,7 +50,7 @@ pub(crate) enum Route {
     Unsupported(&'static str),
 }
 
-/// A node ident in a path.
+/// A node's name or UUID, as given in a URL path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ident {
     /// The node's name or UUID, without a `.json` suffix.
@@ -62,9 +62,9 @@ pub(crate) struct Ident {
 /// Why a path has no route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NoRoute {
-    /// 404 from the router.
+    /// 404: the router does not know the path.
     Unknown,
-    /// 400: the ident is invalid.
+    /// 400: the node name or UUID in the path is invalid.
     BadIdent(String),
     /// 404 for `/v1/nodes/detail/`. The response is formatted like a handler error, not a router error.
     NoResource,

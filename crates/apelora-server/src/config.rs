@@ -31,7 +31,7 @@ pub enum AuthStrategy {
 /// How tokens are validated with Keystone, and the Keystone address for clients.
 #[derive(Debug, Clone)]
 pub struct KeystoneAuth {
-    /// The connection to Keystone for validating tokens.
+    /// The settings for validating tokens with Keystone.
     pub validation: apelora_keystone::Config,
     /// The Keystone URL advertised to clients without a token. Defaults to the URL that this service uses.
     pub public_url: Option<String>,
@@ -46,7 +46,7 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
-/// Resource limits, timeouts and the reload interval.
+/// The server's resource limits and timeouts, and how often it checks files for changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerLimits {
     /// Maximum number of open connections. When the limit is reached, an idle one is closed.
@@ -96,7 +96,7 @@ pub struct ServerConfig {
     pub policy: PolicyFiles,
     /// Certificate and key for HTTPS. If `None`, the server uses plain HTTP.
     pub tls: Option<TlsFiles>,
-    /// This service's name, reported in the `conductor` field of nodes and history records.
+    /// This service's host name, reported in the `conductor` field of nodes and history records.
     pub host: String,
     /// The highest version of the Bare Metal API to offer.
     ///
@@ -118,7 +118,7 @@ pub struct ServerConfig {
 }
 
 impl ServerConfig {
-    /// Creates the default configuration for the address `listen` and the service name `host`.
+    /// Creates the default configuration for the address `listen` and the host name `host`.
     pub fn new(listen: SocketAddr, host: impl Into<String>) -> Self {
         Self {
             listen,
@@ -155,7 +155,7 @@ pub enum StartError {
         "listen: {0} is not a loopback address, and auth_strategy noauth lets everybody in; listen on 127.0.0.1 or ::1, or set auth_strategy to http_basic or keystone"
     )]
     OpenToEverybody(SocketAddr),
-    /// The service's name is not valid for storing in the database.
+    /// The `host` setting is not a name of 1 to 255 printable characters.
     #[error("host: give a name of 1 to 255 printable characters")]
     Host,
     /// Listening on the address failed.
@@ -163,7 +163,7 @@ pub enum StartError {
         "listen: cannot listen on {address}: {cause}; choose another address or stop the service that has it"
     )]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
         /// The operating system's error.
         #[source]
@@ -199,7 +199,7 @@ impl ClockAndIds {
         Self { now: Arc::new(now), new_id: Arc::new(new_id) }
     }
 
-    /// Returns the time in UTC.
+    /// Returns the current time in UTC.
     pub(crate) fn now(&self) -> PrimitiveDateTime {
         (self.now)()
     }
@@ -212,6 +212,6 @@ impl ClockAndIds {
 
 impl fmt::Debug for ClockAndIds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sources")
+        f.write_str("ClockAndIds")
     }
 }

@@ -7,10 +7,11 @@ use std::path::Path;
 /// Maximum file size in bytes. Real htpasswd and certificate files are smaller.
 const SIZE_MAX: u64 = 4 << 20;
 
-/// Reads a file up to the size limit. Devices and pipes are rejected, because reading them might never end.
+/// Reads a small file. Devices and pipes are rejected, because reading them might never end.
 ///
 /// # Errors
-/// Fails if the file is rejected or unreadable. The message names the file and the problem.
+/// Fails if the path is unreadable, not a regular file, or larger than `SIZE_MAX`. The message includes the
+/// path.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let read_error = |reason: &dyn std::fmt::Display| format!("cannot read {}: {reason}", path.display());
     let metadata = std::fs::metadata(path).map_err(|e| read_error(&e))?;

@@ -37,7 +37,7 @@ impl ConnectionSlots {
         Arc::new(Self { permits: Arc::new(Semaphore::new(count)), connections: Mutex::default() })
     }
 
-    /// Waits until a slot is free. This cannot fail, because the semaphore is never closed.
+    /// Waits until a slot is free. Always returns `Some`, because the semaphore is never closed.
     pub(crate) async fn acquire_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.permits).acquire_owned().await.ok()
     }

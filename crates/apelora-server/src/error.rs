@@ -29,14 +29,16 @@ pub(crate) enum ApiError {
         /// The `Allow` header of a 405.
         allow: Option<&'static str>,
     },
-    /// 406 for a bad version header. The body has the format of [`Self::Resource`] for the path `/`, and of
-    /// [`Self::Router`] for other paths.
+    /// 406: the microversion header is invalid or names an unsupported version.
+    ///
+    /// For the path `/`, the body is formatted like [`Self::Resource`]. For all other paths, it is formatted
+    /// like [`Self::Router`].
     Version(BadVersion),
     /// 406: the client does not accept JSON.
     NotAcceptable,
     /// 401 or 400: authentication failed. Source: tests/data/ironic/README.md section 1.3, shape 3.
     Authentication { status: StatusCode, message: String },
-    /// 401 in Keystone's format: there is no valid token. `uri` is where clients get one.
+    /// 401 in Keystone's format: the request has no valid token. Clients can get a token at `uri`.
     TokenRequired { uri: String },
     /// 503 in Keystone's format: the token could not be validated. `retry_after` is in seconds.
     KeystoneUnavailable { retry_after: u16 },
@@ -48,7 +50,7 @@ pub(crate) enum ApiError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) status: StatusCode,
-    /// The `faultstring`.
+    /// The error message, sent as `faultstring` in the response.
     pub(crate) text: String,
     /// The `Retry-After` header in seconds.
     pub(crate) retry_after: Option<u16>,
@@ -92,7 +94,7 @@ impl ApiError {
         Self::not_found("Resource could not be found.")
     }
 
-    /// 406 for a feature that needs a higher version.
+    /// Creates the 406 error for a feature that needs a higher API version.
     pub(crate) fn version_too_low() -> Self {
         Self::resource(StatusCode::NOT_ACCEPTABLE, NOT_IN_VERSION)
     }
@@ -108,12 +110,12 @@ impl ApiError {
         Self::Router { status, description, allow: None }
     }
 
-    /// 404 from the router.
+    /// Creates the 404 error for a path that matches no route.
     pub(crate) fn route_not_found() -> Self {
         Self::router(StatusCode::NOT_FOUND, String::new())
     }
 
-    /// 405 from the router.
+    /// Creates a 405 error. `allow` lists the methods that the path supports.
     pub(crate) fn method_not_allowed(allow: &'static str) -> Self {
         Self::Router {
             status: StatusCode::METHOD_NOT_ALLOWED,

@@ -1,10 +1,10 @@
 //! The HTTP server for the OpenStack Bare Metal API and the cluster API.
 //!
 //! [`Server`] accepts a request, authenticates its caller, negotiates the version and finds the route. A
-//! handler then reads the request, calls one service and renders the response.
+//! handler then reads the request, calls the application layer and renders the response.
 //!
 //! Separate modules without I/O implement the conventions of the Bare Metal API: paths, versions, error
-//! formats and exact JSON output. One table lists all endpoints, another all fields of a node.
+//! formats and exact JSON output. The endpoints and the node fields are each declared in one static list.
 
 mod accept_header;
 mod admission;

@@ -226,7 +226,7 @@ where
     connection.await
 }
 
-/// A stream that fails if the peer stops reading for too long.
+/// A stream whose writes time out if the peer does not read.
 struct WriteDeadline<S> {
     stream: S,
     limit: Duration,

@@ -37,13 +37,14 @@ pub(crate) fn check(caller: &Caller, locked: &LockedNode, plan: &Plan) -> Result
     }
 }
 
-/// For each account: when a refusal was last logged, and how many have happened since.
+/// For each account: when a refused request was last logged, and how many were refused since.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog(Mutex<HashMap<String, (PrimitiveDateTime, u64)>>);
 
 impl RefusalLog {
-    /// Counts a refused request of `user`. Returns the count if it is time to log it, which is at most once
-    /// an hour per account.
+    /// Counts a refused request of `user`.
+    ///
+    /// At most once an hour per account, returns the number of refusals that have not been logged yet.
     pub(crate) fn count(&self, user: &str, at: PrimitiveDateTime) -> Option<u64> {
         let mut users = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some((logged_at, unlogged)) = users.get_mut(user) else {

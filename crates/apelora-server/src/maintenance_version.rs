@@ -18,7 +18,7 @@ const SERVICE_TYPE: &str = "baremetal-maintenance";
 /// The only version defined for the `baremetal-maintenance` service type.
 const VERSION: &str = "1.0";
 
-/// The versions that this service supports.
+/// The API versions that this Apelora server supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Versions {
     /// The highest microversion of the Bare Metal API.
@@ -30,12 +30,13 @@ pub(crate) struct Versions {
 impl Versions {
     /// Whether Apelora runs alongside Ironic.
     ///
-    /// In that mode, typed maintenance is enabled but has no Bare Metal microversion.
+    /// In that mode, typed maintenance is enabled, but clients cannot request it through a Bare Metal
+    /// microversion.
     const fn is_alongside_ironic(self) -> bool {
         self.typed_maintenance && self.max.minor() < Microversion::TYPED_MAINTENANCE.minor()
     }
 
-    /// Describes this service.
+    /// Returns Apelora's name and version, and how to request typed maintenance.
     pub(crate) fn service(self) -> Service {
         let maintenance = self.typed_maintenance.then(|| MaintenanceApi {
             microversion: (!self.is_alongside_ironic()).then(|| Microversion::TYPED_MAINTENANCE.to_string()),

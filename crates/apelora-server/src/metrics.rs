@@ -121,7 +121,7 @@ impl HttpMetrics {
         self.durations.get_or_create(&RouteLabels { route }).observe(elapsed.as_secs_f64());
     }
 
-    /// Counts a request as running until the guard is dropped.
+    /// Counts a request as running until the returned value is dropped.
     pub(crate) fn track_request(&self) -> InFlightGuard {
         self.in_flight.inc();
         InFlightGuard(self.in_flight.clone())

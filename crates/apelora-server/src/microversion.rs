@@ -26,7 +26,7 @@ pub struct Microversion(u16);
 impl Microversion {
     /// The lowest supported version, and the default for requests without a version.
     pub const MIN: Self = Self(1);
-    /// The first version with typed maintenance entries. This is the only definition of that number.
+    /// The first version with typed maintenance entries.
     pub const TYPED_MAINTENANCE: Self = Self(116);
     /// The highest version that Apelora implements.
     pub const MAX: Self = Self::TYPED_MAINTENANCE;
@@ -36,7 +36,7 @@ impl Microversion {
         Self(minor)
     }
 
-    /// Returns the number after the dot.
+    /// Returns the minor version, such as 87 for version 1.87.
     pub const fn minor(self) -> u16 {
         self.0
     }

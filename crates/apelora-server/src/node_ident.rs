@@ -8,7 +8,7 @@ use crate::Microversion;
 pub(crate) const RESERVED: [&str; 6] =
     ["maintenance", "management", "states", "vendor_passthru", "detail", "validate"];
 
-/// The first version with node names.
+/// The first API version that supports node names.
 const NAMES_SINCE: Microversion = Microversion::new(5);
 /// The first version in which node names may use any URL-unreserved characters. Older versions require a
 /// valid host name.
@@ -17,8 +17,8 @@ const NAME_MAX: usize = 255;
 
 /// Converts a UUID to the format of the database: lower case with dashes.
 ///
-/// Returns `None` unless `text` is a UUID with dashes. Ironic recognizes other spellings as UUIDs (no dashes,
-/// braces, URN), but its lookup never finds a node by them.
+/// Returns `None` for spellings without dashes, with braces or with a URN prefix. Ironic does not find a node
+/// by those either.
 pub(crate) fn canonical_uuid(text: &str) -> Option<String> {
     let ok = text.len() == 36
         && text.bytes().enumerate().all(|(i, b)| match i {

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 use apelora_policy::{AuthoritySettings, RuleSettings, Rules, Source};
 
-/// The directory next to the policy file. Its files are applied after the policy file.
+/// The directory with additional policy files. It is next to the main policy file, which is applied first.
 const POLICY_DIR: &str = "policy.d";
 /// Maximum number of bytes read from a policy file. The parser's own size limit is lower.
 const READ_MAX: u64 = 2 << 20;
@@ -21,9 +21,9 @@ const READ_MAX: u64 = 2 << 20;
 /// The policy files and how to combine them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyFiles {
-    /// The policy file. Without it, the built-in rules apply.
+    /// The main policy file. If `None`, the built-in rules apply.
     ///
-    /// The server applies this file first, then the files in the neighbouring directory `policy.d`.
+    /// The server applies this file first, then the files in the `policy.d` directory next to it.
     pub file: Option<PathBuf>,
     /// How to combine the files with the built-in rules.
     pub settings: RuleSettings,
@@ -152,7 +152,7 @@ impl Policy {
         self.files.file.is_some()
     }
 
-    /// Checks the files, and reads them again if they changed. Blocks on the file system.
+    /// Reloads the policy files if they have changed. Does blocking I/O.
     pub(crate) fn reload_if_changed(&self) -> PolicyReload {
         let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         let current = file_versions(&self.files);

@@ -44,7 +44,7 @@ pub(crate) struct AuthenticatedRequest {
     pub(crate) request: BufferedRequest,
     pub(crate) accept: Accept,
     pub(crate) version: Microversion,
-    /// The versions that this service supports.
+    /// The API microversions that the Apelora server supports.
     pub(crate) versions: Versions,
     /// The base URL that the client used, such as `http://host:port`.
     pub(crate) base: String,
@@ -147,7 +147,7 @@ impl BufferedRequest {
     /// As in Ironic, a JSON body that is not an object is ignored.
     ///
     /// # Errors
-    /// Returns 400 for text that is not valid Unicode. Ignoring it would silently lose what the client sent.
+    /// Returns 400 if the JSON body is not valid Unicode, so that the client's data is not silently dropped.
     pub(crate) fn arguments(&self) -> Result<Args, ApiError> {
         let mut args = self.form_arguments();
         if !self.content_type_is_json() {
@@ -187,12 +187,11 @@ impl BufferedRequest {
             .map_err(|e| ApiError::bad_request(format!("The request body is not valid JSON: {e}")))
     }
 
-    /// Parses the body as an `application/json` object without duplicate names. An empty body is an empty
-    /// object.
+    /// Parses the body as a JSON object without duplicate keys. An empty body counts as `{}`.
     ///
-    /// Use this for dangerous requests, such as confirming that a member is off. Requiring JSON forces a CORS
-    /// preflight for cross-site requests. Duplicate names are rejected because parsers disagree on which
-    /// value wins.
+    /// Use this for dangerous requests, such as confirming that a member is off. Requiring `application/json`
+    /// forces a CORS preflight for cross-site requests. Duplicate keys are rejected because parsers disagree
+    /// on which value wins.
     ///
     /// # Errors
     /// Returns 415 for another content type, and 400 if the body is not such an object.

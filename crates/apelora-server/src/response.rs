@@ -35,7 +35,7 @@ const MALFORMED: &str =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Success {
     status: StatusCode,
-    /// `None`: no body.
+    /// The response body, if any.
     body: Option<Bytes>,
     content_type: HeaderValue,
     location: Option<String>,
@@ -139,7 +139,7 @@ pub(crate) struct ResponseContext {
     /// Whether the path is `/`.
     pub(crate) at_root: bool,
     pub(crate) accept: Accept,
-    /// The negotiated version, if negotiation succeeded.
+    /// The negotiated microversion; `None` if negotiation did not succeed.
     pub(crate) version: Option<Microversion>,
     /// The highest version that this service supports.
     pub(crate) max: Microversion,
@@ -309,7 +309,7 @@ impl ResponseContext {
     }
 }
 
-/// Ironic's 405 for `/v1`.
+/// Returns the 405 error that Ironic sends for an unsupported method on `/v1`.
 pub(crate) fn v1_method_not_allowed() -> ApiError {
     ApiError::resource(StatusCode::METHOD_NOT_ALLOWED, MALFORMED)
 }

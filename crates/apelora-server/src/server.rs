@@ -120,7 +120,7 @@ impl Server {
     }
 }
 
-/// Logs in to Keystone at startup, if Keystone is used. The future never completes.
+/// Logs in to Keystone, if it is configured, and then waits forever.
 async fn log_in_to_keystone(api: &Api) {
     if let Some(tokens) = api.authenticator.keystone() {
         tokens.log_in().await;

@@ -85,12 +85,12 @@ impl Store {
         }
     }
 
-    /// Removes everything that Apelora added to Ironic's database. The removal can be interrupted and run
-    /// again.
+    /// Removes everything that Apelora added to Ironic's database. Safe to interrupt and run again.
     ///
-    /// The nodes keep their maintenance flags and reasons. The removal clears the `fault` column of nodes
-    /// with typed entries; otherwise Ironic's conductor would end their maintenance as soon as it can read
-    /// their power state. Returns the number of nodes whose `fault` was cleared.
+    /// Nodes keep their maintenance flags and reasons. Nodes with typed entries have their `fault` column
+    /// cleared. If it stayed set, Ironic would end their maintenance after its next successful power reading.
+    ///
+    /// Returns the number of nodes whose `fault` was cleared.
     ///
     /// # Errors
     /// Fails if Ironic did not create this database, a worker still holds the leader lease, or a database
@@ -219,10 +219,10 @@ async fn has_guard(conn: &mut Conn) -> Result<bool, DbError> {
 
 /// Returns idempotent statements that create the triggers of the flag guard.
 ///
-/// The triggers protect nodes that have an entry other than `legacy` or `fault`. If another service clears
-/// such a node's flag, they keep the flag and its reason, and set `flag_cleared` on the entries. The next
-/// repair then releases the `legacy` and `fault` entries. Setting the flag with a new reason resets
-/// `flag_cleared`.
+/// The triggers protect nodes that have an entry other than `legacy` or `fault`. If another service tries to
+/// clear such a node's flag, the triggers keep the flag and its reason. They record the attempt in the
+/// entries' `flag_cleared` column, so that the next repair releases only the `legacy` and `fault` entries.
+/// Setting the flag with a new reason resets `flag_cleared`.
 ///
 /// The triggers run in Ironic's transactions, so they must never fail and must work with old SQLite
 /// libraries. PostgreSQL gets no triggers, because Ironic does not run on it.

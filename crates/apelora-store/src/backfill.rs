@@ -28,21 +28,21 @@ pub struct BackfillProgress {
 /// Counts of the changes that a backfill made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BackfillReport {
-    /// Checked nodes: those with the flag set or with an entry.
+    /// The number of nodes that were checked because they had the flag set or an entry.
     pub examined: u64,
     /// Nodes whose flag and entries did not match and were reconciled.
     pub reconciled: u64,
-    /// Legacy entries created for nodes that had the maintenance flag set but no entry.
+    /// The number of `legacy` entries created for nodes that had the flag set but no entry.
     pub legacy_made: u64,
     /// Fault entries created for nodes that had `fault` set but no fault entry.
     pub fault_made: u64,
-    /// Legacy entries ended because the flag was cleared.
+    /// The number of `legacy` entries that were released because the flag was cleared.
     pub legacy_ended: u64,
-    /// Fault entries ended because the flag or the fault was cleared.
+    /// The number of `fault` entries that were released because the node's flag or `fault` was cleared.
     pub fault_ended: u64,
     /// The number of maintenance flags that were set again because the node still had typed entries.
     pub flags_raised: u64,
-    /// Entries that were updated to match the node's reason or fault kind.
+    /// The number of entries that were updated to match their node's `maintenance_reason` or `fault`.
     pub amended: u64,
     /// Nodes where only `maintenance_reason` or `fault` was rewritten.
     pub refreshed: u64,
@@ -163,14 +163,14 @@ pub(crate) async fn next_batch(conn: &mut Conn, after: i64, batch: u32) -> Resul
 /// A batch of nodes to reconcile, each with the stamp (ids and time) of its change.
 pub(crate) struct ReconcileBatch<'a> {
     pub(crate) nodes: Vec<(i64, Stamp)>,
-    /// Counts of recent repairs, or `None` in a backfill.
+    /// Counts of recent repairs, which limit the history and audit rows that repeated repairs write.
     ///
-    /// The counts limit how many history and audit rows repeated repairs write. If this is `Some`, nodes
-    /// locked by another transaction are left for the next repair run.
+    /// The value is `Some` in a repair and `None` in a backfill. A repair skips nodes whose row another
+    /// transaction has locked.
     pub(crate) repair_counts: Option<&'a RepairCounts>,
 }
 
-/// The changes of a batch.
+/// The changes made by reconciling one batch of nodes.
 #[derive(Debug, Default)]
 pub(crate) struct BatchResult {
     pub(crate) report: BackfillReport,
@@ -183,7 +183,7 @@ impl RetryableWrite for ReconcileBatch<'_> {
     type Output = BatchResult;
     type Refusal = std::convert::Infallible;
 
-    /// The id of the batch; each node's change has its own id.
+    /// Returns one id for the whole batch, distinct from the change ids of its nodes.
     fn change_id(&self) -> Uuid {
         self.nodes.first().map_or(Uuid::nil(), |(_, stamp)| Uuid::new_v5(&stamp.change, b"backfill"))
     }

@@ -1,4 +1,4 @@
-//! Error types. Their messages are safe to show to anyone; their sources are only for the log.
+//! Error types. Their messages are safe to show to anyone; `Error::source` is only for the log.
 
 use std::error::Error;
 use std::fmt;
@@ -77,7 +77,7 @@ pub enum ChangeError<E> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a node with {column} {value} already exists")]
 pub struct Conflict {
-    /// `uuid`, `name` or `instance_uuid`.
+    /// The column with the duplicate value: `uuid`, `name` or `instance_uuid`.
     pub column: NodeColumn,
     /// The value that already exists.
     pub value: String,
@@ -89,7 +89,7 @@ pub enum Unstorable {
     /// The text has too many characters.
     #[error("{column} is too long: at most {limit} characters are stored")]
     TooManyChars {
-        /// The column.
+        /// The column whose value is too long.
         column: NodeColumn,
         /// The limit in characters.
         limit: usize,
@@ -97,7 +97,7 @@ pub enum Unstorable {
     /// The text has too many bytes in UTF-8.
     #[error("{column} is too long: at most {limit} bytes are stored")]
     TooManyBytes {
-        /// The column.
+        /// The column whose value is too long.
         column: NodeColumn,
         /// The limit in bytes.
         limit: usize,
@@ -105,25 +105,25 @@ pub enum Unstorable {
     /// The text contains U+0000, which some engines cannot store.
     #[error("{column} must not contain the character U+0000")]
     Nul {
-        /// The column.
+        /// The column whose value contains U+0000.
         column: NodeColumn,
     },
     /// The value has the wrong type for the column.
     #[error("{column} cannot hold a value of this kind")]
     WrongKind {
-        /// The column.
+        /// The column whose value has the wrong type.
         column: NodeColumn,
     },
     /// A required column has no value.
     #[error("{column} is missing")]
     Missing {
-        /// The column.
+        /// The column that has no value.
         column: NodeColumn,
     },
     /// The change sets a column that the store manages itself.
     #[error("{column} cannot be set")]
     NotSettable {
-        /// The column.
+        /// The column that cannot be set.
         column: NodeColumn,
     },
     /// A text has a 4-byte UTF-8 character, which Ironic's `utf8mb3` tables cannot store.
@@ -147,7 +147,7 @@ pub enum ConnectError {
         database: String,
         /// Advice for the operator on what to check.
         hint: String,
-        /// The driver's error.
+        /// The database driver's error.
         #[source]
         cause: DatabaseMessage,
     },

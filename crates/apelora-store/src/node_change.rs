@@ -4,7 +4,7 @@ use apelora_maintenance::{Entry, LockedNode, Plan};
 
 use crate::{NodePatch, NodeRow};
 
-/// A locked node: its row and its active entries.
+/// A node's locked database row and its active entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockedRow {
     /// The row with every column.

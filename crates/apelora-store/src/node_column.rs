@@ -18,7 +18,7 @@ pub enum CellKind {
     Json,
 }
 
-/// The maximum length of a text, the same on every engine.
+/// The maximum length of a text column. It is the same for all database engines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextLimit {
     /// At most this many characters.
@@ -41,7 +41,7 @@ pub(crate) enum SqlType {
     DateTime,
 }
 
-/// Size of MariaDB's TEXT type; the other engines use the same limit.
+/// The size limit of MariaDB's TEXT type. Apelora applies it to the other engines too.
 const TEXT_BYTES: usize = 65_535;
 /// Limit for LONGTEXT columns. MariaDB would store 4 GiB, but API requests are smaller than this.
 const LONG_TEXT_BYTES: usize = 16 << 20;
@@ -176,7 +176,7 @@ impl fmt::Display for NodeColumn {
     }
 }
 
-/// The name of a column that `nodes` does not have.
+/// The error for a column name that does not exist in the `nodes` table.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("nodes have no column '{0}'")]
 pub struct UnknownColumn(pub String);

@@ -106,7 +106,7 @@ pub(crate) struct Layout {
 const ABSENT: u8 = u8::MAX;
 
 impl Layout {
-    /// Creates a layout; repeated columns count once.
+    /// Creates a layout of `columns`, ignoring duplicates.
     pub(crate) fn new(columns: &[NodeColumn]) -> Arc<Self> {
         let mut layout =
             Self { columns: Vec::with_capacity(columns.len()), indexes: [ABSENT; NodeColumn::ALL.len()] };
@@ -165,7 +165,7 @@ impl NodeRow {
         self.cells.get(usize::from(index)).unwrap_or(&Cell::Null)
     }
 
-    /// Returns a text value.
+    /// Returns the value of `column`, or `None` if it is not text.
     pub fn text(&self, column: NodeColumn) -> Option<&str> {
         match self.get(column) {
             Cell::Text(text) => Some(text),
@@ -181,7 +181,7 @@ impl NodeRow {
         }
     }
 
-    /// Returns a UTC time.
+    /// Returns the UTC time in `column`, if it holds one.
     pub fn time(&self, column: NodeColumn) -> Option<PrimitiveDateTime> {
         match self.get(column) {
             Cell::Time(at) => Some(*at),

@@ -123,7 +123,7 @@ pub struct HistoryQuery {
     pub sort: (HistoryColumn, Direction),
     /// The uuid of the last record on the previous page.
     pub marker: Option<String>,
-    /// Maximum number of records.
+    /// Maximum number of history rows to return.
     pub limit: u32,
 }
 
@@ -143,11 +143,11 @@ pub struct EntryQuery {
 /// Selects a page of the audit trail. All given conditions must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuditQuery {
-    /// The node's uuid.
+    /// Only rows about the node with this UUID.
     pub node_uuid: Option<String>,
     /// Only rows that were written while the node had this name.
     pub node_name: Option<String>,
-    /// The cluster member.
+    /// Only rows about this cluster member.
     pub member: Option<String>,
     /// The action, such as `maintenance.asserted`.
     pub action: Option<String>,

@@ -57,7 +57,7 @@ pub struct AuditRecord {
     pub action: String,
     /// The outcome: `success`, `failed` or `refused`.
     pub outcome: OpenEnum<RecordOutcome>,
-    /// The reason code.
+    /// The code that explains `outcome`, if any.
     pub reason_code: Option<String>,
     /// The node's uuid.
     pub node_uuid: Option<String>,

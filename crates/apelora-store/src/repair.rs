@@ -90,7 +90,7 @@ struct RepairCount {
 }
 
 impl RepairCounts {
-    /// Returns the counter for `repair` with one more occurrence added at the time `at`.
+    /// Returns the updated count after `repair` has occurred once more, at the time `at`.
     fn incremented(
         repair_counts: &HashMap<String, RepairCount>,
         repair: &str,

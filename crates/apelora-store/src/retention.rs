@@ -19,7 +19,7 @@ const BATCH_SIZE: u64 = 1_000;
 /// How much history of each node is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Number of newest records to keep for each node; 0 keeps all.
+    /// How many of each node's newest history records to keep; 0 keeps all.
     pub max_entries: u32,
     /// Records younger than this many days are always kept.
     pub min_days: u32,
@@ -77,11 +77,12 @@ impl Store {
 
     /// Deletes the rows of old instance restarts. Returns the number deleted.
     ///
-    /// A row is deleted if the restart ended more than `max_age` ago. Its member must also have been proven off
-    /// in a later incarnation.
+    /// A row is deleted if both of these hold:
     ///
-    /// The deletion needs no leader lease, because a leader changes only the restarts of the latest
-    /// incarnation.
+    /// - The restart ended more than `max_age` ago.
+    /// - The failed member has been proven off again, in a later incarnation.
+    ///
+    /// No leader changes such rows, so the deletion needs no leader lease.
     ///
     /// # Errors
     /// Fails only on a database error. Rows deleted before the error stay deleted.

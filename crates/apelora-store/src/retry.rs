@@ -1,23 +1,24 @@
 //! Runs write transactions and retries them.
 //!
-//! A connection may break after COMMIT was sent. Such a commit is *unanswered*: it may have succeeded, failed, or still be
-//! in progress. So each transaction writes the id of its change into `apelora_change`. After an unanswered commit, the next
-//! attempt takes the same lock, which waits until the previous attempt has ended. Then it looks for the id:
+//! A connection may break after COMMIT was sent. Such a commit is *unanswered*: it may have succeeded,
+//! failed, or still be in progress. To find out which, each transaction writes its change id into
+//! `apelora_change`. The retry first takes the same database lock as the previous attempt, and thus waits for
+//! that attempt to end. Then it looks for the id:
 //!
-//! * If the id exists, the commit succeeded, and its output is returned.
+//! * If the id exists, the commit succeeded, and the previous attempt's output is returned.
 //! * If not, the transaction runs again.
 //!
-//! The id is unique, so no change is stored twice. This also holds between the nodes of a Galera cluster, where the lock
-//! does not wait for the previous attempt.
+//! In a Galera cluster, a retry on another database server does not wait for the lock. Even so, no change is
+//! stored twice, because the table rejects a duplicate id.
 //!
-//! A client's request has a deadline ([`crate::with_deadline`]). An attempt must reach its COMMIT one second
-//! before the deadline, so that the outcome is rarely unknown to the client.
+//! An API request has a deadline ([`crate::with_deadline`]). Its last second is reserved for the COMMIT, so
+//! that the client almost always learns the outcome.
 //!
 //! The leader's transactions ([`RetryableWrite::UNDER_LEASE`]) differ in two ways, because the leader lease
 //! leaves little time:
 //!
-//! * [`RetryLimits::total`] also cuts off a running attempt, but never its COMMIT.
-//! * After an unanswered commit, the caller gets [`WriteError::Unknown`] at once.
+//! * When [`RetryLimits::total`] expires, a running attempt is cancelled unless it has reached its COMMIT.
+//! * An unanswered commit is not retried. It returns [`WriteError::Unknown`] at once.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,7 +32,7 @@ use crate::{DatabaseMessage, Retries, StoreError, deadline, random};
 
 /// Maximum number of attempts; [`RetryLimits::total`] may stop the retries earlier.
 const MAX_ATTEMPTS: u32 = 6;
-/// Time reserved for the COMMIT before the deadline of a request.
+/// The part of a request's time limit that is reserved for the COMMIT.
 const COMMIT_TIME: Duration = Duration::from_secs(1);
 
 /// A write transaction that is safe to retry.
@@ -72,7 +73,8 @@ pub(crate) trait RetryableWrite: Send {
 pub(crate) enum Abort<R> {
     /// The transaction decided to write nothing.
     Refused(R),
-    /// A unique constraint was violated. An earlier attempt may have committed the row and lost the response.
+    /// A unique constraint was violated. The existing row may come from an earlier attempt whose COMMIT was
+    /// not answered.
     Duplicate(R),
     /// Another transaction inserted a row that this transaction had just found missing. A retry will see the
     /// row.
@@ -232,7 +234,7 @@ pub(crate) async fn transact<W: RetryableWrite>(
     }
 }
 
-/// Returns the transaction's output if the unanswered COMMIT succeeded.
+/// Checks whether a COMMIT whose reply was lost succeeded. If so, returns the transaction's output.
 ///
 /// Call this only after the database has finished processing that COMMIT.
 async fn find_committed<W: RetryableWrite>(
@@ -300,7 +302,7 @@ async fn attempt<W: RetryableWrite>(
     }
 }
 
-/// A transaction before its commit.
+/// The result of running a transaction up to, but not including, its COMMIT.
 enum Prepared<T> {
     /// All statements have run; only the COMMIT remains.
     Open(Conn, T),

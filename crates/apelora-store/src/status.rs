@@ -5,7 +5,7 @@
 pub struct SchemaStatus {
     /// The schema version in the database; 0 without a schema.
     pub current: u32,
-    /// The schema version of this program.
+    /// The schema version that this build of Apelora requires.
     pub required: u32,
     /// Whether this program can work with the schema in the database.
     pub usable: bool,
@@ -21,7 +21,8 @@ pub struct SchemaStatus {
 /// a node in a backfill, or the next time it changes the node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Contradictions {
-    /// Nodes that have entries although their flag is cleared. They count as in service.
+    /// Nodes that have entries although their flag is cleared. Clients that read only the flag see them as in
+    /// service.
     pub entries_without_flag: NodeSample,
     /// Nodes whose flag is set without an entry.
     pub flag_without_entries: NodeSample,
@@ -39,7 +40,7 @@ pub struct NodeSample {
 /// Connection and retry counts, for health pages and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoreHealth {
-    /// The engine and its version.
+    /// The name and version of the database engine.
     pub engine: String,
     /// Open connections.
     pub connections: u32,
@@ -56,7 +57,7 @@ pub struct StoreHealth {
     pub flags_raised: u64,
 }
 
-/// Retried transactions, by cause.
+/// The number of retried transactions, by cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retries {
     /// Deadlocks, including failed certifications of a Galera cluster.

@@ -23,7 +23,7 @@ use crate::{
     StoreError, StoreHealth, Unstorable, backfill,
 };
 
-/// Added to the client-side statement timeout, so that the server's timeout fires first.
+/// Added to the client-side statement timeout, so that the database server's timeout fires first.
 const CLIENT_TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 
 /// An open database. Clones are cheap and share the connections.
@@ -242,10 +242,10 @@ impl Store {
         self.transact(&mut write).await.map_err(Into::into)
     }
 
-    /// Locks a node and changes it in one transaction.
+    /// Locks a node's row and changes the node in one transaction.
     ///
-    /// `decide` receives the locked row and its entries. After a retry it runs again, so it must be a pure function.
-    /// New ids and times come from `stamp`, which must be used for this change only.
+    /// `decide` receives the locked row and its entries. It runs again on each retry, so it must be a pure
+    /// function. New ids and times come from `stamp`, which must be used for this change only.
     ///
     /// # Errors
     /// Returns a [`ChangeError`]. After [`ChangeError::Unknown`], the change may have been stored. After any
@@ -260,8 +260,9 @@ impl Store {
         self.transact(&mut write).await.map_err(Into::into)
     }
 
-    /// Reads a node and its active entries, without a lock. Both come from one snapshot. The entries are in the order
-    /// `(asserted_at, id)`.
+    /// Reads a node and its active entries from one database snapshot.
+    ///
+    /// Despite the return type's name, no row is locked. The entries are sorted by `(asserted_at, id)`.
     pub async fn entries(&self, key: &NodeKey) -> Result<Option<LockedNode>, StoreError> {
         let mut conn = self.snapshot().await?;
         let node = match node::read(&mut conn, key, NodeColumn::ALL).await? {
@@ -327,8 +328,8 @@ impl Store {
 
     /// Records at server startup whether the API is pinned to an older microversion.
     ///
-    /// Returns whether a backfill is due. It is due at the first unpinned start on a new database, and at the
-    /// first start after a pin was removed.
+    /// Returns whether a backfill is due. That is never the case while the API is pinned. Without a pin, one
+    /// backfill is needed if the database is new or was used with a pin.
     pub async fn record_pin(&self, pinned: bool) -> Result<bool, StoreError> {
         let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
         Ok(!pinned && pin.is_due())
@@ -416,7 +417,7 @@ impl Store {
         Ok(backfill::holds_without_flag(&mut self.reader().await?).await?)
     }
 
-    /// Records in the audit trail that requests of a machine account were refused.
+    /// Writes an audit row about refused requests of a user listed in `machine_accounts`.
     pub async fn audit_refusal(
         &self,
         stamp: &Stamp,

@@ -28,8 +28,8 @@ pub(crate) const CONCURRENT_CHECKS: usize = 8;
 
 /// Threshold above which a MAAS power query counts as too slow.
 ///
-/// A power-off must begin within 5 s after the worker has read the member list. If the server is already off,
-/// the worker has to query MAAS within those 5 s, because it never caches an Off reading.
+/// The worker has only 5 s from reading the member list to beginning a power-off. If the server is already
+/// off, a power query must fit into that time, because Off readings are never cached.
 const SLOW_QUERY: Duration = Duration::from_secs(3);
 
 /// How many days before a certificate expires the BMC check starts to warn about it.
@@ -38,7 +38,7 @@ const EXPIRES_SOON_DAYS: i64 = 30;
 /// Result of checking one member's BMC. It contains no user names or secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckRow {
-    /// The member.
+    /// The member whose BMC was checked.
     pub member: MemberName,
     /// `redfish`, `ipmi`, `maas` or `lima`.
     pub provider: Provider,
@@ -48,7 +48,7 @@ pub struct CheckRow {
     pub failure: Option<CheckFailure>,
     /// Suggestions for improving the setup of this BMC.
     pub advice: Vec<String>,
-    /// The server's vendor, if it is a known one (Redfish).
+    /// The server's vendor, if recognised. Set only for Redfish BMCs.
     pub vendor: Option<String>,
     /// The path of the server's `ComputerSystem` resource (Redfish).
     pub system: Option<String>,
@@ -67,7 +67,7 @@ pub struct CheckRow {
     pub power: Option<PowerState>,
     /// The BMC's certificate (Redfish).
     pub certificate: Option<CertificateRow>,
-    /// The cipher suite of the session (IPMI).
+    /// The cipher suite of the IPMI session.
     pub suite: Option<u8>,
     /// The privilege level of the session (IPMI).
     pub privilege: Option<String>,
@@ -86,7 +86,7 @@ pub struct CheckFailure {
     pub sentence: String,
     /// What the check found.
     pub detail: String,
-    /// The remedy.
+    /// Advice for the operator on how to fix the problem.
     pub remedy: String,
 }
 
@@ -95,7 +95,7 @@ pub struct CheckFailure {
 pub struct CertificateRow {
     /// The SHA-256 fingerprint: hexadecimal bytes with colons.
     pub sha256: String,
-    /// The SHA-256 digest of the certificate's public key, formatted like `sha256`.
+    /// The SHA-256 digest of the certificate's public key: hexadecimal bytes with colons.
     pub key_sha256: Option<String>,
     /// Whether the BMC map pins the certificate. If so, its validity period is ignored.
     pub pinned: bool,

@@ -46,7 +46,7 @@ impl LoadedMap {
     }
 }
 
-/// A valid map, or why it is invalid.
+/// A valid BMC map, or the reason why the file is invalid.
 type ParsedMap = Result<Arc<BmcMap>, String>;
 
 #[derive(Default)]
@@ -112,7 +112,7 @@ fn world_writable_warning(path: &Path) -> String {
 }
 
 impl MapCache {
-    /// Reads the file on a blocking thread. First waits for any read that an earlier call left behind.
+    /// Reads the file on a blocking thread. If an earlier read is still running, waits for it first.
     async fn read(&mut self, path: &Path, deadline: Instant) -> io::Result<FileContent> {
         let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the file system does not answer");
         if let Some(earlier) = &mut self.pending_read {

@@ -13,7 +13,7 @@ use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_incus::{HealingSetting, Member, ServerBinding};
 
-/// The failure domain of members for which none is set.
+/// The failure domain to use if a member has none configured.
 const DEFAULT_FAILURE_DOMAIN: &str = "default";
 /// Maximum length of a member name in characters. The database cannot store longer names.
 const MAX_NAME_LENGTH: usize = 255;
@@ -92,7 +92,7 @@ fn name_problem(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether enough members have answered: two that list themselves as Online.
+/// Whether at least two different members have answered and list themselves as Online.
 pub(crate) fn has_two_live_responders(answers: &[MemberListResponse]) -> bool {
     let alive: BTreeSet<_> =
         answers.iter().filter(|a| a.view.responder_is_alive()).map(|a| a.view.responder()).collect();
@@ -179,7 +179,8 @@ pub(crate) fn address(url: &str) -> Option<IpAddr> {
 
 /// Groups the instances by member, for the members in `online`.
 ///
-/// A member is omitted if Incus lists any of its instances without settings.
+/// A member is omitted if the settings of any of its instances are missing. That is a sign that the member is
+/// failing.
 pub(crate) fn inventory(
     instances: &[apelora_incus::Instance],
     online: &BTreeSet<MemberName>,

@@ -21,12 +21,13 @@ use crate::provider::ProviderSettings;
 pub struct WorkerConfig {
     /// Address of the HTTP endpoints for metrics and health (`APELORA_WORKER_LISTEN`).
     pub listen: SocketAddr,
-    /// Name of this service (`APELORA_HOST`). If a member has this name, the worker assumes that it runs
-    /// there.
+    /// The worker's host name (`APELORA_HOST`).
+    ///
+    /// If it equals a member's name, the worker assumes that it runs on that member.
     pub host: String,
     /// The host name that the operating system reports. It may differ from `host`.
     pub node_name: Option<String>,
-    /// Time limits of the fencing protocol, made by [`Limits::configured`].
+    /// Time limits of the fencing protocol, as returned by [`Limits::configured`].
     pub limits: Limits,
     /// Connection to the cluster.
     pub incus: IncusConfig,
@@ -38,7 +39,7 @@ pub struct WorkerConfig {
     pub verified_only: bool,
     /// Whether to refuse power-offs while a whole failure domain is Offline (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Storage leases (`APELORA_SANLOCK_HOSTS`), read by [`crate::storage_leases::load_hosts`].
+    /// The storage lease configuration (`APELORA_SANLOCK_HOSTS`), from [`crate::storage_leases::load_hosts`].
     pub leases: LeaseConfig,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
@@ -126,7 +127,7 @@ pub enum WorkerError {
     /// The worker cannot listen on the configured address.
     #[error("APELORA_WORKER_LISTEN: {address} cannot be listened on ({cause}); set another address or port")]
     Listen {
-        /// The address.
+        /// The address that the worker tried to listen on.
         address: SocketAddr,
         /// The I/O error.
         cause: io::Error,

@@ -71,7 +71,7 @@ pub enum EvacuationError {
         /// The cluster's error message.
         text: String,
     },
-    /// The result is not known.
+    /// The cluster did not report whether the operation succeeded.
     #[error("the cluster does not say how it ended: look with `incus cluster list`, and repeat this")]
     Unknown,
 }

@@ -31,11 +31,10 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_CONNECTIONS: usize = 64;
 /// Pause after a connection could not be accepted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long the database may be unresponsive before a worker that is not the leader reports itself as not
-/// ready.
+/// How long a non-leading worker still reports itself ready after the database last answered.
 const MAX_DATABASE_SILENCE: Duration = Duration::from_secs(30);
 
-/// The role of the worker, for the readiness check.
+/// Tracks whether the worker is leading, following or not ready, for `/readyz`.
 #[derive(Debug, Default)]
 pub(crate) struct Health(Mutex<WorkerRole>);
 
@@ -45,7 +44,7 @@ enum WorkerRole {
     #[default]
     Starting,
     Leading(Epoch),
-    /// Another worker leads. The value is when the database last answered.
+    /// Another worker is the leader. Contains the time at which the database last answered this worker.
     Following(BootTime),
     /// The worker cannot lead at the moment. The value is the reason.
     NotReady(String),
@@ -67,7 +66,7 @@ impl Health {
         *lock(&self.0) = WorkerRole::NotReady(problem);
     }
 
-    /// Returns the role of the worker, or why it is not ready.
+    /// Returns whether the worker is leading or following, or why it is not ready.
     pub(crate) fn readiness(&self, now: BootTime) -> Result<String, String> {
         match &*lock(&self.0) {
             WorkerRole::Leading(epoch) => Ok(format!("leading, epoch {}", epoch.0)),

@@ -206,7 +206,9 @@ impl Metrics {
         self.mapping_valid.set(1);
     }
 
-    /// Counts a committed audit row. `proof` is the kind of the proof that the row records.
+    /// Updates the counters for a committed audit row.
+    ///
+    /// If the row says that a member was proven off, `proof` is the kind of proof.
     pub(crate) fn record_audit_row(&self, row: &AuditRow, proof: Option<ProofKind>) {
         match (row.action, row.outcome) {
             (AuditAction::PowerOff, Some(outcome)) => {
@@ -305,7 +307,7 @@ impl Metrics {
         }
     }
 
-    /// Sets the leader gauges. `None` means that leadership has ended, and also resets the cluster gauges.
+    /// Updates the leadership gauges. If `epoch` is `None` (not leading), also resets the cluster gauges.
     pub(crate) fn set_leader(&self, epoch: Option<Epoch>) {
         self.leader.set(i64::from(epoch.is_some()));
         match epoch {
@@ -347,7 +349,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a warning that instances may run on two servers at once.
+    /// Counts a warning that an instance might be running on two servers at once.
     pub(crate) fn record_may_run_twice(&self) {
         self.may_run_twice.inc();
     }
@@ -401,7 +403,7 @@ mod tests {
         }
     }
 
-    /// A stale gauge would raise a false alert.
+    /// Outdated gauges are removed, because they would raise false alerts.
     #[test]
     fn stale_gauges_are_removed() {
         let map = |members: &[&str]| {

@@ -55,7 +55,7 @@ pub enum Notice {
     /// This leader has taken over a power-off that an earlier leader left unfinished.
     PowerOffAdopted {
         member: MemberName,
-        /// The record of that power-off.
+        /// The id of the unfinished power-off's record.
         record: RecordId,
     },
     /// The permit for a power-off was stored.
@@ -91,8 +91,9 @@ pub enum Notice {
     },
     /// A member that was proven off is Online again.
     Returned { member: MemberName },
-    /// The leader withdrew the proof that a member is off, because the BMC reads On or another member fell
-    /// silent right after the power-off.
+    /// The leader withdrew the proof that a member is off.
+    ///
+    /// Either the member's BMC reads On, or another member fell silent right after the power-off.
     ProofWithdrawn {
         member: MemberName,
         /// What contradicts the proof.
@@ -129,7 +130,7 @@ pub enum Notice {
     OwnHost { member: MemberName },
     /// An instance was moved to another member.
     Moved { project: String, instance: String, target: MemberName },
-    /// An instance runs again.
+    /// An instance of a fenced member was restarted.
     Started {
         project: String,
         instance: String,
@@ -146,7 +147,7 @@ pub enum Notice {
     /// Restarts that have begun cannot continue at the moment.
     RecoveryBlocked {
         member: MemberName,
-        /// Number of instances that wait.
+        /// The number of instances that are waiting to be restarted.
         instances: usize,
         /// Why the restarts are waiting, worded to fit into the notice's sentence.
         reason: String,
@@ -156,7 +157,7 @@ pub enum Notice {
         project: String,
         instance: String,
         member: MemberName,
-        /// The reason, as a sentence.
+        /// A sentence that explains why the instance is not restarted.
         sentence: String,
     },
     /// The restart of an instance failed permanently.
@@ -206,14 +207,14 @@ pub enum StepDownReason {
 }
 
 impl StepDownReason {
-    /// Whether the worker may still hold the lease, and should release it.
+    /// Whether the worker should release the leader lease because it may still hold it.
     pub(crate) const fn may_resign(self) -> bool {
         !matches!(self, Self::StateMachine(StepDownCause::Deposed))
     }
 }
 
 impl Notice {
-    /// Returns the kind, a stable identifier for log filters.
+    /// Returns a stable name for this kind of notice, for use in log filters.
     pub fn kind(&self) -> &'static str {
         self.kind_and_level().0
     }

@@ -8,7 +8,7 @@ use apelora_fencing::bmc_map::SecretName;
 use secrecy::SecretString;
 use zeroize::{Zeroize as _, Zeroizing};
 
-/// The names of all BMC secrets begin with this.
+/// The prefix of every environment variable that contains a BMC secret.
 pub const SECRET_PREFIX: &str = "APELORA_BMC_SECRET_";
 
 /// Maximum length of a secret, in bytes.
@@ -27,7 +27,7 @@ pub trait SecretSource: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name}, which the BMC map names, {problem}: {}", .problem.remedy())]
 pub struct SecretError {
-    /// The name of the variable.
+    /// The name of the environment variable.
     pub name: String,
     /// What is wrong with the secret.
     pub problem: SecretProblem,

@@ -23,13 +23,13 @@ use crate::recovery::RecoveryHandle;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastCheck {
     pub(crate) at: BootTime,
-    /// Why a power-off would be refused; absent when the check succeeded.
+    /// Why the BMC check failed; `None` if it succeeded.
     pub(crate) reason: Option<ReasonCode>,
     /// A description of the BMC reading, or of the error.
     pub(crate) detail: String,
 }
 
-/// Collects the facts that the status document needs but the state machine does not track.
+/// Collects the facts that the status document needs but the supervisor does not track.
 #[derive(Debug, Default)]
 pub(crate) struct StatusBuilder {
     /// The latest member list; absent when it could not be read.
@@ -52,7 +52,7 @@ pub(crate) struct StatusBuilder {
 /// The current state of the leader, from which one status document is built.
 pub(crate) struct StatusInput<'a> {
     pub(crate) now: BootTime,
-    /// Time since the Unix epoch.
+    /// The current time, as a duration since the Unix epoch.
     pub(crate) wall_clock: Duration,
     pub(crate) config: &'a WorkerConfig,
     pub(crate) supervisor: &'a Supervisor,
@@ -109,7 +109,7 @@ impl StatusBuilder {
         }
     }
 
-    /// Builds the document.
+    /// Builds the status document.
     pub(crate) fn build(&self, input: &StatusInput<'_>) -> StatusDocument {
         let StatusInput { now, config, supervisor, .. } = *input;
         let mut members = supervisor.decision().map(MemberStatus::from_decision).unwrap_or_default();
@@ -138,7 +138,7 @@ impl StatusBuilder {
         }
     }
 
-    /// Returns the condition of a member, as a sentence for people.
+    /// Returns a member's condition: the state and explanation that operators see.
     fn condition(&self, input: &StatusInput<'_>, status: &MemberStatus) -> Option<Condition> {
         let StatusInput { now, supervisor, .. } = *input;
         let member = &status.member;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// Maximum size of the file `APELORA_SANLOCK_HOSTS`, in bytes.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// The source of storage leases.
+/// Where the worker reads storage leases from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseSource {
     /// The worker reads no storage leases, so they never prove a member off.
@@ -34,7 +34,7 @@ pub struct LeaseReadings {
     pub problems: Vec<LeaseProblem>,
 }
 
-/// Why a lockspace, or all of them, could not be read.
+/// Why one or all lockspaces could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseProblem {
     /// The lockspace; absent if the daemon did not answer.
@@ -135,7 +135,7 @@ pub enum LeaseHostsError {
         "APELORA_SANLOCK_HOSTS: {path} cannot be read: {error}; correct the path or its permissions, or unset it"
     )]
     Read {
-        /// The file.
+        /// The path of the hosts file.
         path: PathBuf,
         /// The I/O error.
         error: io::Error,
@@ -145,7 +145,7 @@ pub enum LeaseHostsError {
         "APELORA_SANLOCK_HOSTS: {path}: {error}; correct the file (docs/storage-leases.md), or unset the setting"
     )]
     Invalid {
-        /// The file.
+        /// The path of the hosts file.
         path: PathBuf,
         /// What is wrong.
         error: LeaseConfigError,

@@ -113,7 +113,7 @@ pub(crate) enum DbCommand {
     Upgrade(DbArgs),
     /// Show the schema version, and whether a backfill is due.
     Status(DbArgs),
-    /// Update the entries of nodes whose maintenance flag was changed by older services.
+    /// Update the entries of nodes whose maintenance flag was changed by another service, such as Ironic.
     Backfill(DbArgs),
     /// Record that the database was just restored from a backup. Stored proofs that members are off become
     /// invalid.

@@ -104,7 +104,7 @@ fn classify(magic: u64, fuse: Option<&str>) -> FileSystem {
 
 /// Finds a device's file system type in the text of `/proc/self/mountinfo`.
 ///
-/// The third field is the device, and the type follows the separator. Source: proc(5).
+/// In each line, the third field is the device, and the type follows ` - `. Source: proc(5).
 fn mount_type(mounts: &str, major: u32, minor: u32) -> Option<&str> {
     let device = format!("{major}:{minor}");
     let line = mounts.lines().rfind(|line| line.split(' ').nth(2) == Some(&device))?;

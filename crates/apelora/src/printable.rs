@@ -2,9 +2,7 @@
 
 use std::borrow::Cow;
 
-/// Escapes characters that are invisible or have side effects.
-///
-/// These are control characters, line breaks and invisible characters that change the writing direction.
+/// Escapes control characters, line breaks and invisible characters that change the writing direction.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     if !text.chars().any(needs_escape) {
         return Cow::Borrowed(text);

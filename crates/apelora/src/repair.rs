@@ -25,7 +25,7 @@ pub(crate) fn is_enabled(store: &Store, settings: &ServerSettings) -> bool {
     }
 }
 
-/// Reconciles nodes once per second. Never returns.
+/// Once per second, repairs the nodes that another service has changed. Never returns.
 pub(crate) async fn run(store: Store, host: String) {
     let mut ticker = interval(PERIOD);
     let mut is_failing = false;

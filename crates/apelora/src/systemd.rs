@@ -2,7 +2,9 @@
 
 use sd_notify::NotifyState;
 
-/// Reports that the process is ready. The returned future waits for `stop`, then reports the shutdown.
+/// Tells systemd that the process is ready.
+///
+/// The returned future waits for `stop`, then tells systemd that the process is stopping.
 pub(crate) fn ready_until(stop: impl Future<Output = ()>) -> impl Future<Output = ()> {
     notify(NotifyState::Ready);
     async {

@@ -1,4 +1,4 @@
-//! One example for each rule of the BMC map.
+//! Tests each validation rule of the BMC map with one example.
 
 use super::*;
 

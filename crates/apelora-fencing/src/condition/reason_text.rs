@@ -1,7 +1,6 @@
-//! Explains reason codes and obstacles as clauses of a sentence.
+//! Sentence fragments that explain a [`ReasonCode`] or an [`Obstacle`] to operators.
 //!
-//! The `match` in [`persistent_reason_text`] is exhaustive, so every new reason code must be classified
-//! there.
+//! Every new reason code must be added to [`persistent_reason_text`].
 
 use crate::cluster_view::ListedStatus;
 use crate::ids::MemberName;
@@ -112,7 +111,7 @@ pub(super) const fn transient_reason_text(reason: ReasonCode) -> Option<&'static
 }
 
 impl Obstacle {
-    /// The stable name.
+    /// Returns a stable, machine-readable name for this obstacle.
     pub fn as_str(&self) -> &'static str {
         self.into()
     }

@@ -17,7 +17,7 @@ pub type DbTime = Duration;
 pub struct LeaderLeaseRow {
     /// The current or last holder.
     pub holder: Option<HolderId>,
-    /// The fencing token, which increases each time a worker acquires the lease.
+    /// A number that increases each time a worker acquires the leader lease.
     pub epoch: Epoch,
     /// When the lease expires.
     pub expires_at: DbTime,
@@ -34,7 +34,7 @@ pub struct RecordRow {
     pub uuid: Option<SystemUuid>,
     /// The member's incarnation.
     pub incarnation: Incarnation,
-    /// The status.
+    /// How far the power-off has progressed, or how it ended.
     pub status: RecordStatus,
     /// The version of the BMC map.
     pub map: MapSha,
@@ -42,7 +42,7 @@ pub struct RecordRow {
     pub epoch: Epoch,
     /// The worker process that made the last write.
     pub holder: HolderId,
-    /// When the permit was committed. The field is set only if a power-off request may have reached the BMC.
+    /// When the permit was committed. `None` if no power-off request can have reached the BMC.
     pub send_at: Option<DbTime>,
 }
 

@@ -12,7 +12,7 @@ use crate::proof::{OffOrigin, OffStreak, PowerOffProof, PowerState, Reading, Sen
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
 
-/// The dialogue with the BMC of a member that is being switched off.
+/// The state of the communication with a BMC during a power-off.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialogue {
     pub(crate) entry: Arc<MapEntry>,
@@ -31,7 +31,7 @@ pub(crate) enum DialogueStep {
     /// Waiting for the BMC's answer to the power-off request.
     Sending {
         session: Ticket,
-        /// Whether the reading before the request was Off.
+        /// Whether the BMC already read Off just before the power-off request.
         reads_off: bool,
     },
     /// Waiting until the next reading is due.
@@ -50,7 +50,7 @@ impl DialogueStep {
 /// Whether a power-off request was sent, and by whom.
 #[derive(Clone, Debug)]
 pub(crate) enum RequestState {
-    /// No request has been sent yet.
+    /// The power-off is permitted, but no request has been sent yet.
     Permitted {
         permit: Permit,
         /// Whether the BMC read Off before this record was opened.
@@ -75,9 +75,9 @@ pub(crate) enum RequestState {
 #[derive(Clone, Debug)]
 pub(crate) struct AfterRequest {
     pub(crate) streak: OffStreak,
-    /// Whether the BMC has read Off at least once since the request.
+    /// Whether the BMC has read Off at least once since the power-off request.
     pub(crate) read_off: bool,
-    /// The latest time at which a reading may start.
+    /// The deadline for starting another BMC reading.
     pub(crate) read_until: BootTime,
 }
 
@@ -110,7 +110,7 @@ impl RequestState {
         })
     }
 
-    /// The state of polling the BMC after the power-off request; `None` if no request was sent.
+    /// Returns the polling state, which exists once a power-off request may have been sent.
     pub(crate) const fn after(&self) -> Option<&AfterRequest> {
         match self {
             Self::Permitted { .. } => None,
@@ -143,9 +143,10 @@ impl Dialogue {
         }
     }
 
-    /// Whether the BMC has reported the expected server identity.
+    /// Whether the BMC has answered with the expected server identity.
     ///
-    /// True if the latest reading succeeded, or if this leader has already sent the power-off request.
+    /// True if the latest reading succeeded. Also true once this leader has sent the power-off request,
+    /// because sending requires a successful reading.
     pub(crate) const fn has_answered(&self) -> bool {
         matches!(self.request, RequestState::Sent { .. })
             || matches!(self.last_reading, LastReading::Power(_))
@@ -199,11 +200,10 @@ impl Dialogue {
         AfterReading::Wait
     }
 
-    /// Whether a second power-off request may be sent under the same permit.
+    /// Whether the power-off request may be repeated under the same permit.
     ///
-    /// A retry is allowed only if the first request got no answer and the BMC still reads On. There is no
-    /// retry once the BMC has read Off, because a later On then means that somebody switched the server on
-    /// again.
+    /// This requires that the previous request got no answer and that the BMC still reads On. If the BMC has
+    /// read Off in between, somebody has switched the server on again, so the request is not repeated.
     fn may_send_again(&self, now: BootTime, power: PowerState, limits: &Limits) -> bool {
         let RequestState::Sent { permit, attempts, last, after, .. } = &self.request else { return false };
         permit_is_valid(*permit, now)
@@ -282,11 +282,10 @@ impl Dialogue {
     }
 }
 
-/// Decides whether to send the first power-off request. The request is sent even if the BMC already reads
-/// Off.
+/// Decides whether to send the first power-off request.
 ///
-/// A BMC that has just restarted can report Off while its server is running. So only Off readings taken after
-/// the request count towards a proof.
+/// The request is sent even if the BMC reads Off, because a freshly restarted BMC can report Off for a
+/// running server. Only Off readings taken after the request count towards a proof.
 fn before_request(power: PowerState, permit: Permit, was_off: bool, now: BootTime) -> AfterReading {
     match power {
         PowerState::Unknown if permit_is_valid(permit, now) => AfterReading::Wait,

@@ -30,7 +30,7 @@ pub enum LeaseConfigError {
     /// The entry of one member is invalid.
     #[error("member `{member}`: `{key}` {problem}")]
     Member {
-        /// The member.
+        /// The name of the member whose entry is invalid.
         member: String,
         /// The JSON key whose value is invalid.
         key: &'static str,
@@ -43,13 +43,13 @@ pub enum LeaseConfigError {
          in its /etc/lvm/lvmlocal.conf)"
     )]
     Conflict {
-        /// The first member.
+        /// One of the two members that have the same host id.
         a: String,
-        /// The second member.
+        /// The other member with that host id.
         b: String,
         /// The lockspace.
         lockspace: String,
-        /// The host id.
+        /// The host id that both members have.
         host_id: u64,
     },
 }

@@ -14,10 +14,10 @@ const MAX_NAME_BYTES: usize = 48;
 const UUID_BYTES: usize = 36;
 
 impl LeaseConfig {
-    /// Returns the storage lease's actual owner if `owner_name` names a host other than `member`.
+    /// Returns the host name in a storage lease's `owner_name`, if that host is not `member`.
     ///
-    /// Returns `None` if the name matches `member` or does not identify a host. By default a sanlock daemon
-    /// names itself `UUID.HOST`, cut to 48 bytes (tests/data/fencing/sanlock.md section 6).
+    /// Also returns `None` if `owner_name` identifies no host. By default, sanlock's owner names have the
+    /// form `UUID.HOST`, truncated to 48 bytes (tests/data/fencing/sanlock.md section 6).
     pub fn other_owner<'a>(&self, member: &MemberName, owner_name: &'a str) -> Option<&'a str> {
         let host = owner_name.get(UUID_BYTES..).and_then(|tail| tail.strip_prefix('.'));
         let has_uuid_prefix = owner_name.get(..UUID_BYTES).is_some_and(|id| Uuid::try_parse(id).is_ok());

@@ -15,14 +15,16 @@ use crate::ids::MemberName;
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum ProofProgress {
-    /// The readings prove nothing.
+    /// The readings do not show that the member is off.
     Nothing,
-    /// One reading shows the host dead. A proof needs a second one, a renewal interval later.
+    /// One reading shows a dead storage lease.
+    ///
+    /// A proof needs a second such reading, one lease renewal interval later.
     OneOfTwo,
     /// The host's storage lease is dead in this lockspace, but is not proven dead in at least one other
     /// lockspace.
     ThisLockspace,
-    /// The member is dead.
+    /// The storage leases prove that the member is dead.
     Dead,
 }
 
@@ -65,11 +67,11 @@ impl LeaseCode {
 /// A reason why a storage lease does not prove that its member is dead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LeaseReason {
-    /// The stable name, for programs.
+    /// A stable, machine-readable code for the reason.
     pub code: LeaseCode,
     /// The explanation in one sentence.
     pub sentence: String,
-    /// What to do about it, if anything.
+    /// What an operator should do, if anything.
     pub remedy: Option<&'static str>,
     /// Whether this is a persistent problem, which would prevent a proof even if the host died now.
     ///
@@ -77,11 +79,12 @@ pub struct LeaseReason {
     pub lasting: bool,
 }
 
-/// One row of the report, describing one host's storage lease in one lockspace. Ages are in seconds, on the
-/// observing daemon's monotonic clock.
+/// A report row that describes one host's storage lease in one lockspace.
+///
+/// Ages are in seconds, measured on the local sanlock daemon's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LeaseReportRow {
-    /// The lockspace.
+    /// The name of the sanlock lockspace.
     pub lockspace: String,
     /// The host id; `None` if no id is configured for the member in this lockspace.
     pub host_id: Option<u64>,
@@ -91,9 +94,9 @@ pub struct LeaseReportRow {
     ///
     /// `None` if the storage lease is released, was never used, or could not be read.
     pub state: Option<HostState>,
-    /// The owner's name in the lease.
+    /// The host name stored in the storage lease.
     pub owner_name: Option<String>,
-    /// The generation in the lease.
+    /// The sanlock host generation stored in the lease.
     pub generation: Option<u64>,
     /// Seconds since the local sanlock daemon last read this lease.
     pub checked_s: Option<u64>,
@@ -105,7 +108,7 @@ pub struct LeaseReportRow {
     pub watchdog: bool,
     /// What the lease proves now.
     pub proves: ProofProgress,
-    /// Whether this lease could serve as proof if the member failed now.
+    /// Whether this storage lease could prove the member off if the member failed now.
     pub prepared: bool,
     /// Why the lease does not prove the member dead.
     pub reasons: Vec<LeaseReason>,
@@ -154,12 +157,11 @@ impl DistrustReason {
 }
 
 impl LeaseWatch {
-    /// Returns a row for every host of every lockspace.
+    /// Returns a row for every host of every lockspace, starting with the configured lockspaces.
     ///
-    /// The configured lockspaces come first, followed by any other lockspaces that were read. `recorded`
-    /// contains the storage leases that each member held while it was Online. If `recorded` is `None`, no
-    /// member can be proven dead. `problems` contains an error message for each lockspace that could not be
-    /// read.
+    /// - `recorded`: the storage leases that each member held while it was Online. Without them, no member
+    ///   can be proven dead.
+    /// - `problems`: an error message for each lockspace that could not be read.
     pub fn report_rows(
         &self,
         config: &LeaseConfig,

@@ -100,10 +100,10 @@ impl Supervisor {
         })
     }
 
-    /// Whether the BMC read Off after the member's last heartbeat, but that was not stored.
+    /// Whether there is an unstored Off reading that is newer than the member's last heartbeat.
     ///
-    /// An Off reading is not stored if Incus still lists the member as alive, or if it belongs to a power-off
-    /// that ended without a proof.
+    /// An Off reading is not stored while Incus lists the member as alive. Nor is it stored if its power-off
+    /// ends without a proof.
     fn has_read_off(&self, view: &ClusterView, listed: &ListedMember, row: &MemberRow) -> bool {
         row.boot == Boot::No && self.is_after_heartbeat(view, listed, |tracked| tracked.off_at)
     }

@@ -14,9 +14,9 @@ use crate::write::{CheckFinding, CommitError, Intent, Observation, ObservedMembe
 use crate::write_queue::FinishedWrite;
 
 impl Supervisor {
-    /// Handles an event and returns the actions to carry out.
+    /// Handles an event and returns the effects to carry out.
     ///
-    /// After the election, call this once with [`Event::Woke`] to start the supervisor.
+    /// After becoming leader, the worker must call this once with [`Event::Woke`] to start the supervisor.
     pub fn handle_event(&mut self, now: BootTime, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         if self.stepped_down {

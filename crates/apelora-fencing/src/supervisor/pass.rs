@@ -21,7 +21,7 @@ use crate::write::{
 };
 
 impl Supervisor {
-    /// Handles the result of a pass. Returns why the leadership ended, if it did.
+    /// Handles the result of a pass. If the leader must step down, returns the reason.
     pub(crate) fn on_pass(
         &mut self,
         now: BootTime,
@@ -83,9 +83,9 @@ impl Supervisor {
         None
     }
 
-    /// Whether the database belongs to another cluster.
+    /// Whether Apelora's database belongs to a different Incus cluster than the one in `pass`.
     ///
-    /// If it belongs to this cluster, also queues an update of a missing or outdated cluster id.
+    /// If the cluster is the same but its stored id is missing or outdated, queues a write of the id.
     fn is_other_cluster(&mut self, pass: &Pass) -> bool {
         let (Some(cluster), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
         if stored.belongs_to_other_cluster(cluster, &pass.reports) {
@@ -120,7 +120,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns the state change to store, if any, for a member that is still not Online.
+    /// Returns the observation to store, if any, for a member that was not Online and still is not.
     ///
     /// `row` was read from the database at or after `read_at`.
     fn changes_while_away(
@@ -207,7 +207,7 @@ impl Supervisor {
 
     /// Queues a write for each member that the BMC map now assigns to a different node.
     ///
-    /// A member with a power lock stays bound to its current node, so that the lock remains in effect.
+    /// Skips members whose current node has a power lock, so that the lock keeps protecting them.
     fn queue_node_bindings(&mut self, pass: &Pass, stored: &StoredState) {
         self.writes.pending.bound.clear();
         if pass.map == MapState::Invalid {
@@ -277,9 +277,9 @@ impl Supervisor {
         }
     }
 
-    /// Queues proofs that follow from dead storage leases.
+    /// Queues a proof for each Offline member whose storage leases are dead.
     ///
-    /// Booting members are skipped, because their dead leases date from before the power came back.
+    /// Booting members are skipped: they have power again, although their leases still look dead.
     fn queue_lease_proofs(&mut self, pass: &Pass, stored: &StoredState) {
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {

@@ -12,7 +12,9 @@ use crate::time::BootTime;
 use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {
-    /// Withdraws a member's proof if a second member fell silent right after the power-off and is still down.
+    /// Withdraws a member's proof if its power-off may have hit the wrong server.
+    ///
+    /// That is the case if another member fell silent right after the power-off and is still down.
     pub(super) fn withdraw_contradicted_proofs(
         &mut self,
         now: BootTime,
@@ -75,9 +77,10 @@ impl Supervisor {
 
     /// Finds a member whose BMC may be swapped with `member`'s in the BMC map.
     ///
-    /// Such a swap would switch off the wrong server, and can go unnoticed if neither member has a verified
-    /// hardware UUID. The other member is not a suspect if it is still running, or if it was also switched
-    /// off and its BMC reads Off. The check also works after a change of leader.
+    /// After such a swap, a power-off hits the wrong server. This can go unnoticed if neither member has a
+    /// verified hardware UUID.
+    ///
+    /// A member is ruled out if it is still running, or if its own BMC has proven it off and still reads Off.
     pub(super) fn possibly_swapped_with<'a>(
         &self,
         member: &MemberName,
@@ -99,10 +102,10 @@ impl Supervisor {
         suspect.map(|other| &other.name)
     }
 
-    /// Remembers suspected mix-ups in the BMC map that involve a member that is proven off.
+    /// For each fenced member, remembers whether its BMC map entry may be swapped with another's.
     ///
-    /// Suppose A is proven off, and its map entry may be swapped with that of B. The suspicion remains even
-    /// if B comes back. Only a new Off reading for A clears it.
+    /// If fenced member A may be swapped with member B, the suspicion remains even after B comes back. Only a
+    /// new Off reading for A clears it.
     pub(super) fn remember_possible_swaps(&mut self, latest: &LatestPass) {
         if latest.view.is_none() {
             return;
@@ -114,8 +117,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether `member` may have been off when another member was proven off. `proof_age` is the age of that
-    /// proof.
+    /// Whether `member` may have been off `proof_age` ago, when another member was proven off.
     fn may_be_off(&self, member: &MemberName, proof_age: Duration) -> bool {
         // The cluster needs time to notice a failure. Until then, only the member's own answer counts.
         let is_noticed = proof_age > self.limits.silent_after_send;

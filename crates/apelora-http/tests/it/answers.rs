@@ -69,7 +69,7 @@ async fn bodies_up_to_the_limit_are_read() {
     assert!(matches!(after, HttpError::NotSent(Cause::Abandoned)), "{after}");
 }
 
-/// Tests a chunked body that is one byte over the body limit, and a head that is over the head limit.
+/// Tests a chunked body that is one byte too long, and response headers that are too long.
 #[tokio::test]
 async fn each_part_has_its_own_limit() {
     for (path, expected, status) in [("/chunks", Part::Body, Some(200)), ("/head", Part::Head, None)] {

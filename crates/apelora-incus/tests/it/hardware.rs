@@ -1,4 +1,4 @@
-//! Tests a member's hardware UUID and its last heartbeat.
+//! Tests reading a member's hardware UUID and the time of its last heartbeat.
 
 use apelora_incus::{IncusError, LastHeartbeat, Member};
 use serde_json::{Value, json};

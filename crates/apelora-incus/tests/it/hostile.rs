@@ -18,7 +18,7 @@ const JSON: &str = "application/json";
 /// Maximum duration of a client call in these tests.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The result of a failed request for the member list, whose size limit is 8 MiB.
+/// The result of a failed request for the member list. The client reads at most 8 MiB of such a list.
 struct Outcome {
     transport: &'static str,
     error: IncusError,
@@ -100,7 +100,7 @@ async fn too_much_is_refused_and_not_taken() {
     }
 }
 
-/// The largest size limit, 64 MiB for the instance list, is enforced too.
+/// The instance list has the largest size limit, 64 MiB. The client enforces it.
 #[tokio::test]
 async fn a_list_of_instances_has_its_limit() {
     let piece = vec![b' '; 1 << 20];

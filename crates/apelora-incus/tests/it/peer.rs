@@ -278,7 +278,7 @@ pub fn sync(metadata: &Value) -> Reply {
     answer(200, &envelope(metadata))
 }
 
-/// An error, with its code as the HTTP status.
+/// Builds an Incus error response, using `code` as the HTTP status.
 pub fn error(code: u16, text: &str) -> Reply {
     answer(code, &error_body(code, text))
 }

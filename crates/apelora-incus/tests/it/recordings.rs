@@ -244,9 +244,9 @@ async fn run_call(client: &Client, call: Call, operation: &str) -> String {
     read.unwrap_or_else(|why| summary::error(&why))
 }
 
-/// Builds a failed operation object from the recorded `/wait` answer `wait`.
+/// Builds a failed Incus operation from the recorded response to `/wait`.
 ///
-/// The client reads the operation after a failed `/wait`, but that second exchange was not recorded.
+/// After a failed `/wait`, the client fetches the operation. There is no recording of that request.
 fn failed_operation(path: &str, wait: &Value) -> Value {
     let uuid = path.trim_start_matches("/1.0/operations/");
     json!({

@@ -43,9 +43,9 @@ pub(super) struct Bmc {
     pub(super) busy: u32,
     /// Whether the BMC refuses power-offs until the client requests the Operator privilege level again.
     pub(super) demoted: bool,
-    /// Refuse the operator level.
+    /// Whether the BMC refuses to grant the Operator privilege level.
     pub(super) refuses_operator: bool,
-    /// The received commands of all sessions.
+    /// The IPMI commands that the BMC has received, across all sessions.
     pub(super) requests: Vec<u8>,
     slots: Vec<SessionSlot>,
     counter: u8,

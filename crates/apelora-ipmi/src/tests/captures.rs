@@ -21,7 +21,7 @@ struct Capture {
     username: String,
     /// The password that the client used.
     password: String,
-    /// The password that the BMC has.
+    /// The password configured on the BMC.
     correct_password: String,
     kg: Option<String>,
     packets: Vec<CapturedPacket>,

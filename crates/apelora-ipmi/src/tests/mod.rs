@@ -1,4 +1,4 @@
-//! Tests of the state machines and the driver. Those named `contract_*` use recorded data.
+//! Tests of the state machines and the session driver. Tests named `contract_*` use recorded data.
 
 mod bmc;
 mod captures;

@@ -21,7 +21,7 @@ const MAX_REQUESTS: u8 = 3;
 const MAX_ANSWERS: usize = 4;
 const MAX_SWITCHES: u8 = 2;
 
-/// An answer of the BMC to a chassis status request, with the real power state.
+/// A BMC's answer to a chassis status request, paired with the server's true power state.
 #[derive(Clone)]
 struct StatusAnswer {
     packet: Vec<u8>,

@@ -194,7 +194,7 @@ pub(super) async fn open_with(net: &Net, target: &Target, limit: Duration) -> Op
     SessionDriver::open(net, entropy, target, Timers::DEFAULT, Instant::now() + limit).await
 }
 
-/// Opens a session, using a counter that continues from `last` in place of random bytes.
+/// Opens a session whose random bytes are replaced by a counter. The counter continues from `last`.
 pub(super) async fn open_with_counter(net: &Net, last: u8) -> OpenResult {
     let entropy = Counter(net.clone(), last);
     SessionDriver::open(net, entropy, &target(Suites::Prefer17), Timers::DEFAULT, deadline()).await

@@ -271,7 +271,8 @@ proptest! {
         }
     }
 
-    /// An answer yields a chassis status only with completion code 0 and 3 or 4 data bytes.
+    /// An answer is accepted as a chassis status only if its completion code is 0. It must also have three or
+    /// four data bytes.
     #[test]
     fn any_answer_under_a_good_code_is_what_it_says(completion in any::<u8>(), data in vec(any::<u8>(), 0..24)) {
         let vectors = vectors();

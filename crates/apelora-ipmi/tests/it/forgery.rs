@@ -176,7 +176,8 @@ async fn a_forged_refusal_that_the_bmc_contradicts_is_a_conflict() {
     }
 }
 
-/// A forged refusal can at most force the weaker suite 3. Pinning suite 17 prevents the downgrade.
+/// By forging a refusal of suite 17, an attacker can only force the weaker suite 3. Allowing only suite 17
+/// prevents this downgrade.
 #[tokio::test]
 #[ignore = "needs ipmi_sim and pyghmi: scripts/test ipmi"]
 async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {

@@ -141,7 +141,7 @@ async fn a_power_off_is_read_back_whatever_its_answer() {
     }
 }
 
-/// A conversation must be able to run in a spawned task, because the worker uses it that way.
+/// Checks that a `Conversation` can run in a spawned task, as the worker requires.
 #[tokio::test]
 async fn a_conversation_can_be_a_task() {
     let (bmc, _listening, target) = listen(bmc()).await;

@@ -12,12 +12,14 @@ use apelora_ipmi::{
 };
 use tokio::time::{Instant, sleep};
 
-/// The operator account of every BMC here.
+/// The user name and password of the operator account on all test BMCs.
 pub(crate) const OPERATOR: (&str, &str) = ("op", "Op-Lab-Passw0rd!");
 /// An account that may only read.
 pub(crate) const USER: (&str, &str) = ("user", "User-Lab-Pass");
 
-/// The system UUID of all test BMCs: as a string here, and below in the three byte orders that BMCs use.
+/// The system UUID of all test BMCs.
+///
+/// The next three constants are the same UUID in the byte orders that BMCs use.
 pub(crate) const UUID: &str = "4c4c4544-0042-4a10-8038-b4c04f5a3332";
 pub(crate) const RFC: [u8; 16] = *b"\x4c\x4c\x45\x44\x00\x42\x4a\x10\x80\x38\xb4\xc0\x4f\x5a\x33\x32";
 pub(crate) const SMBIOS: [u8; 16] = *b"\x44\x45\x4c\x4c\x42\x00\x10\x4a\x80\x38\xb4\xc0\x4f\x5a\x33\x32";
@@ -38,7 +40,7 @@ pub(crate) const SHORT_TIMERS: Timers = Timers { step: Duration::from_millis(250
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// OpenIPMI's simulator: suite 3 only.
+    /// OpenIPMI's simulator, which supports only cipher suite 3.
     IpmiSim,
     /// pyghmi's unmodified BMC. It always uses suite 3, whichever suite the client proposes.
     Shipped,

@@ -30,7 +30,7 @@ pub(crate) struct RelayedDatagram<'a> {
 pub(crate) struct Delivery {
     pub(crate) bytes: Vec<u8>,
     pub(crate) late: Duration,
-    /// Whether to send it to the client from a port other than the BMC's.
+    /// Whether the client receives the datagram from a port other than the BMC's.
     pub(crate) from_other_port: bool,
 }
 

@@ -77,8 +77,9 @@ fn order_keys_like(value: &Value, like: &Value) -> Value {
     like.keys().map(|key| (key.clone(), value[key].clone())).collect::<serde_json::Map<_, _>>().into()
 }
 
-/// Tests what a service token adds to the identity. Unlike in Ironic, the user never inherits the service
-/// token's system scope.
+/// Tests the identity of a user whose request also carries a service token.
+///
+/// Unlike in Ironic, the user never inherits the service token's system scope.
 #[tokio::test(start_paused = true)]
 async fn contract_keystone_service_tokens() {
     let lab = Lab::new();

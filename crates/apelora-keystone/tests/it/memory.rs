@@ -1,4 +1,4 @@
-//! Tests the cache of validated tokens: one request for each token, and how long results are kept.
+//! Tests that each token needs only one request to Keystone, and how long results are cached.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tests that log lines, errors and debug output contain no token, no password and no part of an answer.
+//! Tests that logs, errors and debug output never reveal tokens, passwords or Keystone's responses.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;

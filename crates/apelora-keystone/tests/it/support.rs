@@ -88,8 +88,9 @@ pub(crate) fn config(url: &str) -> Config {
     }
 }
 
-/// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
-/// idle.
+/// Connects to an in-process server through an in-memory pipe.
+///
+/// Unlike a socket, the pipe ensures that Tokio's paused clock advances only when both ends are idle.
 struct PipeDial {
     server: Arc<HttpsServer<Keystone>>,
     refuse: Arc<AtomicU32>,

@@ -1,4 +1,4 @@
-//! Accepts client certificates.
+//! A TLS verifier that accepts any client certificate.
 
 use std::sync::Arc;
 

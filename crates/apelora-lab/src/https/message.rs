@@ -48,10 +48,10 @@ pub enum HttpReply {
     Delayed(Duration, Box<HttpReply>),
 }
 
-/// A complete answer.
+/// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub struct FullResponse {
-    /// The status.
+    /// The HTTP status code.
     pub status: u16,
     /// The headers, excluding framing headers such as `Content-Length`.
     pub headers: Vec<(String, String)>,
@@ -68,9 +68,9 @@ pub struct FullResponse {
 /// The framing of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Framing {
-    /// With `Content-Length`.
+    /// A `Content-Length` header gives the length of the body.
     Length,
-    /// With chunked transfer encoding.
+    /// The body is sent with chunked transfer encoding.
     Chunked,
     /// As in HTTP/1.0: closing the connection marks the end of the body.
     Http10,
@@ -83,7 +83,7 @@ pub enum AfterResponse {
     KeepAlive,
     /// The connection is closed, with a `Connection: close` header.
     Close,
-    /// The connection is closed without notice.
+    /// The connection is closed, without a `Connection: close` header.
     CloseSilently,
 }
 

@@ -15,7 +15,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use crate::https::client_verifier::AnyClientVerifier;
 use crate::stable_ids::fingerprint;
 
-/// A certificate could not be created.
+/// An error while creating a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// Certificate generation failed in `rcgen`.
@@ -45,7 +45,7 @@ pub enum Validity {
 pub enum TlsVersion {
     /// Only 1.2, like many BMCs.
     V12,
-    /// Only 1.3.
+    /// Only TLS 1.3.
     V13,
 }
 
@@ -134,7 +134,7 @@ impl CertificateAuthority {
         Ok(Self { issuer: Issuer::new(params, key), pem })
     }
 
-    /// Its certificate in PEM form, for a CA file.
+    /// The CA's certificate in PEM form, for a CA file.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem
@@ -190,7 +190,7 @@ impl TlsIdentity {
         Self::self_sign(&plan.params()?, KeyPair::generate()?)
     }
 
-    /// Like [`self_signed`](Self::self_signed), but with an ECDSA P-384 key, like Incus.
+    /// Like [`self_signed`](Self::self_signed), but with the key type that Incus uses, ECDSA P-384.
     pub fn self_signed_p384(plan: &CertificatePlan) -> Result<Self, PkiError> {
         Self::self_sign(&plan.params()?, KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?)
     }

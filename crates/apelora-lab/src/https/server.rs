@@ -24,7 +24,7 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
-/// The counters of a server.
+/// The statistics of a simulated HTTPS server.
 #[derive(Debug, Default)]
 pub struct Stats {
     connections: AtomicU64,
@@ -73,12 +73,12 @@ impl<S: Handler> HttpsServer<S> {
         Arc::new(Self { handler, tls, stats: Stats::default() })
     }
 
-    /// The handler.
+    /// Returns the request handler.
     pub fn handler(&self) -> &S {
         &self.handler
     }
 
-    /// The counters.
+    /// Returns the counts of connections, handshakes, requests and bytes written.
     pub fn stats(&self) -> &Stats {
         &self.stats
     }

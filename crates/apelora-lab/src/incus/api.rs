@@ -14,10 +14,10 @@ use crate::incus::request::{Call, Caller};
 
 /// How long a forwarded request waits for an unreachable member.
 const FORWARD_TIMEOUT: i64 = 10 * SECOND;
-/// How long a forwarded call waits for a frozen member, whose kernel still accepts connections.
+/// How long a forwarded request waits for a frozen member, which accepts connections but never answers.
 const FORWARD_TIMEOUT_FROZEN: i64 = 30 * SECOND;
 
-/// The next step for a request.
+/// What the simulated Incus daemon does next with a request.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum RequestStep {
     /// Send the given answer.
@@ -32,7 +32,7 @@ pub(super) enum RequestStep {
     AwaitOperation(String, Option<UnixNanos>),
 }
 
-/// The next step for a request. A failed precondition returns its step as `Err`, so that `?` can be used.
+/// The next step in handling a request. `Err` also holds a step, so that `?` can return early.
 type StepResult = Result<RequestStep, RequestStep>;
 
 /// A request that is being processed.
@@ -41,7 +41,7 @@ pub(super) struct PendingRequest<'a> {
     pub(super) member: usize,
     pub(super) caller: &'a Caller,
     pub(super) call: &'a Call,
-    /// When it was received.
+    /// When the request was received.
     pub(super) at: UnixNanos,
 }
 

@@ -29,7 +29,7 @@ impl WallClock {
         Self { started, wall: nanos(wall) }
     }
 
-    /// The wall-clock time at the start.
+    /// The wall-clock time at the start of the simulation.
     pub(super) fn start(&self) -> UnixNanos {
         self.wall
     }

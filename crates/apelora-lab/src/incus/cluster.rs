@@ -39,7 +39,7 @@ pub enum ClusterError {
     UnknownPool {
         /// The instance.
         instance: InstanceName,
-        /// The pool.
+        /// The name of the missing storage pool.
         pool: String,
     },
     /// The cluster refused an operator's request.
@@ -53,7 +53,7 @@ pub enum ClusterError {
     Listen {
         /// The address or socket.
         address: String,
-        /// The reason.
+        /// The operating system's error.
         error: io::Error,
     },
 }

@@ -378,7 +378,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Whether the volume leases of the machine `holder` still exclude other machines at the time `at`.
+    /// Whether the machine `holder` still holds exclusive leases on its volumes at the time `at`.
     fn holds_lease(&self, holder: usize, locking: VolumeLocking, at: UnixNanos) -> bool {
         let VolumeLocking::Exclusive(after) = locking else { return false };
         let off = self.machines.get(holder).and_then(|machine| machine.off_since);

@@ -67,15 +67,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills the member's daemon. Its instances still run.
+    /// Kills the member's Incus daemon. The member's instances keep running.
     pub fn kill_daemon(&self, member: &str) -> Result<(), ClusterError> {
         self.with_state(member, |state, index, now| state.set_daemon(now, index, false))
     }
 
-    /// Repairs the machine: mains power, networks, daemon and API.
+    /// Restores the machine's mains power, networks, Incus daemon and API.
     ///
-    /// The machine boots if it was off or crashed, and resumes if it was frozen. Status overrides, clock skew
-    /// and other cluster settings are kept.
+    /// The machine boots if it was off or crashed, and resumes if it was frozen. This does not reset
+    /// simulation settings such as clock skew or an overridden member status.
     pub fn heal(&self, member: &str) -> Result<(), ClusterError> {
         self.restore_power(member)?;
         self.with_state(member, |state, index, now| {
@@ -140,7 +140,7 @@ impl Cluster {
         self.shared.lock_current().0.plan.healing_threshold = seconds;
     }
 
-    /// Sets how the shared storage protects its volumes.
+    /// Sets how the shared storage locks its volumes.
     pub fn set_volume_locking(&self, lease: VolumeLocking) {
         self.shared.lock_current().0.plan.volume_locking = lease;
     }

@@ -24,7 +24,7 @@ pub(super) struct Database {
     /// The Incus database leader that the member list reports. A new leader appears there only after its
     /// first heartbeat round.
     pub(super) reported_leader: usize,
-    /// When the next leader is elected.
+    /// When Incus will elect its next database leader.
     pub(super) election: Option<UnixNanos>,
     /// When the next round of heartbeats ends.
     pub(super) next_round: UnixNanos,
@@ -47,11 +47,11 @@ pub(super) enum QueryKind {
 /// Whether a query reaches the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum QueryOutcome {
-    /// It reaches the database.
+    /// The query reaches the database.
     Success,
-    /// It is still waiting.
+    /// The query is still waiting for the database.
     Pending,
-    /// It fails.
+    /// The query fails with this HTTP status and message.
     Failure { status: u16, error: &'static str },
 }
 

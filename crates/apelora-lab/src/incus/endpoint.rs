@@ -83,7 +83,9 @@ impl MemberEndpoint {
         (availability, machine.boots)
     }
 
-    /// Waits until the member answers, and returns its boot count. Returns `None` if the connection ends.
+    /// Waits until the member can answer requests, then returns how often it has booted.
+    ///
+    /// Returns `None` if the connection ends.
     async fn wait_available(&self, boots: Option<u32>) -> Option<u32> {
         loop {
             match self.availability(boots) {
@@ -236,7 +238,7 @@ impl MemberEndpoint {
     }
 }
 
-/// The reaction to a request.
+/// How the simulated Incus API responds to a request.
 pub(super) enum Reaction {
     /// Send the given answer.
     Answer(Answer),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 pub struct ClusterEvent {
     /// When it happened, by tokio's clock.
     pub at: Instant,
-    /// The event.
+    /// What happened.
     pub kind: EventKind,
 }
 
@@ -42,18 +42,18 @@ pub enum EventKind {
     QuorumLost,
     /// An instance was reassigned to another member in the cluster database.
     Moved {
-        /// The instance.
+        /// The instance that was moved.
         instance: InstanceName,
-        /// The old member.
+        /// The member that the instance moved from.
         from: String,
-        /// The new member.
+        /// The member that the instance moved to.
         to: String,
     },
     /// An instance started.
     Started {
         /// The instance.
         instance: InstanceName,
-        /// The machine.
+        /// The machine on which the instance started.
         host: String,
     },
     /// An instance was not started, because another machine uses its volume.
@@ -69,14 +69,14 @@ pub enum EventKind {
     Stopped {
         /// The instance.
         instance: InstanceName,
-        /// The machine.
+        /// The machine on which the instance stopped.
         host: String,
     },
     /// An instance runs on two machines at the same time. This must never happen.
     RanTwice {
         /// The instance.
         instance: InstanceName,
-        /// All machines on which it runs.
+        /// All machines on which the instance runs.
         hosts: Vec<String>,
     },
 }
@@ -86,7 +86,7 @@ pub enum EventKind {
 pub struct InstanceName {
     /// The project.
     pub project: String,
-    /// The name.
+    /// The instance's name.
     pub name: String,
 }
 

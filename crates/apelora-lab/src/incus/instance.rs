@@ -17,11 +17,11 @@ const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 /// The state of an instance, as another member sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ObservedState {
-    /// It runs on its member.
+    /// The instance runs on its member.
     Running,
-    /// It does not run.
+    /// The instance is not running.
     Stopped,
-    /// Its member cannot be reached.
+    /// The state is unknown because the instance's member cannot be reached.
     Unknown,
 }
 
@@ -69,7 +69,7 @@ impl Instance {
         }
     }
 
-    /// The name of its volume.
+    /// The name of the instance's volume.
     pub(super) fn volume(&self) -> String {
         let kind = if self.plan.virtual_machine { "virtual-machines" } else { "containers" };
         let name = match self.plan.project.as_str() {

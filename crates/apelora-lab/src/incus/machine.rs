@@ -1,4 +1,4 @@
-//! A machine and its cluster member.
+//! A simulated machine and the Incus daemon that runs on it.
 
 use std::sync::Arc;
 
@@ -24,25 +24,25 @@ pub(super) enum Os {
     Up,
     /// Frozen: unresponsive, but able to resume with its state intact.
     Frozen,
-    /// Crashed, with the power on.
+    /// The operating system has crashed, but the power is still on.
     Crashed,
 }
 
-/// The role of a member in the database.
+/// The role of a member in Incus's cluster database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DatabaseRole {
     /// The member votes in elections of the Incus database. The database leader also has this role.
     Voter,
-    /// It replicates the data and can become a voter.
+    /// The member replicates the cluster's database and can become a voter.
     StandBy,
-    /// It neither votes nor replicates.
+    /// The member neither votes nor replicates the cluster's database.
     Spare,
 }
 
 /// A fault of a member's API. Only one fault can be active at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApiFault {
-    /// It accepts connections but does not answer.
+    /// The API accepts connections but does not answer.
     Silent,
     /// The API delays each answer by the given duration.
     Slow(std::time::Duration),
@@ -57,7 +57,7 @@ pub(super) struct Machine {
     pub(super) os: Os,
     /// When the machine lost power.
     pub(super) off_since: Option<UnixNanos>,
-    /// Whether the Incus daemon runs while the operating system is up.
+    /// Whether the Incus daemon is running. Meaningful only while the operating system is up.
     pub(super) daemon: bool,
     /// When the machine was disconnected from the cluster's network.
     pub(super) cut_since: Option<UnixNanos>,
@@ -71,7 +71,7 @@ pub(super) struct Machine {
     pub(super) up_since: UnixNanos,
     /// How long booting takes, in nanoseconds.
     pub(super) boot_time: i64,
-    /// The UUID that its firmware reports.
+    /// The UUID that the machine's firmware reports.
     pub(super) uuid: String,
     /// When the machine will auto-start its instances after a boot.
     pub(super) autostart_at: Option<UnixNanos>,
@@ -82,7 +82,7 @@ pub(super) struct Machine {
     pub(super) has_heartbeat: bool,
     /// Whether the member fails to report the state of its instances, as Incus does when one instance hangs.
     pub(super) hides_instance_state: bool,
-    /// Whether it was removed from the cluster.
+    /// Whether the machine was removed from the cluster.
     pub(super) removed: bool,
     /// A status override, shown instead of the status derived from heartbeats.
     pub(super) status: Option<String>,
@@ -131,7 +131,7 @@ impl Machine {
         self.os == Os::Up && self.daemon
     }
 
-    /// Whether the other members can reach its daemon.
+    /// Whether the other members can reach this machine's Incus daemon.
     pub(super) fn is_connected(&self) -> bool {
         self.is_serving() && self.cut_since.is_none()
     }

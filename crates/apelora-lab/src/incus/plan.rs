@@ -16,15 +16,15 @@ pub struct ClusterPlan {
     pub offline_threshold: Duration,
     /// `cluster.healing_threshold` in seconds. The API reports this value, but healing is not simulated.
     pub healing_threshold: Option<u64>,
-    /// Its storage pools.
+    /// The cluster's storage pools.
     pub pools: Vec<PoolPlan>,
-    /// Its instances.
+    /// The cluster's instances.
     pub instances: Vec<InstancePlan>,
     /// The time between powering a machine on and its Incus API becoming available.
     pub boot_time: Duration,
-    /// How the shared storage protects its volumes.
+    /// Whether the shared storage prevents two hosts from using a volume at once.
     pub volume_locking: VolumeLocking,
-    /// The wall-clock time at the start, since the Unix epoch.
+    /// The wall-clock time at which the simulation starts, as a duration since the Unix epoch.
     pub wall_clock: Duration,
     /// The folder for Unix sockets named `MEMBER.socket`. The folder must exist.
     pub sockets: Option<PathBuf>,
@@ -67,7 +67,7 @@ pub enum OfflineMessage {
     Nanoseconds,
     /// `No heartbeat for 40s (2026-11-29 23:50:49 +0000)`, as in newer versions.
     Seconds,
-    /// `No heartbeat`, without a time.
+    /// The bare message `No heartbeat`, from which no time can be parsed.
     Unreadable,
 }
 
@@ -81,7 +81,7 @@ pub struct PoolPlan {
 }
 
 impl PoolPlan {
-    /// Describes a pool.
+    /// Creates the description of a storage pool.
     #[must_use]
     pub fn new(name: &str, driver: &str) -> Self {
         Self { name: name.to_owned(), driver: driver.to_owned() }
@@ -125,7 +125,7 @@ pub struct InstancePlan {
     pub ephemeral: bool,
     /// Whether the instance uses a USB device attached to its host.
     pub local_device: bool,
-    /// Whether it has a backup.
+    /// Whether the instance has a backup.
     pub backup: bool,
     /// `limits.memory` in MiB.
     pub memory: Option<u32>,
@@ -159,7 +159,7 @@ impl InstancePlan {
         Self { pool: pool.to_owned(), ..self }
     }
 
-    /// Makes it a virtual machine instead of a container.
+    /// Makes the instance a virtual machine instead of a container.
     #[must_use]
     pub fn virtual_machine(self) -> Self {
         Self { virtual_machine: true, ..self }

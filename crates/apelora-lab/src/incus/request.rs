@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::https::ReceivedRequest;
 
-/// The caller of a request.
+/// The client that sent a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Caller {
     /// A caller with access to the Unix socket.
@@ -42,12 +42,12 @@ impl Call {
         Some(Self { method: received.method.clone(), path, query, body })
     }
 
-    /// A query parameter.
+    /// Returns the value of the query parameter `name`.
     pub(super) fn query(&self, name: &str) -> Option<&str> {
         self.query.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// The project of the request.
+    /// Returns the Incus project that the request names, or `default`.
     pub(super) fn project(&self) -> &str {
         self.query("project").filter(|project| !project.is_empty()).unwrap_or("default")
     }

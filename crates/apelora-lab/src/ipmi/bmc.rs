@@ -33,7 +33,7 @@ pub enum IpmiPower {
 /// The privilege level of an account or session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// May read.
+    /// May read the power state but not change it.
     User = 2,
     /// May switch the power.
     Operator = 3,
@@ -86,7 +86,7 @@ pub struct Account {
     pub name: String,
     /// The password, at most 20 bytes.
     pub password: String,
-    /// The highest privilege level.
+    /// The highest privilege level that the account may use.
     pub level: Level,
 }
 

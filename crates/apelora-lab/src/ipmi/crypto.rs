@@ -67,7 +67,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Derives the keys from the session integrity key.
+    /// Derives the session's keys from the session integrity key (SIK).
     pub(super) fn from_sik(suite: Suite, sik: &[u8]) -> Self {
         let mut cipher = [0; 16];
         for (to, from) in cipher.iter_mut().zip(hmac(suite, sik, &[2; 20])) {

@@ -4,7 +4,7 @@ use super::crypto::Keys;
 
 /// The payload type of a packet without encryption and authentication.
 pub(super) const PLAIN: u8 = 0x00;
-/// The payload type of a packet in a session.
+/// The payload type of an encrypted and authenticated packet.
 pub(super) const SECURED: u8 = 0xc0;
 
 /// The RMCP header: version 1.0, no acknowledgement, class IPMI.

@@ -50,7 +50,7 @@ pub enum RedfishFault {
     /// Reports Off as soon as a power-off is accepted, but actually cuts the power only after the given
     /// delay.
     Early(Duration),
-    /// Reports the given string as `PowerState`. `None` reports JSON null.
+    /// Reports the given string as `PowerState`, or JSON null for `None`.
     Says(Option<String>),
     /// Refuses resets with the given HTTP status.
     Rejects(u16),
@@ -175,13 +175,13 @@ impl RedfishBmc {
         self.lock().systems.get(index).map(|system| system.power(now))
     }
 
-    /// The path of the system `index`.
+    /// Returns the Redfish resource path of the system at `index`.
     #[must_use]
     pub fn path(&self, index: usize) -> Option<String> {
         self.lock().systems.get(index).map(|system| system.path.clone())
     }
 
-    /// The number of received resets.
+    /// The number of reset requests that the BMC has received.
     #[must_use]
     pub fn resets(&self) -> u32 {
         self.lock().resets
@@ -346,7 +346,7 @@ fn error(message_id: &str) -> Value {
         "@Message.ExtendedInfo": [{ "MessageId": message_id }] } })
 }
 
-/// Builds an error with a reason, in the format of iDRAC.
+/// Builds an iDRAC-style error body that contains `message`.
 fn error_with_message(message_id: &str, message: &str) -> Value {
     json!({ "error": {
         "code": "Base.1.8.GeneralError", "message": "A general error has occurred. See ExtendedInfo for more information",

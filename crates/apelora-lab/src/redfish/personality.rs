@@ -21,7 +21,7 @@ const RECORDINGS: [(&str, &str); 9] = [
     ("cray-nc-two-nodes", include_str!("../../../../tests/data/redfish/vendors/cray-nc-two-nodes.json")),
 ];
 
-/// Why a recording cannot be used.
+/// Why a recording of a BMC's answers cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PersonalityError {
     /// There is no built-in recording with the given name.
@@ -37,7 +37,7 @@ pub enum PersonalityError {
 pub struct Personality {
     pub(crate) root: Value,
     pub(crate) collection: Value,
-    /// The path and body of each system.
+    /// The URL path and JSON body of each Redfish `ComputerSystem`.
     pub(crate) systems: Vec<(String, Value)>,
     /// The recorded answers to `ForceOff` requests, as `(prior power state, HTTP status, body)`.
     pub(crate) answers: Vec<(String, u16, Value)>,

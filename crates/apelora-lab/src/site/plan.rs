@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::incus::{ClusterPlan, InstancePlan};
 
-/// The description of a site.
+/// The configuration of a simulated site: an Incus cluster with its machines and BMCs.
 #[derive(Debug, Clone)]
 pub struct SitePlan {
     /// The site's members. This list overrides `cluster.members`.
@@ -22,12 +22,12 @@ pub struct SitePlan {
     pub folder: PathBuf,
 }
 
-/// The description of a machine and its member.
+/// The configuration of a simulated cluster member and its machine.
 #[derive(Debug, Clone)]
 pub struct MemberPlan {
     /// The member's name.
     pub name: String,
-    /// The kind of its BMC.
+    /// The kind of the member's BMC.
     pub bmc: BmcKind,
     /// Whether a Redfish BMC has its self-signed factory certificate, which the BMC map pins.
     ///

@@ -24,24 +24,24 @@ const PERSONALITY: &str = "dell-idrac9-r750";
 /// Why a site cannot be simulated.
 #[derive(Debug, thiserror::Error)]
 pub enum SiteError {
-    /// The cluster's error.
+    /// The simulated Incus cluster returned an error.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// A certificate could not be created.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The recorded BMC cannot be used.
+    /// The recording of a real BMC cannot be used for the simulation.
     #[error(transparent)]
     Personality(#[from] PersonalityError),
     /// Two member names map to the same environment variable name for the BMC password.
     #[error("two members have the variable {0}: give them names that differ in letters and digits")]
     DuplicateSecret(String),
-    /// A BMC cannot listen.
+    /// A simulated BMC cannot listen on its port.
     #[error("the BMC of {member} cannot listen: {error}")]
     Listen {
-        /// The member.
+        /// The name of the member that the BMC belongs to.
         member: String,
-        /// The reason.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// A file cannot be written.
@@ -49,7 +49,7 @@ pub enum SiteError {
     File {
         /// The file's path.
         path: PathBuf,
-        /// The reason.
+        /// The underlying I/O error.
         error: io::Error,
     },
 }

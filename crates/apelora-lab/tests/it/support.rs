@@ -20,7 +20,9 @@ pub(crate) fn data(name: &str) -> PathBuf {
     root.expect("tests/data/incus, or a folder that APELORA_TEST_DATA names").join("incus").join(name)
 }
 
-/// Describes the recorded cluster in its initial state, with three members and an offline threshold of 11 s.
+/// Returns the initial state of the cluster on which the test data was recorded.
+///
+/// It has three members and an offline threshold of 11 s.
 pub(crate) fn recorded_plan() -> ClusterPlan {
     let mut plan = ClusterPlan::new(&["m1", "m2", "m3"]);
     plan.offline_threshold = Duration::from_secs(11);

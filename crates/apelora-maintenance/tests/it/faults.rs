@@ -49,7 +49,7 @@ fn a_fault_comes_and_goes_without_touching_a_hold() {
     assert_eq!((node.reason(), node.locked.node.fault.as_deref()), (Some("operator_hold: why"), None));
 }
 
-/// An operator sets a maintenance reason during a fault. The reason survives the recovery from the fault.
+/// Releasing a `fault` entry keeps a maintenance reason that an operator set during the fault.
 #[test]
 fn recovery_leaves_the_reason_that_a_client_set_meanwhile() {
     let mut node = Node::new();

@@ -1,4 +1,4 @@
-//! Tests the rows for history and audit trail.
+//! Tests the history and audit rows that maintenance changes produce.
 
 use apelora_maintenance::{MaintenanceAction, Operation, Scope};
 use time::Duration;

@@ -1,4 +1,4 @@
-//! Tests refused policy files, and warnings about accepted ones.
+//! Tests which policy files are rejected, and which are accepted with a warning.
 
 use apelora_policy::{PolicyTarget, RuleSettings, Rules, Source, eval};
 use serde_json::json;

@@ -63,10 +63,12 @@ const SYSTEMS: [Row; 41] = [
 ];
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
-/// A made-up UUID for recorded systems whose recording is an excerpt without a UUID.
+/// A made-up system UUID, added to BMC recordings that lack one.
 const ADDED_UUID: &str = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b28";
 
-/// A stub BMC that replays one recording: its collection, its systems, and one answer to a reset.
+/// A stub BMC that replays a real BMC's recorded answers.
+///
+/// It serves the `Systems` collection, each system, and the reset action.
 struct Recording {
     body: Value,
     reset: FullResponse,
@@ -102,9 +104,10 @@ fn recordings() -> Vec<(String, Value)> {
     files.iter().flat_map(|file| complete(&name(file), read_json(file))).collect()
 }
 
-/// Turns each system that lacks `@odata.id` into a separate recording, and fills in the missing fields.
+/// Turns each system that lacks `@odata.id` into a separate, complete recording.
 ///
-/// Such systems are published excerpts of real answers. Only their original fields matter to the test.
+/// Such systems come from published excerpts of real answers. Their missing fields get made-up values, which
+/// do not matter to the test.
 fn complete(name: &str, body: Value) -> Vec<(String, Value)> {
     let systems = body["system"].as_array().unwrap().clone();
     if systems.iter().all(|system| system["@odata.id"].is_string()) {
@@ -126,7 +129,7 @@ fn complete(name: &str, body: Value) -> Vec<(String, Value)> {
     each.collect()
 }
 
-/// What a client must find in one system of a recording.
+/// The values that the client is expected to read from one recorded Redfish system.
 #[derive(Clone, Debug)]
 struct Expected {
     id: String,
@@ -183,7 +186,7 @@ async fn contract_redfish_vendors() {
     assert!(files > 0 && systems >= SYSTEMS.len() && resets > 0);
 }
 
-/// Reads and switches off each system of a recording. Returns the number of systems.
+/// Reads and switches off each system of a recorded BMC. Returns the number of systems.
 pub(crate) async fn replay(name: &str, body: &Value) -> usize {
     let all = expected(name, body);
     assert_eq!(all.len(), body["system"].as_array().unwrap().len(), "{name}: a system without expectation");

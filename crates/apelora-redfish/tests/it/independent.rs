@@ -74,8 +74,8 @@ impl Handler for Liar {
     }
 }
 
-/// If the BMC redirects to another origin that reports Off, `fence_redfish` reports a running server as off.
-/// Our client refuses the redirect.
+/// A redirect to another host can trick `fence_redfish` into reporting a running server as off. Our client
+/// refuses the redirect.
 #[tokio::test]
 #[ignore = "needs fence-agents: scripts/suites/redfish"]
 async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {

@@ -34,8 +34,8 @@ const VICTIM: &str = "s1";
 
 /// The number of passes before [`VICTIM`] goes Offline.
 ///
-/// It is added to the BMC map only after the grace period plus `SPARE_PASSES` passes. That way, no drill or
-/// watch reads its BMC before the power-off.
+/// The victim is added to the BMC map only after the grace period plus `SPARE_PASSES` passes. This ensures
+/// that its BMC is not read before the power-off starts.
 const ONLINE_PASSES: u32 = 3;
 const SPARE_PASSES: u32 = 3;
 

@@ -85,7 +85,7 @@ impl Handler for Script {
 }
 
 impl State {
-    /// Skips a scripted redirect if the client remembers its target and requests that path directly.
+    /// Skips the script's next redirect if the client requests the redirect target directly.
     fn skip_known_redirect(&mut self, request_line: &str, path: &str) {
         let redirects_here = self.steps.first().is_some_and(|step| step["headers"]["Location"] == path);
         if redirects_here && self.steps.get(1).is_some_and(|step| step["on"] == request_line) {

@@ -11,7 +11,7 @@ use crate::support::{PASSWORD, open, path, server, soon, target};
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
 
-/// The part of its answer into which the test BMC copies the request.
+/// Where in its answer the test BMC echoes the request.
 #[derive(Clone, Copy, Debug)]
 enum Place {
     Nowhere,

@@ -57,8 +57,9 @@ pub(crate) fn server<S: Handler>(service: S, version: TlsVersion) -> Arc<HttpsSe
     HttpsServer::new(service, identity.server(version).unwrap())
 }
 
-/// Dials an in-process server over an in-memory pipe, so a paused clock advances only when both ends are
-/// idle.
+/// Connects to an in-process server over an in-memory pipe.
+///
+/// Unlike a socket, the pipe keeps tokio's paused clock from advancing while data is in transit.
 pub(crate) struct Wire<S> {
     server: Arc<HttpsServer<S>>,
     /// Everything that clients have written, as an eavesdropper sees it.

@@ -32,9 +32,9 @@ pub(crate) struct VisibleEntry {
 }
 
 impl App {
-    /// GET /apelora/v1/maintenance: returns the next `limit` entries after the marker.
+    /// Returns up to `limit` entries after the pagination marker (`GET /apelora/v1/maintenance`).
     ///
-    /// It includes only nodes that the caller may see.
+    /// Omits the entries of nodes that the caller may not see.
     pub(crate) async fn entries_of_all_nodes(
         &self,
         caller: &Caller,

@@ -64,8 +64,7 @@ impl App {
     }
 }
 
-/// Removes the author from `record` if the caller may not see who wrote it. No other function redacts
-/// history.
+/// Removes the author from `record` if the scope `reader` is too low to see it.
 fn redact_record(mut record: HistoryRecord, reader: Option<apelora_maintenance::Scope>) -> RedactedRecord {
     if record.author_visible_from.is_some_and(|from| reader.is_none_or(|rank| rank < from)) {
         record.user = None;

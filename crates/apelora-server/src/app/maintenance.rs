@@ -27,7 +27,7 @@ pub(crate) struct RedactedEntry {
     pub(crate) asserter_hidden: bool,
 }
 
-/// What an API caller may add to or release from a node's entries.
+/// The changes that an API caller may make to a node's entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PermittedChanges {
     /// The types that the caller may add.

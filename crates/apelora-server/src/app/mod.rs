@@ -33,7 +33,7 @@ pub(crate) const RETRY_AFTER: u16 = 2;
 const FACT_COLUMNS: [NodeColumn; 4] =
     [NodeColumn::Uuid, NodeColumn::Name, NodeColumn::Owner, NodeColumn::Lessee];
 
-/// The application behind the API.
+/// Implements the API's operations on top of the store.
 #[derive(Debug, Clone)]
 pub(crate) struct App {
     store: Store,
@@ -76,12 +76,12 @@ impl App {
         &self.store
     }
 
-    /// Returns the time in UTC.
+    /// Returns the current time in UTC.
     pub(crate) fn now(&self) -> time::PrimitiveDateTime {
         self.clock_and_ids.now()
     }
 
-    /// Returns this service's name.
+    /// Returns the host name of this Apelora server.
     pub(crate) fn host(&self) -> &str {
         &self.host
     }
@@ -91,7 +91,7 @@ impl App {
         &self.settings
     }
 
-    /// Returns a new id.
+    /// Generates a UUID.
     pub(crate) fn new_id(&self) -> uuid::Uuid {
         self.clock_and_ids.new_id()
     }

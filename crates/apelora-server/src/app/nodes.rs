@@ -121,8 +121,8 @@ impl App {
 
     /// Returns the filter that selects the nodes managed by `conductor`.
     ///
-    /// This service manages all nodes. If `conductor` is this service's name, no filter is needed (`None`).
-    /// Any other name gives a filter that matches nothing.
+    /// Apelora acts as the only conductor. Its own host name therefore selects all nodes (`None`), and any
+    /// other name selects no node.
     pub(crate) fn conductor_filter(&self, conductor: &str) -> Option<NodeFilter> {
         (self.host != conductor).then(|| NodeFilter::Any(Vec::new()))
     }

@@ -28,7 +28,7 @@ use crate::error::ApiError;
 const PASSWORD_MAX: usize = 72;
 /// Maximum number of concurrent password checks.
 const CONCURRENT_CHECKS: usize = 4;
-/// How long a password check may wait for a free slot.
+/// How long a password check may wait while [`CONCURRENT_CHECKS`] other checks are running.
 const CHECK_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a correct password is cached.
 const CACHE_TTL: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use super::RESERVED_USERS;
 
-/// Hashes by user name.
+/// Password hashes, keyed by user name.
 pub(crate) type Users = HashMap<String, String>;
 
 /// Maximum length of a user name in characters. It must fit into `asserted_by`.

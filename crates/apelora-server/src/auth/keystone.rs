@@ -1,7 +1,8 @@
 //! Authentication with Keystone tokens.
 //!
-//! Keystone alone decides who sent an `X-Auth-Token`. Identity headers from clients are never read, and a service token
-//! adds neither roles nor scope. Source: tests/data/policy/README.md section 5.
+//! The caller's identity comes only from validating `X-Auth-Token` with Keystone. Headers that merely claim
+//! an identity are ignored. A service token gives the caller no additional roles or scope. Source:
+//! tests/data/policy/README.md section 5.
 
 use apelora_keystone::{AuthError, AuthRequest, Credentials, Identity, Token, Validator};
 use http::header::HeaderName;

@@ -12,14 +12,14 @@ use crate::listener::ConnectionInfo;
 
 /// Number of wrong passwords that a client may send for one user before it is throttled.
 const BURST: u32 = 10;
-/// The interval between the attempts of a throttled client.
+/// How long a throttled client must wait between login attempts.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(6);
 /// Number of wrong-password counters. Clients whose hashes collide share a counter and are throttled sooner.
 const COUNTERS: usize = 4_096;
 
-/// Counts wrong passwords for each user name and client address.
+/// Counts wrong passwords for each pair of user name and client address.
 ///
-/// Including the address keeps an attacker on another host from locking a user out. Memory use is constant.
+/// Counting per address keeps an attacker on another host from locking a user out. Memory use is constant.
 #[derive(Debug)]
 pub(crate) struct LoginLimit {
     /// Whether to take the client's address from the `X-Forwarded-For` header set by a proxy.

@@ -1,4 +1,7 @@
-//! Authenticates callers. The result is a [`Caller`], which depends only on credentials, never on identity headers.
+//! Authenticates requests.
+//!
+//! The resulting [`Caller`] is derived only from the credentials. Headers that merely claim an identity are
+//! ignored.
 
 mod basic;
 mod htpasswd;

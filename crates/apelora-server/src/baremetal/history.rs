@@ -15,9 +15,9 @@ use crate::response::{Success, json_text};
 const PROJECT_SINCE: Microversion = Microversion::new(113);
 const STATE_SINCE: Microversion = Microversion::new(115);
 
-/// Maximum length of an event in lists, in characters. Longer ones are truncated.
+/// Maximum length of a record's `event` text in history lists, in characters. Longer texts are truncated.
 const EVENT_MAX: usize = 255;
-/// How many characters a truncated event keeps.
+/// The number of characters kept when a history record's `event` text is truncated.
 const EVENT_PREFIX: usize = 251;
 
 /// Handles `GET …/history`.

@@ -69,7 +69,7 @@ pub(super) async fn release(call: &RoutedRequest<'_>) -> Result<Success, ApiErro
     Ok(Success::empty(StatusCode::NO_CONTENT))
 }
 
-/// Parses the body of the POST.
+/// Parses the body of a request to create a maintenance entry.
 fn parse_new_entry(body: Value) -> Result<Operation, ApiError> {
     let Value::Object(members) = body else {
         return Err(ApiError::bad_request(format!(
@@ -107,7 +107,7 @@ fn url(base: &str, node_uuid: &str, redacted: &RedactedEntry) -> String {
     format!("{base}/v1/nodes/{node_uuid}/maintenance/{}", redacted.entry.uuid)
 }
 
-/// Converts an entry for the response.
+/// Converts a maintenance entry to its API representation.
 pub(crate) fn entry_to_response(base: &str, node_uuid: &str, redacted: RedactedEntry) -> MaintenanceEntry {
     let links = vec![Link { href: url(base, node_uuid, &redacted), rel: "self".to_owned() }];
     let RedactedEntry { entry, asserter_hidden } = redacted;

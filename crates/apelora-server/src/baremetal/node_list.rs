@@ -140,7 +140,7 @@ pub(super) fn select_fields(
     Ok(selected)
 }
 
-/// The arguments of a node list request that are type-checked before the other arguments.
+/// The typed query parameters of a node list request. They are validated before all others.
 struct ListArguments {
     associated: Option<bool>,
     maintenance: Option<bool>,
@@ -327,9 +327,10 @@ async fn render_page(
     Ok(Success::json(out))
 }
 
-/// Builds the link to the next page with Ironic's choice and order of arguments.
+/// Builds the link to the next page.
 ///
-/// Like Ironic's link, it omits some of the request's filters.
+/// The link has the same query parameters as Ironic's, in the same order. It therefore omits some of the
+/// request's filters.
 fn next_link(base: &str, arguments: &ListArguments, next: &NextLink, marker: &str) -> String {
     let mut link = format!(
         "{base}/v1/{}?sort_key={}&sort_dir={}",

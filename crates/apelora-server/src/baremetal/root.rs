@@ -1,4 +1,6 @@
-//! Handlers for the root documents. Source: tests/data/ironic/README.md section 1.7.
+//! Handlers for the version discovery documents at `/` and `/v1`.
+//!
+//! Source: tests/data/ironic/README.md section 1.7.
 
 use serde_json::{Value, json};
 

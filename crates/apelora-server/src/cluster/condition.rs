@@ -1,4 +1,4 @@
-//! Determines a member's condition from the leader's latest status report and any later database changes.
+//! Determines a member's condition from the status document and any later database changes.
 
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::ids::MemberName;

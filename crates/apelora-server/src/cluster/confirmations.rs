@@ -22,7 +22,7 @@ use crate::app::RETRY_AFTER;
 use crate::error::ApiError;
 use crate::{args, authorise};
 
-/// Maximum length of a reason in characters.
+/// Maximum length, in characters, of the reason that a user gives for a confirmation.
 const REASON_MAX: usize = 4_096;
 
 /// Confirms that a member is off.
@@ -128,7 +128,7 @@ pub(super) async fn end_boot(
     Ok(Json(BootEnded { member: member.to_string(), was_booting }))
 }
 
-/// Trusts a member's entry in the BMC map again.
+/// Marks a member's distrusted BMC as trusted again.
 #[utoipa::path(
     post,
     path = "/apelora/v1/members/{member}/trust",
@@ -213,7 +213,7 @@ fn parse_incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError>
     })
 }
 
-/// Returns the operator's reason.
+/// Reads and validates the `reason` field of the request body.
 fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError> {
     let text = string_field(body, "reason")?.trim();
     // A reason needs at least one letter or digit.

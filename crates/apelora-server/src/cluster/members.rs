@@ -21,7 +21,7 @@ use super::{condition, fence_records};
 use crate::app::{App, store_error};
 use crate::error::ApiError;
 
-/// Number of fence records and proofs shown with a member. The complete list of records has its own endpoint.
+/// How many recent fence records and proofs a member's details include.
 const RECENT_LIMIT: u32 = 5;
 
 /// Lists the cluster's members and the condition of each.
@@ -260,10 +260,11 @@ fn proof(row: &ProofDetails) -> StoredProof {
     }
 }
 
-/// Lists the member's instances, merged from three sources.
+/// Lists the member's instances, merged from three sources in this order:
 ///
-/// Instances in the leader's recovery plan come first. Next are instances with a stored restart that the
-/// leader no longer reports. Last are instances found only in the stored inventory.
+/// 1. the restart plan in the leader's status document;
+/// 2. stored restarts that the status document no longer lists;
+/// 3. the inventory.
 fn instances(
     snapshot: &ClusterSnapshot,
     name: &MemberName,

@@ -14,7 +14,7 @@ use prometheus_client::registry::{Registry, Unit};
 use super::condition;
 use super::snapshot::ClusterSnapshot;
 
-/// A gauge that counts the members that match a condition.
+/// A gauge that counts the members for which `matches` returns true.
 struct MemberGauge {
     name: &'static str,
     help: &'static str,

@@ -46,7 +46,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
 /// The policy rules of a route.
 #[derive(Debug, Clone, Copy)]
 enum RouteRules {
-    /// The caller needs the given rule.
+    /// The caller must pass this policy rule.
     Single(RuleName),
     /// The handler receives this rule and checks it against the node named in the URL.
     CheckedByHandler(RuleName),
@@ -62,7 +62,7 @@ impl From<RuleName> for RouteRules {
 }
 
 impl RouteRules {
-    /// Checks the rules, and decides which nodes the response may contain.
+    /// Checks the route's policy rules, and returns which nodes the user may see.
     fn authorise(self, caller: &Caller) -> Result<VisibleNodes, ApiError> {
         match self {
             Self::Single(rule) => authorise(caller, rule, None).map(|()| VisibleNodes::All),
@@ -71,7 +71,7 @@ impl RouteRules {
         }
     }
 
-    /// Returns the rule that the handler receives and that the OpenAPI document lists.
+    /// Returns the route's main policy rule. It is passed to the handler and listed in the OpenAPI document.
     const fn main_rule(self) -> RuleName {
         match self {
             Self::Single(rule) | Self::CheckedByHandler(rule) | Self::Nodes { all: rule, .. } => rule,

@@ -26,10 +26,10 @@ use crate::error::ApiError;
 /// The value equals the lifetime of the leader lease, after which another worker can take over.
 const PASS_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The leader's report. The input of its decisions (the world) is kept as untyped JSON.
+/// The leader's status document, with its world kept as untyped JSON.
 type Report = StatusDocument<Value>;
 
-/// The stored state of the cluster, with the leader's last report.
+/// The stored state of the cluster, with the latest status document.
 pub(crate) struct ClusterSnapshot {
     /// The current time. Only set if a power lock has a planned end.
     now: Option<PrimitiveDateTime>,
@@ -136,7 +136,7 @@ impl ClusterSnapshot {
             .map(ListedStatus::from_name)
     }
 
-    /// Returns the leader's verdict on the member.
+    /// Returns what the status document says about the member.
     pub(super) fn verdict(&self, member: &MemberName) -> Option<&MemberStatus> {
         self.report.as_ref()?.members.iter().find(|item| item.member == *member)
     }

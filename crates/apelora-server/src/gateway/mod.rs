@@ -36,7 +36,7 @@ use upstream::{Upstream, remove_identity_headers};
 /// Timeout for Ironic's response. It is long because Ironic itself may wait a minute for a conductor, and
 /// large bodies take time to transfer.
 const IRONIC_TIMEOUT: Duration = Duration::from_secs(600);
-/// Timeout for Apelora's response. Apelora may have to wait for a reserved node or a slow Keystone.
+/// Timeout for the Apelora server's response. That server may wait for a node reservation or for Keystone.
 const APELORA_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for connecting to a service.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -203,9 +203,10 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
 }
 
 impl Services {
-    /// Buffers the request body, then forwards the request to `path` on Apelora.
+    /// Reads the whole request body, then handles the request.
     ///
-    /// If `path` is `None`, handles the request as a DELETE or PATCH of a node instead.
+    /// If `path` is set, the request is forwarded to that path on Apelora. If `path` is `None`, the request
+    /// must be a DELETE or PATCH of a node.
     async fn handle_buffered(self: Arc<Self>, request: Request<Body>, path: Option<String>) -> GatewayResult {
         let (parts, body) = request.into_parts();
         let deadline = Instant::now() + self.body_timeout;
@@ -305,8 +306,8 @@ fn with_path(client: &BufferedRequest, path: &str) -> Result<Request<Body>, Erro
 
 /// Returns a request with the client's headers and `body` as its JSON content.
 ///
-/// The client's `Content-Type` is replaced. Otherwise its charset could make the receiving service and the
-/// gateway decode the same body differently.
+/// The client's `Content-Type` is replaced, because its charset could make the receiving service decode the
+/// body differently than the gateway did.
 fn with_json(
     client: &BufferedRequest,
     method: Method,

@@ -19,7 +19,7 @@ const NODE_MAX: usize = 64 << 20;
 /// Timeout for reading a response body, counted from the arrival of its headers.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A node as Ironic shows it to the caller.
+/// A node as Ironic shows it to the API caller.
 struct NodeResponse {
     fields: NodeFields,
     /// Ironic's answer.
@@ -152,7 +152,7 @@ async fn prefix_error(outcome: GatewayResult, prefix: &str) -> GatewayResult {
     Err(error_response(status, &format!("{prefix}: {}", text.unwrap_or_else(|| status.to_string()))))
 }
 
-/// Returns the text of an error of the Bare Metal API.
+/// Extracts the message from the body of a Bare Metal API error response.
 fn fault_text(body: &[u8]) -> Option<String> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let fault: Value = serde_json::from_str(body["error_message"].as_str()?).ok()?;

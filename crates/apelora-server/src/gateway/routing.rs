@@ -1,6 +1,7 @@
-//! Decides which service a request belongs to, and what a PATCH does to the maintenance flag.
+//! Decides whether a request goes to Ironic or to Apelora.
 //!
-//! The routing rules and their test cases are in tests/data/beside-ironic.
+//! This module also determines how a PATCH would change the maintenance flag. The routing rules and their
+//! test cases are in tests/data/beside-ironic.
 
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -24,9 +25,9 @@ pub(super) enum Destination {
     /// A DELETE or PATCH of a node. It can end the node's maintenance, so the gateway checks it before
     /// forwarding it to Ironic.
     Node,
-    /// Reject the request because of its unusual path or method.
+    /// Reject the request because no real client uses such a path or method.
     ///
-    /// No real client sends such a request, and Ironic might apply it to a node or its maintenance.
+    /// Forwarding it would be unsafe, because Ironic might treat it as a change to a node or its maintenance.
     Reject,
 }
 
@@ -79,20 +80,20 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
     Destination::Ironic
 }
 
-/// What a PATCH of a node changes.
+/// A node PATCH, split into the maintenance flag and all other changes.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct SplitPatch {
     /// The new value of the maintenance flag, or `None` if the PATCH does not change it.
     pub(super) flag: Option<bool>,
-    /// The operations on other fields.
+    /// The JSON Patch operations on all fields except `maintenance`.
     pub(super) others: Vec<Value>,
 }
 
 /// Separates the maintenance flag from the other changes of a PATCH.
 ///
 /// # Errors
-/// Fails if `body` is invalid, and returns the message for the 400 response. The gateway is stricter than
-/// Ironic, so that the two cannot interpret the same body differently.
+/// Returns the message for a 400 response if `body` is invalid. The gateway validates more strictly than
+/// Ironic, so that it never interprets a body differently than Ironic would.
 pub(super) fn split(body: &[u8]) -> Result<SplitPatch, String> {
     let body = serde_json::from_slice(body)
         .map_err(|error| format!("The request body is not valid JSON: {error}"))?;

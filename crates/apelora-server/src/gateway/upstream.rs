@@ -111,8 +111,7 @@ fn remove_connection_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the identity headers that only authentication middleware may set. If a client sends them, they are
-/// forged.
+/// Removes the identity headers that only authentication middleware may set, so clients cannot forge them.
 ///
 /// Ironic trusts these headers if it runs without Keystone. Source: keystonemiddleware, `auth_token`.
 pub(super) fn remove_identity_headers(headers: &mut HeaderMap) {

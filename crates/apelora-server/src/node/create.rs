@@ -27,11 +27,11 @@ pub(crate) struct NewNode {
     pub(crate) parent: Option<String>,
 }
 
-/// Parses the body.
+/// Parses the body of a request to create a node.
 ///
 /// # Errors
 /// Returns 400 for an invalid body, and 406 if the body needs a higher microversion. The checks run in
-/// Ironic's order: schema, version, values, name.
+/// Ironic's order: schema, microversion, values, name.
 pub(crate) fn parse(body: &Value, version: Microversion) -> Result<NewNode, ApiError> {
     let schema_error = |text: String| ApiError::bad_request(format!("Schema error for node: {text}"));
     let Value::Object(members) = body else {

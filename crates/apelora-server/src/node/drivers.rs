@@ -17,7 +17,7 @@ pub(crate) struct Driver {
 /// An interface of a hardware type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Interface {
-    /// `power`, `boot` and so on.
+    /// The kind of interface, such as `power` or `boot`.
     pub(crate) kind: &'static str,
     pub(crate) column: NodeColumn,
     /// The names of the supported implementations. The first is the default.

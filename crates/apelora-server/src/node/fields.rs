@@ -34,13 +34,13 @@ pub(crate) enum FieldFormat {
     OptionalBool,
     /// A time or null.
     Time,
-    /// An object, never null.
+    /// A JSON object that is never null.
     Object,
     /// An object whose password-like fields are masked.
     SecretObject,
     /// The `instance_info` object, in which `configdrive` and `image_url` are masked.
     InstanceInfo,
-    /// The provision state. Older versions have other names for some states.
+    /// The provision state. Older API microversions use different names for some states.
     ProvisionState,
     /// A computed value that does not come from a database column.
     Computed,
@@ -51,11 +51,11 @@ pub(crate) enum FieldFormat {
 pub(crate) enum Writability {
     /// Clients can never set the field. Only the service sets it.
     Never,
-    /// With POST only.
+    /// Clients can set the field only when they create the node (POST).
     Create,
-    /// With PATCH only.
+    /// Clients can set the field only when they update the node (PATCH).
     Patch,
-    /// With POST and PATCH.
+    /// The field can be set with POST and with PATCH.
     Both,
 }
 
@@ -79,7 +79,7 @@ pub(crate) enum StringConstraint {
 pub(crate) struct Field {
     /// The name in JSON, in `fields=` and in the paths of PATCH.
     pub(crate) name: &'static str,
-    /// The first version with the field.
+    /// The microversion that introduced the field.
     pub(crate) since: Microversion,
     pub(crate) source: FieldSource,
     pub(crate) format: FieldFormat,
@@ -94,7 +94,7 @@ use StringConstraint::{MaxChars, NonEmpty, Required, Unlimited};
 use Writability::{Both, Create, Never, Patch};
 
 impl Field {
-    /// Returns the field's column.
+    /// Returns the database column that stores this field, if any.
     pub(crate) fn column(&self) -> Option<NodeColumn> {
         match self.source {
             FieldSource::Column(column) => Some(column),

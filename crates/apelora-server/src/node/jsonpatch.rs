@@ -23,14 +23,14 @@ pub(crate) struct PatchOperation {
     action: PatchAction,
     /// The path, as the client wrote it.
     pub(crate) path: String,
-    /// `None` if the operation has no `value`.
+    /// The operation's `value` field, if present.
     pub(crate) value: Option<Value>,
     /// The complete operation, for error messages.
     source: Value,
 }
 
 impl PatchOperation {
-    /// Returns the field, which is the first element of the path.
+    /// Returns the name of the node field to patch: the first segment of the path.
     pub(crate) fn field(&self) -> &str {
         self.path.split('/').nth(1).unwrap_or_default()
     }

@@ -20,9 +20,9 @@ pub(crate) struct RenderContext<'a> {
     pub(crate) version: Microversion,
     /// The base URL that the client used, such as `http://host:port`.
     pub(crate) base: &'a str,
-    /// This service's name.
+    /// The host name of this service.
     pub(crate) host: &'a str,
-    /// Whether to show this service's name as the `reservation`.
+    /// Whether to show `host` as the node's `reservation`.
     ///
     /// This mimics Ironic, whose response to a PATCH still shows the reservation taken for that request.
     pub(crate) show_own_reservation: bool,
@@ -33,7 +33,7 @@ pub(crate) struct RenderContext<'a> {
 pub(crate) struct Selection(Vec<&'static Field>);
 
 impl Selection {
-    /// Selects all fields of the version.
+    /// Selects all node fields that exist in the given API microversion.
     pub(crate) fn all(version: Microversion) -> Self {
         Self(FIELDS.iter().filter(|f| f.since <= version).collect())
     }

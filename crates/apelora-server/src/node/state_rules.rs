@@ -26,7 +26,7 @@ const DELETE_ALLOWED: [&str; 4] = ["manageable", "enroll", "adopt failed", "avai
 /// Provision states in which a node's driver and interfaces can be changed even if it is not in maintenance.
 const RECONFIGURE_ALLOWED: [&str; 5] = ["enroll", "inspecting", "inspect wait", "manageable", "available"];
 
-/// The state of a node that runs an instance.
+/// The provision state of a node that runs an instance.
 pub(crate) const IN_USE: &str = "active";
 
 /// All provision states: the valid values for filtering a node list by `provision_state`.
@@ -198,8 +198,8 @@ fn check_retirement(row: &NodeRow, changes: &mut NodePatch) -> Result<(), ApiErr
 
 /// Validates driver, conductor group and interfaces together, and fills in defaults.
 ///
-/// If none of these fields changes, nothing is validated. So the other fields of a node with an unknown
-/// hardware type can still be updated.
+/// Does nothing if none of these fields changes. This keeps a node editable even if its hardware type is
+/// unknown.
 fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: bool) -> Result<(), ApiError> {
     let columns = || changes.cells().iter().map(|(column, _)| *column);
     let hardware: Vec<_> = columns().filter(|c| *c == NodeColumn::Driver || is_interface(*c)).collect();
@@ -242,10 +242,11 @@ fn complete_hardware(row: &NodeRow, changes: &mut NodePatch, reset_interfaces: b
     Ok(())
 }
 
-/// Finds the hardware type. Fails for any non-empty `group`, because this service has no conductor groups.
+/// Looks up the hardware type called `name`.
 ///
 /// # Errors
-/// Returns 400 for an unknown hardware type or conductor group.
+/// Returns 400 if `name` is unknown. Also returns 400 for a non-empty `group`, because Apelora has no
+/// conductor groups.
 pub(crate) fn find_driver(name: &str, group: &str) -> Result<&'static Driver, ApiError> {
     drivers::find(name).filter(|_| group.is_empty()).ok_or_else(|| {
         ApiError::bad_request(format!(

@@ -139,7 +139,7 @@ fn operation(endpoint: &ApiEndpoint) -> Operation {
     operation
 }
 
-/// Adds references to the common error responses, except for statuses that the operation describes itself.
+/// Adds the common error responses to `operation`. Skips HTTP statuses that it already documents.
 fn add_common_errors(operation: &mut Operation) {
     let body_errors = operation.request_body.is_some().then_some(&BODY_ERRORS).into_iter().flatten();
     for error in COMMON_ERRORS.iter().chain(body_errors) {
@@ -149,12 +149,12 @@ fn add_common_errors(operation: &mut Operation) {
     }
 }
 
-/// The name of a common error among the document's reusable responses.
+/// Returns the name of the reusable OpenAPI response for the HTTP error `status`.
 fn common_error_name(status: &str) -> String {
     format!("Error{status}")
 }
 
-/// Returns JSON content that refers to the named schema.
+/// Returns the OpenAPI description of a JSON body with the named schema.
 fn json_content(schema: &str) -> Content {
     ContentBuilder::new().schema(Some(Ref::from_schema_name(schema))).build()
 }

@@ -55,7 +55,7 @@ pub(super) async fn protect(State(api): State<Arc<Api>>, mut request: Request, n
     response
 }
 
-/// Whether the request passes the CSRF check. It must be read-only or come from the web UI.
+/// Whether the request passes the CSRF check: it is read-only or comes from the web UI.
 ///
 /// The check uses `Sec-Fetch-Site`. Browsers omit that header over plain HTTP, so `Origin` is the fallback.
 fn comes_from_own_page(request: &Request) -> bool {
@@ -75,7 +75,7 @@ fn is_error_without_page(response: &Response) -> bool {
         && !content_type.is_some_and(|content_type| content_type.starts_with(b"text/html"))
 }
 
-/// The page that a request is about.
+/// The page that the browser requested.
 struct RequestedPage {
     address: String,
     is_form: bool,

@@ -21,11 +21,11 @@ use crate::auth::check_origin;
 use crate::listener::ConnectionInfo;
 use crate::request_pipeline::Api;
 
-/// How often the database is checked while pages are open.
+/// How often the database is polled for changes while any browser has the web UI open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time that a page open in a browser goes without a refresh, even if nothing has changed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// The delay between notifying one page and the next. It limits the load if many pages are open.
+/// The delay between notifications to successive browser tabs. It spreads the load if many are open.
 const NOTIFY_DELAY: Duration = Duration::from_millis(25);
 /// The interval of keep-alive events. Without them, a browser would not notice a lost connection.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ const ALIVE: Bytes = Bytes::from_static(b"event: alive\ndata: -\n\n");
 /// Broadcasts change notifications to all pages that are open in browsers.
 #[derive(Debug)]
 pub(crate) struct OpenPages {
-    /// A counter that is incremented on every change.
+    /// A counter that is incremented to notify the open pages.
     version: watch::Sender<u64>,
     throttle: Mutex<Interval>,
 }

@@ -22,7 +22,7 @@ const WORK_HOURS_MAX: i64 = 24 * 7;
 /// The result of submitting a form. `Ok(Some(_))` is a success with a notice for the user.
 type FormResult = Result<Option<FlashMessage>, ApiError>;
 
-/// Handles the demo-only form on the Servers page that simulates failures and repairs.
+/// Handles the demo's form for breaking and repairing simulated servers.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     let Some(simulation) = page.pages.simulation.clone() else {
         return Err(ApiError::method_not_allowed("GET, HEAD"));
@@ -36,7 +36,7 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     respond(page, form, result, pages::servers).await
 }
 
-/// Handles a form submitted from a server's page.
+/// Handles a form submitted from the page of a cluster member.
 pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
     let form = page.submitted_form();
     let result = change_server(&page, &form).await;

@@ -22,7 +22,7 @@ use super::pages::START_PAGE;
 use crate::auth::{TOKEN, TokenAuth};
 use crate::request_pipeline::Api;
 
-/// The name of the cookie.
+/// The name of the session cookie.
 const SESSION_COOKIE: &str = "apelora_session";
 /// The cookie's attributes. Its path makes browsers send it only to the web UI, not to the API.
 const COOKIE_ATTRIBUTES: &str = "Path=/ui/; HttpOnly; SameSite=Strict";
@@ -145,7 +145,7 @@ fn with_cookie(mut response: Response, cookie: &[u8]) -> Response {
     response
 }
 
-/// Returns the next whole number of seconds above `wait`.
+/// Returns the whole seconds in `wait`, plus one.
 fn whole_secs(wait: Duration) -> u64 {
     wait.as_secs() + 1
 }

@@ -46,7 +46,7 @@ const HOLDS_URL: &str = "/apelora/v1/maintenance";
 /// Maximum number of API requests for the Holds page. Each returns up to 1,000 holds.
 const HOLD_REQUESTS_MAX: usize = 5;
 
-/// Maximum number of API requests for a search in the nodes. Each returns up to 1,000 nodes.
+/// Maximum number of API requests for one node search. Each returns up to 1,000 nodes.
 const NODE_REQUESTS_MAX: usize = 20;
 /// Maximum number of nodes to which one form submission can add a hold.
 const SELECTED_NODES_MAX: usize = 100;
@@ -179,7 +179,7 @@ impl PageRequest {
         self.request.request.uri.query().unwrap_or_default()
     }
 
-    /// The last segment of the path, still encoded.
+    /// Returns the last segment of the path, still percent-encoded.
     pub(super) fn last_segment(&self) -> &str {
         self.path().rsplit('/').next().unwrap_or_default()
     }

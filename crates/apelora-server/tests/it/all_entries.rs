@@ -1,4 +1,4 @@
-//! Tests the list of the maintenance entries of all nodes.
+//! Tests listing maintenance entries across all nodes.
 
 use serde_json::{Value, json};
 

@@ -19,7 +19,7 @@ use crate::lab::{self, Lab};
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const PASSWORD: &str = "keystone-password-marker";
 
-/// A server and its Keystone.
+/// An Apelora server and the Keystone that it authenticates against.
 pub(crate) struct Cloud {
     pub(crate) lab: Lab,
     pub(crate) keystone: Arc<Https<Keystone>>,
@@ -52,7 +52,9 @@ pub(crate) fn user(persona: &str) -> String {
     recorded(persona)["token"]["user"]["id"].as_str().unwrap().to_owned()
 }
 
-/// Returns a persona's recorded Keystone response, with user, project and roles replaced.
+/// Returns Keystone's recorded response for the test user `persona`, with modifications.
+///
+/// The arguments replace the recorded user, project and roles.
 pub(crate) fn custom_token_body(
     persona: &str,
     user: &str,
@@ -126,7 +128,7 @@ impl Cloud {
         token
     }
 
-    /// Returns a valid token for a recorded persona.
+    /// Issues a valid token for the test user `name`, based on a recorded Keystone response.
     pub(crate) fn persona(&self, name: &str) -> String {
         self.issue_token(recorded(name))
     }

@@ -88,7 +88,9 @@ async fn endpoints(cloud: &Cloud) -> Vec<Endpoint> {
     endpoints
 }
 
-/// Creates a node with an entry and a history record. Returns the path template, filled in for that node.
+/// Fills the placeholders of the URL path `template`.
+///
+/// For this it creates a node with a maintenance entry and a history record.
 async fn fill_template(cloud: &Cloud, operator: &str, template: &str, fence_record: &str) -> String {
     let name = format!("n{}", crate::lab::new_id());
     let node = cloud.node(operator, &name, None, None).await;

@@ -24,7 +24,8 @@ fn data() -> PathBuf {
         .join("ironic/golden")
 }
 
-/// Restarts the server when the replay tool asks, with an empty database and the scenario's auth strategy.
+/// Restarts the Apelora server at the replay tool's request. The new server has an empty database and the
+/// scenario's auth strategy.
 struct Restarter {
     address: SocketAddr,
     folder: tempfile::TempDir,

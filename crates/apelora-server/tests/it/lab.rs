@@ -19,7 +19,7 @@ use crate::client::{self, HttpResponse};
 /// The host name of every test server. It matches the name in the Ironic recordings.
 pub(crate) const HOST: &str = "lab-conductor";
 
-/// A server with a database of its own.
+/// An Apelora server with its own database.
 pub(crate) struct Lab {
     pub(crate) address: SocketAddr,
     pub(crate) store: Store,
@@ -38,7 +38,7 @@ pub(crate) async fn engines() -> Vec<(&'static str, Lab)> {
     labs
 }
 
-/// Starts a server on the named database engine, if that engine is configured.
+/// Starts an API server on the named database engine, if that engine is configured.
 pub(crate) async fn start_on_engine(engine: &str) -> Option<Lab> {
     let variable = match engine {
         "PostgreSQL" => "APELORA_TEST_POSTGRES_URL",
@@ -95,7 +95,7 @@ impl Lab {
         lab
     }
 
-    /// Starts a server on a new database, which is created through the connection URL `admin`.
+    /// Starts an Apelora server with a new database. `admin` is the database server's URL.
     async fn on_server(admin: &str) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name = format!("server_{}_{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));

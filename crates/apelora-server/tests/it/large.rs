@@ -199,7 +199,7 @@ fn resource_usage() -> (Duration, u64) {
     (Duration::from_millis(ticks * 10), memory.trim().trim_end_matches(" kB").parse().unwrap())
 }
 
-/// Waits, and returns the processor time that this process used, in percent of one core.
+/// Sleeps for `period`. Returns this process's CPU usage during that time, in percent of one core.
 async fn cpu_load(period: Duration) -> f64 {
     let before = resource_usage().0;
     sleep(period).await;

@@ -1,4 +1,4 @@
-//! Database errors, classified by what the caller can do.
+//! Database errors, classified by how the calling code should handle them.
 
 use sqlx::mysql::MySqlDatabaseError;
 use sqlx::postgres::PgDatabaseError;
@@ -25,7 +25,7 @@ pub(crate) enum ErrorClass {
     Charset,
     /// The connection broke or the database server is gone. Uncommitted changes are lost.
     Connection,
-    /// No connection was free, or the server accepts no writes at the moment.
+    /// No connection was free, or the database accepts no writes at the moment.
     Unavailable,
     /// The account lacks a privilege.
     Forbidden,
@@ -51,7 +51,7 @@ impl DbError {
         Self::new(ErrorClass::Other, message)
     }
 
-    /// The driver's error.
+    /// The underlying error from the database driver.
     pub(crate) fn cause(&self) -> &(dyn std::error::Error + Send + Sync) {
         &*self.error
     }

@@ -54,10 +54,9 @@ impl Engine {
 
     /// Filters by `column` in a way that makes the database use that column's index.
     ///
-    /// The index ends with the primary key, so it also provides the sort order. Given `column = value`,
-    /// PostgreSQL and MariaDB often scan by primary key instead, which is slow for a rare value. For them,
-    /// the query uses the range `value..=value` and sorts by `column` first. SQLite uses the index only with
-    /// `=`.
+    /// - SQLite gets `column = value`, the only form for which it uses the index.
+    /// - PostgreSQL and MariaDB get the range `value..=value`, sorted by `column` first. With `=`, they often
+    ///   scan the table in primary key order, which is slow for a rare value.
     pub(crate) fn primary_filter(
         self,
         select: &mut SelectStatement,

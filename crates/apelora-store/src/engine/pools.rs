@@ -19,7 +19,7 @@ use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 
 /// How long the database waits for a lock, in seconds.
 ///
-/// This is short enough for the database to report the error before Apelora stops waiting.
+/// It is shorter than Apelora's own timeout, so that Apelora receives the database's error.
 const LOCK_WAIT_SECS: u64 = 5;
 /// Seconds after which the database server ends an idle transaction and frees its locks.
 const IDLE_IN_TRANSACTION_SECS: u64 = 10;
@@ -44,7 +44,7 @@ pub(crate) enum Pools {
 
 /// Identifies the open SQLite file, to detect its removal or replacement.
 ///
-/// SQLite would keep writing to the old file, and those changes would be lost at the next restart.
+/// SQLite keeps writing to a removed or replaced file. Such writes are lost at the next restart.
 #[derive(Debug, Clone)]
 pub(crate) struct SqliteFile {
     path: PathBuf,
@@ -114,13 +114,13 @@ impl Pools {
         }
     }
 
-    /// Creates a dedicated one-connection pool, so that other statements cannot delay leader lease renewals.
+    /// Creates a one-connection pool for renewing the leader lease.
     ///
-    /// The connection is opened and reopened on demand. `timeout` applies to connecting, to each statement
-    /// and to each lock wait.
+    /// Other statements do not use it, so they cannot delay a renewal. `timeout` applies to connecting, to
+    /// each statement and to each lock wait.
     ///
-    /// On SQLite, returns the existing pools. A second writer would only compete for the file lock, whereas
-    /// the existing writer serves requests in order.
+    /// On SQLite, returns the existing pools, because a second write connection would only compete for the
+    /// file lock.
     pub(crate) fn renewal_pool(&self, timeout: Duration) -> Self {
         let session = SessionSettings { statement: timeout, lock: timeout, last_known: false };
         match self {
@@ -232,7 +232,7 @@ async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, 
 struct SessionSettings {
     /// Statement timeout; zero for none.
     statement: Duration,
-    /// Lock timeout.
+    /// How long a statement may wait for a database lock.
     lock: Duration,
     /// Whether to allow stale reads from a Galera node that has lost quorum.
     last_known: bool,

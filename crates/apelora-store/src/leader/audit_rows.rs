@@ -136,11 +136,11 @@ pub(super) fn refusal_details(refusal: &AuditedRefusal) -> AuditDetails {
     }
 }
 
-/// Returns the base time for a record's evidence: each item is dated `base + offset`.
+/// Returns the base time for a record's evidence. Each item's timestamp is `base + offset`.
 ///
-/// The base is normally the time when the record was opened or taken over. But the worker starts measuring
-/// offsets slightly before that. If necessary, the base is therefore moved back so that no item is dated
-/// after `now`.
+/// The base is normally when the record was opened, or taken over by a new leader. Offsets are measured from
+/// a slightly earlier moment, so a timestamp could end up after `now`. In that case an earlier base is
+/// returned.
 pub(super) fn evidence_base(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> DbTime {
     let base = record.times.adopted.unwrap_or(record.times.intent);
     let elapsed = final_record.evidence.iter().map(|item| item.offset).max().unwrap_or_default();

@@ -6,7 +6,7 @@ use apelora_maintenance::entry_types;
 /// Settings of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderConfig {
-    /// Lease lifetime, safety margin, statement timeout, and the limit on repeated power-offs.
+    /// The fencing limits, such as the leader lease's lifetime and the SQL statement timeout.
     pub limits: Limits,
     /// The host name of this service (`APELORA_HOST`), as stored in the history, the audit trail and the
     /// leader lease.

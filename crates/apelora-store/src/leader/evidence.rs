@@ -40,7 +40,7 @@ pub(super) struct NewEvidence {
 }
 
 impl NewEvidence {
-    /// Creates the row with the cluster state that led to the power-off decision.
+    /// Creates the evidence row that holds the cluster state behind a power-off decision.
     pub(super) fn from_intent(intent: &Intent) -> Self {
         let guards = &intent.guard_values;
         let second = intent.witnesses.1.as_ref().map_or("nobody", |second| second.as_str());

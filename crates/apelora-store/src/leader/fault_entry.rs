@@ -22,8 +22,10 @@ use crate::retry::Abort;
 use crate::table::{entry, node};
 use crate::{NodeColumn, NodeKey, NodeRow};
 
-/// The reason text of the `fault` entry. Tenants can read it, so it says nothing about the cluster. Details
-/// for operators are in `extra`, which tenants cannot read.
+/// The reason text of the `fault` entry.
+///
+/// The node's owner and lessee can read it, so it says nothing about the cluster. Cluster details go into
+/// `extra`, where only operators see them.
 const FAULT_REASON: &str = "the server failed and is out of service";
 
 /// Maximum number of attempts to lock a node's row.
@@ -38,11 +40,11 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(super) enum FaultEntryTask {
     /// Assert the entry, because the member was proven off.
     Assert {
-        /// The entry's `extra.fence_record`.
+        /// The value that identifies the `fault` entry, stored in its `extra.fence_record`.
         reference: String,
-        /// The member's incarnation that ended.
+        /// The incarnation in which the member was proven off.
         incarnation: Incarnation,
-        /// The kind of proof.
+        /// The kind of proof that the member is off.
         kind: ProofKind,
     },
     /// Release the `fault` entry identified by `reference`, if it is still active.
@@ -109,7 +111,7 @@ struct NodeUpdate {
     stamp: Stamp,
 }
 
-/// The result of planning a task.
+/// The result of planning a [`FaultEntryTask`].
 enum TaskPlan {
     Update(Box<NodeUpdate>),
     /// The entry is already in the desired state.

@@ -53,7 +53,7 @@ const COLUMNS: [(&str, CellKind); 31] = [
     ("other_readings", CellKind::Int),
 ];
 
-/// A row of `apelora_fence_record`: the public record, plus the parsed values that the leader needs.
+/// A row of `apelora_fence_record`: a [`FenceRecord`], plus parsed values that the leader needs.
 #[derive(Debug, Clone)]
 pub(super) struct StoredRecord {
     /// The record as queries return it to callers.

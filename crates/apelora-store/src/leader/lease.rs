@@ -44,7 +44,7 @@ pub(super) async fn acquire(
 
 /// Shortens the leader lease if it has more than `ttl` left.
 ///
-/// That happens when the database's clock is set back, and would delay a takeover.
+/// Setting the database's clock back lengthens the lease, which would delay a takeover.
 pub(super) async fn cap_expiry(conn: &mut Conn, ttl: Duration, clock_offset: i64) -> Result<(), DbError> {
     let engine = conn.engine();
     let max_expiry = || engine.now(clock_offset).add(micros(ttl));
@@ -63,14 +63,14 @@ pub(super) async fn cap_expiry(conn: &mut Conn, ttl: Duration, clock_offset: i64
     Ok(())
 }
 
-/// Reads the cluster to which the database belongs.
+/// Reads the id of the Incus cluster to which the database belongs.
 pub(super) async fn cluster(conn: &mut Conn) -> Result<Option<ClusterId>, DbError> {
     let select =
         Query::select().column("cluster").from(LEASE).and_where(Expr::col("name").eq(LEASE_NAME)).take();
     Ok(conn.fetch_texts(&select).await?.pop().map(ClusterId))
 }
 
-/// Assigns the database to a cluster.
+/// Records which Incus cluster the database belongs to.
 pub(super) async fn set_cluster(tx: &mut LeaderTx<'_>, id: &ClusterId) -> Result<(), DbError> {
     update(tx.conn(), LEASE, ("name", LEASE_NAME.into()), [("cluster", id.0.as_str().into())]).await
 }
@@ -114,7 +114,7 @@ pub(super) async fn revoke(conn: &mut Conn) -> Result<(), DbError> {
     update(conn, LEASE, ("name", LEASE_NAME.into()), values).await
 }
 
-/// Reads the lease.
+/// Reads the leader lease.
 pub(super) async fn read(conn: &mut Conn, clock_offset: i64) -> Result<LeaseState, DbError> {
     let engine = conn.engine();
     let select = Query::select()

@@ -43,8 +43,7 @@ pub(super) type MemberMap = BTreeMap<MemberName, MemberWithProof>;
 /// A member's row with its latest proof.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemberWithProof {
-    /// The member as the in-memory store represents it. Power locks are not included; see
-    /// [`super::member_node::load_power_locks`].
+    /// The member's stored state, without power locks. [`super::member_node::load_power_locks`] loads those.
     pub(super) model: StoredMember,
     /// The member's latest proof.
     pub(super) proof: Option<StoredProofRow>,
@@ -55,7 +54,7 @@ pub(super) struct MemberWithProof {
 /// The stored state of the `fault` entry on a member's node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct FaultProgress {
-    /// The member's incarnation for which the latest `fault` entry was asserted, or is still to be asserted.
+    /// The member's incarnation that the latest `fault` entry belongs to. The entry may still be pending.
     ///
     /// Apelora asserts the entry only once per incarnation, even if an operator releases it.
     pub(super) incarnation: Option<Incarnation>,
@@ -66,13 +65,13 @@ pub(super) struct FaultProgress {
     pub(super) state: Option<FaultState>,
 }
 
-/// Whether a `fault` entry is asserted or has a pending change.
+/// Whether a member's `fault` entry is active, or must still be asserted or released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, EnumString, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub(super) enum FaultState {
     /// The `fault` entry must still be asserted, because the node could not be locked earlier.
     Due,
-    /// The entry is asserted.
+    /// The member's `fault` entry has been created.
     Asserted,
     /// The `fault` entry must still be released, because the node could not be locked earlier.
     ReleaseDue,
@@ -219,7 +218,7 @@ fn has_name(name: &MemberName) -> (&'static str, SimpleExpr) {
     ("member", name.as_str().into())
 }
 
-/// Updates a locked member.
+/// Updates a member's row, which must already be locked.
 pub(super) async fn update(
     tx: &mut LeaderTx<'_>,
     name: &MemberName,
@@ -243,7 +242,7 @@ pub(super) async fn clear_distrust(tx: &mut FencingTx<'_>, name: &MemberName) ->
     transaction::update(tx.conn(), TABLE, has_name(name), [("distrusted", false.into())]).await
 }
 
-/// Stores the state of the `fault` entry of a locked member.
+/// Stores the state of a member's `fault` entry. The member's row must already be locked.
 pub(super) async fn set_fault_progress(
     tx: &mut FencingTx<'_>,
     name: &MemberName,

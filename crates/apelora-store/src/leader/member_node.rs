@@ -27,7 +27,9 @@ const COLUMNS: [NodeColumn; 6] = [
     NodeColumn::Maintenance,
 ];
 
-/// Returns the UUIDs that can identify a member's node: the one in the BMC map, and the hardware UUID.
+/// Returns the candidate UUIDs of a member's node.
+///
+/// These are the node UUID from the BMC map and the member's hardware UUID.
 fn uuids(member: &StoredMember) -> [Option<String>; 2] {
     [member.node.map(|uuid| uuid.to_string()), member.hardware.map(|uuid| uuid.to_string())]
 }
@@ -168,8 +170,8 @@ pub struct MemberNode {
     pub node: Option<EntryNode>,
     /// The entries that prevent a power-off of the member, oldest first.
     pub power_locks: Vec<EntryWithNode>,
-    /// Whether operators have taken the node out of service. If so, Apelora restarts no instances on the
-    /// member.
+    /// Whether operators have taken the node out of service. If so, the member is not used as a restart
+    /// target.
     pub in_maintenance: bool,
 }
 

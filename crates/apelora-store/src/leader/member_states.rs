@@ -20,8 +20,7 @@ const TABLE: &str = "apelora_member_state";
 const RETENTION: Duration = Duration::from_secs(25 * 3_600);
 /// Maximum number of rows. If there are more, the oldest past states are deleted.
 const MAX_ROWS: i64 = 20_000;
-/// If no leader publishes a status document for this long, the members' states during that gap count as
-/// unknown.
+/// The longest tolerated gap between two status documents. During a longer gap, member states are unknown.
 const MAX_PUBLISH_GAP: Duration = Duration::from_secs(60);
 /// Maximum number of members in one SQL statement.
 const CHUNK_SIZE: usize = 200;

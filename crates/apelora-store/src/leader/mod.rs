@@ -61,8 +61,8 @@ use transaction::{LeaderTx, lock_lease};
 
 /// A handle for writing as the leader during one epoch. A worker's tasks share one handle.
 ///
-/// The database checks the leader lease on every write, so holding this handle does not prove leadership. If
-/// a call is cancelled, its write may have been stored, as with [`CommitError::Unknown`].
+/// The handle can outlive the worker's leadership, so every write checks the leader lease again. If a call is
+/// cancelled, its write may still have been stored, as with [`CommitError::Unknown`].
 pub struct LeaderHandle {
     store: Store,
     config: LeaderConfig,
@@ -90,7 +90,7 @@ impl LeaderHandle {
         self.identity.epoch
     }
 
-    /// The holder id of this leader.
+    /// The id under which this worker holds the leader lease.
     pub fn holder(&self) -> HolderId {
         self.identity.holder
     }

@@ -43,7 +43,7 @@ pub struct OffConfirmation {
     pub reason: String,
     /// Whether the confirmation stays valid if the BMC reads On. If false, an On reading cancels it.
     pub although_it_reads_on: bool,
-    /// The operator.
+    /// The operator who confirms that the member is off.
     pub actor: Authority,
 }
 
@@ -130,9 +130,7 @@ impl Store {
 
     /// Records that a member is hung rather than booting, so that it may be switched off.
     ///
-    /// Returns whether the member had been marked as booting.
-    ///
-    /// `stamp` must be used for this change only.
+    /// Returns whether the member had been marked as booting. Do not reuse `stamp` for another change.
     pub async fn end_boot(
         &self,
         member: &MemberName,
@@ -156,10 +154,10 @@ impl Store {
 
     /// Makes a database safe to use after it was restored from a backup. Returns the number of members.
     ///
-    /// Members may have been switched off or come back since the backup. Unlike [`Self::record_history_gap`],
-    /// this method therefore also:
+    /// Members may have been switched off or come back since the backup. In addition to what
+    /// [`Self::record_history_gap`] does, this method therefore:
     ///
-    /// * ends every member's incarnation, which invalidates all proofs;
+    /// * increments every member's incarnation, which invalidates all proofs;
     /// * starts a new epoch with no leader, so that a running worker can no longer write.
     pub async fn record_restore(&self) -> Result<u64, StoreError> {
         Ok(self.transact(&mut RecordRestore { clock_offset: self.clock_offset() }).await?)
@@ -172,13 +170,14 @@ fn audit_row(stamp: &Stamp, actor: &Authority, action: &'static str, member: &Me
     NewAuditRow { member: Some(member.as_str().to_owned()), ..row }
 }
 
-/// Derives the id of a new row from the change id.
+/// Derives the UUID of a new row from `stamp.change` and `name`.
 fn row_id(stamp: &Stamp, name: &str) -> Uuid {
     Uuid::new_v5(&stamp.change, name.as_bytes())
 }
 
-/// The result of locking one member's row, with the database's time. `members` is empty if there is no such
-/// row.
+/// One member's locked row and the database's current time.
+///
+/// `members` is empty if the member has no row.
 pub(super) struct LockedMember {
     now: DbTime,
     members: MemberMap,
@@ -399,7 +398,7 @@ impl RetryableWrite for RecordRestore {
     type Output = u64;
     type Refusal = std::convert::Infallible;
 
-    /// Revokes the leader lease. This comes first, because its row must be locked before any member row.
+    /// Revokes the leader lease. Its row must be locked before any member row, so this step comes first.
     async fn lock(&mut self, conn: &mut Conn) -> Result<(), DbError> {
         lease::revoke(conn).await
     }

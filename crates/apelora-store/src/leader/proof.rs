@@ -85,7 +85,7 @@ pub(super) struct NewProofRow<'a> {
     pub(super) recovery_started: bool,
 }
 
-/// Describes a kind of proof, as part of a sentence.
+/// Returns a phrase for a kind of proof, for use within a sentence.
 pub(super) const fn kind_phrase(kind: ProofKind) -> &'static str {
     match kind {
         ProofKind::LeaseDead => "its storage lease is dead",

@@ -46,7 +46,7 @@ impl Store {
         Ok(lease::read(&mut self.reader().await?, self.clock_offset()).await?)
     }
 
-    /// Reads the last published status; `None` if there is none yet.
+    /// Reads the latest status document. Returns `None` if none has been published.
     pub async fn leader_status(&self) -> Result<Option<StatusRow>, StoreError> {
         Ok(status_tables::status(&mut self.reader().await?, self.clock_offset()).await?)
     }
@@ -118,7 +118,7 @@ impl Store {
         Ok(recovery::list(&mut conn, member, now).await?)
     }
 
-    /// Reads the most recently stored instances of all members, sorted by project and name.
+    /// Reads the inventory of all members, sorted by project and instance name.
     pub async fn inventory(&self) -> Result<Vec<StoredInstance>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;

@@ -169,11 +169,11 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
 
 /// Builds the SQL condition for restart rows that may be deleted.
 ///
-/// The restart must have ended earlier than `before`, and its member must have been proven off again in a
-/// later incarnation.
+/// A row matches if the restart ended before the given time, and its member has a proof for a later
+/// incarnation.
 ///
-/// Until then, the worker needs the rows to avoid restarting an instance twice. If the member turns out to be
-/// alive, they also show which of its instances now run elsewhere (apelora-worker, `recovery`).
+/// Until such a proof exists, the worker needs the rows to avoid restarting an instance twice. The rows also
+/// show which instances were moved, in case the member turns out to be alive (apelora-worker, `recovery`).
 fn is_obsolete(before: DbTime) -> Cond {
     let column = |name: &'static str| Expr::col((RECOVERY, name));
     let later_proof = Query::select()

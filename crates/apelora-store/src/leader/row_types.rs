@@ -23,20 +23,20 @@ pub struct LeaseState {
     pub holder: Option<HolderId>,
     /// The host name of the worker that last acquired the leader lease.
     pub host: String,
-    /// Grows with every acquisition; 0 before the first leader.
+    /// The latest leader's epoch; 0 if no worker has led yet.
     pub epoch: Epoch,
     /// The remaining time; `None` if the lease has expired.
     pub expires_in: Option<Duration>,
 }
 
-/// The last published status.
+/// The last published status document.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusRow {
     /// The age of the document.
     pub age: Duration,
-    /// The holder that published it.
+    /// The id of the worker process that published the document.
     pub holder: HolderId,
-    /// The epoch of that holder.
+    /// The epoch of the leader that published the document.
     pub epoch: Epoch,
     /// The document, as passed to [`crate::LeaderHandle::publish`].
     pub document: String,
@@ -63,16 +63,16 @@ pub enum Warning {
     /// The `fault` entry was not changed, because the node is reserved or its row is locked. The leader will
     /// retry.
     NodeBusy {
-        /// The member.
+        /// The member that is bound to the node.
         member: MemberName,
         /// The holder of the node's `reservation`; `None` if another transaction locks the node.
         reserved_by: Option<String>,
     },
     /// The `fault` entry cannot be written. A retry does not help.
     NoEntry {
-        /// The member.
+        /// The member that the `fault` entry is about.
         member: MemberName,
-        /// The reason.
+        /// Why the entry cannot be written.
         reason: String,
     },
 }
@@ -107,7 +107,7 @@ impl fmt::Display for Warning {
 pub struct PastState {
     /// The member.
     pub member: MemberName,
-    /// The state.
+    /// The state that the member was in.
     pub state: MemberState,
     /// How long ago the member entered the state.
     pub started_ago: Duration,
@@ -131,13 +131,13 @@ pub struct MemberDetails {
 /// A proof that a member is, or was, off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProofDetails {
-    /// The sequence number.
+    /// The proof's sequence number.
     pub seq: i64,
     /// The proof's id.
     pub id: Uuid,
     /// The member.
     pub member: MemberName,
-    /// The member's incarnation.
+    /// The incarnation of the member for which the proof is valid.
     pub incarnation: Incarnation,
     /// The kind of proof.
     pub kind: ProofKind,
@@ -149,17 +149,16 @@ pub struct ProofDetails {
     pub at: PrimitiveDateTime,
     /// The age of the proof.
     pub age: Duration,
-    /// Whether a restart relies on the proof.
+    /// Whether an instance restart has begun on the basis of this proof.
     pub recovery_started: bool,
-    /// Whether the proof was withdrawn or replaced. This stays `None` if the member merely starts a new
-    /// incarnation.
+    /// Set if the proof was withdrawn or replaced. A new incarnation of the member does not set it.
     pub voided: Option<VoidReason>,
 }
 
 /// The latest check of a member's BMC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredCheck {
-    /// The result; `None` if a newer version stored one that this version does not know.
+    /// The result of the BMC check. `None` for an unknown value written by a newer version of Apelora.
     pub finding: Option<CheckFinding>,
     /// The age of the result.
     pub age: Duration,
@@ -170,7 +169,7 @@ pub struct StoredCheck {
 pub struct RecordQuery {
     /// Only fence records of the given member.
     pub member: Option<MemberName>,
-    /// Only the open record.
+    /// If true, selects only the open record.
     pub open: bool,
     /// Only fence records before the given sequence number.
     pub before: Option<i64>,
@@ -192,11 +191,11 @@ pub struct ProofQuery {
 /// A fence record: one attempt to switch a member off. Source of the fields: tests/data/fencing/README.md section 7.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FenceRecord {
-    /// The sequence number.
+    /// The record's sequence number, which increases with each new record.
     pub seq: i64,
     /// The record's id.
     pub id: RecordId,
-    /// The member.
+    /// The member that this power-off targets.
     pub member: MemberName,
     /// The hardware UUID in the BMC map; `None` for the test provider `lima`.
     pub hardware_uuid: Option<String>,
@@ -220,7 +219,7 @@ pub struct FenceRecord {
     pub members_total: u32,
     /// Number of offline members.
     pub members_offline: u32,
-    /// Remaining time of the leader lease.
+    /// The time that was left on the leader lease when the power-off was decided.
     pub lease_remaining: Duration,
     /// The member from which the leader read the member list.
     pub responder: MemberName,
@@ -228,7 +227,7 @@ pub struct FenceRecord {
     pub second_responder: Option<MemberName>,
     /// When the member last came online before this record was opened.
     pub last_online_at: Option<PrimitiveDateTime>,
-    /// When the member was last switched off, matched by name or hardware UUID.
+    /// When a server with this member name or hardware UUID was last switched off.
     pub last_power_off_at: Option<PrimitiveDateTime>,
     /// The leader that created the record.
     pub created_by: (Epoch, HolderId),
@@ -255,9 +254,9 @@ pub struct EvidenceRow {
     pub at: PrimitiveDateTime,
     /// Time since the record was opened or taken over, on the worker's boot-time clock.
     pub offset: Duration,
-    /// `incus`, `identity`, `power` or `send`.
+    /// What the evidence is about: `incus`, `identity`, `power` or `send`.
     pub kind: OpenEnum<EvidenceTopic>,
-    /// The result: a power state, an answer or a reason code.
+    /// The result: a power state, the BMC's answer or a reason code.
     pub outcome: String,
     /// Details, limited in length and without secrets.
     pub detail: String,

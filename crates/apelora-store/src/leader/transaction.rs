@@ -1,8 +1,9 @@
 //! Transactions on the fencing tables.
 //!
-//! The leader's transactions hold the leader lease. An operator's transactions need no lease.
+//! The leader's transactions lock the row of the leader lease. Transactions requested by an operator do not.
 //!
-//! Functions that only the leader may call take a [`LeaderTx`]. It can only be created after [`lock_lease`].
+//! Functions that only the leader may call take a [`LeaderTx`], which can only be created after
+//! [`lock_lease`].
 
 use std::ops::{Deref, DerefMut};
 
@@ -44,7 +45,7 @@ pub(super) trait LeaderWrite: Send + Sync {
     }
 }
 
-/// Generates the ids of one transaction from its change id.
+/// Derives the UUIDs that a transaction needs from the transaction's own unique id, its change id.
 #[derive(Debug, Clone)]
 pub(super) struct IdGenerator {
     change: Uuid,
@@ -76,7 +77,7 @@ impl IdGenerator {
 /// The kinds of rows that a transaction locks, in the required lock order. This order prevents deadlocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LockLevel {
-    /// Rows of members, sorted by name. The leader lease is locked before them.
+    /// Member rows, which are locked in order of name. The leader lease's row is locked first.
     Member,
     /// Fence records.
     Record,
@@ -131,7 +132,7 @@ impl<'a> LeaderTx<'a> {
         Self { tx: FencingTx::without_lease(conn, lease.now), expires_at: lease.expires_at }
     }
 
-    /// The lease's expiry time, as read after the lease was locked.
+    /// When the leader lease expires, as read from its locked row.
     pub(super) fn expires_at(&self) -> DbTime {
         self.expires_at
     }
@@ -151,7 +152,7 @@ impl DerefMut for LeaderTx<'_> {
     }
 }
 
-/// Proves that the open transaction has locked the leader lease. Only [`lock_lease`] creates it.
+/// Shows that the current transaction has locked the leader lease's row. Only [`lock_lease`] creates it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LockedLease {
     now: DbTime,

@@ -38,7 +38,7 @@ pub(super) struct WriteSteps<'a, 'b> {
     pub(super) model: MemoryStore,
     /// The audit events of the write.
     pub(super) events: Vec<AuditRow>,
-    /// The resulting changes of `fault` entries.
+    /// The changes to `fault` entries that this write causes.
     fault_tasks: BTreeMap<MemberName, FaultEntryTask>,
 }
 
@@ -137,9 +137,9 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         Ok(())
     }
 
-    /// Applies the write to the in-memory store, then saves the changed members and proofs.
+    /// Applies the write to an in-memory copy of the rows, then saves the changes.
     ///
-    /// `basis` is required for writes that can create a proof.
+    /// Only members and proofs are saved. `basis` is required for writes that can create a proof.
     pub(super) async fn apply(&mut self, basis: Option<&ProofBasis>) -> Result<Committed, LeaderAbort> {
         self.model.members = self.members.iter().map(|(name, m)| (name.clone(), m.model.clone())).collect();
         self.model.records.extend(self.record.iter().map(StoredRecord::to_model));
@@ -154,7 +154,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
 
     /// Stores new and changed members.
     async fn store_members(&mut self) -> Result<(), DbError> {
-        // `held` and `proof` are not columns of the member's row.
+        // `power_locked` and `proof` are not columns of the member's row.
         let columns =
             |member: &StoredMember| StoredMember { power_locked: false, proof: None, ..member.clone() };
         for (name, new) in &self.model.members {
@@ -302,8 +302,9 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         }
     }
 
-    /// Returns the audit details for a proof that ended because the member returned or something contradicted
-    /// the proof.
+    /// Returns the audit details for a proof that is no longer valid.
+    ///
+    /// Either the member came back, or the proof was contradicted.
     pub(super) fn ended_proof_details(
         &self,
         event: &AuditRow,

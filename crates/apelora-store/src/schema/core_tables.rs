@@ -168,7 +168,7 @@ pub(super) fn audit() -> TableDef {
 /// Adds an index for each filter of the audit trail.
 ///
 /// Each index ends with the primary key `seq`, so a filtered page needs no sorting. SQLite and MariaDB append
-/// it implicitly. PostgreSQL does not, so its older indexes are replaced.
+/// the primary key implicitly. On PostgreSQL, the existing indexes without `seq` are replaced.
 pub(super) fn audit_filters(engine: Engine) -> Vec<String> {
     const TABLE: &str = "apelora_audit";
     let mut statements = Vec::new();
@@ -209,7 +209,9 @@ pub(super) fn change() -> TableDef {
     }
 }
 
-/// A one-row table: whether the microversion is pinned, and counts of requested and completed backfills.
+/// Defines `apelora_pin`, whose single row stores whether the microversion is pinned.
+///
+/// The row also counts requested and completed backfills.
 pub(super) fn pin() -> TableDef {
     TableDef {
         name: "apelora_pin",
@@ -224,7 +226,7 @@ pub(super) fn pin() -> TableDef {
     }
 }
 
-/// The applied migrations.
+/// Defines the table that lists the applied migrations.
 pub(super) fn migration() -> TableDef {
     TableDef {
         name: "apelora_migration",

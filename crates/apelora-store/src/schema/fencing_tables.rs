@@ -50,7 +50,10 @@ pub(super) fn create(engine: Engine) -> Vec<String> {
     statements
 }
 
-/// Adds the columns of migration 6: identities of servers and cluster, last heartbeat and boot state.
+/// Returns the SQL statements of migration 6.
+///
+/// They add columns for the cluster's fingerprint and for each member's hardware UUID, last heartbeat, boot
+/// state and node.
 pub(super) fn add_identities(engine: Engine) -> Vec<String> {
     let member = [
         // The hardware UUID that the member reported while it was online.

@@ -32,8 +32,7 @@ const CHILD_TABLES: &[&str] = &[
 pub(crate) struct AdoptedTables {
     /// Tables with a `node_id` column. Deleting a node first deletes its rows in these tables.
     pub(crate) children: Vec<&'static str>,
-    /// Whether the `allocations` table exists. When a node is deleted, its allocations are deleted
-    /// afterwards.
+    /// Whether the `allocations` table exists. Deleting a node also deletes its allocations.
     pub(crate) allocations: bool,
 }
 

@@ -86,7 +86,7 @@ pub(super) const MIGRATIONS: &[Migration] = &[
 /// The first schema version that supports sharing the database with a running Ironic.
 pub(crate) const REPAIRS_SINCE: u32 = 7;
 
-/// The schema version of this program.
+/// The newest schema version that this program knows.
 pub(super) const LATEST: u32 = MIGRATIONS.len() as u32;
 
 /// Reads the schema version and whether its migration is additive. Returns `None` if there is no migration
@@ -130,7 +130,7 @@ impl SchemaStatus {
         Self { current: 0, required: LATEST, usable: false, adopted: false, backfill_due: false }
     }
 
-    /// Refuses an unusable schema. The error says how to fix it.
+    /// Fails if this program cannot use the schema. The error tells the operator what to do.
     pub(crate) fn check(&self, database: &str) -> Result<(), ConnectError> {
         let Self { current: found, required: wanted, usable, adopted, .. } = self;
         if *usable {

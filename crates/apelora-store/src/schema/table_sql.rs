@@ -28,7 +28,7 @@ pub(super) enum DefaultValue {
     Text(&'static str),
 }
 
-/// The generated key of a table.
+/// A table's auto-incrementing primary key.
 pub(super) struct AutoIncrementKey {
     pub(super) name: &'static str,
     pub(super) is_64_bit: bool,

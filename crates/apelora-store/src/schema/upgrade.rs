@@ -1,4 +1,4 @@
-//! Upgrades the schema, safely even if several processes do so at once.
+//! Upgrades the schema. Several processes may safely do so at once.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::{ConnectError, Engine, random};
 ///
 /// The holder renews the lock before each migration on PostgreSQL, and before each statement on MariaDB.
 const LOCK_SECS: u32 = 60;
-/// Poll interval while another process holds the lock.
+/// Poll interval while another process holds the upgrade lock.
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of attempts to take the migration lock. They span [`LOCK_SECS`] plus 30 s.
+/// Maximum number of attempts to take the migration lock: enough for [`LOCK_SECS`] plus 30 s.
 const LOCK_ATTEMPTS: u32 = 4 * (LOCK_SECS + 30);
 /// SQLite's error message for a column that already exists.
 const DUPLICATE_COLUMN: &str = "duplicate column name";
@@ -125,9 +125,10 @@ async fn is_at_version(conn: &mut Conn, up_to: u32) -> Result<bool, DbError> {
     Ok(migrations::current(conn).await?.is_some_and(|(current, _)| current >= up_to))
 }
 
-/// Creates the two tables that an upgrade needs.
+/// Creates the migration table and the migration lock table.
 ///
-/// Two processes may collide here, on PostgreSQL even with IF NOT EXISTS. The next attempt then finds the tables.
+/// Failed statements are retried, because another process may be creating the same tables. On PostgreSQL,
+/// that race causes an error even with `IF NOT EXISTS`.
 async fn create_migration_tables(conn: &mut Conn) -> Result<(), DbError> {
     let engine = conn.engine();
     let mut statements = create_tables(engine, &[core_tables::migration(), core_tables::migration_lock()]);

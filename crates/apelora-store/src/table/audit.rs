@@ -156,7 +156,7 @@ pub(crate) async fn explain(conn: &mut Conn, query: &AuditQuery) -> Result<Strin
     super::explain(conn, &select).await
 }
 
-/// Reads a page of the trail.
+/// Reads a page of the audit trail.
 pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<AuditRecord>, DbError> {
     let select = select_page(conn.engine(), query);
     let rows = conn.fetch_rows(TABLE, &select, &COLUMNS.map(|(_, kind)| kind)).await?;

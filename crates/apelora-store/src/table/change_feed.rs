@@ -1,5 +1,6 @@
-//! The change feed, table `apelora_change`. It announces changes to other processes, and shows whether an
-//! unanswered commit succeeded.
+//! The change feed, table `apelora_change`, which announces changes to other processes.
+//!
+//! If a COMMIT gets no answer, the feed also shows whether the transaction was committed.
 
 use sea_query::{Expr, ExprTrait, Order, Query};
 use time::PrimitiveDateTime;
@@ -20,7 +21,7 @@ pub(crate) const BACKFILL: &str = "backfill";
 /// Kind of feed row: data about a cluster member changed. The row's subject is the member's name.
 pub(crate) const MEMBER: &str = "member";
 
-/// Inserts a change.
+/// Inserts a row into the change feed.
 pub(crate) async fn insert(
     conn: &mut Conn,
     change: Uuid,

@@ -50,8 +50,9 @@ pub(crate) struct ActiveEntries {
 }
 
 impl ActiveEntries {
-    /// Builds the planner's view of the node. If the flag guard blocked an attempt to clear the flag, the
-    /// planner sees the flag as cleared.
+    /// Builds the input for planning a change to the node.
+    ///
+    /// If the flag guard blocked an attempt to clear the flag, the result shows the flag as cleared.
     pub(crate) fn into_locked_node(self, row: &NodeRow) -> LockedNode {
         let mut node = row.facts();
         node.maintenance &= !self.flag_cleared;
@@ -100,7 +101,7 @@ pub(crate) async fn find_node_by_fault(conn: &mut Conn, reference: &str) -> Resu
     conn.fetch_rows(NODES, &select, &[CellKind::Text]).await?.next().map(|mut row| row.text()).transpose()
 }
 
-/// Reads a page of the entries of all nodes. Returns `None` if the marker names no active entry.
+/// Reads a page of all nodes' entries. Returns `None` if the pagination marker matches no active entry.
 pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<Vec<EntryWithNode>>, DbError> {
     let entry_column = |name: &'static str| Expr::col((TABLE, name));
     let node_column = |name: &'static str| Expr::col((NODES, name));

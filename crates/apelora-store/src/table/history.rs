@@ -138,7 +138,7 @@ async fn author_scopes(
     Ok(authors)
 }
 
-/// Reads a page of a node's history. Returns `None` if the marker names no record of the node.
+/// Reads a page of a node's history. Returns `None` if the pagination marker is not in that history.
 pub(crate) async fn list(
     conn: &mut Conn,
     node_id: i64,
@@ -216,7 +216,7 @@ pub(crate) async fn oldest(
     rows.map(|mut row| Ok((row.int()?, row.text()?))).collect()
 }
 
-/// Deletes history records and their author rows.
+/// Deletes history records, together with their rows in the authors table.
 pub(crate) async fn delete(conn: &mut Conn, records: &[(i64, String)]) -> Result<u64, DbError> {
     let mut deleted = 0;
     for records in records.chunks(CHUNK_SIZE) {

@@ -1,9 +1,10 @@
 //! The table `apelora_pin`, which tracks the setting `pin_max_microversion`.
 //!
-//! The table records whether the most recently started Apelora server had this setting. The first start
-//! without the setting requests a new backfill.
+//! The table records whether the most recently started Apelora server had this setting. After the setting is
+//! removed, the first server to start requests a backfill.
 //!
-//! Requests are numbered, so that a backfill that is already running cannot satisfy a later request.
+//! Backfill requests are numbered, so that a running backfill does not count for a request made after it
+//! began.
 
 use sea_query::{Expr, ExprTrait, LockType, Query};
 
@@ -12,7 +13,7 @@ use crate::engine::{Conn, DbError};
 
 const TABLE: &str = "apelora_pin";
 
-/// The row of the table.
+/// The only row of the table `apelora_pin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Pin {
     pub(crate) pinned: bool,
@@ -29,7 +30,7 @@ impl Pin {
     }
 }
 
-/// Locks the row and reads it.
+/// Locks and reads the only row of `apelora_pin`.
 pub(crate) async fn lock(conn: &mut Conn) -> Result<Pin, DbError> {
     let select = Query::select()
         .columns(["pinned", "backfills_wanted", "backfills_done"])
@@ -42,7 +43,7 @@ pub(crate) async fn lock(conn: &mut Conn) -> Result<Pin, DbError> {
     Ok(Pin { pinned: row.bool(), requested: row.int()?, completed: row.int()? })
 }
 
-/// Writes the row.
+/// Stores the microversion pin in the table's only row.
 pub(crate) async fn write(conn: &mut Conn, pin: Pin) -> Result<(), DbError> {
     let update = Query::update()
         .table(TABLE)

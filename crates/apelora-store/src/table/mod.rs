@@ -17,7 +17,9 @@ use time::PrimitiveDateTime;
 use crate::engine::{Conn, DbError, IntoSql};
 use crate::{CellKind, Engine};
 
-/// Maximum number of rows in an INSERT and of values in an IN. SQLite allows 32,766 values in a statement.
+/// Maximum number of rows per `INSERT`, and of values per `IN` list.
+///
+/// SQLite allows 32,766 values in a statement.
 pub(crate) const CHUNK_SIZE: usize = 500;
 
 /// Returns the database's query plan as text.

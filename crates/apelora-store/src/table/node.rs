@@ -114,7 +114,7 @@ async fn marker_position(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Op
     Ok(row.map(|row| Some(Position { id: id(&row), key: row.get(sort).clone() })))
 }
 
-/// Reads a page of nodes; `None` if the marker names no node.
+/// Reads a page of nodes. Returns `None` if the pagination marker matches no node.
 pub(crate) async fn list(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Vec<NodeRow>>, DbError> {
     let Some(after) = marker_position(conn, query).await? else { return Ok(None) };
     let layout = Layout::new(&query.columns);
@@ -124,7 +124,7 @@ pub(crate) async fn list(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Ve
     Ok(Some(fetch(conn, &select, &query.columns).await?))
 }
 
-/// Returns the query plan for a page. A marker that names no node is ignored.
+/// Returns the SQL query plan for one page of nodes. An unknown pagination marker is ignored.
 pub(crate) async fn explain(conn: &mut Conn, query: &NodeQuery) -> Result<String, DbError> {
     let after = marker_position(conn, query).await?.flatten();
     let select = select_page(conn.engine(), query, after.as_ref());
@@ -232,7 +232,7 @@ pub(crate) fn id(row: &NodeRow) -> i64 {
     row.int(NodeColumn::Id).unwrap_or_default()
 }
 
-/// Returns the duplicate value, if a unique constraint of `nodes` failed.
+/// Returns the column and duplicate value if `error` is a uniqueness violation in `nodes`.
 pub(crate) fn conflict(error: &DbError, fields: &NodePatch) -> Option<Conflict> {
     let ErrorClass::Unique(constraint) = &error.class else { return None };
     let (column, _) = [

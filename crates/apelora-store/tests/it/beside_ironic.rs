@@ -6,7 +6,7 @@ use crate::lab::{add, assert_invariants, by_uuid, make_node, on_every_engine, op
 
 /// What Ironic executes for `PUT …/maintenance`.
 const PUT: &str = "UPDATE nodes SET maintenance = TRUE, maintenance_reason = 'Alice: keep out'";
-/// What Ironic's conductor executes when a node's BMC does not answer.
+/// The SQL that Ironic's conductor executes when a node's BMC does not answer.
 const POWER_FAILURE: &str =
     "UPDATE nodes SET maintenance = TRUE, maintenance_reason = 'no answer', fault = 'power failure'";
 /// The SQL that Ironic runs to end maintenance: on `DELETE …/maintenance`, or when the BMC answers again.

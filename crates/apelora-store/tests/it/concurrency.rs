@@ -93,9 +93,10 @@ fn random_change(rng: &mut SeededRng, known: &Mutex<Vec<Uuid>>, second: i64) -> 
 
 /// Reads four values in one statement:
 ///
-/// * the flag and whether entries exist, which must be equal;
-/// * asserted entries minus released and active ones, which must be 0;
-/// * history rows minus audit rows, which must be 0.
+/// 1. the flag;
+/// 2. whether any entry exists (must equal the flag);
+/// 3. `assertions - releases - current entries` (must be 0);
+/// 4. `history rows - audit rows` (must be 0).
 async fn consistency_summary(lab: &Lab) -> Vec<String> {
     let concat = |parts: [&str; 4]| match lab.engine {
         apelora_store::Engine::MariaDb => format!("CONCAT_WS(' ', {})", parts.join(", ")),

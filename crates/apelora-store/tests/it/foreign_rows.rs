@@ -1,4 +1,4 @@
-//! Tests with rows that were written by hand.
+//! Tests with database rows that were edited directly in SQL, bypassing Apelora.
 
 use std::error::Error as _;
 

@@ -113,7 +113,7 @@ impl Lab {
         texts(self.engine, &self.url, query).await
     }
 
-    /// Returns the number that a query selects.
+    /// Runs an SQL query that returns a single integer.
     pub async fn number(&self, query: &str) -> i64 {
         let as_text = match self.engine {
             Engine::MariaDb => format!("SELECT CAST(({query}) AS CHAR)"),

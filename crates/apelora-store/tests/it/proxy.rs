@@ -13,9 +13,9 @@ use crate::lab::Lab;
 /// How the proxy disrupts a COMMIT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommitFault {
-    /// The server does not receive the COMMIT, and the connection closes.
+    /// The connection closes before the database server receives the COMMIT.
     Before,
-    /// The server commits, but its answer is discarded.
+    /// The database commits, but the proxy discards its answer.
     After,
     /// The proxy disconnects the client at once, but forwards the COMMIT after a delay.
     Later,
@@ -26,7 +26,7 @@ pub enum CommitFault {
     Conflict,
 }
 
-/// The proxy. It stops when the test ends.
+/// A database proxy that injects faults. It stops when the test ends.
 pub struct Proxy {
     /// The configuration of a store that connects through the proxy.
     pub config: StoreConfig,
@@ -68,12 +68,12 @@ impl Proxy {
         proxy
     }
 
-    /// Sets what happens to the next COMMITs: one element of `faults` for each.
+    /// Injects `faults` into the next COMMITs, one fault per COMMIT.
     pub fn plan(&self, faults: &[CommitFault]) {
         *self.plan.lock().unwrap() = faults.iter().rev().copied().collect();
     }
 
-    /// Whether all planned breaks have happened.
+    /// Whether all faults passed to [`Self::plan`] have been injected.
     pub fn is_done(&self) -> bool {
         self.plan.lock().unwrap().is_empty()
     }

@@ -6,11 +6,11 @@ use apelora_store::{AuditQuery, AuditRecord, Direction, Engine, Store};
 
 use crate::lab::{Lab, on_engine, on_every_engine};
 
-/// Inserts the audit rows of one year.
+/// Inserts one year's worth of audit rows.
 ///
-/// 30 % of the rows come from the worker and refer to about 12 members. The others come from 500 users and
-/// refer to about 10,000 nodes. One row in a thousand is a failure. The users `early` and `late` appear only
-/// in the first and the last 1 % of the rows.
+/// The worker is the author of 30 % of the rows, spread over roughly 12 members. The other rows are spread
+/// over 500 users and roughly 10,000 nodes. One row in a thousand is a failure. The user `early` appears only
+/// in the first 1 % of the rows, and the user `late` only in the last 1 %.
 async fn seed(lab: &Lab, rows: i64) {
     let series = match lab.engine {
         Engine::Sqlite => format!(
@@ -109,7 +109,9 @@ fn matches_filters(row: &AuditRecord, filters: &[Filter]) -> bool {
     })
 }
 
-/// Single filters with many, few and no matches, and with matches only at the start or end of the trail.
+/// Filters that are each tested alone.
+///
+/// They match many audit rows, a few, none, only the oldest or only the newest.
 const SINGLE_FILTERS: [Filter; 16] = [
     ("outcome", "success"),
     ("outcome", "refused"),

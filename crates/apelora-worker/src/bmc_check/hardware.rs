@@ -1,6 +1,7 @@
-//! Compares the hardware UUIDs that members report with the BMC map.
+//! Checks each member's self-reported hardware UUID against the BMC map.
 //!
-//! This finds swapped or copied map entries, which the BMCs alone cannot reveal.
+//! This finds entries that are listed under the wrong member. Reading the BMCs cannot find them, because such
+//! an entry still matches its BMC.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,7 +56,7 @@ impl ReportedHardware {
         Self(reports.buffer_unordered(CONCURRENT_CHECKS).collect().await)
     }
 
-    /// The members of the cluster, each with its UUID if it reports one.
+    /// Returns each cluster member with the hardware UUID that it reported, if any.
     pub fn members(&self) -> impl Iterator<Item = (&MemberName, Option<SystemUuid>)> {
         self.0.iter().map(|(member, uuid)| (member, *uuid))
     }
@@ -156,9 +157,9 @@ mod tests {
         BmcMap::parse(text.as_bytes(), &[]).unwrap()
     }
 
-    /// Returns the mismatch message, if any, for each map entry.
+    /// Returns the mismatch message, if any, for each BMC map entry in `entries`.
     ///
-    /// `own` lists the hardware UUIDs that the members report. In both arguments, a number stands for a UUID.
+    /// `own` lists the hardware UUIDs that the members report. Both lists abbreviate UUIDs as small numbers.
     fn mismatches(own: &[(&str, Option<u8>)], entries: &[(&str, u8)]) -> Vec<Option<String>> {
         let own = own.iter().map(|(member, server)| (MemberName::from(*member), server.map(uuid)));
         let own = ReportedHardware(own.collect());

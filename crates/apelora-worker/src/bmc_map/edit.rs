@@ -65,7 +65,9 @@ pub fn update_file<E: From<io::Error>>(
     Ok(replace(&target, &old, &before, &after).map_err(with_path)?)
 }
 
-/// Replaces the file's content `before` with `after`. `old` is the open, locked file.
+/// Replaces the file's content with `after`. Fails if the content no longer equals `before`.
+///
+/// `old` is the open, locked file.
 fn replace(path: &Path, old: &File, before: &[u8], after: &[u8]) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let new = path.with_file_name(format!(".{name}.new"));

@@ -24,7 +24,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A command to a session task, with its deadline.
 pub(super) enum SessionCommand {
-    /// Read identity and power state.
+    /// Read the server's hardware UUID and power state from the BMC.
     Read(Instant),
     /// Send the power-off. The reading must be the latest one of this session.
     PowerOff(Box<(SendPermit, Reading)>, Instant),

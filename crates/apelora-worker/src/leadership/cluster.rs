@@ -30,13 +30,13 @@ const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for one reading of the cluster, including all its requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long a reading may overrun [`READ_TIMEOUT`] before it is cancelled.
+/// How long a read of the cluster may overrun [`READ_TIMEOUT`] before it is cancelled.
 const READ_SLACK: Duration = Duration::from_millis(500);
-/// Time limit for a fenced member to answer at its own address.
+/// Time limit for the probe that checks whether a fenced member still answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of addresses kept for each member.
 const MAX_ADDRESSES: usize = 4;
-/// Maximum number of endpoints. Further addresses from member lists are ignored.
+/// Maximum number of Incus endpoints that the worker uses. Further member addresses are ignored.
 const MAX_ENDPOINTS: usize = 128;
 
 /// Access to the cluster that the worker watches. Tests replace it with a fake.
@@ -89,7 +89,7 @@ pub(crate) struct IncusCluster {
     /// The names of this host.
     host_names: Vec<String>,
     table: Mutex<EndpointTable>,
-    /// What each member reported since it came Online.
+    /// The hardware UUID and boot time that each member has reported since it came Online.
     pub(super) reports: Mutex<BTreeMap<MemberName, CachedReport>>,
 }
 
@@ -210,7 +210,7 @@ impl IncusCluster {
         ClusterReading { view, second, healing, cluster, own_host }
     }
 
-    /// Records whether an endpoint answered, and which member answers there.
+    /// Records whether an endpoint answered, and which member it belongs to.
     fn record_answer(&self, client: &Arc<Client>, list: Option<&View>) {
         let mut table = lock(&self.table);
         if let Some(known) = table.endpoints.iter_mut().find(|known| Arc::ptr_eq(&known.client, client)) {
@@ -336,8 +336,9 @@ impl ClusterSource for IncusCluster {
 
 type EndpointResult = (Arc<Client>, Result<(BootTime, View), String>);
 
-/// Asks one endpoint for its member list. First checks that the Incus daemon answers at all, with a shorter
-/// time limit.
+/// Asks one endpoint for its member list.
+///
+/// A first request, with a shorter time limit, checks that the Incus daemon answers at all.
 async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> EndpointResult {
     let result = async {
         client.server(Instant::now() + SERVER_TIMEOUT).await?;

@@ -41,7 +41,7 @@ pub(crate) trait DatabaseReader: Send + Sync {
     fn persisted(&self) -> ReadFuture<'_, StoredState>;
     /// Reads the members' power locks. Omits members whose locks cannot be read.
     fn power_locks<'a>(&'a self, stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
-    /// Reads the restarts of all members, the oldest first.
+    /// Reads the stored instance restarts for all members, oldest first.
     fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>>;
     /// Reads the stored instances of all members, as recorded when each member was last healthy.
     fn inventory(&self) -> ReadFuture<'_, Vec<Instance>>;

@@ -76,7 +76,7 @@ impl LeaderLoop {
 
     /// Sends the power-off request if there is a matching permit.
     ///
-    /// The permit must name the open record, and the BMC map with which the session was opened.
+    /// The permit must match both the open record and the BMC map that was used to open the BMC session.
     fn power_off(&mut self, ticket: Ticket, reading: Reading, deadline: BootTime) {
         let deadline = self.context.instant(deadline);
         let record = self.supervisor.in_progress().map(|(_, record)| record);

@@ -19,7 +19,7 @@ use super::reporter::Reporter;
 use crate::notice::{Notice, StepDownReason};
 use crate::status::millis;
 
-/// Time limit for one attempt to acquire the lease.
+/// Time limit for one attempt to acquire the leader lease.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of a worker while it is not the leader.
@@ -77,7 +77,7 @@ pub(crate) async fn run(context: Arc<WorkerContext>, mut stop: watch::Receiver<b
 }
 
 impl Follower {
-    /// Tries to acquire the lease, if this worker may lead.
+    /// Tries to acquire the leader lease, if this worker may become leader.
     async fn campaign(&mut self) -> Option<Arc<dyn LeaderLease>> {
         if self.own_host_offline || !self.knows_own_host {
             self.check_cluster().await;
@@ -161,7 +161,7 @@ impl Follower {
         }
     }
 
-    /// Returns the campaign interval plus a random jitter.
+    /// Returns the delay before the next attempt to become the leader, including random jitter.
     fn campaign_interval(&self) -> Duration {
         let intervals = &self.context.config.intervals;
         let range = millis(intervals.jitter).saturating_add(1);

@@ -123,12 +123,12 @@ async fn run(term: LeaderTerm, mut online: watch::Receiver<BTreeSet<MemberName>>
     }
 }
 
-/// Copies the stored settings of each moved instance to the inventory of the destination member.
+/// Copies the stored settings of each moved instance to the inventory of its new member.
 ///
-/// This must succeed before the source member's inventory is overwritten. If the destination has failed, that
-/// inventory is the worker's only source for the settings.
+/// This must succeed before the old member's inventory is overwritten: if the new member is down, the worker
+/// cannot get the settings anywhere else.
 ///
-/// `cache` holds the inventory last written for each member. It is invalidated for each destination.
+/// `cache` holds the inventory last written for each member. The new members' entries are invalidated.
 async fn copy_moved_instances(
     context: &WorkerContext,
     lease: &dyn LeaderLease,

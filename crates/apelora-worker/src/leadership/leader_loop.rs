@@ -37,7 +37,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(1);
 const MIN_SLEEP: Duration = Duration::from_millis(1);
 /// Time limit for closing BMC sessions when the leadership ends.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time limit for releasing the lease.
+/// Time limit for releasing the leader lease.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of the leader loop, returned when leadership ends.
@@ -48,7 +48,7 @@ pub(super) struct EndedLeadership {
     pub(super) reporter: Reporter,
 }
 
-/// The state of one leadership.
+/// The state of a worker while it is the leader.
 pub(super) struct LeaderLoop {
     pub(super) context: Arc<WorkerContext>,
     pub(super) lease: Arc<dyn LeaderLease>,
@@ -206,7 +206,7 @@ impl LeaderLoop {
 
     /// Ends the leadership if a task panicked.
     ///
-    /// The state machine might otherwise wait forever for that task's result. The next leader takes over any
+    /// Without this, the supervisor could wait forever for that task's result. The next leader takes over any
     /// unfinished power-off.
     fn on_task_ended(&mut self, joined: &Result<(), JoinError>) {
         if joined.as_ref().is_err_and(JoinError::is_panic) {
@@ -215,7 +215,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Passes an event to the state machine and carries out the effects.
+    /// Passes an event to the supervisor and carries out the effects.
     fn handle_event(&mut self, event: Event) {
         for effect in self.supervisor.handle_event(self.context.clock.boot(), event) {
             self.execute(effect);
@@ -303,7 +303,7 @@ impl LeaderLoop {
         }
     }
 
-    /// Closes all BMC sessions, stops all tasks, and releases the lease.
+    /// Closes all BMC sessions, stops all tasks, and releases the leader lease.
     async fn step_down(mut self) -> EndedLeadership {
         let reason = self.step_down_reason.unwrap_or(StepDownReason::Stopped);
         self.sessions.clear();

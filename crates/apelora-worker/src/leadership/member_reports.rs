@@ -19,12 +19,13 @@ use crate::shared_state::lock;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a request to a member that the cluster lists as up.
 ///
-/// It is longer than [`ANSWER_TIMEOUT`] to allow for busy members. A timeout just after a power-off suggests
-/// that the wrong server was switched off, and blocks all restarts.
+/// It is longer than [`ANSWER_TIMEOUT`], so that a busy member does not look dead. If a member stops
+/// answering just after another one's power-off, the wrong server may have been switched off, so all restarts
+/// are blocked.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of members asked for a report in one pass.
+/// Maximum number of members asked for their hardware UUID and uptime in one pass.
 const REPORTS_PER_PASS: usize = 16;
-/// How long a member's report of its hardware and uptime is cached, if complete.
+/// How long to cache a complete report of a member's hardware UUID and uptime.
 const REPORT_LIFETIME: Duration = Duration::from_secs(900);
 /// Delay before asking a member again for its hardware and uptime after an incomplete answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -51,7 +52,8 @@ enum ReportPart {
 }
 
 impl IncusCluster {
-    /// Returns each member's [`MemberReport`], after refreshing the outdated ones of members that are up.
+    /// Returns each member's cached [`MemberReport`]. Outdated reports are refreshed first if the member is
+    /// up.
     pub(super) async fn read_reports(
         &self,
         clock: &Arc<dyn Clock>,

@@ -9,8 +9,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::pass::PassReading;
 
-/// A message to the leader loop. The `Ticket` in a message identifies the state machine effect to which the
-/// message replies.
+/// A message to the leader loop.
+///
+/// If the message is the result of one of the supervisor's effects, its `Ticket` identifies that effect.
 pub(crate) enum LoopMessage {
     /// The input of a pass was read.
     PassRead(Box<PassReading>),
@@ -36,7 +37,7 @@ pub(crate) enum LoopMessage {
         member: MemberName,
         /// The incarnation for which the member's proof is valid.
         incarnation: Incarnation,
-        /// Receives the answer.
+        /// The channel on which the leader loop sends its answer.
         reply: oneshot::Sender<Permission>,
     },
 }

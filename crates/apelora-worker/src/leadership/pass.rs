@@ -25,7 +25,7 @@ const MAP_TIMEOUT: Duration = Duration::from_millis(3_400);
 
 /// Everything read for one pass: the state machine's input, plus details that are only used for reporting.
 pub(crate) struct PassReading {
-    /// Input of the state machine.
+    /// The supervisor's input for this pass.
     pub(crate) pass: Pass,
     /// Why the database could not be read.
     pub(crate) database_problem: Option<String>,

@@ -34,7 +34,7 @@ pub(super) struct Reporter {
     cluster_readable: Option<bool>,
     /// Whether the database was readable in the latest pass; `None` before the first pass.
     database_readable: Option<bool>,
-    /// The BMC map, or why it is invalid.
+    /// The status of the BMC map, or the reason why the map is invalid.
     map: Option<Result<MapState, Option<String>>>,
     /// The latest BMC reading of the power-off in progress.
     power_off_reading: Option<(MemberName, Result<PowerState, ReasonCode>)>,
@@ -285,8 +285,8 @@ impl Reporter {
 
     /// Returns the proof kind for a `Fenced` audit row, or `None` for other rows.
     ///
-    /// Audit rows do not store the kind. If the row refers to a fence record, the kind is `PowerOff`.
-    /// Otherwise it comes from `write`, or from an earlier write whose reply was lost.
+    /// Audit rows do not store the kind. It is `PowerOff` for a row that refers to a fence record. For a row
+    /// without one, the kind comes from `write`, or from an earlier write whose reply was lost.
     fn proof_kind(&mut self, row: &AuditRow, write: Option<&Write>) -> Option<ProofKind> {
         if row.action != AuditAction::Fenced {
             return None;
@@ -388,7 +388,7 @@ fn report_refusal(context: &WorkerContext, supervisor: &Supervisor, refusal: &Au
     context.notices.send(Notice::PowerOffRefused { member, reasons, sentence });
 }
 
-/// Returns the member that a write proves off, and the kind of the proof.
+/// If `write` stores a proof, returns the proof's member and kind.
 fn proof_of(write: &Write, supervisor: &Supervisor) -> Option<(MemberName, ProofKind)> {
     match write {
         Write::Proof(NewProof { member, source: ground, .. }) => Some((member.clone(), ground.kind())),

@@ -1,5 +1,6 @@
-//! Publishes the status document in the database. Changes are published at once, an unchanged document at a
-//! fixed interval.
+//! Publishes the status document in the database.
+//!
+//! The document is written whenever it changes. If it does not change, it is rewritten at a fixed interval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::messages::LoopMessage;
 use super::term::LeaderTerm;
 use crate::status::change_key;
 
-/// Maximum time between two published documents.
+/// Maximum time between two published status documents.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The leader loop's handle to the task that stores the status document.
@@ -38,7 +39,7 @@ impl StatusPublisher {
         status_changed || self.last.as_ref().is_none_or(|(at, _)| now.since(*at) >= INTERVAL)
     }
 
-    /// Publishes the document if it has changed, or if the last one is old.
+    /// Publishes the status document if it has changed or [`INTERVAL`] has passed.
     pub(super) fn publish(&mut self, now: BootTime, status: &StatusDocument) {
         let change_key = change_key(status);
         if self.last.as_ref().is_some_and(|(at, before)| now.since(*at) < INTERVAL && *before == change_key) {

@@ -31,7 +31,7 @@ pub(crate) enum RenewalResult {
 pub(crate) enum RestartOutcome {
     /// The instance runs on another member.
     Restarted,
-    /// The instance was moved and is configured not to start.
+    /// The instance was moved but left stopped, as its configuration requires.
     Moved,
     /// The instance cannot run on another member.
     Stayed,

@@ -11,12 +11,12 @@ use tokio::time::{Instant, timeout_at};
 use super::error::permanent_error;
 use super::{ProtocolSession, Providers};
 
-/// The second provider that a session uses, and why.
+/// The provider that a session uses in place of the primary one, and why.
 #[derive(Debug)]
 pub(super) struct Fallback {
-    /// The BMC map entry for the fallback way of reaching the BMC.
+    /// The BMC map entry of the fallback provider.
     pub(super) entry: Arc<MapEntry>,
-    /// Why the first provider is not used.
+    /// Why the primary provider failed.
     reason: String,
 }
 
@@ -62,11 +62,10 @@ impl Providers {
 }
 
 impl Fallback {
-    /// Verifies the server identity from the fallback provider, and converts it to the primary provider's
-    /// format.
+    /// Verifies the identity that the fallback provider reported, and converts it to the primary's format.
     ///
-    /// The state machine expects that format in every reading. Redfish reports the identity as text, IPMI as
-    /// bytes in one of three orders.
+    /// The supervisor expects the primary provider's format in every reading. Redfish reports a UUID as text,
+    /// whereas IPMI reports it as raw bytes.
     pub(super) fn translate(&self, first: &MappedIdentity, reported: Reported) -> Result<Reported, BmcError> {
         let second = describe(&self.entry);
         if let Err(err) = self.entry.identity.check(&reported.identity) {

@@ -53,7 +53,7 @@ enum LimactlError {
     /// The command was killed at its deadline.
     #[error("it did not end in time and was killed")]
     Deadline,
-    /// The command printed too much.
+    /// The output of `limactl` exceeded the size limit.
     #[error("it prints more than {MAX_STDOUT_BYTES} bytes")]
     TooMuchOutput,
     /// The output could not be read.
@@ -181,7 +181,7 @@ async fn read_all(reader: Option<impl AsyncRead + Unpin>, max: usize) -> Result<
     if read.len() > max { Err(LimactlError::TooMuchOutput) } else { Ok(read) }
 }
 
-/// Reads the first `max` bytes. Discards the rest, so that the command is not blocked.
+/// Reads the first `max` bytes. Discards the rest, so that `limactl` cannot block on a full pipe.
 async fn read_prefix(reader: Option<impl AsyncRead + Unpin>, max: usize) -> Vec<u8> {
     let mut read = Vec::new();
     if let Some(mut reader) = reader {

@@ -21,7 +21,8 @@ use crate::secret::SecretSource;
 
 /// How long an On reading is reused instead of asking MAAS again.
 ///
-/// It must exceed the 15 s that fetching the member list can take.
+/// The reading must stay cached while the leader fetches the member list before a power-off, which can take
+/// 15 s.
 const ON_CACHE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// An open MAAS session for one machine.
@@ -129,7 +130,7 @@ impl fmt::Debug for MaasSession {
     }
 }
 
-/// Returns the target for the MAAS client, and the API key.
+/// Converts a BMC map entry to the MAAS client's connection settings and API key.
 fn client_target(
     target: &Target,
     secrets: &dyn SecretSource,

@@ -34,7 +34,7 @@ impl Redactor {
         self
     }
 
-    /// Adds credentials to redact, encoded as for HTTP basic authentication.
+    /// Also redacts `user:password`, the form used by HTTP basic authentication.
     #[must_use]
     pub(crate) fn with_basic_auth(mut self, user: &str, password: &SecretString) -> Self {
         let password = password.expose_secret();

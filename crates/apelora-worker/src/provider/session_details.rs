@@ -5,7 +5,7 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_http::CertificateSummary;
 
-/// Details of a session for `apelora bmc check`.
+/// The details of a BMC session that `apelora bmc check` shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SessionDetails {
     /// The server's vendor, if it is a known one.

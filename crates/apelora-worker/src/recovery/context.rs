@@ -44,7 +44,7 @@ pub(super) struct RecoveryContext {
     pub(super) plans: Mutex<BTreeMap<MemberName, Vec<InstanceStatus>>>,
     /// Fenced members that have shown signs of life despite their proof.
     liveness_obstacles: Mutex<BTreeMap<MemberIncarnation, Obstacle>>,
-    /// Wait reasons that were already reported.
+    /// The already reported reasons why each fenced member's restarts are waiting.
     reported_waits: Mutex<BTreeSet<(MemberIncarnation, String)>>,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct RecoveryContext {
 pub(super) enum SaveOutcome {
     /// The restart's row was stored. The value is the restart's previous step, if any.
     Saved(Option<RestartStep>),
-    /// The restart's row might not have been stored. The caller must retry before doing anything else.
+    /// The restart's row might not have been stored. Save it again before the restart continues.
     Retry,
     /// Another worker leads.
     LeaseLost,
@@ -86,10 +86,10 @@ impl RecoveryContext {
         lock(&self.latest).fenced.get(member).copied()
     }
 
-    /// Returns a previous server on which the instance may still be running.
+    /// Returns a member that the instance was moved from and may still be running on.
     ///
-    /// Example: an instance is moved from A to B, and B fails before the instance starts. If A has meanwhile
-    /// lost its proof without returning to the cluster, the instance may be running on A.
+    /// Example: an instance is moved from A to B, and B fails before the instance starts. If A is no longer
+    /// proven off but has not rejoined the cluster, the instance may be running on A.
     pub(super) async fn unproven_origin(&self, key: &RestartKey) -> Option<MemberName> {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;
@@ -134,7 +134,7 @@ impl RecoveryContext {
         }
     }
 
-    /// Returns the sign of life, if any, that blocks a fenced member's restarts despite its proof.
+    /// Returns any sign that a fenced member is still running. Such a sign blocks its instances' restarts.
     pub(super) fn liveness_obstacle(&self, member: &MemberName) -> Option<Obstacle> {
         let fenced = (member.clone(), self.proof(member)?.incarnation);
         lock(&self.liveness_obstacles).get(&fenced).cloned()
@@ -159,7 +159,7 @@ impl RecoveryContext {
         }
     }
 
-    /// Stores a row in the database, then in the in-memory copy.
+    /// Stores a restart's progress in the database and, on success, in memory.
     pub(super) async fn save(&self, row: &RecoveryRow) -> SaveOutcome {
         match timed_write(self.lease.save_restart(row)).await {
             Ok(()) => SaveOutcome::Saved(self.rows.insert(row.clone())),
@@ -199,7 +199,7 @@ impl RestartKey {
         Self::new(&(row.member.clone(), row.incarnation), &row.project, &row.instance)
     }
 
-    /// Whether `row` is a restart of the same instance, from any member.
+    /// Whether `row` is about the same instance as this key, regardless of the member.
     fn is_same_instance(&self, row: &RecoveryRow) -> bool {
         row.project == self.project && row.instance == self.name
     }
@@ -235,9 +235,9 @@ impl RestartRows {
         all.rfind(|row| key.is_same_instance(row)).cloned()
     }
 
-    /// Whether the instance may still be running on a member other than the one in `key`.
+    /// Whether the instance may still be running on a member other than `key.fenced`.
     ///
-    /// True if the instance's recovery from another member is unfinished or ended in
+    /// This is the case if a move away from that other member is unfinished, or ended in
     /// [`RestartStep::ProofLost`].
     pub(super) fn may_run_elsewhere(&self, key: &RestartKey) -> bool {
         let rows = lock(&self.0);
@@ -246,8 +246,7 @@ impl RestartRows {
         elsewhere.any(|row| !row.step.is_final() || row.step == RestartStep::ProofLost)
     }
 
-    /// Returns the members from which earlier, incomplete restarts moved the instance, directly or
-    /// indirectly.
+    /// Traces the instance back through earlier, incomplete restarts. Returns the members that it came from.
     fn origins(&self, key: &RestartKey) -> Vec<MemberIncarnation> {
         let rows = lock(&self.0);
         let mut origins = vec![key.fenced.clone()];
@@ -300,7 +299,7 @@ pub(super) struct ValidProof {
     pub(super) incarnation: Incarnation,
     pub(super) kind: ProofKind,
     pub(super) proven_at: BootTime,
-    /// Whether the database records that a restart relied on this proof.
+    /// Whether the database says that an instance restart has begun on the basis of this proof.
     pub(super) recovery_started: bool,
     /// Whether the member was seen alive after it was proven off, according to the database.
     pub(super) seen_alive: bool,
@@ -347,8 +346,9 @@ impl PassSnapshot {
         snapshot
     }
 
-    /// Explains why a member's instances are not restarted now. The text is a clause for a longer message,
-    /// and says what an operator can do.
+    /// Explains why a member's instances cannot be restarted now, and what an operator can do.
+    ///
+    /// The text is meant to be part of a longer sentence.
     pub(super) fn wait_reason(&self, member: &MemberName, dry_run: bool) -> String {
         if dry_run {
             return "this worker runs with --dry-run and changes nothing".to_owned();

@@ -33,7 +33,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const UNKNOWN_INSTANCE: &str = "Its server failed before its settings could be read, so it is unknown whether it may run \
                                 elsewhere; move and start it by hand.";
 
-/// Manages all restarts of one leadership.
+/// Manages all instance restarts for as long as this worker is the leader.
 struct Coordinator {
     context: Arc<RecoveryContext>,
     planner: TargetPlanner,
@@ -56,7 +56,7 @@ struct Coordinator {
     pending_summaries: BTreeSet<MemberIncarnation>,
 }
 
-/// Manages restarts until the leader loop drops its sender.
+/// Manages instance restarts until the leader loop closes the `snapshots` channel.
 pub(super) async fn run(context: Arc<RecoveryContext>, mut snapshots: watch::Receiver<PassSnapshot>) {
     let mut coordinator = Coordinator::new(context);
     loop {
@@ -146,8 +146,7 @@ impl Coordinator {
         self.loaded
     }
 
-    /// Returns how fresh the planner's cache must be: data read before this time is stale. `None` means no
-    /// requirement.
+    /// Returns a cutoff time: the planner must reload data that it read earlier. `None` means no cutoff.
     fn data_needed_since(&self, snapshot: &PassSnapshot) -> Option<BootTime> {
         let unfinished = self.context.rows.unfinished();
         let needs_target = |row: &RecoveryRow| !self.has_task(row) || self.has_lost_target(snapshot, row);
@@ -207,7 +206,7 @@ impl Coordinator {
         result.is_ok()
     }
 
-    /// Whether a task is working on the restart `row`.
+    /// Whether a task is running for the instance restart that `row` describes.
     fn has_task(&self, row: &RecoveryRow) -> bool {
         self.running.contains_key(&RestartKey::from_row(row))
     }
@@ -234,7 +233,7 @@ impl Coordinator {
         }
     }
 
-    /// Lists the instances of a fenced member, plans their restarts, and starts them.
+    /// Lists the instances of a fenced member, then plans and begins their restarts.
     async fn recover(&mut self, snapshot: &PassSnapshot, member: &MemberName, proof: &ValidProof) {
         let fenced = (member.clone(), proof.incarnation);
         let mut instances = Vec::new();
@@ -338,7 +337,7 @@ impl Coordinator {
         })
     }
 
-    /// Carries out the plan for one instance.
+    /// Carries out the restart plan for one instance.
     async fn apply_plan(
         &mut self,
         fenced: &MemberIncarnation,
@@ -456,7 +455,7 @@ impl Coordinator {
         *lock(&self.context.plans) = planned;
     }
 
-    /// Sends a summary for each member whose restarts have all ended.
+    /// Sends a [`Notice::Recovered`] for each member whose recovery has finished.
     fn send_summaries(&mut self) {
         let is_complete = |fenced: &MemberIncarnation| {
             let is_running = self.running.keys().any(|key| key.fenced == *fenced);
@@ -506,8 +505,7 @@ mod tests {
     use crate::leadership::tests::harness::Harness;
     use crate::leadership::{LeaderTerm, LoopSender};
 
-    /// A restart task that began under a withdrawn proof may still be finishing when the next proof is
-    /// stored.
+    /// A proof is withdrawn and a new one is stored, while the old proof's restart task is still finishing.
     #[tokio::test(start_paused = true)]
     async fn two_tasks_never_share_a_restart() {
         let harness = Harness::new();

@@ -26,12 +26,12 @@ use crate::leadership::LeaderTerm;
 /// The leader loop's handle to the recovery task of one leadership.
 pub(crate) struct RecoveryHandle {
     context: Arc<RecoveryContext>,
-    /// `None` after [`Self::stop`].
+    /// Sends each pass's snapshot to the recovery task. It is `None` after [`Self::stop`].
     snapshots: Option<watch::Sender<PassSnapshot>>,
 }
 
 impl RecoveryHandle {
-    /// Returns the handle, and the task that does the work.
+    /// Returns the handle and the future that runs the recoveries.
     pub(crate) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
         let context = Arc::new(RecoveryContext::new(term));
         let (sender, receiver) = watch::channel(PassSnapshot::default());
@@ -63,8 +63,8 @@ impl RecoveryHandle {
         report::instances(&self.context, member)
     }
 
-    /// Returns any evidence that a fenced member is still running. Such evidence blocks restarting its
-    /// instances.
+    /// Returns a sign that a fenced member is still running, if any. Its instances must then not be
+    /// restarted.
     pub(crate) fn obstacle(&self, member: &MemberName) -> Option<Obstacle> {
         self.context.liveness_obstacle(member)
     }

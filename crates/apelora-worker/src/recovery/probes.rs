@@ -20,24 +20,26 @@ use crate::shared_state::lock;
 
 /// Time limit for asking Incus about one instance.
 ///
-/// Incus forwards the request to the instance's member, and hangs for 10 s if that member is down. This can
-/// still happen 30 s after the member is listed as Offline. So the worker gives up early and lists all
-/// instances instead, which is fast during those 30 s.
+/// Incus forwards the request to the instance's member. If that member is down, the request hangs for 10 s,
+/// even in the first 30 s after the member is listed as Offline. Listing all instances is fast during that
+/// period, so the worker gives up early and uses the list instead.
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for listing all instances (tests/data/incus/README.md section 6).
 const LIST_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long the result of probing a member is cached, so that concurrent restart tasks share it.
 const PROBE_CACHE_LIFETIME: Duration = Duration::from_millis(500);
-/// How soon the first probe must follow a person's confirmation that a member is off.
+/// Time limit for the first probe after a person confirms that a member is off.
 ///
-/// If the member answers such an early probe, it is assumed never to have stopped answering. The confirmation
-/// then overrules the answer.
+/// A member that answers a probe within this time is assumed to have been answering all along. Such an answer
+/// does not mean that the member came back, so the confirmation stays valid.
 const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
-/// A proof counts only if made at least this long after the member's last sign of life.
+/// The minimum time between a member's last sign of life and a usable proof.
 ///
 /// The margin is needed because a proof's time is only accurate to a few seconds.
 const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
-/// Two confirmation times that differ by at most this much belong to the same confirmation.
+/// Tolerance for recognising a person's confirmation by its time.
+///
+/// Two times that differ by at most this much are treated as the same confirmation.
 const CONFIRMATION_TIME_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// Project and name of an instance.
@@ -64,9 +66,9 @@ pub(super) struct ListedInstance {
 pub(super) struct InstanceLocator {
     /// Counts the calls of [`Self::list`].
     requests: AtomicU64,
-    /// The latest instance list, with the value that `requests` had when the list was requested.
+    /// The latest instance list, and how many calls of [`Self::list`] had begun when it was requested.
     ///
-    /// Calls of [`Self::list`] that began before that moment can reuse the list.
+    /// Those calls can all use this list.
     latest: Mutex<Option<(u64, Arc<InstanceList>)>>,
 }
 
@@ -148,7 +150,9 @@ pub(super) struct LivenessProbe(SyncMutex<BTreeMap<MemberName, Arc<Mutex<ProbeHi
 /// Result of a [`LivenessProbe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Liveness {
-    /// The member has not answered since it was proven off, or a person confirmed it off despite its answers.
+    /// The member has not answered a probe since it was proven off.
+    ///
+    /// A member that does answer also counts as silent if a person has confirmed that it is off.
     Silent,
     /// The member answers now.
     Answers,
@@ -177,9 +181,9 @@ impl ProbeHistory {
         self
     }
 
-    /// Whether to ignore that the member answers probes, because a person confirmed it off.
+    /// Whether a person's confirmation that the member is off overrides its answers to probes.
     ///
-    /// This holds only if the member has answered every probe since the confirmation.
+    /// Returns true only if the member has answered every probe since the confirmation.
     fn is_overruled(&mut self, now: BootTime, proof: &ValidProof, answers: bool) -> bool {
         if proof.kind != ProofKind::Person {
             return false;

@@ -16,7 +16,7 @@ use crate::shared_state::lock;
 
 /// How long restarts may be blocked before a warning is sent.
 const WARNING_DELAY: Duration = Duration::from_secs(60);
-/// The shorter warning delay that applies if the wrong server may have been switched off.
+/// Replaces [`WARNING_DELAY`] if the wrong server may have been switched off.
 const URGENT_WARNING_DELAY: Duration = Duration::from_secs(10);
 /// Time limit for asking a member for its uptime.
 const UPTIME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -102,7 +102,7 @@ struct Stall {
 }
 
 impl StalledRestarts {
-    /// Checks the unfinished restarts after a pass.
+    /// Notifies operators of restarts that have been blocked for too long. Called after each pass.
     pub(super) fn check(&mut self, context: &RecoveryContext, snapshot: &PassSnapshot) {
         let mut waiting: BTreeMap<MemberIncarnation, usize> = BTreeMap::new();
         for row in context.rows.unfinished() {
@@ -124,9 +124,9 @@ impl StalledRestarts {
     }
 }
 
-/// Warns if a member that has come back may still run instances that were restarted elsewhere.
+/// Warns if a returning member may still run instances that were restarted elsewhere.
 ///
-/// No instance is ever stopped. The field counts the attempts to read each member's uptime.
+/// It only warns and stops no instance. The map counts the attempts to read each member's uptime.
 #[derive(Default)]
 pub(super) struct ReturnedMembers(BTreeMap<MemberIncarnation, u32>);
 
@@ -183,7 +183,7 @@ async fn uptime(context: &RecoveryContext, member: &MemberName) -> Option<Durati
     u64::try_from(state.uptime).ok().map(Duration::from_secs)
 }
 
-/// Returns an explanation if the server has not rebooted since it was proven off.
+/// Returns a warning if the server's uptime shows no reboot since it was proven off.
 fn missed_reboot_reason(uptime: Duration, proof_age: Duration) -> Option<String> {
     (uptime >= proof_age).then(|| {
         format!(

@@ -18,7 +18,7 @@ use crate::notice::Notice;
 
 /// Time limit for the cluster to accept a move or start request (tests/data/incus/README.md section 6).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time limit for a move, which only changes the cluster's database.
+/// Time limit for moving an instance. A move copies no data; it only updates Incus's database.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for starting an instance. On timeout, Incus continues the start, and the worker checks the
 /// instance again.
@@ -38,13 +38,13 @@ pub(super) struct RestartTask {
     restart: Restart,
     /// Receives a new target member for the instance if the current target fails.
     target: watch::Receiver<Option<MemberName>>,
-    /// The members whose instance restarts may continue. Updated after each pass.
+    /// The fenced members whose instances may be restarted now. Updated after each pass.
     ready: watch::Receiver<BTreeSet<MemberName>>,
     /// When the member was proven off, if known.
     proven_at: Option<BootTime>,
     /// When queries about the instance began to fail.
     unreadable_since: Option<BootTime>,
-    /// Whether the failing queries were reported.
+    /// Whether operators were already told that queries about the instance are failing.
     unreadable_reported: bool,
     /// Problems that were already reported.
     reported: BTreeSet<String>,
@@ -54,8 +54,7 @@ pub(super) struct RestartTask {
 enum Pause {
     /// The state machine wants to wait.
     Wait(Duration),
-    /// The restart may not continue at the moment. The value is how long to wait before asking for permission
-    /// again.
+    /// The restart is not allowed to continue now. Contains the delay before the task checks again.
     NotNow(Duration),
     /// The database did not answer. The same step is tried again.
     Retry,
@@ -200,7 +199,7 @@ impl RestartTask {
         }
     }
 
-    /// Whether storing `row` marks the beginning of a move or a start.
+    /// Whether `row` advances the stored restart to the step `Moving` or `Starting`.
     fn begins_step(&self, row: &RecoveryRow) -> bool {
         matches!(row.step, RestartStep::Moving | RestartStep::Starting)
             && self.context.rows.get(&RestartKey::from_row(row)).is_none_or(|stored| stored.step < row.step)
@@ -302,7 +301,7 @@ impl RestartTask {
         }
     }
 
-    /// Reports a problem once.
+    /// Reports a problem, unless this task has already reported it.
     fn report_problem(&mut self, reason: &str) {
         if !self.reported.insert(reason.to_owned()) {
             return;

@@ -41,7 +41,7 @@ pub(super) struct TargetPlanner {
     capacities: Option<(BootTime, Vec<MemberCapacity>)>,
 }
 
-/// The stored instances, indexed.
+/// The stored instances, indexed by name and by member.
 #[derive(Default)]
 struct Inventory {
     by_name: BTreeMap<InstanceName, Instance>,
@@ -135,7 +135,7 @@ impl TargetPlanner {
         is_up && capacity.is_some_and(|capacity| capacity.online && !capacity.in_maintenance)
     }
 
-    /// Returns each member's capacity minus what unfinished restarts will use.
+    /// Returns each member's free capacity, after reserving room for unfinished restarts.
     fn free_capacities(&self, snapshot: &PassSnapshot, unfinished: &[RecoveryRow]) -> Vec<MemberCapacity> {
         let mut capacities = self.capacities.as_ref().map(|(_, all)| all.clone()).unwrap_or_default();
         for capacity in &mut capacities {
@@ -152,10 +152,10 @@ impl TargetPlanner {
     }
 }
 
-/// Reads the capacity of each member from the cluster. The number of instances is left at 0.
+/// Reads each member's capacity from the cluster, leaving the field `instances` at 0.
 ///
-/// `view` is the member list of the leader's latest pass. A member counts as online only if it is Online both
-/// there and in the list read here.
+/// This fetches a fresh member list. A member counts as online only if both that list and `view` (from the
+/// latest pass) show it Online.
 async fn read_capacities(context: &WorkerContext, view: &ClusterView) -> Result<Vec<MemberCapacity>, String> {
     let client = context.cluster.client().ok_or("there is no endpoint of the cluster")?;
     let listed = client.members(Instant::now() + MEMBERS_TIMEOUT).await.map_err(|err| err.to_string())?;

@@ -1,7 +1,7 @@
-//! Runs the fencing state machine with real providers, until one member is switched off.
+//! Runs the supervisor with real BMC providers until one member is switched off.
 //!
-//! The cluster has three members, and `s1` goes Offline. The boot clock is frozen during BMC requests, and
-//! otherwise jumps to the next wake-up, so that a scenario of several minutes takes milliseconds.
+//! The cluster has three members, of which `s1` goes Offline. The simulated clock stands still during BMC
+//! requests. Between them it skips to the next wake-up, so a scenario of several minutes takes milliseconds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,9 +30,9 @@ const VICTIM: &str = "s1";
 
 /// Number of initial passes in which all members are Online.
 const ONLINE_PASSES: u32 = 3;
-/// Number of passes for which the test still withholds the BMC map after the grace period.
+/// How many passes after the end of the grace period the test provides the BMC map.
 ///
-/// Withholding the map ensures that only the power-off opens a BMC session.
+/// Providing the map this late ensures that only the power-off opens a BMC session.
 const SPARE_PASSES: u32 = 3;
 
 /// A [`Clock`] whose time the test sets manually.
@@ -73,7 +73,7 @@ pub(super) fn outcome_of(end: &PowerOffResult) -> (RecordOutcome, ReasonCode, bo
 pub(super) enum PowerOffEvent {
     /// A power-off was sent.
     Sent,
-    /// A session could not be opened or read.
+    /// Opening a BMC session or reading the BMC failed.
     BmcFailed,
 }
 
@@ -115,7 +115,7 @@ pub(super) async fn fence_with_events<'a>(
         .await
 }
 
-/// Like [`fence`], but adds real pauses of `pace`, so that the BMC has time to act.
+/// Like [`fence`], but pauses in real time to let the BMC act. Each pause lasts `pace`.
 pub(super) async fn fence_in_real_time(
     providers: &Providers,
     map: &Arc<BmcMap>,
@@ -124,7 +124,7 @@ pub(super) async fn fence_in_real_time(
     PowerOffRun { pace, ..PowerOffRun::new(Some(providers), map, Arc::default()) }.run().await
 }
 
-/// Returns a permit for `s1` that the state machine has requested.
+/// Runs the supervisor until it holds a permit for `s1`, and returns that permit.
 pub(super) async fn permit(map: &Arc<BmcMap>, clock: &Arc<ManualClock>) -> SendPermit {
     let mut run = PowerOffRun::new(None, map, Arc::clone(clock));
     loop {

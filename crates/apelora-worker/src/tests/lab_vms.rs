@@ -77,7 +77,7 @@ fn providers_from(settings: ProviderSettings) -> Providers {
     Providers::new(settings, Arc::new(EnvironmentSecrets::new::<&str, &str>([])))
 }
 
-/// Creates a target directly, bypassing the BMC map's validation of VM names.
+/// Creates a power-off target for `vm`, bypassing the BMC map's validation of VM names.
 fn target(vm: &str) -> Target {
     let entry = MapEntry {
         access: Access::Lima { vm: vm.into() },

@@ -9,7 +9,7 @@ async fn every_mapped_bmc_could_be_used() {
     println!("{} BMCs can be used", rows.len());
 }
 
-/// Really switches off the server whose UUID is given in `APELORA_REAL_BMC_OFF`.
+/// Switches off the physical server whose UUID is in `APELORA_REAL_BMC_OFF`.
 #[tokio::test]
 #[ignore = "needs real hardware, of which one server may be switched off: scripts/suites/real-bmc"]
 async fn the_server_whose_uuid_is_repeated_is_switched_off() {

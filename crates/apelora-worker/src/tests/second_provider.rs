@@ -14,8 +14,9 @@ use super::simulated_bmcs::{
 };
 use crate::bmc_check::{check, targets};
 
-/// Starts a Redfish and an IPMI BMC for one server. Also returns a map entry with one as the other's
-/// fallback.
+/// Starts a Redfish and an IPMI BMC for one server.
+///
+/// Also returns a BMC map entry for both. `redfish_first` selects the primary BMC; the other is the fallback.
 async fn bmcs_with_fallback(factory: &BmcFactory, redfish_first: bool) -> (Redfish, Ipmi, Value) {
     let (redfish, ipmi) = (factory.redfish().await, super::simulated_bmcs::ipmi().await);
     let (first, second) =

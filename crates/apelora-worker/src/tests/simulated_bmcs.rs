@@ -59,7 +59,7 @@ pub(crate) struct Redfish<S = RedfishBmc> {
 /// An IPMI BMC on loopback.
 pub(crate) struct Ipmi {
     pub(crate) bmc: Arc<ipmi::IpmiBmc>,
-    /// Its entry in the BMC map.
+    /// This BMC's entry in the BMC map.
     pub(crate) entry: Value,
     _listening: ListenerHandle,
 }
@@ -147,7 +147,7 @@ pub(crate) fn account() -> Account {
     Account { name: USER.to_owned(), password: PASSWORD.to_owned(), level: Level::Operator }
 }
 
-/// Starts the IPMI BMC of a running server.
+/// Starts a simulated IPMI BMC whose server is powered on.
 pub(crate) async fn ipmi() -> Ipmi {
     serve_ipmi(ipmi::IpmiBmc::new(UUID_BYTES, account(), [7; 32])).await
 }
@@ -167,7 +167,7 @@ pub(crate) fn with_key(entry: &Value, key: &str, value: impl Into<Value>) -> Val
     entry
 }
 
-/// Returns the entry without one key.
+/// Returns a copy of a BMC map entry with `key` removed.
 pub(crate) fn without_key(entry: &Value, key: &str) -> Value {
     let mut entry = entry.clone();
     entry.as_object_mut().unwrap().shift_remove(key);

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use tracing_subscriber::fmt::MakeWriter;
 use uuid::Uuid;
 
-/// Tokio's time as the boot clock.
+/// A boot-time clock that follows Tokio's clock.
 struct VirtualClock(Instant);
 
 impl Clock for VirtualClock {
@@ -263,7 +263,7 @@ impl Harness {
 }
 
 impl TestWorker {
-    /// Waits for a notice. Panics after ten minutes.
+    /// Waits until the worker emits a notice that matches `predicate`. Panics after ten minutes.
     pub(crate) async fn wait_for(
         &mut self,
         description: &str,

@@ -14,7 +14,7 @@ use crate::harness::{Harness, TestWorker, time_lapse};
 
 const POWER_OFF: &str = "cluster.member.power_off";
 
-/// Adds an instance to `s2` (IPMI) and to `s3` (Redfish).
+/// Puts one instance on `s2`, whose BMC uses IPMI, and one on `s3`, whose BMC uses Redfish.
 fn with_instances(plan: &mut SitePlan) {
     plan.cluster.instances =
         vec![InstancePlan::new("default", "web2", "s2"), InstancePlan::new("default", "web3", "s3")];

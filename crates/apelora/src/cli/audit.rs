@@ -18,7 +18,7 @@ pub(crate) struct AuditListArgs {
     /// Only rows about this cluster member
     #[arg(long, value_name = "MEMBER")]
     pub(crate) member: Option<String>,
-    /// Only rows about this node, by UUID or by its name at that time
+    /// Only rows about this node. Give its UUID, or the name it had when the row was written
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// Only rows with this action, such as cluster.member.power_off

@@ -49,7 +49,7 @@ pub(crate) struct DemoMemberArgs {
 pub(crate) struct DemoBreakArgs {
     #[command(flatten)]
     pub(crate) target: DemoMemberArgs,
-    /// The server also loses its power, but its management controller still answers and reads Off
+    /// Also cut the server's power. Its BMC still answers, and reads Off
     #[arg(long)]
     pub(crate) lose_power: bool,
 }

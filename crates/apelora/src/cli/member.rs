@@ -57,7 +57,8 @@ pub(crate) struct WorkStartArgs {
     /// Planned end: ISO 8601, in UTC if it has no offset. After that the work is shown as overdue
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) until: Option<PrimitiveDateTime>,
-    /// Move the member's instances away first. Run it on the worker's host, with the worker's environment
+    /// Move the member's instances away first. Use this option on the worker's host, with the worker's
+    /// environment variables
     #[arg(long)]
     pub(crate) evacuate: bool,
     #[command(flatten)]
@@ -77,7 +78,7 @@ pub(crate) struct WorkStopArgs {
     /// Release the power lock even if the member is not Online. The member is then switched off
     #[arg(long)]
     pub(crate) switch_off: bool,
-    /// Also end an evacuation that `member work start` did not begin
+    /// End the member's evacuation even if it was not started by `member work start`
     #[arg(long)]
     pub(crate) evacuate: bool,
     #[command(flatten)]

@@ -32,7 +32,7 @@ pub(crate) enum NodeCommand {
 pub(crate) enum MaintenanceCommand {
     /// Set the maintenance flag, as older clients do. This creates the node's legacy entry or changes its reason.
     Set(MaintenanceSetArgs),
-    /// Release all entries of a node, as older clients do. If one cannot be released, all stay.
+    /// Release all entries of a node, as older clients do. If any entry is refused, none is released.
     Unset(NodeArgs),
     /// Add an entry, which is one reason why a node is out of service.
     Add(MaintenanceAddArgs),
@@ -83,7 +83,7 @@ pub(crate) struct NodeArgs {
     pub(crate) common: ClientArgs,
 }
 
-/// The options for the fields of a node.
+/// The options that set a node's fields.
 #[derive(Debug, Args)]
 pub(crate) struct NodeFieldArgs {
     /// Name of the node
@@ -247,7 +247,7 @@ pub(crate) struct MaintenanceRemoveArgs {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct KeyValues(pub(crate) Map<String, Value>);
 
-/// Reads `KEY=VALUE`, or a JSON object.
+/// Parses `KEY=VALUE` or a JSON object.
 fn parse_key_values(text: &str) -> Result<KeyValues, String> {
     if text.trim_start().starts_with('{') {
         return serde_json::from_str(text)

@@ -29,7 +29,7 @@ pub(crate) struct PolicyCheckArgs {
     pub(crate) rules: Vec<String>,
     #[command(flatten)]
     pub(crate) caller: CallerArgs,
-    /// Evaluate for this node, by name or UUID. It is read from the server
+    /// Evaluate the rules for this node (name or UUID), which is fetched from the Apelora server
     #[arg(long, value_name = "NODE", help_heading = "Node", conflicts_with_all = ["owner", "lessee"])]
     pub(crate) node: Option<String>,
     /// Owner of the node
@@ -73,7 +73,7 @@ pub(crate) struct CallerArgs {
     /// ID of the domain, if the caller has a domain-scoped token
     #[arg(long, value_name = "DOMAIN")]
     pub(crate) domain: Option<String>,
-    /// ID of the caller
+    /// User ID of the caller
     #[arg(long, value_name = "USER")]
     pub(crate) user: Option<String>,
 }

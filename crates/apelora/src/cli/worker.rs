@@ -43,7 +43,7 @@ pub(crate) struct BmcCertificateArgs {
 /// Options of `bmc map`.
 #[derive(Debug, Args)]
 pub(crate) struct BmcMapArgs {
-    /// Addresses of the BMCs; {member} stands for the member's name
+    /// Pattern for the BMC addresses; {member} stands for the member's name
     #[arg(long, value_name = "PATTERN", default_value = "bmc-{member}")]
     pub(crate) address: String,
     /// User name on the BMCs

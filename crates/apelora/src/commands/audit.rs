@@ -150,7 +150,7 @@ struct RowRun<'a> {
     last: &'a AuditRow,
 }
 
-/// Merges repeated audit rows that refuse a member's power-off for the same reason.
+/// Merges audit rows that repeat the same refusal to switch a member off.
 ///
 /// Two such rows stay separate if a different row about that member lies between them.
 fn merge_repeats(rows: &[AuditRow]) -> Vec<RowRun<'_>> {

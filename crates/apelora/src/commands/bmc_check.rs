@@ -20,8 +20,9 @@ use crate::printable::printable;
 use crate::table::{Fit, Table};
 use crate::{logging, system};
 
-/// Timeout for checking one BMC. It allows as much time for opening a session and reading the power state as
-/// the worker does during a power-off.
+/// Timeout for opening a session with one BMC and reading the power state.
+///
+/// The worker allows the same time for these steps during a power-off.
 const BMC_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {

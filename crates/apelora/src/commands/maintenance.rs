@@ -80,7 +80,7 @@ fn add(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), CommandErro
     result
 }
 
-/// If any of `nodes` is a cluster member, warns that an ordinary maintenance entry does not prevent a
+/// Warns if any of `nodes` is a cluster member without a power lock. Other entries do not prevent a
 /// power-off.
 fn warn_if_not_power_locked(client: &Client, nodes: &[String], format: Format) {
     if format != Format::Text {

@@ -49,7 +49,7 @@ pub(super) enum BulkChange {
     RemoveAll,
 }
 
-/// What happened to a node.
+/// The result of a bulk change for one node.
 #[derive(Debug, Serialize)]
 struct NodeResult {
     node: String,

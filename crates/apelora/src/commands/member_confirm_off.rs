@@ -99,7 +99,7 @@ fn summary(detail: &MemberDetail) -> String {
     text
 }
 
-/// Describes the consequences of the confirmation.
+/// Describes what happens to the member's instances if the user confirms that it is off.
 fn consequences(member: &Member) -> String {
     let start = member.instances.restart;
     let effect = match start {

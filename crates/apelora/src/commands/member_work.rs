@@ -220,9 +220,10 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
     api_client::print_result(format, &text, &json)
 }
 
-/// Releases each power lock that the user may release without a note. Returns the released locks.
+/// Tries to release each power lock, and returns those that were released.
 ///
-/// `note` is used only if there is exactly one lock and releasing it without a note is refused.
+/// The first attempt sends no note. If it is refused and `locks` has only one element, a second attempt sends
+/// `note`.
 async fn release_locks<'l>(
     client: &Client,
     locks: &'l [PowerLock],

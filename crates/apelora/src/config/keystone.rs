@@ -29,7 +29,7 @@ settings! {
         /// Password of keystone_username. It is never shown. Set it in the file or the environment, not on the command
         /// line
         keystone_password: Option<SecretString> = Example("the service's password"), "PASSWORD", secret, Hidden;
-        /// Project of this service's token
+        /// Project that keystone_username logs in to
         keystone_project_name: String = Default("service"), "NAME", RawValues::text;
         /// Domain of keystone_username
         keystone_user_domain_name: String = Default("Default"), "NAME", RawValues::text;
@@ -47,7 +47,8 @@ settings! {
 }
 
 impl KeystoneSettings {
-    /// Fails if a Keystone setting without a default is set. Called when Keystone authentication is off.
+    /// Rejects Keystone settings when Keystone authentication is off. Settings that have a default are
+    /// exempt.
     pub(super) fn reject_if_set(values: &RawValues) -> Result<(), UsageError> {
         match Self::settings()
             .iter()

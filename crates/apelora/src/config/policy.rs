@@ -23,7 +23,7 @@ settings! {
         /// If 1, callers count as operators if they have the role `service` in the project named by
         /// service_project
         service_role_elevated: bool = Default("0"), "0|1", RawValues::flag;
-        /// Name of the project for service_role_elevated
+        /// Name of the Keystone service project. Used only if service_role_elevated is 1
         service_project: String = Default("service"), "NAME", RawValues::text;
         /// Comma-separated accounts used by programs: user names with http_basic, user ids with keystone.
         /// These accounts can release only legacy entries, not holds created by people

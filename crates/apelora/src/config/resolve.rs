@@ -30,7 +30,7 @@ pub(crate) struct Value {
     pub(crate) origin: ValueSource,
 }
 
-/// The unparsed value of each setting, after later sources have overridden earlier ones.
+/// The unparsed value of each setting, taken from the source with the highest precedence.
 pub(crate) struct RawValues {
     values: BTreeMap<&'static str, Value>,
     /// The path of the configuration file. It is empty if there is none.

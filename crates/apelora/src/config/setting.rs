@@ -45,7 +45,7 @@ impl SettingSpec {
         format!("{ENV_PREFIX}{}", self.name.to_ascii_uppercase())
     }
 
-    /// Returns the name of the flag, without the dashes.
+    /// Returns the name of the command-line option, without the leading `--`.
     pub(crate) fn flag(&self) -> String {
         self.name.replace('_', "-")
     }
@@ -57,9 +57,9 @@ impl fmt::Display for SettingSpec {
     }
 }
 
-/// The prefix of all environment variables. An unknown variable with this prefix is an error.
+/// The prefix of Apelora's environment variables. An unknown variable with this prefix is an error.
 pub(crate) const ENV_PREFIX: &str = "APELORA_";
-/// The variable that names the TOML file. The file itself cannot contain this setting.
+/// The environment variable with the path of the configuration file. It cannot be set in that file.
 pub(crate) const CONFIG_FILE_ENV: &str = "APELORA_CONFIG";
 /// The prefix of the environment variables that hold BMC passwords. Only the worker may read them.
 pub(crate) const BMC_SECRET_PREFIX: &str = "APELORA_BMC_SECRET_";

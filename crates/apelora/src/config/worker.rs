@@ -68,8 +68,7 @@ settings! {
 }
 
 settings! {
-    /// The path of the BMC map, and the restrictions on the `lima` power provider, which is meant only for
-    /// test labs.
+    /// Settings for the BMC map and for `lima`, the power provider for test labs.
     struct BmcSettings {
         /// BMC map (JSON): which members may be switched off, and through which BMC. Without it, nothing is ever switched
         /// off

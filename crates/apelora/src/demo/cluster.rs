@@ -100,7 +100,7 @@ impl DemoCluster {
         self.site.bmc(member).ok().map(|bmc| bmc.uuid().to_owned())
     }
 
-    /// Returns the BMC passwords, keyed by the variable names used in the BMC map.
+    /// Returns the BMC passwords, keyed by the environment variables that the BMC map names.
     pub(crate) fn secrets(&self) -> &BTreeMap<String, String> {
         self.site.secrets()
     }

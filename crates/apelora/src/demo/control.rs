@@ -71,9 +71,9 @@ pub(crate) enum ControlError {
     /// The directory belongs to another user, or others can access it.
     #[error("the folder {folder} of the running demos is not private ({problem}); remove it")]
     NotPrivate {
-        /// The directory.
+        /// The directory of the control sockets.
         folder: PathBuf,
-        /// The problem.
+        /// Why the directory is not private.
         problem: &'static str,
     },
     /// The operating system returned an error.
@@ -229,7 +229,8 @@ fn connect_to_newest(folder: &Path) -> Result<(PathBuf, UnixStream), ControlErro
     connection.ok_or(ControlError::NoDemo)
 }
 
-/// Creates the directory, or checks that the existing one is private.
+/// Creates a directory that only this user can access. If it already exists, checks its owner and
+/// permissions.
 fn make_private(folder: &Path) -> Result<(), ControlError> {
     match DirBuilder::new().mode(0o700).create(folder) {
         Ok(()) => Ok(()),

@@ -47,7 +47,7 @@ impl Bmcs {
         self.check_with(&self.site.incus_urls().join(","), arguments)
     }
 
-    /// Runs `apelora bmc check` with `incus` as the cluster's URLs.
+    /// Runs `apelora bmc check` with `APELORA_INCUS_URL` set to `incus`.
     fn check_with(&self, incus: &str, arguments: &[&str]) -> CommandOutput {
         self.run_with(incus, &[&["check"], arguments].concat())
     }

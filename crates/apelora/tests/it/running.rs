@@ -105,7 +105,8 @@ pub(crate) fn address(line: &str) -> String {
     rest.chars().take_while(|c| c.is_ascii_digit() || ".:[]".contains(*c)).collect()
 }
 
-/// Sends a request with version 1.115 and typed maintenance. Returns the status and body.
+/// Sends a request with microversion 1.115 and the typed maintenance API enabled. Returns the response's
+/// status and body.
 pub(crate) fn request(address: &str, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();

@@ -10,7 +10,7 @@ use rustix::termios::{Winsize, tcsetwinsize};
 use crate::command::apelora;
 use crate::nodes::TestServer;
 
-/// Opens a pseudo-terminal of the given width. Returns the user's end and the command's end.
+/// Opens a pseudo-terminal of the given width. Returns its master and slave ends.
 pub(crate) fn terminal(columns: u16) -> (File, File) {
     let person = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&person).unwrap();

@@ -81,7 +81,8 @@ fn a_schema_that_is_not_known_is_refused() {
 
 /// Counts the leader leases that were not released.
 ///
-/// Such a lease expires at least 30 s after its last renewal. The database stores times in microseconds.
+/// A lease counts as not released if it expires 30 s or more after its last renewal. The database stores
+/// times in microseconds.
 fn unreleased_leases(database: &Path) -> i64 {
     let url = format!("sqlite://{}", database.display());
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {

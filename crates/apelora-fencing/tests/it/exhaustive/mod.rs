@@ -144,11 +144,10 @@ fn two_of_five_one_at_a_time() {
     assert_invariants("five", &exploration, &["fenced by power-off", "fenced by watching", "recovered"]);
 }
 
-/// A worker cannot check its clock and send a request in the same instant.
+/// Shows a known limitation: a worker can stall between checking its clock and sending.
 ///
-/// If the worker stalls between the two, the request may go out when the power-off is no longer justified.
-/// All fencing based on power-off requests has this limitation. This test asserts that the search finds such
-/// a case.
+/// The power-off may then be sent when it is no longer justified. All fencing based on power-off requests has
+/// this limitation. The test asserts that the search finds such a case.
 #[test]
 fn a_stall_between_the_clock_and_the_first_byte_is_the_limit() {
     let mut exploration = Exploration::new(3, 3, Budget { failures: 1, returns: 1, epochs: 2, ..NO_FAULTS });

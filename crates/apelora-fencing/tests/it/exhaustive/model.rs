@@ -1,9 +1,9 @@
-//! The model: two real supervisors in a simulated environment.
+//! The model for exhaustive tests: two real supervisors in a simulated environment.
 //!
-//! The environment has servers, BMCs, the cluster's member list, the database and a person. A tick of time
-//! may pass at any moment. The limits are scaled down to a few ticks and satisfy the same constraints as in
-//! production. A separate action, possible at any moment, skips the ten minutes required between two
-//! power-offs.
+//! The environment has servers, BMCs, the cluster's member list, the database and a person. Time advances in
+//! ticks, and a tick may occur at any moment. The time limits are scaled down to a few ticks and satisfy the
+//! same constraints as in production. The required ten minutes between two power-offs pass in a single step,
+//! which may also occur at any moment.
 
 use std::hash::Hash;
 use std::ops::{Deref, DerefMut};
@@ -26,7 +26,7 @@ pub(super) fn ticks(n: u32) -> Duration {
     TICK * n
 }
 
-/// The production limits, scaled down to ticks.
+/// Returns scaled-down limits for the model, with durations in whole ticks.
 pub(crate) fn limits() -> Limits {
     let never = ticks(1_000);
     Limits {
@@ -81,7 +81,7 @@ pub(crate) struct Budget {
     pub(crate) lies: u8,
     /// How many times a BMC may stop answering for a while.
     pub(crate) mute_bmcs: u8,
-    /// Database outages.
+    /// How many times the database may become unavailable.
     pub(crate) databases: u8,
     /// How many times the whole cluster may lose power.
     pub(crate) outages: u8,
@@ -101,9 +101,9 @@ pub(crate) struct Exploration {
     pub(crate) failing_members: usize,
     pub(crate) budget: Budget,
     pub(crate) own_hosts: bool,
-    /// Whether a worker may stall between checking the permit and sending the first byte.
+    /// Whether a worker may stall between checking the permit and sending the power-off request.
     ///
-    /// No fencing that relies on power-off requests can rule this out.
+    /// No power-based fencing can prevent such a stall.
     pub(crate) stalls: bool,
     /// Whether the BMC map entries of the first two members are swapped. In that case, the model provides no
     /// hardware UUIDs that could reveal the swap.
@@ -185,9 +185,9 @@ pub(super) struct Server {
     pub(super) read_false_off: bool,
     /// The number of ticks until the cluster may list a recovered server as Online again.
     pub(super) ticks_until_listed: Option<u8>,
-    /// Whether the server's power was off since it was last Online.
+    /// Whether the server has been off at any time since it was last Online.
     ///
-    /// Either its BMC read Off, or the whole cluster lost power.
+    /// This is set when its BMC reads Off, and when the whole cluster loses power.
     pub(super) was_off: bool,
     /// Whether a person has confirmed that the server is off, but no worker has seen the confirmation yet.
     pub(super) has_unseen_confirmation: bool,
@@ -408,10 +408,9 @@ impl State {
         }
     }
 
-    /// Handles a violation of `invariant` that a known limitation may excuse.
+    /// Reports a violation of `invariant`, unless `applies` says that the limitation `limit` excuses it.
     ///
-    /// `limit` names the limitation, which is marked as reached. The violation is reported only if `applies`
-    /// is `false`.
+    /// In both cases, records that the search has reached this limitation.
     pub(super) fn check_known_limit(&mut self, invariant: &str, limit: &str, applies: bool) {
         self.check(invariant, applies);
         self.reached |= goal_bit(limit);

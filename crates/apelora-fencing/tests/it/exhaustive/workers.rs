@@ -19,7 +19,7 @@ impl Exploration {
         self.names.iter().position(|n| n == name).expect("a member of the model")
     }
 
-    /// Returns the index of the server that is actually controlled by the BMC mapped to member `m`.
+    /// Returns the index of the server that member `m`'s entry in the BMC map controls.
     pub(super) fn controlled_server(&self, m: usize) -> usize {
         if self.swapped && m < 2 { 1 - m } else { m }
     }

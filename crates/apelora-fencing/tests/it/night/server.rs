@@ -30,7 +30,7 @@ pub(crate) enum BmcBehaviour {
     CannotSwitch,
     /// Rejects the credentials.
     Rejects,
-    /// Belongs to a server that is not a member.
+    /// The BMC belongs to a server outside the cluster.
     Stranger,
     /// Sometimes reads Off for a moment while the server runs.
     Flickers,
@@ -135,7 +135,7 @@ impl Server {
         self.is_up(now) && !self.hung && self.partition != Some(Partition::ClusterAndWorkers)
     }
 
-    /// Applies everything that is due by `now`.
+    /// Simulates the server up to `now`, applying scheduled power changes and heartbeats.
     pub(crate) fn advance_to(&mut self, now: u64) {
         let is_due = |at: Option<u64>| at.filter(|at| *at <= now);
         if let Some(back) = is_due(self.back_at) {

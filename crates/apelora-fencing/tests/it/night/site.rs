@@ -15,15 +15,15 @@ use super::rng::Rng;
 use super::server::{BmcBehaviour, Server};
 use crate::data::redfish_map;
 
-/// How old a member's last heartbeat is when the cluster reports the member as Offline.
+/// The time without a heartbeat after which the cluster reports a member as Offline, in milliseconds.
 pub(crate) const OFFLINE_AFTER: u64 = 20_000;
 /// How long healthy members are wrongly listed as Offline after the Incus database leader changes.
 const FALSE_OFFLINE_FOR: u64 = 3_000;
 
-/// Properties of the whole site.
+/// What information the simulated site makes available to workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capabilities {
-    /// Whether workers can reach the members' own addresses.
+    /// Whether workers can probe each member directly at its address.
     pub(crate) probes_members: bool,
     /// Whether members report their hardware UUIDs.
     pub(crate) reports_hardware: bool,
@@ -41,7 +41,7 @@ pub(crate) struct Site {
     pub(crate) skewed_until: u64,
     /// The time until which the cluster's API does not answer.
     pub(crate) mute_until: u64,
-    /// The time until which no second member list is available.
+    /// Until this time, the member list cannot be cross-checked with another member's list.
     pub(crate) single_view_until: u64,
     /// When all members lost power.
     pub(crate) outage_at: Option<u64>,
@@ -93,7 +93,9 @@ impl Site {
         site
     }
 
-    /// Returns the index of the server that is actually controlled by the BMC mapped to member `n`.
+    /// Returns the index of the server that member `n`'s entry in the BMC map controls.
+    ///
+    /// This is `n`, unless the test has swapped the entry with another one.
     pub(crate) fn controlled_server(&self, n: usize) -> usize {
         match self.swapped {
             Some((a, b)) if n == a => b,
@@ -102,7 +104,7 @@ impl Site {
         }
     }
 
-    /// Creates another version of the same valid map.
+    /// Simulates an edit of the BMC map that changes only its version.
     pub(crate) fn edit_map(&mut self) {
         let names: Vec<_> = self.servers.iter().map(|server| server.name.clone()).collect();
         let owners: Vec<_> = (0..names.len()).map(|n| self.controlled_server(n) as u8).collect();
@@ -177,7 +179,7 @@ impl Site {
         self.servers[n].beats_since.is_some() && !self.servers[n].evacuated
     }
 
-    /// The members' reports about themselves.
+    /// Returns whether each member answers, and the hardware UUID and uptime that it reports.
     pub(crate) fn reports(&self, now: u64) -> BTreeMap<MemberName, MemberReport> {
         let report = |(n, server): (usize, &Server)| {
             let answers = server.answers(now);
@@ -198,8 +200,7 @@ impl Site {
 const INITIAL_UPTIME: u64 = 1_000_000_000;
 
 impl Server {
-    /// When the server's operating system started, on a clock that is `INITIAL_UPTIME` ahead of the simulated
-    /// time.
+    /// When the server's operating system started, as simulated time plus `INITIAL_UPTIME`.
     fn up_since(&self) -> u64 {
         if self.on_at == 0 { 0 } else { INITIAL_UPTIME + self.on_at + self.boot_duration / 2 }
     }

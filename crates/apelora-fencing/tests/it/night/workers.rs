@@ -24,7 +24,7 @@ pub(crate) enum Action {
     /// An answer reaches a worker. The answer is dropped if the worker has restarted since it sent the
     /// request.
     Answer(usize, u64, Answer),
-    /// A worker renews or acquires its lease.
+    /// A worker renews or acquires the leader lease.
     Lease(usize),
     /// A worker's timer fires. The fields are the worker's index, its election count and the timer's sequence
     /// number.
@@ -52,7 +52,7 @@ pub(crate) struct Worker {
     pub(crate) host: Option<MemberName>,
     pub(crate) supervisor: Option<Supervisor>,
     pub(super) epoch: Epoch,
-    /// The worker's election count, used to ignore answers to requests from an earlier term as leader.
+    /// How often this worker has been elected. Used to ignore answers left over from an earlier term.
     term: u64,
     wakes: u64,
     /// The time until which the worker is down or suspended.
@@ -139,7 +139,9 @@ impl Night {
         self.queue.push(Reverse((time, self.actions.len() as u64, self.actions.len() - 1)));
     }
 
-    /// Returns the next event that is due before `end`.
+    /// Advances the clock to the next scheduled action and returns that action.
+    ///
+    /// Returns `None` if no action is due before `end`.
     pub(crate) fn step(&mut self, end: u64) -> Option<Action> {
         let Reverse((time, _, index)) = *self.queue.peek()?;
         if time >= end {

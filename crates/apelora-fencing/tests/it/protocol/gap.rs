@@ -125,8 +125,8 @@ fn a_return_is_noted_before_the_database_can_take_it() {
     assert_eq!(rig.store.members[&rig.names[0]].incarnation.0, 2);
 }
 
-/// The leader must recheck a member's BMC before restarting instances. With an invalid BMC map, it cannot
-/// tell whether the member has a BMC.
+/// Before restarting a fenced member's instances, a new leader must reread that member's BMC. While the BMC
+/// map is invalid, it cannot tell whether there is a BMC to read, so it must wait.
 #[test]
 fn the_next_leader_restarts_nothing_while_the_map_is_invalid() {
     let mut rig = fenced(|_| false);

@@ -60,8 +60,8 @@ fn exchanged_entries_are_neither_sent_to_nor_believed() {
     assert!(!reasons(2).contains(&ReasonCode::HardwareMismatch), "the third entry is right");
 }
 
-/// A member fails before it has reported its UUID. The swapped map entries are still detected, because
-/// another member reports the UUID that the map assigns to the failed one.
+/// Two BMC map entries are swapped, and one of these members fails before reporting its UUID. The swap is
+/// still detected: the other member reports the UUID that the map lists for the failed member.
 #[test]
 fn exchanged_entries_are_found_by_the_neighbour_alone() {
     let mut rig = rig([2, 1, 3], [None, Some(2), Some(3)], SupervisorSettings::default());

@@ -295,7 +295,7 @@ fn a_bmc_that_says_off_of_an_online_member_is_distrusted_after_two_minutes() {
     assert_eq!(distrusted(u64::MAX, Some(112_000)), None, "not Online all along");
 }
 
-/// Returns the times since `from` at which a BMC became distrusted.
+/// Returns each time at which a BMC became distrusted, ignoring those before `from`.
 fn contradictions(rig: &Rig, from: u64) -> Vec<u64> {
     let rows = rig.audit.iter().filter(|(at, r)| *at >= from && r.action == AuditAction::BmcDistrusted);
     rows.map(|(at, _)| *at).collect()
@@ -391,8 +391,8 @@ fn a_proof_by_watching_is_a_power_off_proof() {
 
 /// Returns the storage lease readings of three hosts in one lockspace.
 ///
-/// `m000` (host 1) renews its lease for the first 20 s. The sanlock daemon reports the lease as dead 141 s
-/// later.
+/// `m000` (host 1) stops renewing its lease after 20 s. Another 141 s later, sanlock reports the lease as
+/// dead.
 fn leases(now: u64) -> Vec<LeaseReading> {
     let seconds = 10_000 + now / 1_000;
     let host = |id: u64| {

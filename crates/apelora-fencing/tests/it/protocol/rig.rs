@@ -91,7 +91,7 @@ enum Queued {
     Answer(Event),
 }
 
-/// The boot-time clock at the election, in milliseconds.
+/// The value of the boot-time clock when the worker becomes leader, in milliseconds.
 pub(super) const START: u64 = 1_000_000;
 
 pub(crate) fn power(member: &str, power: PowerState) -> Result<Reported, BmcError> {

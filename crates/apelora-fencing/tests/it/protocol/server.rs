@@ -22,7 +22,7 @@ pub(crate) struct Server {
     /// If true, the member is never probed at its own address.
     pub(crate) is_unprobed: bool,
     pub(crate) hardware: OwnUuid,
-    /// When the server's operating system started, if that was recently.
+    /// When the server's operating system started. `None` simulates an uptime of ten days.
     pub(crate) started: Option<u64>,
 }
 

@@ -57,8 +57,9 @@ fn it_holds_the_recovery_at_once_and_ends_the_proof_when_it_is_offline() {
     assert_eq!(rig.call_times("send").len(), 1, "nobody is switched off by a map in doubt");
 }
 
-/// `m001` falls silent right after `m000` is switched off, which suggests that the BMC map is wrong. The
-/// leader notices this while it is already preparing the power-off of `m001`.
+/// The leader cancels a prepared power-off when it starts to doubt the BMC map.
+///
+/// The doubt arises because `m001` stops answering right after `m000` is switched off.
 #[test]
 fn a_power_off_in_preparation_ends_with_the_doubt() {
     let mut rig = Rig::new(6);
@@ -154,9 +155,10 @@ fn a_member_that_failed_before_contradicts_nothing() {
     assert_eq!(withdrawn(&rig), []);
 }
 
-/// After a change of its database leader, Incus briefly lists healthy members as Offline.
+/// A proof stays valid when Incus briefly lists other, healthy members as Offline.
 ///
-/// Their last heartbeat may then date from the time of the power-off, as if they had been switched off.
+/// Incus does that after its database leader changes. Right after a power-off, it can look as if the wrong
+/// server had been switched off.
 #[test]
 fn a_false_picture_of_the_cluster_ends_no_proof() {
     for asked in [true, false] {

@@ -112,7 +112,8 @@ async fn real_tokens_that_do_not_count_any_more() {
     assert!(validate_with_retries(&validator, &token).await.is_ok());
 }
 
-/// A revocation takes effect when the cache entry expires (`docs/keystone.md`), or at once without a cache.
+/// A revoked token works until its cache entry expires (`docs/keystone.md`). Without a cache, it is rejected
+/// at once.
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]
 async fn real_a_remembered_token_outlives_its_revocation() {

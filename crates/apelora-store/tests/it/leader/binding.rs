@@ -1,4 +1,4 @@
-//! Tests of how a member is linked to its node, and of which entries influence the cluster.
+//! Tests how a member is bound to its node, and which maintenance entries affect fencing.
 
 use std::collections::BTreeSet;
 

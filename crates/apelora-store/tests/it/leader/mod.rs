@@ -1,4 +1,4 @@
-//! Tests of the leader on every engine.
+//! Tests the leader's database operations on every database engine.
 
 mod binding;
 mod choice;

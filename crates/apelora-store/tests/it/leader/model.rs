@@ -26,9 +26,10 @@ use crate::lab::{
 pub const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 /// Members that have a node of the same name.
 const NODES: [&str; 2] = ["a", "b"];
-/// How far the test advances the clock at a time.
+/// The step by which the test advances the clock.
 ///
-/// Its multiples stay well clear of every time limit, so the test's real run time cannot affect the result.
+/// No multiple of this step is close to a time limit. The real time that passes during the test therefore
+/// cannot affect the result.
 const CLOCK_JUMP: Duration = secs(300);
 const TOLERANCE: Duration = secs(100);
 
@@ -36,7 +37,7 @@ fn limits() -> Limits {
     Limits { lease_ttl: secs(1_000), loop_guard: secs(20_050), ..Limits::PRODUCTION }
 }
 
-/// Prints the last steps if the test fails.
+/// Prints the most recent test steps if the test fails.
 impl Drop for StorePair {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -46,7 +47,7 @@ impl Drop for StorePair {
     }
 }
 
-/// The database and the in-memory store.
+/// A database and an in-memory store, which the tests compare.
 pub struct StorePair {
     lab: SharedLab,
     store: Store,
@@ -58,7 +59,7 @@ pub struct StorePair {
     leaders: Vec<LeaderHandle>,
     pub records: Vec<RecordId>,
     nodes: BTreeMap<&'static str, String>,
-    /// How many members existed when they were last bound to their nodes.
+    /// The number of members at the time when the test last bound members to nodes.
     bound: usize,
     holds: BTreeMap<&'static str, Uuid>,
     /// The latest BMC check result of each member. Tracked here because the in-memory store does not keep it.
@@ -321,7 +322,7 @@ fn is_same_member(a: &MemberRow, b: &MemberRow) -> bool {
     proof && are_near(a.last_online, b.last_online) && are_near(began(a), began(b)) && rest(a) == rest(b)
 }
 
-/// Whether both states are equal, allowing for the real time that the test has taken.
+/// Whether two states are equal, ignoring small time differences caused by the test's run time.
 fn is_same(a: &StoredState, b: &StoredState) -> bool {
     a.members.keys().eq(b.members.keys())
         && a.members.values().zip(b.members.values()).all(|(a, b)| is_same_member(a, b))

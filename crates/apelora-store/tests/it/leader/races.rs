@@ -40,7 +40,9 @@ fn confirmation(incarnation: u64) -> OffConfirmation {
     }
 }
 
-/// Returns row counts and lock counters, which must be the same before and after a refused write.
+/// Returns numbers that a refused write must not change.
+///
+/// They are the tables' row counts and the sums of the `touched` columns. Locking a row increments `touched`.
 async fn fingerprint(lab: &Lab) -> Vec<i64> {
     let mut numbers = Vec::new();
     for table in ["apelora_leader_lease", "apelora_member", "apelora_fence_record"] {

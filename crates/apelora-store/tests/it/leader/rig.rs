@@ -60,7 +60,7 @@ pub fn record_id() -> RecordId {
     RecordId(id())
 }
 
-/// Takes the lease with the production limits.
+/// Takes the leader lease, using the production time limits.
 pub async fn lead(store: &Store) -> LeaderHandle {
     lead_as(store, &config()).await
 }
@@ -230,7 +230,7 @@ pub fn lease_dead(member: &str, incarnation: u64) -> Write {
     })
 }
 
-/// A node that is locked by another transaction.
+/// Holds the lock on a node's database row in a separate transaction.
 pub struct NodeLockGuard {
     release: oneshot::Sender<()>,
     task: JoinHandle<()>,

@@ -74,10 +74,10 @@ fn confirmation(member: &str, shown: u64) -> OffConfirmation {
     }
 }
 
-/// No evidence may be dated after its fence record was closed.
+/// No evidence may have a timestamp later than the closing of its fence record.
 ///
-/// This could happen if storing the intent is slow: evidence offsets count from the decision, but the record
-/// opens later.
+/// Evidence offsets count from the decision. If storing the intent is slow, the record opens much later, so
+/// adding the offsets to its opening time would give timestamps that are too late.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn nothing_is_seen_after_the_end_of_its_record() {
     on_every_engine(|lab| async move {

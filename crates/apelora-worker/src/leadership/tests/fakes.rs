@@ -30,7 +30,7 @@ use crate::leadership::bmc::{BmcConnector, BmcSession};
 use crate::leadership::cluster::{ClusterInstances, ClusterSource};
 use crate::leadership::database::{AuditedWrite, DatabaseReader, LeaderLease, ReadFuture, WriteFuture};
 
-/// A boot clock on tokio's virtual time, plus the time spent suspended.
+/// A simulated boot-time clock. It shows tokio's virtual time plus the duration of all simulated suspends.
 pub(crate) struct VirtualClock {
     start: Instant,
     suspended_ms: AtomicU64,
@@ -54,7 +54,7 @@ impl Clock for VirtualClock {
     }
 }
 
-/// Faults of the database.
+/// The faults that a test injects into the fake database.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DatabaseFaults {
     /// Delay of every answer.
@@ -309,8 +309,8 @@ pub(crate) struct FakeCluster {
     pub(crate) members: Mutex<BTreeMap<MemberName, ListedStatus>>,
     /// The simulated last heartbeat of each member that is down.
     ///
-    /// The first value counts the member's outages and serves as the heartbeat's timestamp. The second is
-    /// when the member was first listed as down.
+    /// Each tuple contains a fake heartbeat timestamp and the time when the member was first listed as down.
+    /// The fake timestamp increases by one with each outage.
     heartbeats: Mutex<BTreeMap<MemberName, (i64, Option<BootTime>)>>,
     /// If true, no endpoint answers.
     pub(crate) hangs: Mutex<bool>,
@@ -463,7 +463,7 @@ impl FakeBmcs {
         self.faults.lock().unwrap().get(member).copied().unwrap_or_default()
     }
 
-    /// Simulates the BMC's response time. Never returns if the member's BMC has the fault given in `hangs`.
+    /// Waits for the BMC's simulated response time, or forever if its current fault equals `hangs`.
     async fn answer(&self, member: &MemberName, hangs: FakeBmcFault) {
         if self.fault(member) == hangs {
             std::future::pending::<()>().await;

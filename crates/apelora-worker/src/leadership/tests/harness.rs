@@ -220,8 +220,7 @@ impl TestWorker {
     }
 }
 
-/// Advances the virtual time at a fixed speed while sockets do real work. Dropping this value stops the time
-/// lapse.
+/// Advances virtual time at a multiple of real time, until dropped. For tests with real sockets.
 pub(crate) struct TimeLapse(Arc<AtomicU64>, JoinHandle<()>);
 
 /// Lets the virtual time pass `factor` times as fast as real time.

@@ -76,7 +76,8 @@ async fn healing_that_is_switched_on_in_the_middle_is_told_and_waited_out() {
     lab.assert_restarted("default", "db", "s3");
 }
 
-/// A pass must wake a waiting restart. Polling could miss the short periods in which restarting is allowed.
+/// A waiting restart must be woken by each pass. If it polled instead, it could miss a short period in which
+/// restarts are allowed.
 #[tokio::test(start_paused = true)]
 async fn a_restart_continues_as_soon_as_a_pass_allows_it() {
     for delay in (0..5_000).step_by(1_000) {
@@ -144,8 +145,9 @@ async fn what_was_moved_before_a_proof_was_withdrawn_is_started_after_the_next_p
     lab.assert_restarted("default", "db", "s3");
 }
 
-/// An instance is moved to a second member, which then fails too. It is unknown whether the first member
-/// still runs the instance.
+/// An instance is not restarted while it may still run on its original member.
+///
+/// This holds even if the instance was moved, and its new member is then proven off.
 #[tokio::test(start_paused = true)]
 async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {
@@ -171,8 +173,9 @@ async fn what_may_run_on_an_earlier_server_waits_for_news_of_it() {
     lab.assert_restarted("default", "db", target.as_str());
 }
 
-/// Two servers fail one after the other. While the second server's instances are being restarted, the first
-/// server's BMC reads On.
+/// An instance's server fails, and then so does the server that it was moved to.
+///
+/// If the first server's BMC now reads On, the instance must not be started: it may still run there.
 #[tokio::test(start_paused = true)]
 async fn a_restart_from_a_second_server_needs_the_proof_of_the_first_one_too() {
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3")], |plan| {

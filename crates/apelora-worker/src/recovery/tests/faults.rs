@@ -1,4 +1,7 @@
-//! Faults during a recovery: locked storage, returning members, failing targets, an unreachable cluster.
+//! Tests faults during a recovery.
+//!
+//! Storage stays locked, the failed member comes back, the target member fails, or the cluster is
+//! unreachable.
 
 use std::time::Duration;
 

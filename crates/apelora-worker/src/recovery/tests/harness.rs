@@ -206,7 +206,7 @@ impl RecoveryHarness {
     }
 }
 
-/// Connects to the cluster's members in memory.
+/// Opens in-memory connections to the members of the simulated cluster.
 struct MemoryDial(Arc<incus::Cluster>);
 
 impl Dial for MemoryDial {

@@ -25,7 +25,7 @@ async fn assert_all_restarted(lab: &RecoveryHarness) {
     }
 }
 
-/// Repeats a recovery once per stored restart step, killing the leader one step later each time.
+/// Runs the same recovery repeatedly. Run `n` kills the leader after it has stored `n` restart steps.
 #[tokio::test(start_paused = true)]
 async fn killed_after_each_stored_step() {
     let whole = lab().await;

@@ -1,4 +1,4 @@
-//! Recovery with the simulated cluster, on virtual time and without a network.
+//! Tests of recovery against a simulated cluster, in virtual time and without a network.
 
 mod external_changes;
 mod faults;

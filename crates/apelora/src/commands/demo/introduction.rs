@@ -6,10 +6,10 @@ use std::path::Path;
 use crate::command_error::CommandError;
 use crate::output::print_raw;
 
-/// Prints the introduction. If `needs_endpoint` is set, the example commands include the API's non-default
-/// address.
+/// Prints the demo's introduction, with example commands.
 ///
-/// `env_file` is the file with the worker's environment.
+/// If `needs_endpoint` is set, the examples include `--endpoint`. `env_file` holds the worker's environment
+/// variables.
 pub(super) fn print(url: &str, needs_endpoint: bool, env_file: &Path) -> Result<(), CommandError> {
     let program = program(std::env::args_os().next().as_deref());
     print_raw(&render(url, needs_endpoint, &program, env_file))

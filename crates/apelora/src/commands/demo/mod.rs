@@ -1,4 +1,4 @@
-//! `apelora demo`: runs a server and a worker against a simulated cluster.
+//! `apelora demo`: runs an API server and a worker against a simulated cluster.
 
 mod control;
 mod introduction;

@@ -47,7 +47,9 @@ impl Database {
         Self::on_server(engine, folder, admin).await
     }
 
-    /// Creates an empty database on the server whose URL is `admin`.
+    /// Creates an empty database.
+    ///
+    /// `admin` is the URL of the database server. If it is `None`, an SQLite file in `folder` is used.
     pub(crate) async fn on_server(engine: Engine, folder: &Path, admin: Option<String>) -> Self {
         let name = format!("f_{}_{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed));
         let url = match &admin {
@@ -124,7 +126,7 @@ impl Database {
         DatabaseLock::Sqlite(conn)
     }
 
-    /// Whether nobody holds the write lock of SQLite.
+    /// Whether SQLite's write lock is free.
     pub(crate) async fn is_writable(&self) -> bool {
         let mut conn = SqliteConnection::connect(&self.url).await.unwrap();
         execute(&mut conn, "PRAGMA busy_timeout = 0").await;

@@ -43,8 +43,7 @@ fn percent(text: &str) -> String {
     text.bytes().map(byte).collect()
 }
 
-/// Base64-encodes `before` followed by `secret`, and returns only the characters determined entirely by
-/// `secret`.
+/// Returns the part of the Base64 encoding of `before + secret` that encodes only `secret`.
 fn core_of_base64(before: &str, secret: &str) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let all = [before.as_bytes(), secret.as_bytes()].concat();

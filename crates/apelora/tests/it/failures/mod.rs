@@ -19,7 +19,7 @@ use apelora_store::Engine;
 
 use scenario::{Fault, Step};
 
-/// Runs a mostly idle async test to completion.
+/// Runs an async test to completion. One runtime thread is enough, because these tests mostly wait.
 fn block_on(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

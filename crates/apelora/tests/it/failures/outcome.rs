@@ -26,7 +26,7 @@ async fn wait_for_end(fixture: &Fixture) -> (bool, Vec<FenceRecord>) {
     .await
 }
 
-/// Summarizes the outcomes of the power-off records in one line.
+/// Summarizes the outcomes of the fence records in one line.
 fn summarize(records: &[FenceRecord]) -> String {
     let statuses: Vec<_> = records.iter().map(|record| format!("{:?}", record.status)).collect();
     let reason = records.last().and_then(|record| record.reason.as_ref().map(OpenEnum::as_str));
@@ -92,8 +92,10 @@ async fn assert_nothing_sent(fixture: &Fixture, record: &FenceRecord) {
     assert!(evidence.iter().all(|row| row.kind.as_str() != "send"), "{evidence:?}");
 }
 
-/// Checks the end of a scenario. If the member is `proven` off, its instances must restart elsewhere.
-/// Otherwise, no worker may send a second power-off.
+/// Checks the state after an attempted power-off.
+///
+/// If `proven` is true, the member's instances must restart elsewhere. If it is false, the next attempt must
+/// be refused.
 async fn finish(fixture: &Fixture, proven: bool) {
     if proven {
         let marked = async || fixture.entries().await.iter().any(|entry| entry == "fault").then_some(());

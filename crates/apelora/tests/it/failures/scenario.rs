@@ -32,7 +32,7 @@ pub(crate) enum Step {
     Off,
     /// The BMC has reported Off twice, but the result is not committed yet.
     Final,
-    /// The result is committed, and instances are being restarted.
+    /// The proof is committed, and instances are being restarted.
     Recovery,
 }
 

@@ -39,8 +39,7 @@ async fn expect_fenced(fixture: Fixture, incarnation: u64) -> String {
     summary
 }
 
-/// Suspends the only worker for the duration `pause`, in the middle of the grace period. The grace period
-/// must then restart.
+/// Suspends the only worker during the grace period, and checks that the period starts over.
 pub(super) async fn sole_worker_pauses(
     engine: Engine,
     pause: Duration,

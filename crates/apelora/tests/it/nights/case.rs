@@ -19,7 +19,7 @@ const LINE_PREFIXES: &str = "given …, then …, after N s …, within N s …,
 pub(super) struct Case {
     /// The file name without its extension.
     pub(super) name: String,
-    /// The first sentence of its description.
+    /// The first sentence of the scenario's description.
     pub(super) title: String,
     pub(super) setup: Setup,
     /// The steps to run before the workers start.

@@ -1,4 +1,4 @@
-//! The conditions that a scenario can check.
+//! The checks that a scenario can make.
 
 use super::phrase::{Captures, Phrase, Servers};
 use super::step::Command;

@@ -23,8 +23,9 @@ use crate::failures::database::{Database, DatabaseLock};
 use crate::failures::process::Process;
 use crate::running::request;
 
-/// Timeout for the API server or a worker to start and discover the site, excluding time spent waiting for a
-/// CPU.
+/// How long the API server or a worker may take to start and find the simulated site.
+///
+/// Time spent waiting for a CPU does not count.
 const START: Duration = Duration::from_secs(90);
 const NAMES: [&str; 2] = ["worker 1", "worker 2"];
 
@@ -285,7 +286,7 @@ impl Harness {
         self.action_log.push((Instant::now(), what.to_owned()));
     }
 
-    /// Minutes and seconds since the scenario began.
+    /// Formats `at` as minutes and seconds since the scenario began.
     pub(super) fn clock(&self, at: Instant) -> String {
         let seconds = at.saturating_duration_since(self.began).as_secs();
         format!("{}:{:02}", seconds / 60, seconds % 60)

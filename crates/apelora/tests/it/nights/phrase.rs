@@ -66,7 +66,7 @@ pub(super) struct Captures {
 }
 
 impl Captures {
-    /// The first number, as seconds.
+    /// Interprets the first captured number as a duration in seconds.
     pub(super) fn seconds(&self) -> Duration {
         Duration::from_secs(self.numbers[0])
     }
@@ -122,7 +122,7 @@ pub(super) fn list<T>(phrases: &[Phrase<T>]) -> Vec<&'static str> {
 
 /// Matches `words` against a phrase pattern. Returns `None` if they do not match.
 ///
-/// Otherwise returns the captured values, plus an error message if one of them is invalid.
+/// On a match, returns the captured values, plus an error message if a value is invalid.
 fn compare(phrase: &str, words: &[Word], names: &Names) -> Option<(Captures, Option<String>)> {
     let (mut captures, mut wrong) = (Captures::default(), None);
     let mut rest = words;

@@ -1,4 +1,4 @@
-//! Runs a case with a simulated site and real `apelora` processes.
+//! Runs a failure scenario with a simulated site and real `apelora` processes.
 
 use std::time::Duration;
 
@@ -20,18 +20,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Polling interval for checks that have to run a command.
 const COMMAND_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The factor by which a check may exceed its time limit before it fails. A check that passes during this
-/// extra time is reported as late.
+/// A check fails only after its time limit multiplied by this factor.
 ///
-/// Time spent waiting for a CPU does not count, because everything is slower on a busy machine. A scenario's
-/// `never` conditions apply regardless of load.
+/// A check that passes after the original limit is reported as late. Time spent waiting for a CPU does not
+/// count.
 const TIMEOUT_FACTOR: u32 = 3;
 
 /// Limits the number of concurrent scenarios. If the machine has spare CPU capacity, a running scenario
 /// returns its semaphore permit early, so that more scenarios can run.
 static SLOTS: Semaphore = Semaphore::const_new(12);
-/// The period over which a scenario measures CPU load. If there is spare capacity, another scenario may
-/// start.
+/// How long CPU load is measured to decide whether another scenario may start.
 const LOAD_WINDOW: Duration = Duration::from_secs(5);
 
 /// The outcome of a scenario.
@@ -74,7 +72,7 @@ pub(super) async fn play(case: &Case) -> Outcome {
 struct Night<'a> {
     /// This scenario's concurrency slot. Releasing it lets another scenario start.
     slot: Option<SemaphorePermit<'static>>,
-    /// Detects whether the machine is overloaded.
+    /// Detects whether the machine that runs the tests is overloaded.
     watch: Stopwatch,
     case: &'a Case,
     harness: Harness,

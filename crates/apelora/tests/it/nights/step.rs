@@ -10,7 +10,7 @@ use super::phrase::{Captures, Phrase};
 /// A function that modifies the simulated site.
 type Change = Box<dyn Fn(&Site) -> Result<(), SiteError> + Send + Sync>;
 
-/// A failure or a user action.
+/// One step of a scenario: a failure or a user action.
 pub(super) enum Step {
     /// An immediate change to the simulated site.
     Site(Change),
@@ -44,14 +44,14 @@ pub(super) enum WorkerAction {
     Thaw,
 }
 
-/// `apelora` with arguments, run by an operator or by a tenant.
+/// An `apelora` command line, run by an operator or by a tenant.
 #[derive(Debug, Clone)]
 pub(super) struct Command {
     pub(super) tenant: bool,
     pub(super) arguments: Vec<String>,
 }
 
-/// The phrases for steps, each with its parser.
+/// The phrases that describe steps in a scenario file, each with its parser.
 pub(super) const STEPS: &[Phrase<Step>] = &[
     ("SERVER crashes", |f| each(f, |site, server| Ok(site.cluster().crash(server)?))),
     ("SERVER hangs", |f| each(f, |site, server| Ok(site.cluster().hang(server)?))),

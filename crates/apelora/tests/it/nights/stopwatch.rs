@@ -7,8 +7,7 @@ use tokio::time::Instant;
 
 /// Measures elapsed time, excluding the time that this thread waited for a CPU.
 ///
-/// The aim is to discount the CPU wait of the worker processes. The wait of the scenario's own thread serves
-/// as an estimate of it.
+/// The excluded time is an estimate of how long the worker processes waited for a CPU.
 pub(super) struct Stopwatch {
     began: Instant,
     waited: Duration,
@@ -19,7 +18,7 @@ impl Stopwatch {
         Self { began: Instant::now(), waited: waited() }
     }
 
-    /// The elapsed time, excluding CPU wait.
+    /// The elapsed time, minus the time that this thread waited for a CPU.
     pub(super) fn elapsed_without_cpu_wait(&self) -> Duration {
         self.elapsed().saturating_sub(waited().saturating_sub(self.waited))
     }
