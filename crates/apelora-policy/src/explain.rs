@@ -26,7 +26,7 @@ pub struct PolicyExplanation {
 /// An evaluated check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EvaluatedCheck {
-    /// The number of rule references between the requested rule and this check.
+    /// The nesting depth: how many `rule:` references were followed to reach this check.
     pub level: usize,
     /// The check's original text.
     pub text: String,

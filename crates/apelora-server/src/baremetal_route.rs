@@ -66,7 +66,7 @@ pub(crate) enum NoRoute {
     Unknown,
     /// 400: the node name or UUID in the path is invalid.
     BadIdent(String),
-    /// 404 for `/v1/nodes/detail/`. The response is formatted like a handler error, not a router error.
+    /// The path is `/v1/nodes/detail/`, with a trailing slash. It gets the 404 of a missing resource.
     NoResource,
 }
 

@@ -181,7 +181,7 @@ impl Metrics {
         metrics
     }
 
-    /// Creates every series whose labels are known, with the value 0.
+    /// Initialises to 0 every time series whose label values are known in advance.
     fn create_series(&self) {
         let outcomes = [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused];
         let withdrawals = [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent];

@@ -34,7 +34,7 @@ pub(crate) enum DialogueStep {
         /// Whether the BMC already read Off just before the power-off request.
         reads_off: bool,
     },
-    /// Waiting until the next reading is due.
+    /// Waiting for the next reading. Holds the open session, if any, and the time when the reading is due.
     Waiting(Option<Ticket>, BootTime),
 }
 

@@ -115,12 +115,15 @@ impl Supervisor {
     /// Restarts are allowed only if all of the following hold:
     ///
     /// * A valid proof exists, and the member has not come back since the proof was stored.
-    /// * The latest pass is at most two intervals old. It lists the member as Offline, or as evacuated if a
-    ///   person confirmed that it is off.
+    /// * The latest pass is at most two pass intervals old.
+    /// * That pass lists the member as Offline. Evacuated also counts if a person confirmed that it is off.
     /// * The cluster does not restart instances itself.
-    /// * If the proof came from the BMC, a recent reading confirmed it.
+    /// * If the proof may be stale, the leader has tried to read the BMC again.
+    ///
+    /// A `power-off` proof has three more conditions:
+    ///
     /// * No other member fell silent right after the power-off.
-    /// * There is no suspicion that the BMC that read Off belongs to another silent member.
+    /// * The member's BMC is not suspected of being swapped with another silent member's.
     /// * The member's storage lease is released or dead, or `Limits::lease_delay` has passed.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
         let latest = self.latest.as_ref().filter(|_| !self.stepped_down && now < self.leadership.deadline);

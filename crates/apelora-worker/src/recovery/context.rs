@@ -88,8 +88,8 @@ impl RecoveryContext {
 
     /// Returns a member that the instance was moved from and may still be running on.
     ///
-    /// Example: an instance is moved from A to B, and B fails before the instance starts. If A is no longer
-    /// proven off but has not rejoined the cluster, the instance may be running on A.
+    /// Example: A is proven off and its instance is moved to B, which fails before the instance starts. Then
+    /// A's proof is withdrawn. Until A rejoins the cluster, the instance may be running on A.
     pub(super) async fn unproven_origin(&self, key: &RestartKey) -> Option<MemberName> {
         for (member, incarnation) in self.rows.origins(key) {
             let permission = self.leader_loop.may_recover(&member, incarnation).await;

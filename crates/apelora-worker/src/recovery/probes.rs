@@ -28,10 +28,10 @@ const INSTANCE_TIMEOUT: Duration = Duration::from_secs(2);
 const LIST_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long the result of probing a member is cached, so that concurrent restart tasks share it.
 const PROBE_CACHE_LIFETIME: Duration = Duration::from_millis(500);
-/// Time limit for the first probe after a person confirms that a member is off.
+/// A short period that begins when a person confirms that a member is off.
 ///
-/// A member that answers a probe within this time is assumed to have been answering all along. Such an answer
-/// does not mean that the member came back, so the confirmation stays valid.
+/// If the member answers its first probe in this period, it is assumed never to have stopped answering. The
+/// answer therefore does not count as the member coming back.
 const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
 /// The minimum time between a member's last sign of life and a usable proof.
 ///
