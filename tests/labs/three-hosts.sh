@@ -71,8 +71,9 @@ files() {
   chown 861:861 "$own/apelora"
   chown mysql:mysql "$own/mysql"
   if [[ $1 = 1 ]]; then
-    mariadb-install-db --no-defaults --user=mysql --datadir="$own/mysql" --auth-root-authentication-method=socket --skip-test-db \
-      >"$own/log/install" 2>&1 || die "see $own/log/install"
+    # A starting MariaDB deletes all temporary tables in its TMPDIR, including those of other servers.
+    TMPDIR=$own/tmp mariadb-install-db --no-defaults --user=mysql --datadir="$own/mysql" --auth-root-authentication-method=socket \
+      --skip-test-db >"$own/log/install" 2>&1 || die "see $own/log/install"
   else
     cp -a "$DIR/h1/mysql/." "$own/mysql"
   fi
