@@ -163,8 +163,20 @@ class Lab:
     def healthy(self, seconds=120):
         """Waits until all three databases are connected and their servers are ready; how long that took."""
         began = time.monotonic()
-        poll(lambda: all(map(self.is_ready, HOSTS)) and all(map(self.is_healthy, HOSTS)), seconds, 'all three hosts healthy')
+        try:
+            poll(lambda: all(map(self.is_ready, HOSTS)) and all(map(self.is_healthy, HOSTS)), seconds, 'all three hosts healthy')
+        except AssertionError as error:
+            raise AssertionError('\n'.join([str(error), *map(self.describe, HOSTS)])) from None
         return time.monotonic() - began
+
+    def describe(self, host):
+        """The host's state and its last database errors, for the message of a failed test."""
+        errors = re.findall(r'.*\[ERROR\].*', self.service_log(host, 'mariadb'))
+        return '\n  '.join([f'h{host}: ready {self.is_ready(host)}, healthy {self.is_healthy(host)}', *errors[-3:]])
+
+    def service_log(self, host, service):
+        file = self.files(host) / 'log' / service
+        return file.read_text(errors='replace') if file.exists() else ''
 
     def tell(self, line):
         self.site.stdin.write(f'{line}\n')

@@ -22,6 +22,7 @@ import time
 from harness import equal, eventually, report
 from three_databases import PostgresLab, SingleDatabaseLab
 from three_hosts import ANSWER_SECONDS, HOSTS, Lab, Leases, Load, NoDatabase, poll
+from three_watchdog import check_decisions
 
 LABS = {'short': Lab, 'long': Lab, 'galera': Lab, 'random': Lab, 'single': SingleDatabaseLab, 'postgres': PostgresLab}
 RANDOM_FAULTS = ('power', 'cut', 'in', 'out', 'pair', 'two', 'database', 'killed', 'frozen', 'worker', 'donor')
@@ -43,8 +44,7 @@ def no_stranger():
     """Without the cluster's certificate nobody gets into its traffic."""
     told = LAB.run('outside', 'timeout', '5', 'openssl', 's_client', '-ign_eof', '-connect', f'{LAB.address(1)}:4567', code=None)
     assert 'certificate required' in told or 'handshake failure' in told, told[-500:]
-    log = (LAB.files(1) / 'log/mariadb').read_text(errors='replace')
-    assert 'peer did not return a certificate' in log
+    assert 'peer did not return a certificate' in LAB.service_log(1, 'mariadb')
 
 
 def backup():
@@ -202,7 +202,7 @@ def nobody_has_a_majority(seconds):
     """The hosts that run do not reach each other. One member is silent for long enough, and is not switched off."""
     running = [host for host in HOSTS if host not in LAB.without_power]
     LAB.api(running[0]).must(201, 'POST', '/v1/nodes', {'driver': 'fake-hardware', 'name': 'alone'})
-    epoch, asked = leases().epoch, LAB.truth()['asked']
+    epoch, asked, restarts = leases().epoch, LAB.truth()['asked'], watchdog_restarts(*running)
     for host in running:
         LAB.run('cut', host)
     LAB.tell(f'cut h{running[0]}')
@@ -211,6 +211,7 @@ def nobody_has_a_majority(seconds):
             for told in pool.map(lambda host: says_that_it_is_alone(host, seconds), running):
                 print(f'# {told}')
         equal(LAB.truth()['asked'], asked, 'power-offs asked')
+        equal(watchdog_restarts(*running), restarts, 'restarts by the watchdog')
     finally:
         for host in running:
             LAB.run('heal', host)
@@ -279,6 +280,90 @@ def donor():
         LAB.healthy()
     assert not marker.exists(), 'no full copy was made'
     print(f'# {load}')
+
+
+def watchdog_restarts(*hosts):
+    """The reason of each restart by the watchdogs of these hosts."""
+    for host in hosts:
+        LAB.on(host, 'systemctl', 'is-active', 'apelora-galera-watchdog')
+    return [reason for host in hosts for reason in re.findall(r'Killing .*?: (.*)', LAB.service_log(host, 'apelora-galera-watchdog'))]
+
+
+def wait_for_status(host, word):
+    poll(lambda: LAB.on(host, 'apelora-galera', 'status', code=None).startswith(word), 90, f'h{host} reports "{word}"')
+
+
+@contextlib.contextmanager
+def interrupted_catch_up(*rules):
+    """h3 returns after it has missed 1 MB of changes. The firewall rules can use the quota `after_50kb`."""
+    LAB.on(3, 'systemctl', 'stop', 'mariadb')
+    LAB.sql(1, 'CREATE OR REPLACE TABLE missed (id INT PRIMARY KEY, filler TEXT)')
+    for number in range(50):
+        LAB.sql(1, f"INSERT INTO missed VALUES ({number}, REPEAT('x', 20000))")
+    LAB.on(3, 'nft', '; '.join([
+        'add table inet transfer', 'add quota inet transfer after_50kb { over 50 kbytes }',
+        *(f'add chain inet transfer {hook} {{ type filter hook {hook} priority 0; }}' for hook in ('input', 'output')),
+        *(f'add rule inet transfer {rule}' for rule in rules)]))
+    try:
+        LAB.on(3, 'systemctl', 'start', '--no-block', 'mariadb')
+        yield
+    finally:
+        LAB.on(3, 'nft', 'delete table inet transfer')
+
+
+def assert_caught_up():
+    equal(LAB.sql(3, 'SELECT count(*) FROM missed'), [(50,)])
+
+
+def catch_up_fails():
+    """Galera leaves the cluster, and MariaDB keeps running. The same can happen when two hosts join at once."""
+    before = watchdog_restarts(3)
+    with Load(LAB) as load:
+        with interrupted_catch_up('input tcp dport 4568 quota name after_50kb',  # only counts the bytes
+                                  'output tcp sport 4568 quota name after_50kb reject with tcp reset'):
+            wait_for_status(3, 'disconnected')
+        took = LAB.healthy()
+    assert_caught_up()
+    equal(watchdog_restarts(3), [*before, 'it has left the cluster'])
+    print(f'# healthy after {took:.1f} s; {load}')
+
+
+def catch_up_stalls():
+    """Only the sender notices that the connection has broken. The receiver would wait forever."""
+    before = watchdog_restarts(3)
+    with Load(LAB) as load:
+        with interrupted_catch_up('input tcp dport 4568 quota name after_50kb reject with tcp reset'):
+            wait_for_status(3, 'catching up')
+            # The rule must stay until then, so that no reset from the sender reaches h3.
+            poll(lambda: watchdog_restarts(3) != before, 180, 'the watchdog acts')
+        took = LAB.healthy()
+    assert_caught_up()
+    equal(watchdog_restarts(3), [*before, 'it has made no progress in catching up for 60 s'])
+    print(f'# healthy {took:.1f} s after the restart; {load}')
+
+
+def assert_needs_manual_restart(status):
+    """The watchdog leaves h3 alone, and a restart by hand repairs it."""
+    before = watchdog_restarts(3)
+    wait_for_status(3, status)
+    time.sleep(25)
+    equal(watchdog_restarts(3), before, 'restarts by the watchdog')
+    LAB.on(3, 'systemctl', 'restart', 'mariadb')
+    LAB.healthy()
+
+
+def disconnected_on_purpose():
+    LAB.on(3, 'mariadb', '-e', "SET GLOBAL wsrep_cluster_address = ''", code=None)
+    assert_needs_manual_restart('disconnected')
+
+
+def inconsistent_data():
+    LAB.sql(3, 'CREATE TABLE differs (id INT PRIMARY KEY, host INT)')
+    LAB.on(3, 'mariadb', 'apelora', '-e', 'SET wsrep_on = OFF; INSERT INTO differs VALUES (1, 3)')
+    LAB.on(1, 'mariadb', 'apelora', '-e', 'INSERT INTO differs VALUES (1, 1)')
+    assert_needs_manual_restart('inconsistent')
+    equal(LAB.sql(3, 'SELECT host FROM differs'), [(1,)])
+    LAB.sql(3, 'DROP TABLE differs')
 
 
 def all_lose_power():
@@ -401,6 +486,7 @@ def leases_end():
 def suite_cases(is_long):
     yield 'nobody joins without the certificate', no_stranger
     yield 'a host writes a backup', backup
+    yield 'the watchdog kills only a database that stays stuck', lambda: check_decisions(LAB)
     yield 'the leading host loses its power: its instances run elsewhere', \
         lambda: failure_rounds(['power'] * (3 if is_long else 1), returns=is_long)
     if is_long:
@@ -411,6 +497,10 @@ def suite_cases(is_long):
         yield 'hosts that change one node at once agree', conflicts
         yield 'each host and each pair fails and returns', each_host_and_pair
         yield 'a host gets a full copy from a donor', donor
+        yield 'a database that failed to catch up is restarted', catch_up_fails
+        yield 'a database that stalls while catching up is restarted', catch_up_stalls
+        yield 'a database that was disconnected on purpose is not restarted', disconnected_on_purpose
+        yield 'a database with inconsistent data is not restarted', inconsistent_data
         yield 'all hosts lose their power and return', all_lose_power
         yield 'one of them does not return', one_is_lost
         yield 'all hosts are stopped in order', orderly_stop_of_all

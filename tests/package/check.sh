@@ -80,12 +80,12 @@ files_belong_to_whom_they_should() {
 
 nothing_is_started_or_enabled() {
   local unit
-  for unit in apelora-server apelora-worker apelora-gateway; do
+  for unit in apelora-server apelora-worker apelora-gateway apelora-galera-watchdog; do
     [[ $(in_root systemctl is-enabled "$unit.service") = disabled ]] || { echo "$unit is enabled"; return 1; }
   done
 }
 
-units=(/usr/lib/systemd/system/apelora-{server,worker,gateway}.service)
+units=(/usr/lib/systemd/system/apelora-{server,worker,gateway,galera-watchdog}.service)
 verifies() {
   local said
   said=$(in_root systemd-analyze verify --man=no "${units[@]}" 2>&1) || { echo "$said"; return 1; }
