@@ -7,7 +7,7 @@ use crate::incus::cluster_state::ClusterState;
 use crate::incus::database::{QueryKind, QueryOutcome};
 use crate::incus::envelope::Answer;
 use crate::incus::event::InstanceName;
-use crate::incus::instance::Instance;
+use crate::incus::instance::{Instance, ObservedState};
 use crate::incus::machine::{Machine, Os};
 use crate::incus::operation::{IncusOperation, OperationKind};
 use crate::incus::request::{Call, Caller};
@@ -16,6 +16,8 @@ use crate::incus::request::{Call, Caller};
 const FORWARD_TIMEOUT: i64 = 10 * SECOND;
 /// How long a forwarded request waits for a frozen member, which accepts connections but never answers.
 const FORWARD_TIMEOUT_FROZEN: i64 = 30 * SECOND;
+/// How long a list of instances waits for a member's part.
+const LIST_TIMEOUT: i64 = 30 * SECOND;
 
 /// What the simulated Incus daemon does next with a request.
 #[derive(Debug, Clone, PartialEq)]
@@ -136,16 +138,27 @@ impl ClusterState {
             }
             ("POST", ["instances", name]) => {
                 let index = self.require_instance(request, name, projects.as_deref(), now)?;
-                self.begin_move(request, index, now)
+                self.begin_move(request, index, projects.is_some(), now)
             }
             ("PUT", ["instances", name, "state"]) => {
                 let index = self.require_instance(request, name, projects.as_deref(), now)?;
                 self.change_instance(request, index, now)
             }
             ("GET", ["storage-pools"]) => {
-                require_unrestricted(projects.as_ref(), 500)?;
+                if !self.plan.restricted_lists_pools {
+                    require_unrestricted(projects.as_ref(), 500)?;
+                }
                 self.require_database(request, QueryKind::Other, now)?;
-                Ok(Answer::sync(&self.pools_json()).into())
+                Ok(Answer::sync(&self.pools_json(request.call.project())).into())
+            }
+            ("GET", ["projects"]) => {
+                self.require_database(request, QueryKind::Other, now)?;
+                Ok(Answer::sync(&self.projects_json(projects.as_deref(), request.call.recursion())).into())
+            }
+            ("GET", ["networks"]) => {
+                require_project(projects.as_deref(), request.call.project())?;
+                self.require_database(request, QueryKind::Other, now)?;
+                Ok(Answer::sync(&self.networks_json(request.call.project(), request.call.recursion())).into())
             }
             ("GET", ["warnings"]) => {
                 require_unrestricted(projects.as_ref(), 403)?;
@@ -318,18 +331,29 @@ impl ClusterState {
         let full = call.recursion() > 1;
         let body: Value = listed
             .map(|(index, instance)| {
-                instance.to_json(
-                    &self.member_name(instance.location),
-                    self.observed_state(request.member, index),
-                    full,
-                )
+                let mut observed = self.observed_state(request.member, index);
+                if full && observed != ObservedState::Unknown {
+                    let time =
+                        self.machines.get(instance.location).map_or(0, |machine| machine.full_list_time);
+                    wait = wait.max(time.min(LIST_TIMEOUT));
+                    if time > LIST_TIMEOUT {
+                        observed = ObservedState::Unknown;
+                    }
+                }
+                instance.to_json(&self.member_name(instance.location), observed, full)
             })
             .collect();
         let answer = Answer::sync(&body);
         Ok(if wait == 0 { answer.into() } else { RequestStep::AnswerAt(now + wait, answer) })
     }
 
-    fn begin_move(&mut self, request: &PendingRequest<'_>, index: usize, now: UnixNanos) -> StepResult {
+    fn begin_move(
+        &mut self,
+        request: &PendingRequest<'_>,
+        index: usize,
+        restricted: bool,
+        now: UnixNanos,
+    ) -> StepResult {
         let refuse = |text: &str| Err(error(400, text));
         let source = self.location(index);
         let lost = source != request.member && !self.machines.get(source).is_some_and(Machine::is_known_up);
@@ -361,13 +385,20 @@ impl ClusterState {
             self.check_forwarding(request.member, source, now)?;
         }
         let Some(instance) = self.instances.get(index) else { return Ok(not_found()) };
-        if !lost && instance.runs_on.contains(&source) {
+        let runs = !lost && instance.runs_on.contains(&source);
+        if runs && body["live"] != true {
             return refuse("Instance must be stopped to be moved statelessly");
         }
+        self.check_target(instance, target, restricted)?;
         if instance.plan.backup {
             return refuse("Instances with backups cannot be moved");
         }
-        let action = OperationKind::Move { instance: instance.name(), to: target };
+        let (instance, to) = (instance.name(), target);
+        let action = if runs {
+            OperationKind::LiveMove { instance, to }
+        } else {
+            OperationKind::Move { instance, to }
+        };
         self.check_forwarding(request.member, target, now)?;
         Ok(Answer::operation(&self.start_operation(now, target, action)).into())
     }
@@ -378,9 +409,10 @@ impl ClusterState {
         let Some(instance) = self.instances.get(index).map(Instance::name) else {
             return Ok(not_found());
         };
+        let stateful = request.call.body["stateful"] == true;
         let action = match request.call.body["action"].as_str() {
-            Some("start") => OperationKind::Start { instance },
-            Some("stop") => OperationKind::Stop { instance },
+            Some("start") => OperationKind::Start { instance, stateful },
+            Some("stop") => OperationKind::Stop { instance, stateful },
             other => return Err(unknown_action(other)),
         };
         Ok(Answer::operation(&self.start_operation(now, location, action)).into())

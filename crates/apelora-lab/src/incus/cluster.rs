@@ -17,6 +17,7 @@ use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::endpoint::{MemberEndpoint, Reaction, SharedState};
 use crate::incus::event::InstanceName;
+use crate::incus::instance::Instance;
 use crate::incus::machine::Machine;
 use crate::incus::plan::ClusterPlan;
 use crate::incus::request::Caller;
@@ -34,6 +35,9 @@ pub enum ClusterError {
     /// There is no member with the given name.
     #[error("no member is called `{0}`")]
     UnknownMember(String),
+    /// There is no instance with the given name.
+    #[error("no instance is called `{0}`")]
+    UnknownInstance(InstanceName),
     /// The pool of an instance does not exist.
     #[error("instance `{instance}` is on pool `{pool}`, which is not in `pools`")]
     UnknownPool {
@@ -219,6 +223,19 @@ impl Cluster {
     ) -> Result<T, ClusterError> {
         let changed = self.with_state(member, |state, index, _| state.machines.get_mut(index).map(change));
         changed?.ok_or_else(|| ClusterError::UnknownMember(member.to_owned()))
+    }
+
+    /// Runs a closure that reads or changes an instance.
+    pub(super) fn with_instance<T>(
+        &self,
+        project: &str,
+        instance: &str,
+        change: impl FnOnce(&mut Instance) -> T,
+    ) -> Result<T, ClusterError> {
+        let name = InstanceName::new(project, instance);
+        let (mut state, _) = self.shared.lock_current();
+        let found = state.instances.iter_mut().find(|instance| instance.name() == name);
+        found.map(change).ok_or(ClusterError::UnknownInstance(name))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each access first processes all events that are due, in order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -13,7 +13,9 @@ use crate::incus::event::{ClusterEvent, EventKind};
 use crate::incus::instance::Instance;
 use crate::incus::machine::{Machine, Os};
 use crate::incus::operation::IncusOperation;
-use crate::incus::plan::{ClusterPlan, VolumeLocking};
+use crate::incus::placement::PlacementRule;
+use crate::incus::plan::ClusterPlan;
+use crate::incus::request_log::ApiRequest;
 
 /// The delay between a booted member becoming reachable and starting its instances.
 const AUTOSTART_DELAY: i64 = SECOND;
@@ -46,6 +48,10 @@ pub(super) struct ClusterState {
     pub(super) events: Vec<ClusterEvent>,
     /// If set, all requests below `/1.0/{failing_path}` fail with HTTP 500.
     pub(super) failing_path: Option<String>,
+    /// The configuration keys that were set for each project.
+    pub(super) projects: BTreeMap<String, BTreeMap<String, String>>,
+    pub(super) placement_rules: Vec<PlacementRule>,
+    pub(super) request_log: VecDeque<ApiRequest>,
     /// Power changes that are not processed yet, as `(time, machine index, is_on)`.
     power_changes: Vec<(UnixNanos, usize, bool)>,
 }
@@ -93,6 +99,9 @@ impl ClusterState {
             certificate,
             events: Vec::new(),
             failing_path: None,
+            projects: BTreeMap::new(),
+            placement_rules: Vec::new(),
+            request_log: VecDeque::new(),
             power_changes: Vec::new(),
         }
     }
@@ -178,7 +187,7 @@ impl ClusterState {
     fn power_on(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         machine.off_since = None;
-        machine.os = Os::Booting { ready: at + machine.boot_time };
+        machine.begin_boot(at);
         let name = machine.name.clone();
         self.record_event(at, EventKind::PowerOn(name));
     }
@@ -226,7 +235,7 @@ impl ClusterState {
     /// Reboots a crashed machine, as if its reset button was pressed.
     pub(super) fn reset(&mut self, at: UnixNanos, index: usize) {
         if let Some(machine) = self.machines.get_mut(index) {
-            machine.os = Os::Booting { ready: at + machine.boot_time };
+            machine.begin_boot(at);
         }
     }
 
@@ -236,8 +245,6 @@ impl ClusterState {
         machine.daemon = true;
         machine.has_heartbeat = false;
         machine.boots += 1;
-        // Uptime counts from the start of the kernel, well before Incus answers.
-        machine.up_since = at - machine.boot_time / 2;
         machine.autostart_at = Some(at + AUTOSTART_DELAY);
         let name = machine.name.clone();
         // A host rejoins its storage when it boots, and loses all its previous leases.
@@ -319,7 +326,8 @@ impl ClusterState {
             .collect();
         for position in to_start {
             // An instance that fails to start stays stopped. Incus does the same after three attempts.
-            drop(self.start_instance(at, position, index));
+            let stateful = self.instances.get(position).is_some_and(|instance| instance.saved_state);
+            drop(self.start_instance(at, position, index, stateful));
         }
     }
 
@@ -329,60 +337,6 @@ impl ClusterState {
             machine.removed = true;
         }
         self.instances.retain(|instance| instance.location != index);
-    }
-
-    /// Starts `self.instances[position]` on the machine `host`.
-    ///
-    /// Fails if another machine holds the lease of the instance's volume.
-    pub(super) fn start_instance(
-        &mut self,
-        at: UnixNanos,
-        position: usize,
-        host: usize,
-    ) -> Result<(), String> {
-        let locking = self.plan.volume_locking;
-        let Some(instance) = self.instances.get(position) else {
-            return Err("Instance not found".to_owned());
-        };
-        let (name, shared) = (instance.name(), is_shared(&self.plan, &instance.plan.pool));
-        let holder = instance
-            .lease
-            .filter(|holder| shared && *holder != host && self.holds_lease(*holder, locking, at));
-        if let Some(holder) = holder {
-            let volume = format!("ilvg/{}", instance.volume());
-            let kind = EventKind::Locked {
-                instance: name,
-                host: self.member_name(host),
-                held_by: self.member_name(holder),
-            };
-            self.record_event(at, kind);
-            return Err(format!(
-                "Failed to activate LVM logical volume \"/dev/{volume}\": Failed to run: lvchange --activate sy \
-                 --ignoreactivationskip /dev/{volume}: exit status 5 (LV locked by other host: {volume}\n  Failed to \
-                 lock logical volume {volume}.)"
-            ));
-        }
-        let Some(instance) = self.instances.get_mut(position) else {
-            return Err("Instance not found".to_owned());
-        };
-        instance.lease = shared.then_some(host);
-        instance.was_running = true;
-        instance.last_used = at;
-        instance.runs_on.insert(host);
-        let all = instance.runs_on.clone();
-        self.record_event(at, EventKind::Started { instance: name.clone(), host: self.member_name(host) });
-        if all.len() > 1 {
-            let hosts = all.iter().map(|machine| self.member_name(*machine)).collect();
-            self.record_event(at, EventKind::RanTwice { instance: name, hosts });
-        }
-        Ok(())
-    }
-
-    /// Whether the machine `holder` still holds exclusive leases on its volumes at the time `at`.
-    fn holds_lease(&self, holder: usize, locking: VolumeLocking, at: UnixNanos) -> bool {
-        let VolumeLocking::Exclusive(after) = locking else { return false };
-        let off = self.machines.get(holder).and_then(|machine| machine.off_since);
-        off.is_none_or(|off| at < off.saturating_add(nanos(after)))
     }
 
     /// Stops an instance on a machine.

@@ -9,7 +9,8 @@ use crate::incus::clock::nanos;
 use crate::incus::cluster::{Cluster, ClusterError};
 use crate::incus::event::{ClusterEvent, EventKind, InstanceName};
 use crate::incus::instance::Instance;
-use crate::incus::machine::{ApiFault, Os};
+use crate::incus::instance_fault::InstanceFault;
+use crate::incus::machine::{ApiFault, Os, ReportedUptime};
 use crate::incus::plan::VolumeLocking;
 use crate::power::Switch;
 
@@ -130,6 +131,43 @@ impl Cluster {
         self.with_machine(member, |machine| machine.hides_instance_state = hides_instance_state)
     }
 
+    /// Sets how long a member needs to list its instances with `recursion=2`.
+    ///
+    /// Incus waits 30 s for a member. It then lists all instances of that member without a configuration.
+    pub fn set_full_list_time(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| machine.full_list_time = nanos(time))
+    }
+
+    /// Sets or clears a fault of an instance.
+    pub fn set_instance_fault(
+        &self,
+        project: &str,
+        instance: &str,
+        fault: Option<InstanceFault>,
+    ) -> Result<(), ClusterError> {
+        self.with_instance(project, instance, |found| found.fault = fault)
+    }
+
+    /// Makes starts on a member fail with `error`: those of one instance, or all if `instance` is `None`.
+    pub fn fail_starts(
+        &self,
+        member: &str,
+        instance: Option<InstanceName>,
+        error: &str,
+    ) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| drop(machine.start_errors.insert(instance, error.to_owned())))
+    }
+
+    /// Ends all failures that [`fail_starts`](Self::fail_starts) set for a member.
+    pub fn allow_starts(&self, member: &str) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| machine.start_errors.clear())
+    }
+
+    /// Sets which uptime a member reports. The choice outlasts boots.
+    pub fn set_reported_uptime(&self, member: &str, uptime: ReportedUptime) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| machine.reported_uptime = uptime)
+    }
+
     /// Sets whether healthy members briefly appear Offline after Incus elects a new database leader.
     pub fn set_false_offline(&self, enabled: bool) {
         self.shared.lock_current().0.database.false_offline = enabled;
@@ -208,6 +246,18 @@ impl Cluster {
         let (state, _) = self.shared.lock_current();
         let found = state.instance(&InstanceName::new(project, instance));
         found.map(|instance| state.member_name(instance.location))
+    }
+
+    /// Returns the times at which an instance started, oldest first.
+    ///
+    /// An instance that has run since the simulation began has none.
+    #[must_use]
+    pub fn start_times(&self, project: &str, instance: &str) -> Vec<Instant> {
+        let name = InstanceName::new(project, instance);
+        let (state, _) = self.shared.lock_current();
+        let is_start =
+            |kind: &EventKind| matches!(kind, EventKind::Started { instance, .. } if *instance == name);
+        state.events.iter().filter(|event| is_start(&event.kind)).map(|event| event.at).collect()
     }
 
     /// All instances.

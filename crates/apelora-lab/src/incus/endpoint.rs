@@ -105,6 +105,7 @@ impl MemberEndpoint {
     async fn process(&self, caller: &Caller, received: &ReceivedRequest, boots: u32) -> Option<Reaction> {
         let (at, fault) = {
             let (mut state, now) = self.shared.lock_current();
+            state.log_request(now, self.member, received);
             let machine = state.machines.get_mut(self.member)?;
             machine.requests += 1;
             (now, machine.fault.clone())

@@ -65,6 +65,17 @@ pub enum EventKind {
         /// The machine that holds the storage lease on the instance's volume.
         held_by: String,
     },
+    /// An instance was not started, for another reason than a lock.
+    StartFailed {
+        /// The instance.
+        instance: InstanceName,
+        /// The machine on which the start was attempted.
+        host: String,
+        /// The error that Incus reports.
+        error: String,
+    },
+    /// A start that was not stateful deleted the saved memory of an instance.
+    StateDiscarded(InstanceName),
     /// An instance stopped.
     Stopped {
         /// The instance.
@@ -91,7 +102,9 @@ pub struct InstanceName {
 }
 
 impl InstanceName {
-    pub(super) fn new(project: &str, name: &str) -> Self {
+    /// Creates the name of an instance of `project`.
+    #[must_use]
+    pub fn new(project: &str, name: &str) -> Self {
         Self { project: project.to_owned(), name: name.to_owned() }
     }
 }
@@ -124,6 +137,10 @@ impl fmt::Display for EventKind {
             Self::Locked { instance, host, held_by } => {
                 write!(f, "{instance} does not start on {host}: {held_by} holds its volume.")
             }
+            Self::StartFailed { instance, host, error } => {
+                write!(f, "{instance} does not start on {host}: {error}")
+            }
+            Self::StateDiscarded(instance) => write!(f, "{instance} has lost its saved memory."),
             Self::Stopped { instance, host } => write!(f, "{instance} no longer runs on {host}."),
             Self::RanTwice { instance, hosts } => {
                 write!(f, "{instance} RUNS TWICE: on {}.", hosts.join(" and on "))

@@ -6,7 +6,8 @@ use serde_json::{Map, Value, json};
 
 use crate::incus::clock::{UnixNanos, rfc3339};
 use crate::incus::event::InstanceName;
-use crate::incus::plan::InstancePlan;
+use crate::incus::instance_fault::InstanceFault;
+use crate::incus::instance_plan::{InstancePlan, is_true};
 use crate::stable_ids::{digest, hex, uuid, uuid_text};
 
 /// The UID and GID map of all simulated containers, recorded from real Incus.
@@ -38,6 +39,9 @@ pub(super) struct Instance {
     pub(super) lease: Option<usize>,
     /// Whether an evacuation stopped it.
     pub(super) evacuated: bool,
+    /// Whether a stateful stop has saved its memory.
+    pub(super) saved_state: bool,
+    pub(super) fault: Option<InstanceFault>,
     pub(super) created: UnixNanos,
     pub(super) last_used: UnixNanos,
 }
@@ -52,6 +56,8 @@ impl Instance {
             runs_on: BTreeSet::new(),
             lease: None,
             evacuated: false,
+            saved_state: plan.saved_state,
+            fault: None,
             created,
             last_used: created,
         }
@@ -81,7 +87,11 @@ impl Instance {
 
     /// Whether Incus starts the instance automatically when its member boots.
     pub(super) fn starts_at_boot(&self) -> bool {
-        self.plan.autostart.unwrap_or(self.was_running)
+        match self.plan.config.get("boot.autostart") {
+            None => self.plan.autostart.unwrap_or(self.was_running),
+            Some(value) if value == "last-state" => self.was_running,
+            value => is_true(value),
+        }
     }
 
     fn config(&self) -> Map<String, Value> {
@@ -110,6 +120,9 @@ impl Instance {
         set("volatile.last_state.power", if self.was_running { "RUNNING" } else { "STOPPED" }.to_owned());
         set("volatile.uuid", own.clone());
         set("volatile.uuid.generation", own);
+        for (key, value) in &self.plan.config {
+            set(key, value.clone());
+        }
         config
     }
 
@@ -125,6 +138,7 @@ impl Instance {
         if self.plan.local_device {
             own.insert("key".to_owned(), json!({"type": "usb", "vendorid": "1050", "productid": "0407"}));
         }
+        own.extend(self.plan.devices.iter().map(|(name, keys)| (name.clone(), json!(keys))));
         let mut expanded = own.clone();
         expanded.insert("root".to_owned(), root);
         (own, expanded)
@@ -133,6 +147,8 @@ impl Instance {
     /// Builds the instance's JSON for API responses. If `full` is set, includes state, snapshots and
     /// backups.
     pub(super) fn to_json(&self, location: &str, observed: ObservedState, full: bool) -> Value {
+        let observed =
+            if self.fault == Some(InstanceFault::NoConfig) { ObservedState::Unknown } else { observed };
         let kind = if self.plan.virtual_machine { "virtual-machine" } else { "container" };
         let (status, code) = match observed {
             ObservedState::Running => ("Running", 103),
@@ -150,8 +166,9 @@ impl Instance {
         } else {
             let (config, (own, expanded)) = (self.config(), self.devices());
             json!({
-                "architecture": "x86_64", "config": config, "devices": own, "ephemeral": self.plan.ephemeral,
-                "profiles": ["default"], "stateful": false, "description": "",
+                "architecture": self.plan.architecture, "config": config, "devices": own,
+                "ephemeral": self.plan.ephemeral,
+                "profiles": ["default"], "stateful": self.saved_state, "description": "",
                 "created_at": rfc3339(self.created), "expanded_config": config, "expanded_devices": expanded,
                 "name": self.plan.name, "status": status, "status_code": code,
                 "last_used_at": rfc3339(self.last_used), "location": location, "type": kind,
@@ -170,6 +187,9 @@ impl Instance {
                 "network": null, "pid": 0, "processes": 0, "cpu": {"usage": 0}});
             body["snapshots"] = json!([]);
         }
-        body
+        match &self.fault {
+            Some(fault) if observed != ObservedState::Unknown => fault.distort(body),
+            _ => body,
+        }
     }
 }

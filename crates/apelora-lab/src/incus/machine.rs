@@ -1,8 +1,11 @@
 //! A simulated machine and the Incus daemon that runs on it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::incus::clock::{SECOND, UnixNanos, nanos};
+use crate::incus::event::InstanceName;
+use crate::incus::memory::InstalledMemory;
 use crate::incus::plan::ClusterPlan;
 use crate::power::Switch;
 use crate::stable_ids::{machine_uuid, uuid_text};
@@ -50,6 +53,17 @@ pub enum ApiFault {
     Garbage(u16),
 }
 
+/// The uptime that a member reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReportedUptime {
+    /// The time since its kernel started. The firmware takes the first half of a boot.
+    Actual,
+    /// Always the given time.
+    Fixed(std::time::Duration),
+    /// The answer has no uptime.
+    Missing,
+}
+
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) name: String,
@@ -91,6 +105,17 @@ pub(super) struct Machine {
     pub(super) requests: u64,
     /// The address of its API.
     pub(super) address: String,
+    /// The cluster groups that the member belongs to.
+    pub(super) groups: Vec<String>,
+    /// The member's configuration, such as `scheduler.instance`.
+    pub(super) config: BTreeMap<String, String>,
+    pub(super) architecture: String,
+    pub(super) memory: InstalledMemory,
+    pub(super) reported_uptime: ReportedUptime,
+    /// The errors with which starts fail here. The key `None` stands for all instances.
+    pub(super) start_errors: BTreeMap<Option<InstanceName>, String>,
+    /// How long the member needs to list its instances with `recursion=2`, in nanoseconds.
+    pub(super) full_list_time: i64,
 }
 
 impl Machine {
@@ -123,6 +148,37 @@ impl Machine {
             fault: None,
             requests: 0,
             address: address.to_owned(),
+            groups: vec!["default".to_owned()],
+            config: BTreeMap::new(),
+            architecture: "x86_64".to_owned(),
+            memory: InstalledMemory::default(),
+            reported_uptime: ReportedUptime::Actual,
+            start_errors: BTreeMap::new(),
+            full_list_time: 0,
+        }
+    }
+
+    /// Begins a boot. The uptime counts from the start of the kernel, which follows the firmware.
+    pub(super) fn begin_boot(&mut self, at: UnixNanos) {
+        self.os = Os::Booting { ready: at + self.boot_time };
+        self.up_since = at + self.boot_time / 2;
+    }
+
+    /// The uptime that the member reports, in seconds.
+    pub(super) fn uptime(&self, now: UnixNanos) -> Option<i64> {
+        match self.reported_uptime {
+            ReportedUptime::Actual => Some((now - self.up_since) / SECOND),
+            ReportedUptime::Fixed(uptime) => Some(nanos(uptime) / SECOND),
+            ReportedUptime::Missing => None,
+        }
+    }
+
+    /// The architectures that the machine can run, beginning with its own.
+    pub(super) fn architectures(&self) -> Vec<&str> {
+        match self.architecture.as_str() {
+            "x86_64" => vec!["x86_64", "i686"],
+            "aarch64" => vec!["aarch64", "armv6l", "armv7l", "armv8l"],
+            other => vec![other],
         }
     }
 

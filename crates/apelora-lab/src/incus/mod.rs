@@ -9,8 +9,10 @@
 //! * It reproduces how real Incus behaves during failures, including misleading answers. Each member uses its
 //!   own clock to decide who is Offline, and healthy members can appear Offline after an election. Calls can
 //!   hang, moving an instance ignores storage locks, and an instance can keep running on an unreachable member.
+//! * It refuses moves and starts for Incus' reasons: project restrictions, a placement scriptlet, backups, memory,
+//!   architectures, and volumes that are in use on another member.
 //!
-//! Virtual networks, images, snapshots, events and Incus' automatic healing are not simulated. The API reports
+//! The list of networks is fixed. Images, snapshots, events and Incus' automatic healing are not simulated. The API reports
 //! `cluster.healing_threshold`, but the setting has no effect.
 
 mod api;
@@ -23,17 +25,30 @@ mod endpoint;
 mod envelope;
 mod event;
 mod instance;
+mod instance_fault;
+mod instance_plan;
 mod machine;
+mod memory;
+mod networks;
 mod operation;
 mod operator;
+mod placement;
 mod plan;
+mod project;
 mod request;
+mod request_log;
 mod resources;
 mod responses;
+mod settings;
+mod start;
 #[cfg(test)]
 mod tests;
 
 pub use cluster::{Cluster, ClusterError};
 pub use event::{ClusterEvent, EventKind, InstanceName};
-pub use machine::ApiFault;
-pub use plan::{ClusterPlan, InstancePlan, OfflineMessage, PoolPlan, VolumeLocking};
+pub use instance_fault::InstanceFault;
+pub use instance_plan::InstancePlan;
+pub use machine::{ApiFault, ReportedUptime};
+pub use placement::PlacementRule;
+pub use plan::{ClusterPlan, OfflineMessage, PoolPlan, VolumeLocking};
+pub use request_log::ApiRequest;

@@ -6,6 +6,7 @@ use crate::incus::clock::{SECOND, UnixNanos, rfc3339};
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::event::{EventKind, InstanceName};
 use crate::incus::instance::Instance;
+use crate::incus::instance_fault::InstanceFault;
 use crate::incus::machine::Machine;
 use crate::stable_ids::{uuid, uuid_text};
 
@@ -16,8 +17,9 @@ const RETENTION: i64 = 5 * SECOND;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum OperationKind {
     Move { instance: InstanceName, to: usize },
-    Start { instance: InstanceName },
-    Stop { instance: InstanceName },
+    LiveMove { instance: InstanceName, to: usize },
+    Start { instance: InstanceName, stateful: bool },
+    Stop { instance: InstanceName, stateful: bool },
     Evacuate { migrate: bool },
     Restore,
 }
@@ -25,7 +27,7 @@ pub(super) enum OperationKind {
 impl OperationKind {
     fn description(&self) -> &'static str {
         match self {
-            Self::Move { .. } => "Migrating instance",
+            Self::Move { .. } | Self::LiveMove { .. } => "Migrating instance",
             Self::Start { .. } => "Starting instance",
             Self::Stop { .. } => "Stopping instance",
             Self::Evacuate { .. } => "Evacuating cluster member",
@@ -37,7 +39,7 @@ impl OperationKind {
         match self {
             Self::Move { .. } => ClusterState::MOVE_DURATION,
             Self::Start { .. } | Self::Stop { .. } => ClusterState::START_DURATION,
-            Self::Evacuate { .. } | Self::Restore => 2 * ClusterState::START_DURATION,
+            Self::LiveMove { .. } | Self::Evacuate { .. } | Self::Restore => 2 * ClusterState::START_DURATION,
         }
     }
 }
@@ -105,8 +107,9 @@ impl ClusterState {
         ]));
         let resources = match &action {
             OperationKind::Move { instance, .. }
-            | OperationKind::Start { instance }
-            | OperationKind::Stop { instance } => {
+            | OperationKind::LiveMove { instance, .. }
+            | OperationKind::Start { instance, .. }
+            | OperationKind::Stop { instance, .. } => {
                 self.instance(instance).map(Instance::url).into_iter().collect()
             }
             OperationKind::Evacuate { .. } | OperationKind::Restore => Vec::new(),
@@ -154,8 +157,8 @@ impl ClusterState {
         let Some(operation) = self.operations.get(index) else { return };
         let (action, location) = (operation.action.clone(), operation.location);
         let frozen = self.machines.get(location).is_some_and(|machine| !machine.is_serving());
-        if frozen {
-            // The operation resumes when its machine resumes.
+        if frozen || self.hangs(&action) {
+            // The operation resumes when its machine resumes, or when the instance's fault ends.
             if let Some(operation) = self.operations.get_mut(index) {
                 operation.ends_at = at + SECOND;
             }
@@ -163,8 +166,13 @@ impl ClusterState {
         }
         let (outcome, progress) = match action {
             OperationKind::Move { instance, to } => (self.move_instance(at, &instance, to), None),
-            OperationKind::Start { instance } => (self.start(at, &instance, location), None),
-            OperationKind::Stop { instance } => (self.stop(at, &instance, location), None),
+            OperationKind::LiveMove { instance, to } => (self.move_live(at, &instance, to), None),
+            OperationKind::Start { instance, stateful } => {
+                (self.start(at, &instance, location, stateful), None)
+            }
+            OperationKind::Stop { instance, stateful } => {
+                (self.stop(at, &instance, location, stateful), None)
+            }
             OperationKind::Evacuate { migrate } => (Ok(()), self.evacuate(at, location, migrate)),
             OperationKind::Restore => (Ok(()), self.restore(at, location)),
         };
@@ -173,6 +181,52 @@ impl ClusterState {
             operation.outcome = Some(outcome);
             operation.progress = progress;
         }
+    }
+
+    /// Whether a fault of its instance keeps an operation from ending.
+    fn hangs(&self, action: &OperationKind) -> bool {
+        let (name, fault) = match action {
+            OperationKind::Move { instance, .. } | OperationKind::LiveMove { instance, .. } => {
+                (instance, InstanceFault::MoveHangs)
+            }
+            OperationKind::Start { instance, .. } => (instance, InstanceFault::StartHangs),
+            OperationKind::Stop { .. } | OperationKind::Evacuate { .. } | OperationKind::Restore => {
+                return false;
+            }
+        };
+        self.instance(name).is_some_and(|instance| instance.fault.as_ref() == Some(&fault))
+    }
+
+    /// Moves a running virtual machine without stopping it. If that fails, it keeps running where it is.
+    fn move_live(&mut self, at: UnixNanos, name: &InstanceName, to: usize) -> OperationResult {
+        let position = self.require_instance_index(name)?;
+        let failure = |error: String| OperationFailure { code: 500, error };
+        let Some(instance) = self.instances.get(position) else { return Ok(()) };
+        let source = instance.location;
+        // The error messages do not come from a recording of real Incus.
+        if !instance.runs_on.contains(&source)
+            || !self.machines.get(source).is_some_and(Machine::is_connected)
+        {
+            return Err(failure("Instance move to destination failed on source".to_owned()));
+        }
+        if !instance.plan.virtual_machine {
+            return Err(failure(
+                "Unable to perform live container migration. CRIU isn't installed".to_owned(),
+            ));
+        }
+        if !instance.plan.is_set("migration.stateful") {
+            return Err(failure("Live migration requires migration.stateful to be set to true".to_owned()));
+        }
+        self.validate_start(instance, to, true)
+            .and_then(|()| self.check_memory(instance, to))
+            .map_err(failure)?;
+        self.move_instance(at, name, to)?;
+        if let Some(instance) = self.instances.get_mut(position) {
+            instance.runs_on.remove(&source);
+            instance.runs_on.insert(to);
+            instance.lease = instance.lease.map(|_| to);
+        }
+        Ok(())
     }
 
     fn move_instance(&mut self, at: UnixNanos, name: &InstanceName, to: usize) -> OperationResult {
@@ -199,19 +253,27 @@ impl ClusterState {
             .ok_or_else(|| OperationFailure { code: 404, error: "Instance not found".to_owned() })
     }
 
-    fn start(&mut self, at: UnixNanos, name: &InstanceName, host: usize) -> OperationResult {
+    fn start(&mut self, at: UnixNanos, name: &InstanceName, host: usize, stateful: bool) -> OperationResult {
         let position = self.require_instance_index(name)?;
         // The error messages for start and stop do not come from a recording of real Incus.
         if self.instances.get(position).is_some_and(|instance| instance.runs_on.contains(&host)) {
             return Err(OperationFailure { code: 400, error: "The instance is already running".to_owned() });
         }
-        self.start_instance(at, position, host).map_err(|error| OperationFailure { code: 500, error })
+        self.start_instance(at, position, host, stateful)
+            .map_err(|error| OperationFailure { code: 500, error })
     }
 
-    fn stop(&mut self, at: UnixNanos, name: &InstanceName, host: usize) -> OperationResult {
+    fn stop(&mut self, at: UnixNanos, name: &InstanceName, host: usize, stateful: bool) -> OperationResult {
         let position = self.require_instance_index(name)?;
         if !self.instances.get(position).is_some_and(|instance| instance.runs_on.contains(&host)) {
             return Err(OperationFailure { code: 400, error: "The instance is already stopped".to_owned() });
+        }
+        if let Some(instance) = self.instances.get_mut(position).filter(|_| stateful) {
+            if !instance.plan.is_set("migration.stateful") {
+                let error = "Stateful stop requires migration.stateful to be set to true".to_owned();
+                return Err(OperationFailure { code: 500, error });
+            }
+            instance.saved_state = true;
         }
         self.stop_instance(at, position, host);
         Ok(())
@@ -243,7 +305,7 @@ impl ClusterState {
             }
             if let Some(target) = target.filter(|_| migrate && movable) {
                 if self.move_instance(at, &name, target).is_ok() {
-                    drop(self.start(at, &name, target));
+                    drop(self.start(at, &name, target, false));
                 }
                 let target = self.member_name(target);
                 progress =
@@ -261,7 +323,7 @@ impl ClusterState {
         let mut progress = None;
         for name in stopped {
             progress = Some(format!("Starting {:?} in project {:?}", name.name, name.project));
-            drop(self.start(at, &name, member));
+            drop(self.start(at, &name, member, false));
             if let Some(instance) =
                 self.instance_index(&name).and_then(|position| self.instances.get_mut(position))
             {

@@ -1,12 +1,13 @@
-//! Simulates an operator who creates, moves, starts or stops instances. The cluster's usual checks apply.
+//! Simulates an operator who creates, moves, starts, stops or deletes instances. The cluster's usual checks apply.
 
 use serde_json::{Value, json};
 
 use crate::incus::clock::UnixNanos;
 use crate::incus::cluster::{Cluster, ClusterError};
 use crate::incus::cluster_state::ClusterState;
+use crate::incus::event::InstanceName;
 use crate::incus::instance::Instance;
-use crate::incus::plan::InstancePlan;
+use crate::incus::instance_plan::InstancePlan;
 
 /// Operator actions. The async methods send API requests to the database leader and wait for the result.
 impl Cluster {
@@ -53,6 +54,15 @@ impl Cluster {
         self.with_state(&plan.member, |state, index, now| state.create(now, index, plan))?
     }
 
+    /// Stops an instance if it runs, and deletes it.
+    ///
+    /// # Errors
+    /// Fails if the instance does not exist, or its member is not reachable.
+    pub fn delete_instance(&self, project: &str, instance: &str) -> Result<(), ClusterError> {
+        let (mut state, now) = self.shared.lock_current();
+        state.delete(now, &InstanceName::new(project, instance))
+    }
+
     fn is_known_up(&self, member: &str) -> bool {
         self.with_machine(member, |machine| machine.is_known_up()).unwrap_or(false)
     }
@@ -87,6 +97,18 @@ impl Cluster {
 }
 
 impl ClusterState {
+    fn delete(&mut self, now: UnixNanos, name: &InstanceName) -> Result<(), ClusterError> {
+        let found = self.instances.iter().enumerate().find(|(_, instance)| instance.name() == *name);
+        let (position, instance) = found.ok_or_else(|| ClusterError::UnknownInstance(name.clone()))?;
+        let location = instance.location;
+        if !self.has_database(location) {
+            return Err(ClusterError::Refused("Server isn't ready yet".to_owned()));
+        }
+        self.stop_instance(now, position, location);
+        self.instances.retain(|instance| instance.name() != *name);
+        Ok(())
+    }
+
     fn create(&mut self, now: UnixNanos, location: usize, plan: &InstancePlan) -> Result<(), ClusterError> {
         let instance = Instance::new(plan, location, now);
         let refused = |reason: &str| Err(ClusterError::Refused(reason.to_owned()));
@@ -102,7 +124,7 @@ impl ClusterState {
         let number = self.instances.len();
         self.instances.push(instance);
         if plan.running {
-            self.start_instance(now, number, location).or_else(|reason| refused(&reason))
+            self.start_instance(now, number, location, false).or_else(|reason| refused(&reason))
         } else {
             Ok(())
         }

@@ -4,6 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::incus::instance_plan::InstancePlan;
+
 /// The description of a cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterPlan {
@@ -32,6 +34,10 @@ pub struct ClusterPlan {
     pub seed: u64,
     /// The format of an Offline member's `message`.
     pub offline_message: OfflineMessage,
+    /// Whether `GET /1.0` lists the storage drivers and says which of them are remote.
+    pub reports_drivers: bool,
+    /// Whether a restricted certificate may list the storage pools, as it may since Incus 6.0.6.
+    pub restricted_lists_pools: bool,
 }
 
 impl ClusterPlan {
@@ -56,6 +62,8 @@ impl ClusterPlan {
             sockets: None,
             seed: 0,
             offline_message: OfflineMessage::Nanoseconds,
+            reports_drivers: true,
+            restricted_lists_pools: false,
         }
     }
 }
@@ -76,134 +84,37 @@ pub enum OfflineMessage {
 pub struct PoolPlan {
     /// Its name.
     pub name: String,
-    /// The pool's storage driver. It determines whether the pool [is shared](Self::is_shared).
+    /// The pool's storage driver.
     pub driver: String,
+    /// Whether the driver is remote. [`PoolPlan::new`] sets it for the remote drivers of Incus.
+    pub remote: bool,
 }
 
 impl PoolPlan {
     /// Creates the description of a storage pool.
     #[must_use]
     pub fn new(name: &str, driver: &str) -> Self {
-        Self { name: name.to_owned(), driver: driver.to_owned() }
+        let remote = matches!(driver, "lvmcluster" | "ceph" | "cephfs" | "linstor" | "truenas");
+        Self { name: name.to_owned(), driver: driver.to_owned(), remote }
     }
 
     /// Whether its volumes are available on every member.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        matches!(self.driver.as_str(), "lvmcluster" | "ceph" | "linstor" | "truenas")
+        self.remote
     }
 }
 
 /// Whether shared storage prevents two hosts from using a volume at once.
+///
+/// Only the driver `lvmcluster` has locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VolumeLocking {
     /// Only one host at a time can use a volume. When a host loses power, its storage leases expire after the
     /// given delay.
     Exclusive(Duration),
+    /// Containers take exclusive locks and virtual machines take shared ones, as since Incus 6.0.6.
+    ExclusiveForContainers(Duration),
     /// Several hosts can use a volume at the same time, so an instance can run twice.
     Shared,
-}
-
-/// Describes an instance. By default, the instance is running when the simulation starts.
-#[derive(Debug, Clone)]
-pub struct InstancePlan {
-    /// Its project.
-    pub project: String,
-    /// Its name, unique in the project.
-    pub name: String,
-    /// The member that hosts the instance.
-    pub member: String,
-    /// The pool of its root disk.
-    pub pool: String,
-    /// Whether it is a virtual machine.
-    pub virtual_machine: bool,
-    /// The value of the Incus setting `boot.autostart`, if set.
-    pub autostart: Option<bool>,
-    /// The value of the Incus setting `cluster.evacuate`, if set.
-    pub evacuate: Option<String>,
-    /// Whether the instance is ephemeral, that is, deleted when it stops.
-    pub ephemeral: bool,
-    /// Whether the instance uses a USB device attached to its host.
-    pub local_device: bool,
-    /// Whether the instance has a backup.
-    pub backup: bool,
-    /// `limits.memory` in MiB.
-    pub memory: Option<u32>,
-    /// Whether the instance is running when the simulation starts.
-    pub running: bool,
-}
-
-impl InstancePlan {
-    /// Describes a running container on the pool `shared`.
-    #[must_use]
-    pub fn new(project: &str, name: &str, member: &str) -> Self {
-        Self {
-            project: project.to_owned(),
-            name: name.to_owned(),
-            member: member.to_owned(),
-            pool: "shared".to_owned(),
-            virtual_machine: false,
-            autostart: None,
-            evacuate: None,
-            ephemeral: false,
-            local_device: false,
-            backup: false,
-            memory: None,
-            running: true,
-        }
-    }
-
-    /// Puts the root disk on `pool`.
-    #[must_use]
-    pub fn on_pool(self, pool: &str) -> Self {
-        Self { pool: pool.to_owned(), ..self }
-    }
-
-    /// Makes the instance a virtual machine instead of a container.
-    #[must_use]
-    pub fn virtual_machine(self) -> Self {
-        Self { virtual_machine: true, ..self }
-    }
-
-    /// Sets `boot.autostart`.
-    #[must_use]
-    pub fn autostart(self, autostart: bool) -> Self {
-        Self { autostart: Some(autostart), ..self }
-    }
-
-    /// Sets `cluster.evacuate`.
-    #[must_use]
-    pub fn evacuate(self, mode: &str) -> Self {
-        Self { evacuate: Some(mode.to_owned()), ..self }
-    }
-
-    /// Makes the instance ephemeral, so that it is deleted when it stops.
-    #[must_use]
-    pub fn ephemeral(self) -> Self {
-        Self { ephemeral: true, ..self }
-    }
-
-    /// Adds a host USB device, which ties the instance to its member.
-    #[must_use]
-    pub fn with_local_device(self) -> Self {
-        Self { local_device: true, ..self }
-    }
-
-    /// Adds a backup.
-    #[must_use]
-    pub fn with_backup(self) -> Self {
-        Self { backup: true, ..self }
-    }
-
-    /// Sets `limits.memory` in MiB.
-    #[must_use]
-    pub fn memory(self, mebibytes: u32) -> Self {
-        Self { memory: Some(mebibytes), ..self }
-    }
-
-    /// Leaves the instance stopped when the simulation starts.
-    #[must_use]
-    pub fn stopped(self) -> Self {
-        Self { running: false, ..self }
-    }
 }

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use crate::incus::cluster_state::ClusterState;
-use crate::incus::responses::MEMORY;
 
 impl ClusterState {
     /// The hardware of a small server in the format of Incus' `api.Resources`.
@@ -11,17 +10,18 @@ impl ClusterState {
         let Some(machine) = self.machines.get(member) else { return Value::Null };
         let serial = format!("SIM{:04}", member + 1);
         let thread = json!({"id": 0, "numa_node": 0, "thread": 0, "online": true, "isolated": false});
+        let memory = self.memory_usage(member);
         json!({
             "cpu": {
-                "architecture": "x86_64", "total": 1,
+                "architecture": machine.architecture, "total": 1,
                 "sockets": [{
                     "name": "Simulated CPU", "vendor": "Simulated", "socket": 0, "frequency": 2400,
                     "cores": [{"core": 0, "die": 0, "threads": [thread], "frequency": 2400}],
                 }],
             },
             "memory": {
-                "hugepages_total": 0, "hugepages_used": 0, "hugepages_size": 2_097_152, "used": 2_147_483_648_u64,
-                "total": MEMORY,
+                "hugepages_total": memory.installed.huge_pages, "hugepages_used": memory.huge_pages_used,
+                "hugepages_size": 2_097_152, "used": memory.used, "total": memory.installed.total,
             },
             "gpu": {"cards": [], "total": 0},
             "network": {"cards": [], "total": 0},

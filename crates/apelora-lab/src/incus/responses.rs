@@ -14,9 +14,6 @@ use crate::stable_ids::{uuid, uuid_text};
 const SERVER_TEMPLATE: &str =
     include_str!("../../../../tests/data/incus/recordings/healthy-server-info.json");
 
-/// The memory of each machine, in bytes.
-pub(super) const MEMORY: u64 = 25_276_502_016;
-
 impl ClusterState {
     /// Returns the status and status message that member `observer` reports for `member`, judged by the clock of
     /// `observer`.
@@ -59,9 +56,10 @@ impl ClusterState {
             DatabaseRole::Spare => {}
         }
         json!({
-            "roles": roles, "failure_domain": "default", "description": "", "config": {}, "groups": ["default"],
-            "server_name": machine.name, "url": format!("https://{}", machine.address),
-            "database": !roles.is_empty(), "status": status, "message": message, "architecture": "x86_64",
+            "roles": roles, "failure_domain": "default", "description": "", "config": machine.config,
+            "groups": machine.groups, "server_name": machine.name, "url": format!("https://{}", machine.address),
+            "database": !roles.is_empty(), "status": status, "message": message,
+            "architecture": machine.architecture,
         })
     }
 
@@ -109,7 +107,25 @@ impl ClusterState {
         environment["certificate_fingerprint"] = self.certificate.1.as_str().into();
         environment["server_name"] = machine.name.as_str().into();
         environment["server_pid"] = (1000 + machine.boots).into();
+        environment["architectures"] = json!(machine.architectures());
+        environment["kernel_architecture"] = machine.architecture.as_str().into();
+        let drivers = &mut environment["storage_supported_drivers"];
+        *drivers = self.drivers_json(drivers);
         body
+    }
+
+    /// Adds the drivers of the cluster's pools to the recorded list of storage drivers.
+    fn drivers_json(&self, recorded: &Value) -> Value {
+        if !self.plan.reports_drivers {
+            return Value::Null;
+        }
+        let mut drivers = recorded.as_array().cloned().unwrap_or_default();
+        for pool in &self.plan.pools {
+            if !drivers.iter().any(|driver| driver["Name"] == pool.driver.as_str()) {
+                drivers.push(json!({"Name": pool.driver, "Version": "1", "Remote": pool.remote}));
+            }
+        }
+        drivers.into()
     }
 
     fn config(&self, machine: &Machine) -> Value {
@@ -129,8 +145,6 @@ impl ClusterState {
     }
 
     pub(super) fn member_state_json(&self, member: usize, now: UnixNanos) -> Value {
-        let running = self.instances.iter().filter(|instance| instance.runs_on.contains(&member));
-        let used: u64 = running.map(|instance| u64::from(instance.plan.memory.unwrap_or(64)) << 20).sum();
         let pools: serde_json::Map<String, Value> = self
             .plan
             .pools
@@ -144,20 +158,23 @@ impl ClusterState {
                 (pool.name.clone(), usage)
             })
             .collect();
-        let uptime = self.machines.get(member).map_or(0, |machine| (now - machine.up_since) / SECOND);
-        json!({
-            "sysinfo": {
-                "uptime": uptime, "load_averages": [0.81, 0.7, 0.55], "total_ram": MEMORY,
-                "free_ram": (MEMORY - (2 << 30)).saturating_sub(used), "shared_ram": 54_386_688,
-                "buffered_ram": 82_710_528, "total_swap": 0, "free_swap": 0, "processes": 404,
-            },
-            "storage_pools": pools,
-        })
+        let memory = self.memory_usage(member);
+        let mut sysinfo = json!({
+            "load_averages": [0.81, 0.7, 0.55], "total_ram": memory.installed.total,
+            "free_ram": memory.free_ram(), "shared_ram": 54_386_688,
+            "buffered_ram": 82_710_528, "total_swap": 0, "free_swap": 0, "processes": 404,
+        });
+        if let Some(uptime) = self.machines.get(member).and_then(|machine| machine.uptime(now)) {
+            sysinfo["uptime"] = uptime.into();
+        }
+        json!({"sysinfo": sysinfo, "storage_pools": pools})
     }
 
-    pub(super) fn pools_json(&self) -> Value {
+    /// Lists the pools that `project` can see.
+    pub(super) fn pools_json(&self, project: &str) -> Value {
         let locations: Vec<&str> = self.machines.iter().map(|machine| machine.name.as_str()).collect();
-        let pools = self.plan.pools.iter().map(|pool| {
+        let project = self.project(project);
+        let pools = self.plan.pools.iter().filter(|pool| project.sees_pool(&pool.name)).map(|pool| {
             let instances = self.instances.iter().filter(|instance| instance.plan.pool == pool.name);
             let mut used: Vec<String> = instances.map(Instance::url).collect();
             if pool.name == "local" {

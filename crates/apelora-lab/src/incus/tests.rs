@@ -11,8 +11,9 @@ use crate::incus::api::{PendingRequest, RequestStep};
 use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::event::EventKind;
+use crate::incus::instance_plan::InstancePlan;
 use crate::incus::machine::Os;
-use crate::incus::plan::{ClusterPlan, InstancePlan, VolumeLocking};
+use crate::incus::plan::{ClusterPlan, VolumeLocking};
 use crate::incus::request::{Call, Caller};
 
 const MEMBERS: [&str; 4] = ["s1", "s2", "s3", "s4"];

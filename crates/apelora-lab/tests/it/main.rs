@@ -7,12 +7,16 @@
 mod bmcs;
 mod breaking;
 mod client;
+mod descriptions;
 mod hardware;
+mod instance_faults;
 mod likeness;
+mod moves;
 mod quorum;
 mod recordings;
 #[expect(clippy::disallowed_methods, reason = "real clients switch simulated machines")]
 mod site;
+mod starts;
 mod support;
 mod timelines;
 mod wire;

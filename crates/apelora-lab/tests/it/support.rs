@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use apelora_lab::incus::{Cluster, ClusterPlan, InstancePlan, VolumeLocking};
+use apelora_lab::incus::{Cluster, ClusterPlan, InstancePlan, PoolPlan, VolumeLocking};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -133,4 +133,29 @@ pub(crate) async fn start(cluster: &Cluster, via: &str, instance: &str) -> Resul
     let operation =
         start_operation(cluster, via, "PUT", &path, &json!({"action": "start", "timeout": -1})).await;
     wait(cluster, via, &operation).await
+}
+
+/// Starts a copy of the recorded cluster with other instances, and with more pools.
+pub(crate) async fn with_instances(instances: &[InstancePlan]) -> Cluster {
+    let mut plan = ClusterPlan { instances: instances.to_vec(), ..recorded_plan() };
+    plan.pools.extend(["ceph", "cephfs", "linstor"].map(|driver| PoolPlan::new(driver, driver)));
+    Cluster::start(plan).await.unwrap()
+}
+
+/// Describes a running container of the project `default`.
+pub(crate) fn container(name: &str, member: &str) -> InstancePlan {
+    InstancePlan::new("default", name, member)
+}
+
+/// Returns the `metadata` of a successful answer of `m1`.
+pub(crate) async fn metadata(cluster: &Cluster, path: &str) -> Value {
+    let (status, mut body) = get(cluster, "m1", path).await;
+    assert_eq!(status, 200, "{body}");
+    body["metadata"].take()
+}
+
+/// Cuts the power of `m3`, and waits until it is Offline.
+pub(crate) async fn lose_m3(cluster: &Cluster) {
+    cluster.lose_power("m3").unwrap();
+    wait_offline(cluster, "m1", "m3").await;
 }
