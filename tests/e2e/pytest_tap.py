@@ -1,6 +1,6 @@
 """Runs the tests of a Python package and reports them in the Test Anything Protocol, as the other suites do.
 
-  pytest_tap.py FOLDER
+  pytest_tap.py FOLDER     the tests in FOLDER/tests, or in FOLDER if it has no such subfolder
 """
 
 import pathlib
@@ -39,4 +39,5 @@ class Report:
 
 if __name__ == "__main__":
     root = pathlib.Path(sys.argv[1]).resolve()
-    sys.exit(pytest.main(["-p", "no:terminal", "--rootdir", str(root), str(root / "tests")], [Report()]))
+    tests = root / "tests" if (root / "tests").is_dir() else root
+    sys.exit(pytest.main(["-p", "no:terminal", "--rootdir", str(root), str(tests)], [Report()]))
