@@ -2,8 +2,6 @@
 
 import http.server
 import json
-import pathlib
-import sys
 import threading
 from collections.abc import Iterator
 
@@ -13,7 +11,6 @@ from oslo_config import cfg
 
 from apelora_ironic.middleware import Middleware
 
-BIN = pathlib.Path(sys.executable).parent
 UUID = "1be26c0b-03f2-4d2e-ae87-c02d7f33c781"
 
 
