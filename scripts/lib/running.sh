@@ -6,8 +6,6 @@
 AT_ONCE=${APELORA_TEST_SUITES:-2}
 # Seconds between two lines that say how far they are.
 TELL_EVERY=30
-# The only reasons for which something may be left out.
-SKIP_REASONS=("--quick given" "no right to make network namespaces or loop devices" "real hardware not given")
 
 need_nextest() {
   cargo nextest --version >/dev/null 2>&1 && return
@@ -16,14 +14,14 @@ need_nextest() {
   CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_LTO=off cargo install --locked cargo-nextest@0.9.143
 }
 
-# defines SUITE run|long|needs|run_files
+# defines SUITE run|ci|long|needs|run_files
 defines() { grep -q "^$2()" "scripts/suites/$1"; }
 
 begin() {
   mkdir -p "$WORK"
   exec {LOCK}>"$WORK/lock"
   flock -n "$LOCK" || die "another scripts/test runs in this checkout; wait until it has ended"
-  rm -rf "$WORK/results" "$WORK/log"
+  rm -rf "$WORK/results" "$WORK/log" "$WORK/totals"
   mkdir -p "$WORK/results" "$WORK/log"
   DATABASES=$(mktemp -d /tmp/apelora-databases.XXXXXX)
   export DATABASES
@@ -50,39 +48,32 @@ all_suites() {
     while read -r name; do [[ ! -f scripts/suites/$name ]] || echo "$name"; done
 }
 
-# The suites that run, and those of them that run in their long form, too.
+# The suites that run, and the function that each of them runs: run, ci or long.
 CHOSEN=()
-declare -A LONG_FORM=()
-# Whether all suites run, each in its longest form.
-EVERYTHING=no
+declare -A FORMS=()
 
-# choose_forms WHOLE NAME...: a suite that has a long form alone runs it if somebody has named it.
+# choose_forms WHOLE NAME...: fills CHOSEN and FORMS for LEVEL. WHOLE is "no" if the caller named the suites.
 choose_forms() {
-  local whole=$1 name left_out=()
+  local whole=$1 name form candidates left_out=()
   shift
-  if [[ $FORM = changed ]]; then
-    need_program python3 python3
-    # When it cannot be told, all are due.
-    python3 scripts/lib/due.py >"$WORK/due" ||
-      for name in "$@"; do printf '%s\tit cannot be told what has changed\n' "$name"; done >"$WORK/due"
-    say "long forms that are due"
-    sed 's/\t/: /' "$WORK/due"
-  fi
   for name in "$@"; do
-    if defines "$name" long; then
-      case $FORM in
-        full) LONG_FORM[$name]=yes ;;
-        changed) ! grep -q "^$name"$'\t' "$WORK/due" || LONG_FORM[$name]=yes ;;
-        short) [[ $whole = yes ]] || defines "$name" run || LONG_FORM[$name]=yes ;;
-      esac
-      [[ -n ${LONG_FORM[$name]:-} ]] || left_out+=("$name")
-    fi
-    if defines "$name" run || [[ -n ${LONG_FORM[$name]:-} ]]; then CHOSEN+=("$name"); fi
+    case $LEVEL in
+      full) candidates=(long ci run) ;;
+      ci) candidates=(ci run) ;;
+      *) if [[ $whole = no ]] || grep -qx "$name basic" scripts/lib/suites.txt; then candidates=(run); else candidates=(); fi ;;
+    esac
+    # A named suite runs at every level.
+    [[ $whole = yes ]] || candidates+=(long ci)
+    for form in "${candidates[@]}"; do
+      if defines "$name" "$form"; then
+        CHOSEN+=("$name")
+        FORMS[$name]=$form
+        continue 2
+      fi
+    done
+    left_out+=("$name")
   done
-  # scripts/test reads it.
-  # shellcheck disable=SC2034
-  [[ $whole = no || ${#left_out[@]} -gt 0 ]] || EVERYTHING=yes
-  [[ ${#left_out[@]} = 0 ]] || say "long forms that do not run: ${left_out[*]} (scripts/test --full runs them)"
+  [[ ${#left_out[@]} = 0 ]] || say "suites of higher levels, which do not run: ${left_out[*]}"
 }
 
 # Running suites -----------------------------------------------------------------------------------------------------
@@ -91,12 +82,18 @@ choose_forms() {
 declare -A RUNNING=() BEGAN=()
 DONE=0
 
-# run_suites NAME...: starts them in this order.
+# run_suites NAME...: starts them in this order. A `ci` form runs alone.
 run_suites() {
   local name told=$SECONDS
   for name in "$@"; do
-    wait_until_fewer_than "$AT_ONCE"
-    start_suite "$name"
+    if [[ ${FORMS[$name]} = ci ]]; then
+      wait_until_fewer_than 1
+      start_suite "$name"
+      wait_until_fewer_than 1
+    else
+      wait_until_fewer_than "$AT_ONCE"
+      start_suite "$name"
+    fi
   done
   wait_until_fewer_than 1
 }
@@ -116,12 +113,12 @@ wait_until_fewer_than() {
 start_suite() {
   local name=$1 files
   mapfile -t files < <(printf '%s' "${FILES[$name]:-}")
-  [[ $FORM != quick ]] || ! defines "$name" needs || { result_of "$name" skipped "suite $name" "--quick given" && return; }
+  [[ $LEVEL != quick ]] || ! defines "$name" needs || { result_of "$name" skipped "suite $name" "--quick given" && return; }
   # Both are read before the suite has written anything.
   : >"$WORK/results/$name"
   : >"$WORK/log/$name"
   set -m
-  LONG=${LONG_FORM[$name]:-no} bash scripts/lib/run-suite "$name" "${files[@]}" >"$WORK/log/$name" 2>&1 </dev/null &
+  bash scripts/lib/run-suite "$name" "${FORMS[$name]}" "${files[@]}" >"$WORK/log/$name" 2>&1 </dev/null &
   set +m
   RUNNING[$!]=$name BEGAN[$name]=$SECONDS
   if [[ ${#CHOSEN[@]} = 1 ]]; then
@@ -141,11 +138,10 @@ end_suite() {
   [[ -z $FOLLOWER ]] || wait "$FOLLOWER"
   DONE=$((DONE + 1)) secs=$((SECONDS - BEGAN[$name]))
   [[ $status = 0 || $(count failed "$name") -gt 0 ]] || result_of "$name" failed "suite $name" "ended with exit code $status"
+  [[ -s $WORK/results/$name ]] || result_of "$name" failed "suite $name" "reported no test"
   say "suite $name: $(count passed "$name") passed, $(count failed "$name") failed, $(count skipped "$name") skipped in $secs s, $(processor_time "$name") of processor time"
   # Without the lines of tests that passed: what they printed stays.
   [[ -n $FOLLOWER ]] || grep -vE '^ +PASS \[|^ok [0-9]+ - |^# [0-9.]+ s$|^1\.\.[0-9]+$|^ *$' "$WORK/log/$name" || true
-  [[ $status != 0 || ${LONG_FORM[$name]:-no} = no || $(count failed "$name") != 0 || $(count skipped "$name") != 0 ]] ||
-    python3 scripts/lib/due.py passed "$name" || true
 }
 
 # processor_time SUITE: of all that it ran and waited for, which leaves out the servers that it started.
@@ -187,26 +183,39 @@ every_ignored_test_ran() {
   done <"$list"
 }
 
+# may_skip REASON: whether a test may be skipped for this reason. Any other skipped test counts as failed.
+may_skip() {
+  case $1 in
+    "--quick given" | "real hardware not given") return 0 ;;
+    "no right to make network namespaces or loop devices") [[ $LEVEL != ci ]] ;;
+    *) return 1 ;;
+  esac
+}
+
+# Also writes the numbers of passed, failed and skipped tests to .work/totals, for .ci/run.
 print_totals() {
-  local passed failed skipped name reason secs allowed known bad=0 all=$WORK/results.tsv
+  local passed failed skipped=0 name reason all=$WORK/results.tsv
   find "$WORK/results" -type f ! -name '*.*' -exec cat {} + >"$all"
   passed=$(grep -c $'^passed\t' "$all" || true)
   failed=$(grep -c $'^failed\t' "$all" || true)
-  skipped=$(grep -c $'^skipped\t' "$all" || true)
   say "the ten slowest tests"
   # Reads to the end: `head` would end `sort` with a signal, and with it this script.
   sort -t $'\t' -k 4,4nr "$all" | awk -F '\t' 'NR <= 10 && $4 { printf "%7.1f s  %s\n", $4, $2 }'
   say "totals"
   while IFS=$'\t' read -r _ name reason; do
-    allowed=no
-    for known in "${SKIP_REASONS[@]}"; do [[ $reason != "$known" ]] || allowed=yes; done
-    [[ $allowed = yes ]] || bad=$((bad + 1))
-    printf 'skipped: %s: %s%s\n' "$name" "$reason" "$([[ $allowed = yes ]] || echo ' (not a reason to skip)')"
+    if may_skip "$reason"; then
+      skipped=$((skipped + 1))
+      printf 'skipped: %s: %s\n' "$name" "$reason"
+    else
+      failed=$((failed + 1))
+      printf 'failed: %s: could not run: %s\n' "$name" "$reason"
+    fi
   done < <(grep $'^skipped\t' "$all" | cut -f 1-3)
   while IFS=$'\t' read -r _ name reason; do
     printf 'failed: %s%s\n' "$name" "${reason:+: $reason}"
   done < <(grep $'^failed\t' "$all" | cut -f 1-3)
   printf '%d tests run in %d min %d s\n' "$((passed + failed))" "$((SECONDS / 60))" "$((SECONDS % 60))"
   printf 'totals: %d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"
-  [[ $failed = 0 && $bad = 0 && $passed -gt 0 ]]
+  echo "$passed $failed $skipped" >"$WORK/totals"
+  [[ $failed = 0 && $passed -gt 0 ]]
 }

@@ -2,8 +2,9 @@
 # What the suites share. A suite is a file scripts/suites/NAME that is read in a shell of its own with these functions at
 # hand, by scripts/lib/run-suite. It defines
 #
-#   run      what every `scripts/test` runs
-#   long     what `scripts/test --full` runs in its place, because it is long by nature; a suite may have that alone
+#   run      the short form: `scripts/test --ci` runs it, and so does plain `scripts/test` if suites.txt marks it "basic"
+#   ci       what `scripts/test --ci` runs in its place, while no other suite runs
+#   long     what `scripts/test --full` runs in place of both; a suite may have that alone
 #   run_files FILE-OR-FOLDER...   plays files of the caller's choice
 #   needs    installs what cargo does not bring; a suite that has it is left out with --quick
 #   wants    installs what makes the suite more complete, but not with --quick
