@@ -1,5 +1,6 @@
 //! The Incus client.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,18 +9,23 @@ use apelora_http::{
     TimeoutPhase, Trust,
 };
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::envelope::{self, Content};
 use crate::error::{IncusError, Problem, RefusalKind, invalid_answer};
-use crate::instance::RawInstance;
 use crate::member::RawMemberState;
+use crate::network::RawNetwork;
 use crate::operation::RawOperation;
+use crate::project::RawProject;
 use crate::request::{ApiRequest, MAX_BODY};
-use crate::resources::RawResources;
+use crate::resources::{RawMemory, RawResources};
 use crate::server::RawServer;
 use crate::strict_json::JsonObject;
-use crate::{Instance, Member, MemberResources, OperationId, OperationOutcome, Pool, ServerInfo, View};
+use crate::{
+    Instance, InstanceList, Member, MemberMemory, MemberResources, OperationId, OperationOutcome, Pool,
+    Project, ServerInfo, View,
+};
 
 /// The limits of the connection. Each request may set a lower size limit for its response body.
 const LIMITS: ConnectionLimits =
@@ -120,7 +126,7 @@ impl Client {
         Ok(View { server, members })
     }
 
-    /// Reads the memory and uptime of a member.
+    /// Reads the uptime of a member.
     ///
     /// Incus forwards the request to that member. The call hangs for 10 s or more if the member is dead but
     /// Incus has not marked it Offline yet. An error does not prove anything about the member.
@@ -139,18 +145,18 @@ impl Client {
         Ok(resources.uuid())
     }
 
+    /// Reads the memory of a member.
+    ///
+    /// Incus forwards the request to that member, as for [`hardware_uuid`](Self::hardware_uuid).
+    pub async fn memory(&self, member: &str, deadline: Instant) -> Result<MemberMemory, IncusError> {
+        Ok(self.get_object::<RawMemory>(ApiRequest::Hardware { member }, deadline).await?.0.memory.0)
+    }
+
     /// Reads all instances of all projects that this client may see.
     ///
     /// The call hangs for up to 30 s if a member is dead but Incus has not marked it Offline yet.
-    pub async fn instances(&self, deadline: Instant) -> Result<Vec<Instance>, IncusError> {
-        self.all_instances(false, deadline).await
-    }
-
-    /// Like [`instances`](Self::instances), but also fills in [`Instance::has_backups`].
-    ///
-    /// This is much more expensive, because Incus reads the state of every instance.
-    pub async fn instances_with_backups(&self, deadline: Instant) -> Result<Vec<Instance>, IncusError> {
-        self.all_instances(true, deadline).await
+    pub async fn instances(&self, deadline: Instant) -> Result<InstanceList, IncusError> {
+        Ok(self.get_sync(ApiRequest::Instances, deadline).await?.0)
     }
 
     /// Reads one instance. An answer about another instance is an error.
@@ -165,8 +171,9 @@ impl Client {
         deadline: Instant,
     ) -> Result<Instance, IncusError> {
         let request = ApiRequest::Instance { project, name };
-        let instance = self.get_object::<RawInstance>(request, deadline).await?.0;
-        let instance = instance.convert("metadata", false).map_err(|error| self.error(request, error))?;
+        let entry = self.get_sync::<Box<RawValue>>(request, deadline).await?.0;
+        let instance =
+            Instance::parse(&entry, "metadata").map_err(|entry| self.error(request, entry.problem))?;
         if (instance.project.as_str(), instance.name.as_str()) != (project, name) {
             let other = format!("it is {}/{}", instance.project, instance.name);
             return Err(self.error(request, invalid_answer("metadata", other)));
@@ -174,11 +181,26 @@ impl Client {
         Ok(instance)
     }
 
-    /// Reads all storage pools.
+    /// Reads the storage pools that `project` may use; `None` means the project `default`.
     ///
-    /// A restricted client certificate may not be allowed to see them ([`RefusalKind::Restricted`]).
-    pub async fn pools(&self, deadline: Instant) -> Result<Vec<Pool>, IncusError> {
-        Ok(self.get_list(ApiRequest::Pools, deadline).await?.0)
+    /// An invalid entry is skipped. A restricted client certificate may not be allowed to see pools
+    /// ([`RefusalKind::Restricted`]).
+    pub async fn pools(&self, project: Option<&str>, deadline: Instant) -> Result<Vec<Pool>, IncusError> {
+        self.get_usable_entries(ApiRequest::Pools { project }, deadline).await
+    }
+
+    /// Reads the names of the bridges that Incus manages. An invalid entry is skipped.
+    ///
+    /// Bridges belong to the project `default`, which a restricted client certificate may not be allowed to see.
+    pub async fn managed_bridges(&self, deadline: Instant) -> Result<BTreeSet<String>, IncusError> {
+        let networks = self.get_usable_entries(ApiRequest::Networks, deadline).await?;
+        Ok(networks.into_iter().filter_map(RawNetwork::managed_bridge).collect())
+    }
+
+    /// Reads the projects that this client may see. An invalid entry is skipped.
+    pub async fn projects(&self, deadline: Instant) -> Result<Vec<Project>, IncusError> {
+        let projects = self.get_usable_entries::<RawProject>(ApiRequest::Projects, deadline).await?;
+        Ok(projects.into_iter().map(Project::from).collect())
     }
 
     /// Asks Incus to reassign an instance to another member in the Incus database.
@@ -196,10 +218,38 @@ impl Client {
         target: &str,
         deadline: Instant,
     ) -> Result<OperationId, IncusError> {
-        self.start_operation(ApiRequest::Move { project, name, target }, deadline).await
+        self.start_operation(ApiRequest::Move { project, name, target, live: false }, deadline).await
+    }
+
+    /// Asks Incus to move a running virtual machine to another member without stopping it.
+    ///
+    /// Call this only at an operator's request. It fails like [`move_instance`](Self::move_instance).
+    pub async fn live_migrate(
+        &self,
+        project: &str,
+        name: &str,
+        target: &str,
+        deadline: Instant,
+    ) -> Result<OperationId, IncusError> {
+        self.start_operation(ApiRequest::Move { project, name, target, live: true }, deadline).await
+    }
+
+    /// Asks Incus to shut an instance down cleanly. After `timeout` the operation fails; nothing is killed.
+    ///
+    /// Call this only at an operator's request. It fails like [`start_instance`](Self::start_instance).
+    pub async fn stop_instance(
+        &self,
+        project: &str,
+        name: &str,
+        timeout: Duration,
+        deadline: Instant,
+    ) -> Result<OperationId, IncusError> {
+        self.start_operation(ApiRequest::Stop { project, name, seconds: timeout.as_secs() }, deadline).await
     }
 
     /// Asks Incus to start an instance on its current member.
+    ///
+    /// With `stateful`, Incus restores the instance's saved memory state. Without it, Incus deletes that state.
     ///
     /// # Errors
     /// Fails unless Incus confirms that it accepted the request. [`IncusError::may_have_been_sent`] says
@@ -208,9 +258,10 @@ impl Client {
         &self,
         project: &str,
         name: &str,
+        stateful: bool,
         deadline: Instant,
     ) -> Result<OperationId, IncusError> {
-        self.start_operation(ApiRequest::Start { project, name }, deadline).await
+        self.start_operation(ApiRequest::Start { project, name, stateful }, deadline).await
     }
 
     /// Asks Incus to evacuate a member. Each instance moves or stops according to its `cluster.evacuate`.
@@ -311,22 +362,13 @@ impl Client {
         &self,
         deadline: Instant,
     ) -> Result<(Vec<Member>, ConnectionId), IncusError> {
-        let (members, connection) = self.get_list::<Member>(ApiRequest::Members, deadline).await?;
-        if let Some(index) = members.iter().position(|member| member.name.is_empty()) {
-            let field = format!("metadata[{index}].server_name");
-            return Err(self.error(ApiRequest::Members, invalid_answer(&field, "it is empty")));
-        }
+        let (entries, connection) =
+            self.get_sync::<Vec<Box<RawValue>>>(ApiRequest::Members, deadline).await?;
+        let members =
+            entries.iter().enumerate().map(|(i, entry)| Member::parse(entry, &format!("metadata[{i}]")));
+        let members =
+            members.collect::<Result<_, _>>().map_err(|error| self.error(ApiRequest::Members, error))?;
         Ok((members, connection))
-    }
-
-    async fn all_instances(
-        &self,
-        with_backups: bool,
-        deadline: Instant,
-    ) -> Result<Vec<Instance>, IncusError> {
-        let request = ApiRequest::Instances { with_backups };
-        let instances = self.get_list(request, deadline).await?.0;
-        RawInstance::convert_all(instances, with_backups).map_err(|error| self.error(request, error))
     }
 
     /// Sends a request that starts a background operation (answer type `async`).
@@ -352,13 +394,14 @@ impl Client {
         Ok((answer, connection))
     }
 
-    async fn get_list<T: DeserializeOwned + Send + 'static>(
+    /// Reads a list, and skips its invalid entries.
+    async fn get_usable_entries<T: DeserializeOwned>(
         &self,
         request: ApiRequest<'_>,
         deadline: Instant,
-    ) -> Result<(Vec<T>, ConnectionId), IncusError> {
-        let (answers, connection) = self.get_sync::<Vec<JsonObject<T>>>(request, deadline).await?;
-        Ok((answers.into_iter().map(|JsonObject(answer)| answer).collect(), connection))
+    ) -> Result<Vec<T>, IncusError> {
+        let entries = self.get_sync::<Vec<Box<RawValue>>>(request, deadline).await?.0;
+        Ok(envelope::usable_objects(&entries).collect())
     }
 
     /// Sends a request whose answer contains the result itself (type `sync`).

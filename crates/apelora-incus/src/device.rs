@@ -1,9 +1,11 @@
 //! Devices of an instance, and whether they would work on another server.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 
 /// A device of an instance, defined on the instance itself or inherited from a profile.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Device {
     /// The device's name in the instance.
     pub name: String,
@@ -17,48 +19,40 @@ pub struct Device {
     pub path: Option<String>,
     /// The managed network of a network interface.
     pub network: Option<String>,
-}
-
-/// How tightly a device binds an instance to its server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ServerBinding {
-    /// The device does not prevent a move to another server. For a disk, the caller must still check that its
-    /// storage pool is shared.
-    Free,
-    /// The device works on another server only if that server has the same setup.
-    ///
-    /// Incus cannot verify the setup, so it moves such an instance with `cluster.evacuate=migrate` but not
-    /// with `auto`. Examples: an interface on an unmanaged bridge, a proxy, a TPM, and a Ceph image outside
-    /// any pool.
-    Loose,
-    /// The device exists only on the instance's current host: a host path, or a GPU, USB, PCI or character
-    /// device.
-    ///
-    /// Unknown device types are also classified this way.
-    Server,
+    /// The `parent` of a network interface with `nictype=bridged`.
+    pub bridge: Option<String>,
+    /// Whether the device has the setting `attached`. Among custom volumes, only ISO volumes may have it.
+    pub ejectable: bool,
 }
 
 /// Disk sources that Incus generates itself, so they work on any server.
-const GENERATED_SOURCES: [&str; 2] = ["cloud-init:config", "agent:config"];
+const GENERATED_SOURCES: [&str; 4] = ["cloud-init:config", "agent:config", "tmpfs:", "tmpfs-overlay:"];
 
 impl Device {
-    /// How tightly the device binds its instance to the current server.
-    #[must_use]
-    pub fn server_binding(&self) -> ServerBinding {
+    /// Whether Incus moves the device under `cluster.evacuate=auto`, provided that its pool is shared.
+    ///
+    /// Source: `tests/data/incus/README.md` section 3.
+    pub(crate) fn can_migrate(&self, managed_bridges: &BTreeSet<String>) -> bool {
         match self.kind.as_str() {
-            "none" => ServerBinding::Free,
-            "disk" if self.pool.is_some() => ServerBinding::Free,
-            "disk" => match self.source.as_deref() {
-                Some(source) if GENERATED_SOURCES.contains(&source) => ServerBinding::Free,
-                Some(source) if source.starts_with("ceph:") || source.starts_with("cephfs:") => {
-                    ServerBinding::Loose
-                }
-                _ => ServerBinding::Server,
-            },
-            "nic" if self.network.is_some() => ServerBinding::Free,
-            "nic" | "proxy" | "tpm" => ServerBinding::Loose,
-            _ => ServerBinding::Server,
+            "none" | "tpm" => true,
+            "disk" => {
+                self.pool.is_some()
+                    || self.source.as_deref().is_some_and(|source| GENERATED_SOURCES.contains(&source))
+            }
+            "nic" => {
+                self.network.is_some()
+                    || self.bridge.as_ref().is_some_and(|bridge| managed_bridges.contains(bridge))
+            }
+            _ => false,
         }
+    }
+
+    /// The pool and name of the custom volume that this disk attaches. `source` may add a path in the volume.
+    pub(crate) fn custom_volume(&self) -> Option<(&str, &str)> {
+        if self.kind != "disk" || self.path.as_deref() == Some("/") {
+            return None;
+        }
+        Some((self.pool.as_deref()?, self.source.as_deref()?.split('/').next()?))
     }
 }
 
@@ -70,6 +64,9 @@ pub(crate) struct RawDevice {
     source: Option<String>,
     path: Option<String>,
     network: Option<String>,
+    nictype: Option<String>,
+    parent: Option<String>,
+    attached: Option<String>,
 }
 
 impl RawDevice {
@@ -82,6 +79,8 @@ impl RawDevice {
             source: non_empty(self.source),
             path: non_empty(self.path),
             network: non_empty(self.network),
+            bridge: non_empty(self.parent).filter(|_| self.nictype.as_deref() == Some("bridged")),
+            ejectable: non_empty(self.attached).is_some(),
         }
     }
 }
@@ -92,32 +91,38 @@ mod tests {
 
     #[test]
     fn what_ties_an_instance_to_its_server() {
-        for (json, binding) in [
-            (r#"{"type":"disk","path":"/","pool":"local"}"#, ServerBinding::Free),
-            (r#"{"type":"disk","path":"/data","pool":"shared","source":"vol"}"#, ServerBinding::Free),
-            (r#"{"type":"disk","path":"/data","source":"/srv/data"}"#, ServerBinding::Server),
-            (r#"{"type":"disk","path":"/data","pool":"","source":"/srv/data"}"#, ServerBinding::Server),
-            (r#"{"type":"disk","path":"/data"}"#, ServerBinding::Server),
-            (r#"{"type":"disk","source":"cloud-init:config"}"#, ServerBinding::Free),
-            (r#"{"type":"disk","source":"agent:config"}"#, ServerBinding::Free),
-            (r#"{"type":"disk","source":"cloud-init:other"}"#, ServerBinding::Server),
-            (r#"{"type":"disk","source":"ceph:pool/image"}"#, ServerBinding::Loose),
-            (r#"{"type":"disk","source":"cephfs:fs/path"}"#, ServerBinding::Loose),
-            (r#"{"type":"nic","network":"ovn1"}"#, ServerBinding::Free),
-            (r#"{"type":"nic","nictype":"bridged","parent":"br0"}"#, ServerBinding::Loose),
-            (r#"{"type":"proxy","listen":"tcp:0.0.0.0:80"}"#, ServerBinding::Loose),
-            (r#"{"type":"tpm"}"#, ServerBinding::Loose),
-            (r#"{"type":"none"}"#, ServerBinding::Free),
-            (r#"{"type":"gpu"}"#, ServerBinding::Server),
-            (r#"{"type":"usb"}"#, ServerBinding::Server),
-            (r#"{"type":"pci"}"#, ServerBinding::Server),
-            (r#"{"type":"unix-char","source":"/dev/x"}"#, ServerBinding::Server),
-            (r#"{"type":"infiniband","network":"x"}"#, ServerBinding::Server),
-            (r#"{"type":"Disk","pool":"shared"}"#, ServerBinding::Server),
-            (r#"{"type":""}"#, ServerBinding::Server),
+        for (json, migrates) in [
+            (r#"{"type":"disk","path":"/","pool":"local"}"#, true),
+            (r#"{"type":"disk","path":"/data","pool":"shared","source":"vol"}"#, true),
+            (r#"{"type":"disk","path":"/data","source":"/srv/data"}"#, false),
+            (r#"{"type":"disk","path":"/data","pool":"","source":"/srv/data"}"#, false),
+            (r#"{"type":"disk","path":"/data"}"#, false),
+            (r#"{"type":"disk","source":"cloud-init:config"}"#, true),
+            (r#"{"type":"disk","source":"agent:config"}"#, true),
+            (r#"{"type":"disk","source":"cloud-init:other"}"#, false),
+            (r#"{"type":"disk","source":"ceph:pool/image"}"#, false),
+            (r#"{"type":"disk","source":"cephfs:fs/path"}"#, false),
+            (r#"{"type":"nic","network":"ovn1"}"#, true),
+            (r#"{"type":"nic","nictype":"bridged","parent":"br0"}"#, false),
+            (r#"{"type":"proxy","listen":"tcp:0.0.0.0:80"}"#, false),
+            (r#"{"type":"tpm"}"#, true),
+            (r#"{"type":"disk","source":"tmpfs:","path":"/tmp"}"#, true),
+            (r#"{"type":"disk","source":"tmpfs-overlay:","path":"/tmp"}"#, true),
+            (r#"{"type":"disk","pool":"fs","source":"data","path":"/data"}"#, true),
+            (r#"{"type":"nic","nictype":"bridged","parent":"incusbr0"}"#, true),
+            (r#"{"type":"nic","nictype":"macvlan","parent":"incusbr0"}"#, false),
+            (r#"{"type":"nic","nictype":"routed"}"#, false),
+            (r#"{"type":"none"}"#, true),
+            (r#"{"type":"gpu"}"#, false),
+            (r#"{"type":"usb"}"#, false),
+            (r#"{"type":"pci"}"#, false),
+            (r#"{"type":"unix-char","source":"/dev/net/tun"}"#, false),
+            (r#"{"type":"infiniband","network":"x"}"#, false),
+            (r#"{"type":"Disk","pool":"shared"}"#, false),
+            (r#"{"type":""}"#, false),
         ] {
             let device = serde_json::from_str::<RawDevice>(json).unwrap().into_device("d".to_owned());
-            assert_eq!(device.server_binding(), binding, "{json}");
+            assert_eq!(device.can_migrate(&["incusbr0".to_owned()].into()), migrates, "{json}");
         }
     }
 }

@@ -78,6 +78,16 @@ fn check_content_type(answer: &Answer) -> Result<(), Problem> {
     }
 }
 
+/// Parses a part of an answer that must be an object. `path` is its JSON path, for error messages.
+pub(crate) fn parse_object<T: DeserializeOwned>(json: &RawValue, path: &str) -> Result<T, Problem> {
+    parse(json.get().as_bytes(), path).map(|JsonObject(object)| object)
+}
+
+/// Parses the entries of a list, and skips the invalid ones.
+pub(crate) fn usable_objects<T: DeserializeOwned>(entries: &[Box<RawValue>]) -> impl Iterator<Item = T> {
+    entries.iter().filter_map(|entry| parse_object(entry, "").ok())
+}
+
 fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], parent: &str) -> Result<T, Problem> {
     let body = if parent.is_empty() { "body" } else { parent };
     let text = std::str::from_utf8(json).map_err(|error| invalid_answer(body, error.to_string()))?;

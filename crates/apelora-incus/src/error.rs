@@ -7,6 +7,18 @@ use apelora_http::{Cause, HttpError, TlsRefusal};
 /// Maximum length of text quoted from a peer, in characters.
 const TEXT_LIMIT: usize = 2000;
 
+/// The refusal for a restricted certificate that names a target in a restricted project.
+const TARGET_BLOCKED: &str = "doesn't allow cluster member targeting";
+
+/// Parts of the 403 errors that concern the client's rights. Other 403 errors concern the cluster's state.
+const MISSING_RIGHTS: [&str; 5] = [
+    "does not have permission",
+    "does not have entitlement",
+    "Permission denied",
+    "Forbidden",
+    TARGET_BLOCKED,
+];
+
 /// A failed Incus API call. Do not infer from it that a member is Offline or that a background operation
 /// failed.
 #[derive(Debug, thiserror::Error)]
@@ -98,7 +110,7 @@ pub enum RefusalKind {
     /// Incus trusts the client's certificate, but restricts it to certain projects.
     ///
     /// The request was refused (code 403 or 500) because it concerns a different project or the whole
-    /// cluster.
+    /// cluster, or because the project does not let this client name a target member.
     Restricted,
     /// The server is not part of a cluster.
     NotClustered,
@@ -123,7 +135,7 @@ impl RefusalKind {
             match code {
                 401 => Self::Untrusted,
                 403 if text == "not authorized" => Self::Untrusted,
-                403 => Self::Restricted,
+                403 if MISSING_RIGHTS.iter().any(|part| text.contains(part)) => Self::Restricted,
                 404 => Self::NotFound,
                 400..=499 => Self::Conflict,
                 _ => Self::Failed,
@@ -141,6 +153,10 @@ impl IncusError {
             Problem::Refused { kind: RefusalKind::Untrusted, .. } => Some(
                 "the server does not trust this client: add its certificate with `incus config trust add-certificate FILE`, \
                  and check APELORA_INCUS_CLIENT_CERT",
+            ),
+            Problem::Refused { text, .. } if text.contains(TARGET_BLOCKED) => Some(
+                "a restricted client certificate may name a target member only if the project allows it: run \
+                 `incus project set PROJECT restricted.cluster.target=allow`",
             ),
             Problem::Refused { kind: RefusalKind::Restricted, .. } => Some(
                 "the client certificate is restricted: list the projects it needs with `incus config trust edit`, and \

@@ -1,6 +1,6 @@
 //! An Incus client with only the calls that fencing and recovery need.
 //!
-//! It is written for Incus 6.0.4, over HTTPS or the server's Unix socket. `tests/data/incus/README.md`
+//! It is written for Incus 6.0 and 7.0, over HTTPS or the server's Unix socket. `tests/data/incus/README.md`
 //! documents the answers and how they were recorded. The tests of this crate use the recordings.
 //!
 //! # Requests
@@ -11,18 +11,20 @@
 //! | [`Client::members`] | `GET /1.0/cluster/members?recursion=1` | 8 MiB |
 //! | [`Client::view`] | the two above, over one connection | |
 //! | [`Client::member_state`] | `GET /1.0/cluster/members/{name}/state` | 1 MiB |
-//! | [`Client::hardware_uuid`] | `GET /1.0/resources?target={member}` | 8 MiB |
+//! | [`Client::hardware_uuid`], [`Client::memory`] | `GET /1.0/resources?target={member}` | 8 MiB |
 //! | [`Client::instances`] | `GET /1.0/instances?recursion=1&all-projects=true` | 64 MiB |
-//! | [`Client::instances_with_backups`] | `GET /1.0/instances?recursion=2&all-projects=true` | 64 MiB |
 //! | [`Client::instance`] | `GET /1.0/instances/{name}?project={project}` | 1 MiB |
-//! | [`Client::pools`] | `GET /1.0/storage-pools?recursion=1` | 8 MiB |
-//! | [`Client::move_instance`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
-//! | [`Client::start_instance`] | `PUT /1.0/instances/{name}/state?project={project}` with `start` | 1 MiB |
+//! | [`Client::pools`] | `GET /1.0/storage-pools?recursion=1&project={project}` | 8 MiB |
+//! | [`Client::managed_bridges`] | `GET /1.0/networks?recursion=1` | 8 MiB |
+//! | [`Client::projects`] | `GET /1.0/projects?recursion=1` | 8 MiB |
+//! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
+//! | [`Client::start_instance`], [`Client::stop_instance`] | `PUT /1.0/instances/{name}/state?project={project}` with `start`, `stop` | 1 MiB |
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
-//! The client cannot send other requests: it never stops, deletes or configures anything. Apelora evacuates
-//! or restores a member only at an operator's request; `clippy.toml` forbids these two calls elsewhere.
+//! The client cannot send other requests: it never kills, deletes or configures anything. Apelora evacuates
+//! or restores a member, and stops or live-migrates an instance, only at an operator's request; `clippy.toml`
+//! forbids these four calls elsewhere.
 //!
 //! In the recordings, an instance adds about 2 KB to the instance list. The limit of 64 MiB therefore fits
 //! ten thousand instances even at 6 KB each. A larger list fails with an explicit error. Large answers are
@@ -40,24 +42,31 @@
 //! * **Deadlines** are absolute. They include waiting for the connection, name resolution, TLS and every
 //!   byte.
 //! * **Retries.** If a reused connection turns out to be closed, a read is retried once on a new one. A move,
-//!   start, evacuation or restore is retried once, and only if no byte was sent. Nothing else is retried.
+//!   start, stop, evacuation or restore is retried once, and only if no byte was sent. Nothing else is retried.
 //! * **Answers are interpreted by their `type`** (`tests/data/incus/README.md` section 1). The HTTP status
 //!   must agree with it, except for `/wait`, where it is always 200.
 //! * **Unknown values are passed on as strings**, for example the status of a member, the type of an instance
 //!   or device, or the driver of a pool. The caller decides how to handle them. [`Pool::is_shared`] and
-//!   [`Device::server_binding`] assume the worst case.
+//!   [`InstanceConfig::has_local_device`] assume the worst case.
 //! * **Required and nullable fields** are listed in `tests/data/incus/README.md` section 1. If an instance's
 //!   member is down, [`Instance::config`] is `None`, never empty. An empty list may be `null`, as Go writes
 //!   it. A duplicate key is an error if this crate reads that key.
+//! * **An invalid entry affects only itself** in the lists of instances, pools, networks and projects. It
+//!   makes the member list fail, because fencing must see every member.
 
 mod client;
 mod device;
 mod envelope;
 mod error;
+mod failure_cause;
 mod heartbeat;
 mod instance;
+mod instance_config;
+mod instance_list;
 mod member;
+mod network;
 mod operation;
+mod project;
 mod request;
 mod resources;
 mod server;
@@ -66,12 +75,17 @@ mod strict_json;
 mod url;
 
 pub use client::Client;
-pub use device::{Device, ServerBinding};
+pub use device::Device;
 pub use error::{IncusError, NameProblem, Problem, RefusalKind};
+pub use failure_cause::FailureCause;
 pub use heartbeat::LastHeartbeat;
-pub use instance::{Autostart, Instance, InstanceConfig};
+pub use instance::Instance;
+pub use instance_config::{Autostart, InstanceConfig};
+pub use instance_list::InstanceList;
 pub use member::{Member, MemberResources};
 pub use operation::{OperationId, OperationOutcome};
+pub use project::Project;
+pub use resources::MemberMemory;
 pub use server::{HealingSetting, ServerInfo, View};
 pub use storage_pool::Pool;
 pub use url::{UrlError, endpoint};

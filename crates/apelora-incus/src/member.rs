@@ -1,8 +1,11 @@
 //! Members of the cluster.
 
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use crate::LastHeartbeat;
+use crate::envelope::parse_object;
+use crate::error::{Problem, invalid_answer};
 use crate::strict_json::{JsonObject, nullable_list};
 
 /// A member in the member list.
@@ -27,9 +30,60 @@ pub struct Member {
     pub failure_domain: String,
     /// The member's CPU architecture.
     pub architecture: String,
+    /// The member's cluster groups. The list is empty if they cannot be read.
+    #[serde(skip)]
+    pub groups: Vec<String>,
+    /// `scheduler.instance`: `all`, `manual` or `group`. The value is `None` if it is not set or cannot be read.
+    #[serde(skip)]
+    pub scheduler: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct RawGroups {
+    groups: Vec<Box<RawValue>>,
+}
+
+#[derive(Deserialize)]
+struct RawScheduler {
+    config: JsonObject<SchedulerSetting>,
+}
+
+#[derive(Deserialize)]
+struct SchedulerSetting {
+    #[serde(rename = "scheduler.instance")]
+    value: String,
 }
 
 impl Member {
+    /// Parses an entry of the member list. `path` is its JSON path, for error messages.
+    ///
+    /// Fencing depends on the member list, so the fields that only placement needs never make it fail.
+    pub(crate) fn parse(entry: &RawValue, path: &str) -> Result<Self, Problem> {
+        let member = parse_object::<Self>(entry, path)?;
+        if member.name.is_empty() {
+            return Err(invalid_answer(&format!("{path}.server_name"), "it is empty"));
+        }
+        let groups = parse_object::<RawGroups>(entry, path).map(|raw| raw.groups).unwrap_or_default();
+        let groups = groups.iter().filter_map(|group| serde_json::from_str(group.get()).ok()).collect();
+        let scheduler = parse_object::<RawScheduler>(entry, path).ok().map(|raw| raw.config.0.value);
+        Ok(Self { groups, scheduler: scheduler.filter(|value| !value.is_empty()), ..member })
+    }
+
+    /// The architectures of the instances that Incus places on this member, its own first.
+    #[must_use]
+    pub fn supported_architectures(&self) -> Vec<String> {
+        let personalities: &[&str] = match self.architecture.as_str() {
+            "x86_64" => &["i686"],
+            "armv7l" => &["armv6l"],
+            "armv8l" => &["armv6l", "armv7l"],
+            "aarch64" => &["armv6l", "armv7l", "armv8l"],
+            "ppc64" => &["ppc"],
+            "mips64" => &["mips"],
+            _ => &[],
+        };
+        [self.architecture.as_str()].iter().chain(personalities).map(|name| (*name).to_owned()).collect()
+    }
+
     /// Whether this member is the leader of Incus' cluster database, according to the member that answered.
     #[must_use]
     pub fn is_database_leader(&self) -> bool {
@@ -45,18 +99,9 @@ impl Member {
     }
 }
 
-/// The memory and uptime of a member, reported by the member itself.
+/// The uptime of a member, reported by the member itself.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct MemberResources {
-    /// Total memory in bytes.
-    #[serde(rename = "total_ram")]
-    pub total_memory: u64,
-    /// Unused memory in bytes.
-    #[serde(rename = "free_ram")]
-    pub free_memory: u64,
-    /// Memory used for buffers in bytes. The system frees it when needed.
-    #[serde(rename = "buffered_ram")]
-    pub buffered_memory: u64,
     /// Uptime in seconds.
     pub uptime: i64,
 }

@@ -25,11 +25,14 @@ pub(crate) enum ApiRequest<'a> {
     Members,
     MemberState { member: &'a str },
     Hardware { member: &'a str },
-    Instances { with_backups: bool },
+    Instances,
     Instance { project: &'a str, name: &'a str },
-    Pools,
-    Move { project: &'a str, name: &'a str, target: &'a str },
-    Start { project: &'a str, name: &'a str },
+    Pools { project: Option<&'a str> },
+    Networks,
+    Projects,
+    Move { project: &'a str, name: &'a str, target: &'a str, live: bool },
+    Start { project: &'a str, name: &'a str, stateful: bool },
+    Stop { project: &'a str, name: &'a str, seconds: u64 },
     Evacuate { member: &'a str },
     Restore { member: &'a str },
     Operation(&'a OperationId),
@@ -40,7 +43,7 @@ impl ApiRequest<'_> {
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Move { .. } | Self::Evacuate { .. } | Self::Restore { .. } => Method::Post,
-            Self::Start { .. } => Method::Put,
+            Self::Start { .. } | Self::Stop { .. } => Method::Put,
             _ => Method::Get,
         }
     }
@@ -55,8 +58,10 @@ impl ApiRequest<'_> {
     /// Maximum size of the answer, in bytes.
     fn max_answer_bytes(self) -> usize {
         match self {
-            Self::Instances { .. } => MAX_BODY,
-            Self::Members | Self::Pools | Self::Hardware { .. } => 8 * MIB,
+            Self::Instances => MAX_BODY,
+            Self::Members | Self::Pools { .. } | Self::Networks | Self::Projects | Self::Hardware { .. } => {
+                8 * MIB
+            }
             _ => MIB,
         }
     }
@@ -78,10 +83,17 @@ impl ApiRequest<'_> {
             .header(ACCEPT, HeaderValue::from_static("application/json"))
             .response_limit(self.max_answer_bytes());
         let body = match self {
-            Self::Move { .. } => r#"{"migration":true}"#,
-            Self::Start { .. } => r#"{"action":"start","timeout":-1}"#,
-            Self::Evacuate { .. } => r#"{"action":"evacuate"}"#,
-            Self::Restore { .. } => r#"{"action":"restore"}"#,
+            Self::Move { live, .. } => format!(r#"{{"migration":true,"live":{live}}}"#),
+            Self::Start { stateful: false, .. } => r#"{"action":"start","timeout":-1}"#.to_owned(),
+            Self::Start { stateful: true, .. } => {
+                r#"{"action":"start","timeout":-1,"stateful":true}"#.to_owned()
+            }
+            // With a timeout of 0, Incus would kill the instance.
+            Self::Stop { seconds, .. } => {
+                format!(r#"{{"action":"stop","timeout":{},"force":false}}"#, seconds.max(1))
+            }
+            Self::Evacuate { .. } => r#"{"action":"evacuate"}"#.to_owned(),
+            Self::Restore { .. } => r#"{"action":"restore"}"#.to_owned(),
             _ => return Ok(request),
         };
         Ok(request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body))
@@ -93,11 +105,14 @@ impl ApiRequest<'_> {
                 check_name("member", member)
             }
             Self::Hardware { member } => check_name(TARGET, member),
-            Self::Instance { project, name } | Self::Start { project, name } => {
+            Self::Pools { project: Some(project) } => check_name("project", project),
+            Self::Instance { project, name }
+            | Self::Start { project, name, .. }
+            | Self::Stop { project, name, .. } => {
                 check_name("project", project)?;
                 check_name("instance", name)
             }
-            Self::Move { project, name, target } => {
+            Self::Move { project, name, target, .. } => {
                 Self::Instance { project, name }.check_names()?;
                 check_name(TARGET, target)
             }
@@ -114,21 +129,21 @@ impl ApiRequest<'_> {
                 format!("/1.0/cluster/members/{}/state", encode(member))
             }
             Self::Hardware { member } => format!("/1.0/resources?target={}", encode(member)),
-            Self::Instances { with_backups: false } => {
-                "/1.0/instances?recursion=1&all-projects=true".to_owned()
-            }
-            Self::Instances { with_backups: true } => {
-                "/1.0/instances?recursion=2&all-projects=true".to_owned()
-            }
+            Self::Instances => "/1.0/instances?recursion=1&all-projects=true".to_owned(),
             Self::Instance { project, name } => {
                 format!("/1.0/instances/{}?project={}", encode(name), encode(project))
             }
-            Self::Pools => "/1.0/storage-pools?recursion=1".to_owned(),
-            Self::Move { project, name, target } => {
+            Self::Pools { project: None } => "/1.0/storage-pools?recursion=1".to_owned(),
+            Self::Pools { project: Some(project) } => {
+                format!("/1.0/storage-pools?recursion=1&project={}", encode(project))
+            }
+            Self::Networks => "/1.0/networks?recursion=1".to_owned(),
+            Self::Projects => "/1.0/projects?recursion=1".to_owned(),
+            Self::Move { project, name, target, .. } => {
                 let (name, project, target) = (encode(name), encode(project), encode(target));
                 format!("/1.0/instances/{name}?project={project}&target={target}")
             }
-            Self::Start { project, name } => {
+            Self::Start { project, name, .. } | Self::Stop { project, name, .. } => {
                 format!("/1.0/instances/{}/state?project={}", encode(name), encode(project))
             }
             Self::Operation(operation) => operation.as_str().to_owned(),
@@ -157,13 +172,13 @@ mod tests {
 
     #[test]
     fn names_are_encoded() {
-        let strange = ApiRequest::Move { project: "a&b=c", name: "s/1?x#é", target: "m 1%" };
+        let strange = ApiRequest::Move { project: "a&b=c", name: "s/1?x#é", target: "m 1%", live: false };
         assert_eq!(
             strange.describe(),
             "POST /1.0/instances/s%2F1%3Fx%23%C3%A9?project=a%26b%3Dc&target=m%201%25"
         );
         assert!(strange.to_http().is_ok());
-        let plain = ApiRequest::Start { project: "default", name: "web-1.a_b~c" };
+        let plain = ApiRequest::Start { project: "default", name: "web-1.a_b~c", stateful: false };
         assert_eq!(plain.describe(), "PUT /1.0/instances/web-1.a_b~c/state?project=default");
     }
 
@@ -174,14 +189,20 @@ mod tests {
             (ApiRequest::Instance { project: "default", name: "" }, NameProblem::Empty),
             (ApiRequest::Instance { project: "", name: "s1" }, NameProblem::Empty),
             (ApiRequest::Instance { project: "default", name: ".." }, NameProblem::Dots),
-            (ApiRequest::Start { project: "default", name: "." }, NameProblem::Dots),
+            (ApiRequest::Start { project: "default", name: ".", stateful: false }, NameProblem::Dots),
             (ApiRequest::MemberState { member: &long }, NameProblem::Long),
             (ApiRequest::Evacuate { member: "" }, NameProblem::Empty),
             (ApiRequest::Restore { member: ".." }, NameProblem::Dots),
             (ApiRequest::Hardware { member: "" }, NameProblem::Empty),
             (ApiRequest::Hardware { member: "@all" }, NameProblem::Group),
-            (ApiRequest::Move { project: "default", name: "s1", target: "" }, NameProblem::Empty),
-            (ApiRequest::Move { project: "default", name: "s1", target: "@all" }, NameProblem::Group),
+            (
+                ApiRequest::Move { project: "default", name: "s1", target: "", live: false },
+                NameProblem::Empty,
+            ),
+            (
+                ApiRequest::Move { project: "default", name: "s1", target: "@all", live: false },
+                NameProblem::Group,
+            ),
         ] {
             match request.to_http() {
                 Err(Problem::Name { reason: actual, .. }) => assert_eq!(actual, reason, "{request:?}"),

@@ -1,9 +1,14 @@
 //! Information about the Incus server that answers a request, and its view of the cluster's members.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use crate::Member;
+use crate::envelope::usable_objects;
 use crate::error::{Problem, RefusalKind, invalid_answer};
+use crate::storage_pool::SHARED_DRIVERS;
 use crate::strict_json::{ConfigSubset, JsonObject, nullable_list};
 
 /// The answering Incus daemon's description of itself.
@@ -27,6 +32,11 @@ pub struct ServerInfo {
     /// `cluster.offline_threshold` in seconds. The value is `None` if the default (20) applies or this client
     /// may not read the setting.
     pub offline_threshold: Option<u64>,
+    /// The storage drivers whose volumes every member can use; `None` if the daemon lists no drivers.
+    ///
+    /// A daemon lists only the drivers whose tools it found. A driver that it omits is in this set if it is
+    /// remote in Incus 7.0.
+    pub remote_drivers: Option<BTreeSet<String>>,
 }
 
 /// The value of `cluster.healing_threshold`, which enables Incus' built-in healing.
@@ -67,6 +77,23 @@ struct Environment {
     #[serde(deserialize_with = "nullable_list")]
     architectures: Vec<String>,
     certificate_fingerprint: String,
+    // Parsed separately, because fencing must not depend on it.
+    storage_supported_drivers: Option<Box<RawValue>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct StorageDriver {
+    name: String,
+    remote: bool,
+}
+
+fn remote_drivers(list: &RawValue) -> Option<BTreeSet<String>> {
+    let entries: Vec<Box<RawValue>> = serde_json::from_str(list.get()).ok()?;
+    let listed: Vec<StorageDriver> = usable_objects(&entries).collect();
+    let omitted = SHARED_DRIVERS.into_iter().filter(|name| listed.iter().all(|driver| driver.name != *name));
+    let remote = listed.iter().filter(|driver| driver.remote).map(|driver| driver.name.as_str());
+    (!listed.is_empty()).then(|| remote.chain(omitted).map(str::to_owned).collect())
 }
 
 impl TryFrom<RawServer> for ServerInfo {
@@ -104,6 +131,7 @@ impl TryFrom<RawServer> for ServerInfo {
             certificate_fingerprint: environment.certificate_fingerprint,
             healing,
             offline_threshold,
+            remote_drivers: environment.storage_supported_drivers.as_deref().and_then(remote_drivers),
         })
     }
 }

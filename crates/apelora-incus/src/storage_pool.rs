@@ -1,5 +1,7 @@
 //! Storage pools.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 
 /// A storage pool.
@@ -13,14 +15,34 @@ pub struct Pool {
     pub status: String,
 }
 
-/// The drivers whose volumes are available on every member (`tests/data/incus/README.md` section 1).
-const SHARED_DRIVERS: [&str; 4] = ["ceph", "linstor", "lvmcluster", "truenas"];
+/// The remote drivers of Incus 7.0 that hold volumes. A server's own word takes precedence.
+pub(crate) const SHARED_DRIVERS: [&str; 5] = ["ceph", "cephfs", "linstor", "lvmcluster", "truenas"];
+
+/// The drivers that give each member its own volumes.
+const LOCAL_DRIVERS: [&str; 4] = ["btrfs", "dir", "lvm", "zfs"];
 
 impl Pool {
     /// Whether the pool's volumes are available on every member. Returns false for an unknown driver.
+    ///
+    /// `remote_drivers` is [`ServerInfo::remote_drivers`](crate::ServerInfo::remote_drivers).
     #[must_use]
-    pub fn is_shared(&self) -> bool {
-        SHARED_DRIVERS.contains(&self.driver.as_str())
+    pub fn is_shared(&self, remote_drivers: Option<&BTreeSet<String>>) -> bool {
+        remote_drivers
+            .map_or_else(|| SHARED_DRIVERS.contains(&self.driver.as_str()), |set| set.contains(&self.driver))
+    }
+
+    /// Whether all instances that use one custom filesystem volume must be on one member.
+    ///
+    /// Incus checks this at each start, and counts stopped instances too. Returns true for an unknown driver.
+    #[must_use]
+    pub fn binds_volumes_to_one_member(&self) -> bool {
+        self.driver != "cephfs" && !LOCAL_DRIVERS.contains(&self.driver.as_str())
+    }
+
+    /// Whether all instances that use one custom block volume must be on one member. ISO volumes are exempt.
+    #[must_use]
+    pub fn binds_block_volumes_to_one_member(&self) -> bool {
+        matches!(self.driver.as_str(), "linstor" | "truenas")
     }
 }
 
@@ -28,13 +50,32 @@ impl Pool {
 mod tests {
     use super::*;
 
+    fn pool(driver: &str) -> Pool {
+        Pool { name: "p".to_owned(), driver: driver.to_owned(), status: "Created".to_owned() }
+    }
+
     #[test]
     fn only_known_drivers_are_shared() {
-        let shared = |driver: &str| {
-            Pool { name: "p".to_owned(), driver: driver.to_owned(), status: "Created".to_owned() }.is_shared()
-        };
-        assert!(["lvmcluster", "ceph", "linstor", "truenas"].into_iter().all(shared));
-        let others = ["dir", "lvm", "zfs", "btrfs", "cephfs", "cephobject", "Ceph", "lvmcluster2", ""];
+        let shared = |driver: &str| pool(driver).is_shared(None);
+        assert!(["lvmcluster", "ceph", "cephfs", "linstor", "truenas"].into_iter().all(shared));
+        let others = ["dir", "lvm", "zfs", "btrfs", "cephobject", "Ceph", "lvmcluster2", ""];
         assert!(!others.into_iter().any(shared));
+    }
+
+    #[test]
+    fn the_driver_decides_which_volumes_are_bound_to_one_member() {
+        for (driver, filesystem, block) in [
+            ("ceph", true, false),
+            ("lvmcluster", true, false),
+            ("linstor", true, true),
+            ("truenas", true, true),
+            ("cephfs", false, false),
+            ("zfs", false, false),
+            ("new-driver", true, false),
+        ] {
+            let pool = pool(driver);
+            let actual = (pool.binds_volumes_to_one_member(), pool.binds_block_volumes_to_one_member());
+            assert_eq!(actual, (filesystem, block), "{driver}");
+        }
     }
 }

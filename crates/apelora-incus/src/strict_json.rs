@@ -46,6 +46,11 @@ pub(crate) fn nullable_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
+/// Whether Incus reads a setting as true.
+pub(crate) fn is_true(value: Option<&str>) -> bool {
+    value.is_some_and(|value| ["true", "1", "yes", "on"].iter().any(|word| value.eq_ignore_ascii_case(word)))
+}
+
 /// A configuration map of which only some keys are kept. The rest may be large or secret.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigSubset {
@@ -53,16 +58,8 @@ pub(crate) struct ConfigSubset {
     had_keys: bool,
 }
 
-/// The configuration keys that this crate needs.
-const NEEDED_KEYS: [&str; 7] = [
-    "boot.autostart",
-    "boot.autostart.priority",
-    "cluster.evacuate",
-    "cluster.healing_threshold",
-    "cluster.offline_threshold",
-    "limits.memory",
-    "volatile.last_state.power",
-];
+/// The keys of the server's configuration that this crate needs.
+const NEEDED_KEYS: [&str; 2] = ["cluster.healing_threshold", "cluster.offline_threshold"];
 
 impl ConfigSubset {
     /// Removes and returns the value of `key`, which should be one of `NEEDED_KEYS`.

@@ -11,7 +11,7 @@ use apelora_fencing::cluster_view::{
 use apelora_fencing::ids::ClusterId;
 use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::{BootTime, MemberName};
-use apelora_incus::{HealingSetting, Member, ServerBinding};
+use apelora_incus::{HealingSetting, Member};
 
 /// The failure domain to use if a member has none configured.
 const DEFAULT_FAILURE_DOMAIN: &str = "default";
@@ -211,12 +211,7 @@ fn instance_from_incus(
     let pools = config.pools();
     let shared_storage =
         config.root_pool().is_some() && pools.iter().all(|pool| shared_pools.contains(*pool));
-    let local_device = match config.server_binding() {
-        ServerBinding::Free => false,
-        // With `cluster.evacuate=migrate` the operator says that the other servers are set up alike.
-        ServerBinding::Loose => evacuate != Evacuate::Migrate,
-        ServerBinding::Server => true,
-    };
+    let local_device = evacuate != Evacuate::Migrate && config.has_local_device(&BTreeSet::new());
     Some(Instance {
         project: instance.project.clone(),
         name: instance.name.clone(),
@@ -229,8 +224,7 @@ fn instance_from_incus(
         ephemeral: config.ephemeral,
         shared_storage,
         local_device,
-        // Incus refuses to move an instance with backups, so "unknown" counts as "has backups".
-        has_backups: instance.has_backups.unwrap_or(true),
+        has_backups: false,
         memory: match config.memory {
             // Incus' default memory limit for a virtual machine.
             None if instance.kind == "virtual-machine" => Some(1 << 30),
@@ -245,7 +239,7 @@ fn instance_from_incus(
 /// instead.
 pub(crate) fn shared_pools(pools: Option<&[apelora_incus::Pool]>, attested: &[String]) -> BTreeSet<String> {
     match pools {
-        Some(pools) => pools.iter().filter(|p| p.is_shared()).map(|p| p.name.clone()).collect(),
+        Some(pools) => pools.iter().filter(|p| p.is_shared(None)).map(|p| p.name.clone()).collect(),
         None => attested.iter().cloned().collect(),
     }
 }

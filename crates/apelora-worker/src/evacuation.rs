@@ -128,9 +128,12 @@ async fn apply(
     }
     if action == Evacuation::Begin {
         // Incus sets the status to Evacuated before the instances have stopped.
-        let instances = client.instances(deadline.min(Instant::now() + INSTANCES_TIMEOUT)).await?;
-        let running = instances.iter().filter(|i| i.location == member.as_str() && i.status != "Stopped");
-        let names: Vec<_> = running.map(|i| format!("{}/{}", i.project, i.name)).collect();
+        let list = client.instances(deadline.min(Instant::now() + INSTANCES_TIMEOUT)).await?;
+        let running =
+            list.instances.iter().filter(|i| i.location == member.as_str() && i.status != "Stopped");
+        // An entry without a readable location may be a running instance of this member.
+        let unnamed = list.unnamed.iter().map(|entry| format!("perhaps an unreadable one ({entry})"));
+        let names: Vec<_> = running.map(|i| format!("{}/{}", i.project, i.name)).chain(unnamed).collect();
         if !names.is_empty() {
             return Err(EvacuationError::NotEmpty(member.clone(), names.join(", ")));
         }

@@ -1,6 +1,6 @@
 //! Tests how answers are classified, and which fields they must have.
 
-use apelora_incus::{HealingSetting, IncusError, Problem, RefusalKind, ServerBinding};
+use apelora_incus::{HealingSetting, IncusError, Problem, RefusalKind};
 use serde_json::{Value, json};
 
 use crate::bodies::{OPERATION, accepted_body, envelope, error_body, instance, member, server};
@@ -127,127 +127,6 @@ async fn every_field_of_a_member_is_needed() {
     assert_eq!(actual, "not understood: metadata[0].server_name: it is empty");
 }
 
-async fn parse_instances(body: String, full: bool) -> Result<Vec<apelora_incus::Instance>, IncusError> {
-    let peer = Peer::new(move |_| Reply::Keep(http_response(200, "application/json", body.as_bytes())));
-    let client = pipe_client(&peer);
-    if full {
-        client.instances_with_backups(far_deadline()).await
-    } else {
-        client.instances(far_deadline()).await
-    }
-}
-
-async fn instances(list: &Value) -> Result<Vec<apelora_incus::Instance>, IncusError> {
-    parse_instances(envelope(list).to_string(), false).await
-}
-
-#[tokio::test]
-async fn an_instance_is_read_as_far_as_it_is_known() {
-    let read = instances(&json!([instance("s1")])).await.unwrap().remove(0);
-    let config = read.config.unwrap();
-    assert_eq!((config.root_pool(), config.server_binding()), (Some("shared"), ServerBinding::Free));
-    assert_eq!((config.memory_bytes(), config.was_running()), (Some(2 << 30), true));
-    assert_eq!(read.has_backups, None);
-    assert!(!format!("{config:?}").contains("secret"), "other settings are not kept");
-
-    let mut gone = instance("s1");
-    for field in ["config", "devices", "profiles"] {
-        gone[field] = Value::Null;
-    }
-    gone["architecture"] = json!("");
-    for field in ["expanded_config", "expanded_devices"] {
-        gone.as_object_mut().unwrap().remove(field);
-    }
-    assert_eq!(instances(&json!([gone])).await.unwrap()[0].config, None);
-
-    // The server omits an empty device map. The instance then has no root disk and cannot be moved.
-    let mut empty = instance("s1");
-    empty.as_object_mut().unwrap().remove("expanded_devices");
-    let config = instances(&json!([empty])).await.unwrap().remove(0).config.unwrap();
-    assert_eq!((config.root_pool(), config.pools().len()), (None, 0));
-}
-
-#[tokio::test]
-async fn an_instance_that_contradicts_the_contract_is_refused() {
-    for field in
-        ["name", "project", "location", "status", "type", "architecture", "ephemeral", "config", "devices"]
-    {
-        let mut list = json!([instance("s1"), instance("s2")]);
-        list[1].as_object_mut().unwrap().remove(field).unwrap();
-        let actual = summary::error(&instances(&list).await.unwrap_err());
-        assert_eq!(actual, format!("not understood: metadata[1]: missing field `{field}`"));
-    }
-    type Change = fn(&mut Value);
-    let changes: [(Change, &str); 7] = [
-        (|i| i["location"] = json!(""), "metadata[0].location: it is empty"),
-        (|i| i["name"] = Value::Null, "metadata[0].name: invalid type: null"),
-        (|i| i["devices"] = Value::Null, "metadata[0]: one of config and devices is null"),
-        (|i| i["config"] = Value::Null, "metadata[0]: one of config and devices is null"),
-        (
-            |i| i["expanded_config"]["boot.autostart"] = json!(true),
-            "metadata[0].expanded_config.boot.autostart: ",
-        ),
-        (|i| i["expanded_devices"]["root"]["pool"] = json!(1), "metadata[0].expanded_devices.root.pool: "),
-        (
-            |i| i["expanded_devices"]["eth0"] = json!({}),
-            "metadata[0].expanded_devices.eth0: missing field `type`",
-        ),
-    ];
-    for (change, expected) in changes {
-        let mut list = json!([instance("s1")]);
-        change(&mut list[0]);
-        let actual = summary::error(&instances(&list).await.unwrap_err());
-        assert!(actual.starts_with(&format!("not understood: {expected}")), "{actual}");
-    }
-    let actual = summary::error(&instances(&json!([instance("s1"), instance("s1")])).await.unwrap_err());
-    assert_eq!(actual, "not understood: metadata[1]: default/s1 is there twice");
-}
-
-/// Duplicate JSON keys are an error. By default, the parser would silently use the last value.
-#[tokio::test]
-async fn repeated_keys_are_refused() {
-    let body = envelope(&json!([instance("s1")])).to_string();
-    for (once, twice) in [
-        (r#""type":"sync""#, r#""type":"error","type":"sync""#),
-        (r#""error_code":0"#, r#""error_code":404,"error_code":0"#),
-        (r#""location":"m1""#, r#""location":"m2","location":"m1""#),
-        (r#""config":{}"#, r#""config":null,"config":{}"#),
-        (r#""limits.memory":"2GiB""#, r#""limits.memory":"1GiB","limits.memory":"2GiB""#),
-        (r#""root":{"#, r#""root":{"type":"none"},"root":{"#),
-        (r#""pool":"shared""#, r#""pool":"local","pool":"shared""#),
-    ] {
-        assert!(body.contains(once), "{once}");
-        let actual =
-            summary::error(&parse_instances(body.replacen(once, twice, 1), false).await.unwrap_err());
-        assert!(actual.contains("duplicate field") || actual.contains("is there twice"), "{twice}: {actual}");
-    }
-    assert!(parse_instances(body, false).await.is_ok());
-}
-
-#[tokio::test]
-async fn backups_are_known_when_they_were_asked_for() {
-    for (backups, known, expected) in [
-        (json!([{"name": "b0"}]), true, Some(true)),
-        (json!([]), true, Some(false)),
-        (Value::Null, true, Some(false)),
-        (Value::Null, false, None),
-    ] {
-        let mut item = instance("s1");
-        item["backups"] = backups;
-        if !known {
-            item["config"] = Value::Null;
-            item["devices"] = Value::Null;
-        }
-        let body = envelope(&json!([item])).to_string();
-        assert_eq!(parse_instances(body.clone(), true).await.unwrap()[0].has_backups, expected);
-        assert_eq!(parse_instances(body, false).await.unwrap()[0].has_backups, None);
-    }
-    let actual = summary::error(
-        &parse_instances(envelope(&json!([instance("s1")])).to_string(), true).await.unwrap_err(),
-    );
-    assert_eq!(actual, "not understood: metadata[0].backups: it is missing");
-}
-
 #[tokio::test]
 async fn another_instance_than_the_asked_one_is_refused() {
     let peer = Peer::new(|_| sync(&instance("s1")));
@@ -320,19 +199,4 @@ async fn a_view_is_one_members() {
     assert_eq!(alone.refusal(), Some(RefusalKind::NotClustered));
     assert!(alone.to_string().contains("fencing needs a cluster"), "{alone}");
     assert_eq!(peer.lines(), ["GET /1.0"]);
-}
-
-/// A list of several thousand instances is normal and must be accepted.
-#[tokio::test]
-async fn a_large_list_is_read() {
-    let list: Vec<Value> = (0..4000)
-        .map(|number| {
-            let mut item = instance(&format!("s{number}"));
-            item["expanded_config"]["user.user-data"] = json!("x".repeat(2000));
-            item
-        })
-        .collect();
-    let body = envelope(&json!(list)).to_string();
-    assert!(body.len() > 8 << 20, "{}", body.len());
-    assert_eq!(parse_instances(body, false).await.unwrap().len(), 4000);
 }

@@ -32,11 +32,18 @@ async fn exactly_these_requests_are_sent() {
     assert!(client.member_state("m 1", deadline).await.is_err());
     assert!(client.hardware_uuid("m 1", deadline).await.is_err());
     assert!(client.instances(deadline).await.is_err());
-    assert!(client.instances_with_backups(deadline).await.is_err());
+    assert!(client.memory("m 1", deadline).await.is_err());
     assert!(client.instance("web", "s/1", deadline).await.is_err());
-    assert!(client.pools(deadline).await.is_err());
+    assert!(client.pools(None, deadline).await.is_err());
     client.move_instance("web", "s1", "m2", deadline).await.unwrap();
-    client.start_instance("web", "s1", deadline).await.unwrap();
+    client.start_instance("web", "s1", false, deadline).await.unwrap();
+    client.start_instance("web", "s1", true, deadline).await.unwrap();
+    client.live_migrate("web", "s1", "m2", deadline).await.unwrap();
+    client.stop_instance("web", "s1", Duration::from_secs(90), deadline).await.unwrap();
+    client.stop_instance("web", "s1", Duration::ZERO, deadline).await.unwrap();
+    assert!(client.pools(Some("a&b"), deadline).await.is_err());
+    assert!(client.managed_bridges(deadline).await.is_err());
+    assert!(client.projects(deadline).await.is_err());
     client.evacuate("m 1", deadline).await.unwrap();
     client.restore("m1", deadline).await.unwrap();
     client.wait(&operation, deadline).await.unwrap();
@@ -53,11 +60,22 @@ async fn exactly_these_requests_are_sent() {
             ("GET", "/1.0/cluster/members/m%201/state", ""),
             ("GET", "/1.0/resources?target=m%201", ""),
             ("GET", "/1.0/instances?recursion=1&all-projects=true", ""),
-            ("GET", "/1.0/instances?recursion=2&all-projects=true", ""),
+            ("GET", "/1.0/resources?target=m%201", ""),
             ("GET", "/1.0/instances/s%2F1?project=web", ""),
             ("GET", "/1.0/storage-pools?recursion=1", ""),
-            ("POST", "/1.0/instances/s1?project=web&target=m2", r#"{"migration":true}"#),
+            ("POST", "/1.0/instances/s1?project=web&target=m2", r#"{"migration":true,"live":false}"#),
             ("PUT", "/1.0/instances/s1/state?project=web", r#"{"action":"start","timeout":-1}"#),
+            (
+                "PUT",
+                "/1.0/instances/s1/state?project=web",
+                r#"{"action":"start","timeout":-1,"stateful":true}"#
+            ),
+            ("POST", "/1.0/instances/s1?project=web&target=m2", r#"{"migration":true,"live":true}"#),
+            ("PUT", "/1.0/instances/s1/state?project=web", r#"{"action":"stop","timeout":90,"force":false}"#),
+            ("PUT", "/1.0/instances/s1/state?project=web", r#"{"action":"stop","timeout":1,"force":false}"#),
+            ("GET", "/1.0/storage-pools?recursion=1&project=a%26b", ""),
+            ("GET", "/1.0/networks?recursion=1", ""),
+            ("GET", "/1.0/projects?recursion=1", ""),
             ("POST", "/1.0/cluster/members/m%201/state", r#"{"action":"evacuate"}"#),
             ("POST", "/1.0/cluster/members/m1/state", r#"{"action":"restore"}"#),
             ("GET", wait.as_str(), ""),
@@ -76,7 +94,7 @@ async fn a_name_that_could_mean_something_else_is_not_sent() {
     for refused in [
         client.move_instance("default", "s1", "@rack1", far_deadline()).await.unwrap_err(),
         client.move_instance("default", "..", "m1", far_deadline()).await.unwrap_err(),
-        client.start_instance("", "s1", far_deadline()).await.unwrap_err(),
+        client.start_instance("", "s1", false, far_deadline()).await.unwrap_err(),
     ] {
         assert!(matches!(refused.problem, Problem::Name { .. }), "{refused}");
         assert!(!refused.may_have_been_sent());
@@ -111,14 +129,14 @@ async fn only_reads_are_repeated_once() {
     };
     let peer = vanishing();
     let client = pipe_client(&peer);
-    client.pools(far_deadline()).await.unwrap();
+    client.pools(None, far_deadline()).await.unwrap();
     client.members(far_deadline()).await.unwrap();
     assert_eq!((peer.requests().len(), peer.connections()), (3, 2));
 
     let peer = vanishing();
     let client = pipe_client(&peer);
-    client.pools(far_deadline()).await.unwrap();
-    let lost = client.start_instance("default", "s1", far_deadline()).await.unwrap_err();
+    client.pools(None, far_deadline()).await.unwrap();
+    let lost = client.start_instance("default", "s1", false, far_deadline()).await.unwrap_err();
     assert!(matches!(lost.problem, Problem::Http(HttpError::MaybeSent { .. })), "{lost}");
     assert!(lost.may_have_been_sent());
     assert_eq!((peer.requests().len(), peer.connections()), (2, 1), "{:?}", peer.lines());
@@ -133,7 +151,7 @@ async fn only_reads_are_repeated_once() {
         _ => Reply::Close(Vec::new()),
     });
     let client = pipe_client(&always);
-    client.pools(far_deadline()).await.unwrap();
+    client.pools(None, far_deadline()).await.unwrap();
     assert!(client.members(far_deadline()).await.is_err());
     assert_eq!(always.requests().len(), 3);
 }

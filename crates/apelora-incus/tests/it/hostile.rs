@@ -224,6 +224,6 @@ async fn an_answer_too_many_is_not_the_next_one() {
     });
     let client = tls_pipe_client(&peer);
     client.members(Instant::now() + LIMIT).await.unwrap();
-    assert!(client.pools(Instant::now() + LIMIT).await.unwrap().is_empty());
+    assert!(client.pools(None, Instant::now() + LIMIT).await.unwrap().is_empty());
     assert_eq!(peer.connections(), 2);
 }

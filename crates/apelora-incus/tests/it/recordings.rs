@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::Trust;
-use apelora_incus::{Client, OperationId, OperationOutcome};
+use apelora_incus::{Client, FailureCause, OperationId, OperationOutcome};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -81,13 +81,7 @@ const EXPECTED: [(&str, Call, RequestMatch, &str); 44] = [
          default/s3b container on m3 Running: x86_64 root=shared autostart=None last=RUNNING Free",
     ),
     ("healthy-member-m2", Call::Members, Different, NO_LIST),
-    (
-        "healthy-member-state-m2",
-        Call::State,
-        Same,
-        "MemberResources { total_memory: 25276502016, free_memory: 17646551040, buffered_memory: \
-         82710528, uptime: 1334 }",
-    ),
+    ("healthy-member-state-m2", Call::State, Same, "MemberResources { uptime: 1334 }"),
     (
         "healthy-member-urls",
         Call::Members,
@@ -228,9 +222,9 @@ async fn run_call(client: &Client, call: Call, operation: &str) -> String {
         Call::Instance => {
             client.instance("default", "s3", deadline).await.map(|instance| summary::instance(&instance))
         }
-        Call::Pools => client.pools(deadline).await.map(|pools| summary::pools(&pools)),
+        Call::Pools => client.pools(None, deadline).await.map(|pools| summary::pools(&pools)),
         Call::Move => client.move_instance("default", "s3", "m1", deadline).await.map(accepted),
-        Call::Start => client.start_instance("default", "s3", deadline).await.map(accepted),
+        Call::Start => client.start_instance("default", "s3", false, deadline).await.map(accepted),
         Call::Evacuate => client.evacuate("m2", deadline).await.map(accepted),
         Call::Wait => {
             let operation = OperationId::parse(operation).unwrap();
@@ -308,7 +302,11 @@ fn request_mismatch(file: &str, recorded: &Value, peer: &Arc<Peer>) -> Option<St
         // Ignore the names of instance and member, because the test uses its own.
         _ => strip_names(&path) == strip_names(recorded_path),
     };
-    let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
+    let mut body: Value = serde_json::from_str(&request.body).unwrap_or_default();
+    // The recorded moves omit `"live": false`, which is the default of Incus.
+    if let Some(fields) = body.as_object_mut() {
+        fields.retain(|key, value| key != "live" || *value != false);
+    }
     let same = same_path && recorded["method"] == request.method.as_str() && recorded["request"] == body;
     (!same).then(|| format!("{file}: {} {} {} was asked instead", request.method, request.path, request.body))
 }
@@ -371,6 +369,15 @@ fn member(short: &Value) -> Value {
         "roles": short["roles"], "url": "https://10.118.1.11:8443", "database": true, "failure_domain": "default",
         "architecture": "x86_64", "groups": ["default"], "config": {}, "description": "",
     })
+}
+
+#[test]
+fn only_the_recorded_lock_error_counts_as_a_lock() {
+    let is_lock = |recorded: &Value| {
+        recorded["body"]["error"].as_str().map(FailureCause::from_text) == Some(FailureCause::StorageLock)
+    };
+    let locks: Vec<_> = recordings().into_iter().filter(|(_, r)| is_lock(r)).map(|(file, _)| file).collect();
+    assert_eq!(locks, ["start-locked-wait"]);
 }
 
 /// The fingerprint computed from the recorded server certificate equals the fingerprint that the server

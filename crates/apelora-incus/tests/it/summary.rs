@@ -1,6 +1,6 @@
 //! Formats each parsed answer as one line, for comparison with tables of expected results.
 
-use apelora_incus::{HealingSetting, IncusError, Instance, Member, Pool, Problem, ServerInfo};
+use apelora_incus::{HealingSetting, IncusError, Instance, InstanceList, Member, Pool, Problem, ServerInfo};
 
 pub fn server(server: &ServerInfo) -> String {
     let healing = match &server.healing {
@@ -24,8 +24,8 @@ pub fn members(members: &[Member]) -> String {
     members.iter().map(summarise).collect::<Vec<_>>().join(", ")
 }
 
-pub fn instances(instances: &[Instance]) -> String {
-    instances.iter().map(instance).collect::<Vec<_>>().join(", ")
+pub fn instances(list: &InstanceList) -> String {
+    list.instances.iter().map(instance).chain(list.unnamed.iter().cloned()).collect::<Vec<_>>().join(", ")
 }
 
 pub fn instance(instance: &Instance) -> String {
@@ -33,19 +33,19 @@ pub fn instance(instance: &Instance) -> String {
     let config = match config {
         None => "unknown".to_owned(),
         Some(config) => format!(
-            "{} root={} autostart={:?} last={} {:?}",
+            "{} root={} autostart={:?} last={} {}",
             config.architecture,
             config.root_pool().unwrap_or("none"),
             config.autostart.as_bool(),
             config.last_power.as_deref().unwrap_or("none"),
-            config.server_binding()
+            if config.has_local_device(&["incusbr0".to_owned()].into()) { "Local" } else { "Free" }
         ),
     };
     format!("{project}/{name} {kind} on {location} {status}: {config}")
 }
 
 pub fn pools(pools: &[Pool]) -> String {
-    let summarise = |p: &Pool| format!("{} {} {} shared={}", p.name, p.driver, p.status, p.is_shared());
+    let summarise = |p: &Pool| format!("{} {} {} shared={}", p.name, p.driver, p.status, p.is_shared(None));
     pools.iter().map(summarise).collect::<Vec<_>>().join(", ")
 }
 

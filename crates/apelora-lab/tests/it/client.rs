@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_incus::{
-    Client, HealingSetting, IncusError, OperationId, OperationOutcome, Pool, Problem, RefusalKind, endpoint,
+    Client, HealingSetting, IncusError, OperationId, OperationOutcome, Problem, RefusalKind, endpoint,
 };
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{Cluster, InstancePlan, VolumeLocking};
@@ -77,19 +77,30 @@ async fn a_recovery_as_the_product_does_it() {
     assert_eq!(view.server.healing, HealingSetting::Off);
     assert!(view.members.iter().all(|member| member.status == "Online" && member.database));
     assert_eq!(view.members.iter().filter(|member| member.is_database_leader()).count(), 1);
-    let all = first.instances_with_backups(within(5)).await.unwrap();
+    let all = first.instances(within(5)).await.unwrap().instances;
     let find = |name: &str| all.iter().find(|instance| instance.name == name).unwrap();
-    assert_eq!((find("saved").has_backups, find("s3").has_backups), (Some(true), Some(false)));
     assert_eq!(find("db-1").config.as_ref().unwrap().memory.as_deref(), Some("512MiB"));
-    let shared: Vec<String> =
-        first.pools(within(5)).await.unwrap().into_iter().filter(Pool::is_shared).map(|p| p.name).collect();
+    let shared: Vec<String> = first
+        .pools(None, within(5))
+        .await
+        .unwrap()
+        .into_iter()
+        .filter(|p| p.is_shared(None))
+        .map(|p| p.name)
+        .collect();
     assert_eq!(shared, ["shared"]);
-    assert!(first.member_state("m3", within(5)).await.unwrap().free_memory > 0);
+    assert!(first.member_state("m3", within(5)).await.unwrap().uptime > 0);
 
     cluster.lose_power("m3").unwrap();
     // Listing instances hangs on the dead member, but does not block other connections.
     let (list, members) = tokio::join!(first.instances(within(35)), second.members(within(5)));
-    assert!(list.unwrap().iter().filter(|instance| instance.location == "m3").all(|i| i.config.is_none()));
+    assert!(
+        list.unwrap()
+            .instances
+            .iter()
+            .filter(|instance| instance.location == "m3")
+            .all(|i| i.config.is_none())
+    );
     members.unwrap();
     wait_offline(&first, "m3").await;
     assert!(first.member_state("m3", within(5)).await.is_err());
@@ -101,7 +112,7 @@ async fn a_recovery_as_the_product_does_it() {
     assert_eq!((moved.location.as_str(), moved.status.as_str()), ("m1", "Stopped"));
     let mut refusals = 0;
     loop {
-        match wait_for_outcome(&first, first.start_instance("default", "s3", within(15)).await).await {
+        match wait_for_outcome(&first, first.start_instance("default", "s3", false, within(15)).await).await {
             OperationOutcome::Success => break,
             OperationOutcome::Failed { code, text } => {
                 assert_eq!(code, 500, "{text}");
@@ -153,8 +164,8 @@ async fn what_a_certificate_may_not_see_is_told() {
     assert_eq!(kind(client.members(within(5)).await.unwrap_err()), RefusalKind::Untrusted);
     cluster.trust(client_identity.der(), Some(&["shop"]));
     assert_eq!(client.server(within(5)).await.unwrap().healing, HealingSetting::Hidden);
-    assert_eq!(kind(client.pools(within(5)).await.unwrap_err()), RefusalKind::Restricted);
-    assert!(client.instances(within(5)).await.unwrap().is_empty());
+    assert_eq!(kind(client.pools(None, within(5)).await.unwrap_err()), RefusalKind::Restricted);
+    assert!(client.instances(within(5)).await.unwrap().instances.is_empty());
 }
 
 #[tokio::test]
@@ -170,6 +181,6 @@ async fn the_files_and_addresses_of_a_site_are_all_that_is_needed() {
         // The member list contains the same URLs as the site.
         let urls: Vec<String> = view.members.into_iter().map(|member| member.url).collect();
         assert_eq!(urls, site.incus_urls());
-        assert_eq!(client.instances(within(20)).await.unwrap().len(), 10);
+        assert_eq!(client.instances(within(20)).await.unwrap().instances.len(), 10);
     }
 }

@@ -12,6 +12,8 @@ fn member(name: &str, status: &str, roles: &[&str], domain: &str) -> Member {
         roles: roles.iter().map(|r| (*r).to_owned()).collect(),
         failure_domain: domain.into(),
         architecture: "x86_64".into(),
+        groups: Vec::new(),
+        scheduler: None,
     }
 }
 
@@ -24,6 +26,7 @@ fn answer(responder: &str, members: Vec<Member>) -> View {
         certificate_fingerprint: String::new(),
         healing: HealingSetting::Off,
         offline_threshold: None,
+        remote_drivers: None,
     };
     View { server, members }
 }
@@ -175,7 +178,7 @@ fn disk(pool: &str) -> Device {
         pool: Some(pool.into()),
         source: None,
         path: Some("/".into()),
-        network: None,
+        ..Device::default()
     }
 }
 
@@ -195,8 +198,9 @@ fn instance(name: &str, location: &str) -> apelora_incus::Instance {
             last_power: Some("RUNNING".into()),
             memory: Some("1GiB".into()),
             devices: vec![disk("shared")],
+            ..InstanceConfig::default()
         }),
-        has_backups: Some(false),
+        problem: None,
     }
 }
 

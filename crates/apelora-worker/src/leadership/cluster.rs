@@ -295,8 +295,8 @@ impl ClusterSource for IncusCluster {
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>> {
         async move {
             let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
-            let instances = client.instances_with_backups(deadline).await.map_err(|err| err.to_string())?;
-            let pools = match client.pools(deadline).await {
+            let instances = client.instances(deadline).await.map_err(|err| err.to_string())?.instances;
+            let pools = match client.pools(None, deadline).await {
                 Ok(pools) => Some(pools),
                 // A restricted certificate is not allowed to read pools, so fall back to the configured list.
                 Err(err) if err.refusal() == Some(RefusalKind::Restricted) => None,

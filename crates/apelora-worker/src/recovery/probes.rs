@@ -86,7 +86,7 @@ impl InstanceLocator {
         }
         let covered = self.requests.load(Ordering::SeqCst);
         let Some(client) = cluster.client() else { return Err("there is no endpoint".into()) };
-        let instances = client.instances(deadline).await.map_err(|err| err.to_string())?;
+        let instances = client.instances(deadline).await.map_err(|err| err.to_string())?.instances;
         let listed = |instance: apelora_incus::Instance| {
             let was_running = instance.config.as_ref().is_some_and(InstanceConfig::was_running);
             let listed = ListedInstance { location: location(&instance), was_running };
@@ -277,7 +277,7 @@ mod tests {
                 status: status.into(),
                 kind: "container".into(),
                 config: None,
-                has_backups: None,
+                problem: None,
             };
             assert_eq!(
                 location(&instance),

@@ -246,7 +246,7 @@ impl RestartTask {
             RestartAction::Start => {
                 wait_for_operation(
                     client,
-                    client.start_instance(project, name, deadline).await,
+                    client.start_instance(project, name, false, deadline).await,
                     START_TIMEOUT,
                 )
                 .await

@@ -199,10 +199,8 @@ async fn read_free_memory(client: &Client, members: Vec<MemberName>) -> BTreeMap
             let next = || lock(&queue).next();
             let mut found = Vec::new();
             while let Some(member) = next() {
-                if let Ok(state) = client.member_state(member.as_str(), Instant::now() + MEMORY_TIMEOUT).await
-                {
-                    // Buffers count as free, because the kernel releases them when memory is needed.
-                    found.push((member, state.free_memory.saturating_add(state.buffered_memory)));
+                if let Ok(memory) = client.memory(member.as_str(), Instant::now() + MEMORY_TIMEOUT).await {
+                    found.push((member, memory.total.saturating_sub(memory.used)));
                 }
             }
             found
