@@ -1,5 +1,7 @@
 //! The checks that a scenario can make.
 
+use std::time::Duration;
+
 use super::phrase::{Captures, Phrase, Servers};
 use super::step::Command;
 
@@ -12,6 +14,9 @@ pub(super) enum Check {
     RunsOn { instance: String, server: String },
     RunsElsewhere { instance: String, server: String },
     Runs { instance: String, runs: bool },
+    AllRun,
+    StartedBefore { first: String, second: String, gap: Duration },
+    StartedTogether(Duration),
     Listed { servers: Servers, status: String },
     Says { worker: Option<usize>, text: String },
     Metrics { worker: usize, text: String },
@@ -34,6 +39,10 @@ pub(super) const CHECKS: &[Phrase<Check>] = &[
     }),
     ("INSTANCE runs", |f| Ok(Check::Runs { instance: f.names[0].clone(), runs: true })),
     ("INSTANCE does not run", |f| Ok(Check::Runs { instance: f.names[0].clone(), runs: false })),
+    ("every instance runs", |_| Ok(Check::AllRun)),
+    ("INSTANCE started before INSTANCE", |f| started_before(f, Duration::ZERO)),
+    ("INSTANCE started at least N s before INSTANCE", |f| started_before(f, f.seconds())),
+    ("all starts happened within N s", |f| Ok(Check::StartedTogether(f.seconds()))),
     ("the cluster lists SERVER as VALUE", |f| {
         Ok(Check::Listed { servers: f.servers[0].clone(), status: f.texts[0].clone() })
     }),
@@ -49,6 +58,10 @@ pub(super) const CHECKS: &[Phrase<Check>] = &[
     ("as a tenant apelora COMMAND does not say TEXT", |f| command_check(f, true, false)),
     ("as a tenant apelora COMMAND says TEXT", |f| command_check(f, true, true)),
 ];
+
+fn started_before(captures: &Captures, gap: Duration) -> Result<Check, String> {
+    Ok(Check::StartedBefore { first: captures.names[0].clone(), second: captures.names[1].clone(), gap })
+}
 
 fn command_check(captures: &Captures, tenant: bool, says: bool) -> Result<Check, String> {
     let command = Command { tenant, arguments: captures.command.clone() };

@@ -30,8 +30,22 @@ pub(super) const GIVEN: &[Phrase<Given>] = &[
     ("NEW runs on SERVER", |f| instance(f, |plan| plan)),
     ("NEW runs on SERVER from a local disk", |f| instance(f, |plan| plan.on_pool("local"))),
     ("NEW runs on SERVER and needs N MiB", |f| {
-        let memory = u32::try_from(f.numbers[0]).map_err(|_| "too much memory")?;
+        let memory = f.mebibytes()?;
         instance(f, move |plan| plan.memory(memory))
+    }),
+    ("NEW runs on SERVER as a VM that needs N MiB", |f| {
+        let memory = f.mebibytes()?;
+        instance(f, move |plan| plan.virtual_machine().memory(memory))
+    }),
+    ("INSTANCE and INSTANCE share a volume", |f| {
+        let names = f.names.clone();
+        plan(move |plan| {
+            for instance in
+                plan.cluster.instances.iter_mut().filter(|instance| names.contains(&instance.name))
+            {
+                *instance = instance.clone().with_volume("shared", &names.join("-"));
+            }
+        })
     }),
     ("every BMC speaks IPMI", |_| every_bmc(BmcKind::Ipmi)),
     ("every BMC is reached through MAAS", |_| every_bmc(BmcKind::Maas)),

@@ -70,6 +70,11 @@ impl Captures {
     pub(super) fn seconds(&self) -> Duration {
         Duration::from_secs(self.numbers[0])
     }
+
+    /// Interprets the first captured number as an amount of memory in MiB.
+    pub(super) fn mebibytes(&self) -> Result<u32, String> {
+        u32::try_from(self.numbers[0]).map_err(|_| "too much memory".to_owned())
+    }
 }
 
 /// A phrase pattern, and the function that converts its captured values.

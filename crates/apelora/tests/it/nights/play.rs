@@ -259,6 +259,27 @@ async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Re
         Check::Runs { instance, runs } => {
             unless(on(instance).is_empty() != *runs, format!("it runs on {:?}", on(instance)))
         }
+        Check::AllRun => {
+            let names = site.cluster().instances().into_iter().map(|instance| instance.name);
+            let down: Vec<String> = names.filter(|name| on(name).is_empty()).collect();
+            unless(down.is_empty(), format!("these do not run: {}", down.join(", ")))
+        }
+        Check::StartedBefore { first, second, gap } => {
+            let latest = |instance: &str| site.cluster().start_times("default", instance).pop();
+            let (Some(first), Some(second)) = (latest(first), latest(second)) else {
+                return Ok(Some("they have not both started".to_owned()));
+            };
+            let state = format!("they started at {} and {}", harness.clock(first), harness.clock(second));
+            unless(first < second && second - first >= *gap, state)
+        }
+        Check::StartedTogether(time) => {
+            let mut starts = site.cluster().events();
+            starts.retain(|event| matches!(event.kind, EventKind::Started { .. }));
+            let (Some(first), Some(last)) = (starts.first(), starts.last()) else {
+                return Ok(Some("nothing has started".to_owned()));
+            };
+            unless(last.at - first.at <= *time, format!("they took {} s", (last.at - first.at).as_secs()))
+        }
         Check::Listed { servers, status } => {
             let listed = listed(site).await;
             let is = |server: &str| listed.iter().any(|(name, word)| name == server && word == status);

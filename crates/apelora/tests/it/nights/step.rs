@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use apelora_lab::incus::InstancePlan;
+use apelora_lab::incus::{InstanceName, InstancePlan, PlacementRule, ReportedUptime};
 use apelora_lab::site::{BmcFault, Site, SiteError};
 
 use super::phrase::{Captures, Phrase};
 
 /// A function that modifies the simulated site.
 type Change = Box<dyn Fn(&Site) -> Result<(), SiteError> + Send + Sync>;
+
+/// The error of a start that a scenario makes fail.
+const START_ERROR: &str = "Failed to start device \"eth0\": Network is unavailable on this server";
 
 /// One step of a scenario: a failure or a user action.
 pub(super) enum Step {
@@ -138,6 +141,72 @@ pub(super) const STEPS: &[Phrase<Step>] = &[
         let plan = InstancePlan::new("default", &f.names[0], &f.servers[0].single()?).autostart(true);
         site(move |site| Ok(site.cluster().create_instance(&plan)?))
     }),
+    ("INSTANCE is deleted", |f| {
+        let name = f.names[0].clone();
+        site(move |site| Ok(site.cluster().delete_instance("default", &name)?))
+    }),
+    ("INSTANCE has the start priority N", |f| {
+        configure(f, "boot.autostart.priority", &f.numbers[0].to_string())
+    }),
+    ("INSTANCE has a start delay of N s", |f| {
+        configure(f, "boot.autostart.delay", &f.numbers[0].to_string())
+    }),
+    ("INSTANCE is bound to the cluster group VALUE", |f| configure(f, "volatile.cluster.group", &f.texts[0])),
+    ("INSTANCE has TEXT set to TEXT", |f| configure(f, &f.texts[0], &f.texts[1])),
+    ("SERVER is in the cluster group VALUE", |f| {
+        let group = f.texts[0].clone();
+        each(f, move |site, server| Ok(site.cluster().set_groups(server, &["default", &group])?))
+    }),
+    ("the project is restricted to the cluster group VALUE", |f| {
+        let group = f.texts[0].clone();
+        site(move |site| {
+            site.cluster().set_project_config("default", "restricted", "true");
+            site.cluster().set_project_config("default", "restricted.cluster.groups", &group);
+            Ok(())
+        })
+    }),
+    ("SERVER has manual scheduling", |f| {
+        each(f, |site, server| {
+            Ok(site.cluster().set_member_config(server, "scheduler.instance", "manual")?)
+        })
+    }),
+    ("SERVER refuses moves", |f| {
+        each(f, |site, server| {
+            site.cluster().add_placement_rule(PlacementRule::RefuseTarget(server.to_owned()));
+            Ok(())
+        })
+    }),
+    ("the cluster keeps INSTANCE and INSTANCE apart", |f| {
+        let names = f.names.clone();
+        site(move |site| {
+            site.cluster().add_placement_rule(PlacementRule::KeepApart(names.clone()));
+            Ok(())
+        })
+    }),
+    ("SERVER fails every start", |f| {
+        each(f, |site, server| Ok(site.cluster().fail_starts(server, None, START_ERROR)?))
+    }),
+    ("SERVER fails to start INSTANCE", |f| {
+        let name = InstanceName::new("default", &f.names[0]);
+        each(f, move |site, server| {
+            Ok(site.cluster().fail_starts(server, Some(name.clone()), START_ERROR)?)
+        })
+    }),
+    ("SERVER no longer fails starts", |f| each(f, |site, server| Ok(site.cluster().allow_starts(server)?))),
+    ("SERVER has N MiB of memory", |f| {
+        let memory = f.mebibytes()?;
+        each(f, move |site, server| Ok(site.cluster().set_memory(server, memory)?))
+    }),
+    ("the page cache of SERVER is full", |f| {
+        each(f, |site, server| Ok(site.cluster().fill_page_cache(server)?))
+    }),
+    ("SERVER reports no uptime", |f| {
+        each(f, |site, server| Ok(site.cluster().set_reported_uptime(server, ReportedUptime::Missing)?))
+    }),
+    ("SERVER reports an uptime of N s", |f| {
+        let uptime = ReportedUptime::Fixed(f.seconds());
+        each(f, move |site, server| Ok(site.cluster().set_reported_uptime(server, uptime)?))
+    }),
     ("SERVER is removed from the cluster", |f| each(f, |site, server| Ok(site.cluster().remove(server)?))),
     ("the clock of SERVER is N s fast", |f| {
         let time = f.seconds();
@@ -198,6 +267,12 @@ fn bmc_fault(captures: &Captures, fault: BmcFault) -> Result<Step, String> {
         site.bmc(server)?.set_fault(Some(&fault));
         Ok(())
     })
+}
+
+/// Builds a step that sets a configuration key of the instance `captures.names[0]`.
+fn configure(captures: &Captures, key: &str, value: &str) -> Result<Step, String> {
+    let (name, key, value) = (captures.names[0].clone(), key.to_owned(), value.to_owned());
+    site(move |site| Ok(site.cluster().set_instance_config("default", &name, &key, &value)?))
 }
 
 fn operator(captures: &Captures, action: InstanceAction) -> Result<Step, String> {
