@@ -1,22 +1,20 @@
 """A real three-member Incus cluster whose members fail: the worker ends them with proof, their instances run elsewhere, and
 no instance ever runs twice. The BMCs are simulated and really end the member; containers, cluster and moves are real.
 
-  incus.py [NAME ...]     without names every scenario; their names stand at their functions
+  incus.py VERSION [NAME ...]     VERSION is 6.0 or 7.0; without names every scenario; their names stand at their functions
 """
 import contextlib
 import os
-import pathlib
 import queue
-import shutil
 import signal
-import subprocess
 import sys
 import time
 
 from databases import Postgres, Sqlite
 from harness import ROOT, Work, apelora, equal, report
-from incus_cluster import FENCE_AFTER, OFFLINE_THRESHOLD, PREFIX, SCRIPT, Cluster, ran_once
+from incus_cluster import FENCE_AFTER, OFFLINE_THRESHOLD, VERSIONS, Cluster, clean_up, end_at, ran_once
 from incus_lab import Site
+from incus_placement import ephemeral_and_backup, manual_member, placement_rules, recent_changes
 from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_off, false_offline, frozen, gap,
                              hands_inside, killed, killed_sender, killed_worker, quorum_lost, returned, switched_on,
                              unguarded)
@@ -42,10 +40,13 @@ def witness():
 
 # What is run
 
+CLUSTERS = 4
+
 SCENARIOS = {  # the longest first
     'kill-worker-postgresql': killed_worker(Postgres, ORDER),
     'kill-sender': killed_sender,
     'kill-worker': killed_worker(Sqlite, ('moving', 'starting')),
+    'placement-rules': placement_rules,
     'cut': cut,
     'return': returned,
     'gap': gap,
@@ -57,6 +58,9 @@ SCENARIOS = {  # the longest first
     'false-offline': false_offline,
     'quorum': quorum_lost,
     'kill': killed,
+    'recent-changes': recent_changes,
+    'manual-member': manual_member,
+    'ephemeral-and-backup': ephemeral_and_backup,
     'evacuate': evacuated,
     'freeze': frozen,
     'unguarded': unguarded,
@@ -95,38 +99,10 @@ def started(pool, cluster):
     return 'a real cluster of three members starts', run
 
 
-def clean_up():
-    """Removes the labs of runs that were killed."""
-    for folder in pathlib.Path('/tmp').glob(f'{PREFIX}*'):
-        try:
-            owner = int((folder / 'owner').read_text())
-            pathlib.Path(f'/proc/{owner}').stat()
-        except FileNotFoundError:
-            subprocess.run(['bash', SCRIPT, 'destroy', folder], stdin=subprocess.DEVNULL, check=False, timeout=120)
-            shutil.rmtree(folder, ignore_errors=True)
-        except (OSError, ValueError):
-            pass
-
-
-def end_at(clusters, *signals):
-    """However it is ended, the labs end with it, and what this process has started."""
-    def end(number, _frame):
-        # The scenarios go on meanwhile: they must not start anything again.
-        for cluster in clusters:
-            cluster.ended = True
-        children = subprocess.run(['pgrep', '-P', str(os.getpid())], capture_output=True, text=True, check=False)
-        for child in children.stdout.split():
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(int(child), signal.SIGKILL)
-        for cluster in clusters:
-            cluster.end()
-        os._exit(128 + number)
-    for one in signals:
-        signal.signal(one, end)
-
-
 if __name__ == '__main__':
-    names = sys.argv[1:] or list(SCENARIOS)
+    if len(sys.argv) < 2 or sys.argv[1] not in VERSIONS:
+        sys.exit(__doc__)
+    names = sys.argv[2:] or list(SCENARIOS)
     unknown = [name for name in names if name not in SCENARIOS]
     if unknown:
         sys.exit(f'no scenario {unknown[0]}; scenarios are: {", ".join(SCENARIOS)}')
@@ -135,8 +111,8 @@ if __name__ == '__main__':
     with contextlib.suppress(PermissionError):
         os.setpriority(os.PRIO_PROCESS, 0, -3)
     clean_up()
-    # Most of the time is spent waiting: two clusters beside each other take half of it.
-    labs = [Cluster() for _ in range(min(2, len(names)))]
+    # Most of the time is spent waiting: several clusters run side by side.
+    labs = [Cluster(sys.argv[1]) for _ in range(min(CLUSTERS, len(names)))]
     end_at(labs, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
     ready = queue.SimpleQueue()
     try:

@@ -10,7 +10,9 @@ import pathlib
 import re
 import select
 import shutil
+import signal
 import socket
+import string
 import subprocess
 import tempfile
 import time
@@ -19,6 +21,7 @@ from harness import ROOT, TARGET, equal, eventually
 
 SCRIPT = ROOT / 'tests/labs/incus-cluster.sh'
 BMCS = TARGET / 'debug/examples/bmcs'
+VERSIONS = ('6.0', '7.0')
 MEMBERS = ('m1', 'm2', 'm3')
 OFFLINE_THRESHOLD = 11  # s, the lowest that Incus accepts
 FENCE_AFTER = 20  # s, the lowest that the worker accepts
@@ -63,15 +66,16 @@ class Cluster:
 
     reserved = []
 
-    def __init__(self):
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix=PREFIX, dir='/tmp'))
-        # A run that was killed leaves a lab that belongs to nobody: this says whose it is.
-        (self.folder / 'owner').write_text(str(os.getpid()))
+    def __init__(self, series: str, offline_threshold: int = OFFLINE_THRESHOLD) -> None:
+        self.series = series
+        # A run that was killed leaves a lab that belongs to nobody: the name says whose it is.
+        self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f'{PREFIX}{os.getpid()}.', dir='/tmp'))
         network, reserved = unused_network()
         self.reserved.append(reserved)
+        letter = string.ascii_lowercase[len(self.reserved) - 1]
         self.environment = dict(
-            os.environ, INCUS_LAB_TAG=f'ap{os.getpid()}{"abc"[len(self.reserved) - 1]}', INCUS_LAB_NET1=f'198.18.{network}',
-            INCUS_LAB_NET2=f'198.19.{network}', INCUS_LAB_OFFLINE_THRESHOLD=str(OFFLINE_THRESHOLD),
+            os.environ, INCUS_LAB_VERSION=series, INCUS_LAB_TAG=f'ap{os.getpid()}{letter}', INCUS_LAB_NET1=f'198.18.{network}',
+            INCUS_LAB_NET2=f'198.19.{network}', INCUS_LAB_OFFLINE_THRESHOLD=str(offline_threshold),
             INCUS_LAB_LEASE_SECS=str(LEASE))
         self.settings, self.hardware = {}, {}
         self.ended = False
@@ -104,6 +108,7 @@ class Cluster:
         config = {f'features.{what}': 'false' for what in ('images', 'profiles', 'storage.volumes', 'networks')}
         self.ask('POST', '/1.0/projects', {'name': PROJECT, 'config': config})
         self.version = self.ask('GET', '/1.0')['environment']['server_version']
+        assert self.version.startswith(self.series), f'Incus {self.series} was asked for, and {self.version} runs'
         self.has_its_hardware()
 
     def has_its_hardware(self):
@@ -123,6 +128,9 @@ class Cluster:
         envelope = self.raw(method, path, body, member, limit)
         if envelope['type'] == 'async':
             envelope = self.wait(envelope['operation'].partition('?')[0], member or self.answering)
+            # Since 6.0.5, a failed operation is no error of the request that waits for it.
+            if envelope['type'] == 'sync' and envelope['metadata']['err']:
+                raise Refused(f'{method} {path}: {envelope["metadata"]["err"]}')
         if envelope['type'] == 'error':
             raise Refused(f'{method} {path}: {envelope["error_code"]} {envelope["error"]}')
         return envelope['metadata']
@@ -192,15 +200,38 @@ class Cluster:
                                                    'projects': ['default', PROJECT], 'certificate': body})
         return certificate, key
 
+    # Placement rules
+
+    def set_scriptlet(self, source: str) -> None:
+        """Sets the placement scriptlet; an empty one removes it."""
+        self.ask('PATCH', '/1.0', {'config': {'instances.placement.scriptlet': source}})
+
+    def set_scheduler(self, member: str, mode: str) -> None:
+        """Sets `scheduler.instance` of a member; an empty mode is the default."""
+        path = f'/1.0/cluster/members/{member}'
+        self.ask('PUT', path, {**self.ask('GET', path), 'config': {'scheduler.instance': mode} if mode else {}})
+
+    def remove_placement_rules(self) -> None:
+        self.set_scriptlet('')
+        for member in self.ask('GET', '/1.0/cluster/members?recursion=1'):
+            if member['config']:
+                self.set_scheduler(member['server_name'], '')
+        for path in self.ask('GET', '/1.0/cluster/groups'):
+            if not path.endswith('/default'):
+                self.ask('PUT', path, {'members': []})
+                self.ask('DELETE', path)
+
     # Instances
 
-    def make(self, name, member, project='default', pool='shared', run=True, **config):
-        """A container that counts in its own volume and tells every number to the witness.
+    def make(self, name, member, project='default', pool='shared', run=True, group=None, ephemeral=False, **config):
+        """A container that counts in its own volume and tells every number to the witness. With `group`, Incus chooses its
+        member from that cluster group.
 
         Its member itself is asked: the others refuse for some seconds to pass anything on to one that has just come back."""
         config = {key.replace('_', '.'): value for key, value in config.items()}
-        self.ask('POST', f'/1.0/instances?project={project}&target={member}', {
-            'name': name, 'type': 'container', 'source': {'type': 'image', 'alias': 'tiny'},
+        target = f'@{group}' if group else member
+        self.ask('POST', f'/1.0/instances?project={project}&target={target}', {
+            'name': name, 'type': 'container', 'ephemeral': ephemeral, 'source': {'type': 'image', 'alias': 'tiny'},
             'config': {'raw.lxc': self.settings['WITNESS'], **config},
             'devices': {'root': {'type': 'disk', 'path': '/', 'pool': pool}}}, member=member)
         instance = Instance(self, project, name)
@@ -237,16 +268,20 @@ class Cluster:
                 self.script('poweroff', member)
             self.heal_all()
         self.clear()
+        self.remove_placement_rules()
 
     def heal_all(self):
         for member in MEMBERS:
             self.script('heal', member)
         eventually(lambda: all(self.statuses(member) and self.is_ready(member) for member in MEMBERS), 120,
                    'every member answers again')
-        for member, status in (self.statuses() or {}).items():
+        for member, status in eventually(self.statuses, 30, 'the members are listed').items():
             if status == 'Evacuated':
                 self.ask('POST', f'/1.0/cluster/members/{member}/state', {'action': 'restore'}, member=member, limit=90)
-        eventually(self.all_online, 120, 'the cluster is well again')
+        try:
+            eventually(self.all_online, 120, 'the cluster is well again')
+        except AssertionError as timeout:
+            raise AssertionError(f'{timeout}; the members list {[self.statuses(member) for member in MEMBERS]}') from None
         self.has_its_hardware()
 
     def clear(self):
@@ -256,19 +291,51 @@ class Cluster:
             member = one['location']
             if one['status'] != 'Stopped':
                 self.ask('PUT', f'{path}/state?project={one["project"]}', {'action': 'stop', 'force': True}, member=member)
+                if one['ephemeral']:
+                    continue
             self.ask('DELETE', f'{path}?project={one["project"]}', member=member)
 
     def running(self):
         """The truth: (member, project_name) of every container whose monitor process is there, whatever the API says."""
         found = set()
-        for entry in pathlib.Path('/proc').iterdir():
-            if entry.name.isdigit():
-                with contextlib.suppress(OSError):
-                    title = (entry / 'cmdline').read_bytes().rstrip(b'\0 ').decode(errors='replace')
-                    seen = re.fullmatch(rf'\[lxc monitor\] {re.escape(str(self.folder))}/(m\d)/containers (\S+)', title)
+        monitor = re.compile(rf'\[lxc monitor\] {re.escape(str(self.folder))}/(m\d)/containers (\S+)')
+        for entry in os.listdir('/proc'):
+            if entry.isdigit():
+                with contextlib.suppress(OSError), open(f'/proc/{entry}/cmdline', 'rb', buffering=0) as cmdline:
+                    seen = monitor.fullmatch(cmdline.read(512).rstrip(b'\0 ').decode(errors='replace'))
                     if seen:
                         found.add(seen.groups())
         return found
+
+
+def clean_up():
+    """Removes the labs of runs that were killed."""
+    for folder in pathlib.Path('/tmp').glob(f'{PREFIX}*'):
+        try:
+            owner = int(folder.name.split('.')[1])
+            pathlib.Path(f'/proc/{owner}').stat()
+        except FileNotFoundError:
+            subprocess.run(['bash', SCRIPT, 'destroy', folder], stdin=subprocess.DEVNULL, check=False, timeout=120)
+            shutil.rmtree(folder, ignore_errors=True)
+        except (OSError, ValueError):
+            pass
+
+
+def end_at(clusters, *signals):
+    """However it is ended, the labs end with it, and what this process has started."""
+    def end(number, _frame):
+        # The scenarios go on meanwhile: they must not start anything again.
+        for cluster in clusters:
+            cluster.ended = True
+        children = subprocess.run(['pgrep', '-P', str(os.getpid())], capture_output=True, text=True, check=False)
+        for child in children.stdout.split():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(int(child), signal.SIGKILL)
+        for cluster in clusters:
+            cluster.end()
+        os._exit(128 + number)
+    for one in signals:
+        signal.signal(one, end)
 
 
 def instance_title(project, name):

@@ -2,6 +2,7 @@
 import contextlib
 import json
 import pathlib
+import shutil
 import signal
 import subprocess
 import threading
@@ -9,37 +10,40 @@ import time
 import urllib.parse
 
 from harness import APELORA, Server, clean_environment, equal, eventually
-from incus_cluster import FENCE_AFTER, LEASE, MEMBERS, Bmcs, ran_once
+from incus_cluster import FENCE_AFTER, LEASE, MEMBERS, Bmcs, Cluster, ran_once
 from ports import free_port
 
 
 class Worker:
     """`apelora worker`, with its log."""
 
-    def __init__(self, work, name, environment):
+    def __init__(self, work, name, environment, program=APELORA):
+        self.program = program
         self.log_path = pathlib.Path(work) / f'{name}.log'
         self.environment = {**environment, 'APELORA_WORKER_LISTEN': f'127.0.0.1:{free_port()}', 'APELORA_HOST': name,
                             'APELORA_LOG_FORMAT': 'json'}
         self.process = None
+        self.notices, self.lines_read = [], 0
 
     def start(self):
         with open(self.log_path, 'ab') as log:
-            self.process = subprocess.Popen([APELORA, 'worker'], env=clean_environment(**self.environment),
+            self.process = subprocess.Popen([self.program, 'worker'], env=clean_environment(**self.environment),
                                             stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         return self
 
     def told(self):
         """What it tells people: (seconds since 1970, kind, sentence)."""
-        found = []
         with contextlib.suppress(FileNotFoundError):
-            for line in self.log_path.read_text(errors='replace').splitlines():
+            # What follows the last line break is still being written.
+            for line in self.log_path.read_text(errors='replace').split('\n')[self.lines_read:-1]:
+                self.lines_read += 1
                 try:
                     row = json.loads(line)
                 except ValueError:
                     continue
                 if 'kind' in row:
-                    found.append((moment(row['timestamp']), row['kind'], row['message']))
-        return found
+                    self.notices.append((moment(row['timestamp']), row['kind'], row['message']))
+        return list(self.notices)
 
     def is_alive(self):
         return self.process is not None and self.process.poll() is None
@@ -56,6 +60,16 @@ class Worker:
                 self.process.wait(30)
             except subprocess.TimeoutExpired:
                 self.kill()
+
+
+def worker_environment(cluster: Cluster, database_url: str, bmcs: Bmcs) -> dict[str, str]:
+    """The settings that connect a worker to the lab and make it log every notice. All others keep their defaults."""
+    return {
+        'APELORA_DATABASE_URL': database_url,
+        'APELORA_INCUS_URL': ','.join(cluster.settings[member.upper()] for member in MEMBERS),
+        'APELORA_INCUS_CLIENT_CERT': cluster.settings['CERT'], 'APELORA_INCUS_CLIENT_KEY': cluster.settings['KEY'],
+        'APELORA_INCUS_SERVER_CERT': cluster.settings['SERVER_CERT'],
+        'APELORA_BMC_MAP': bmcs.map, 'APELORA_LOG': 'info,apelora_worker::notice=debug', **bmcs.secrets()}
 
 
 def moment(text):
@@ -113,7 +127,12 @@ class Site:
 
     def __exit__(self, *failure):
         self.closing.close()
-        self.cluster.recover()
+        try:
+            self.cluster.recover()
+        finally:
+            # The work folder is kept after a failure.
+            for log in self.cluster.folder.glob('*.log'):
+                shutil.copy(log, self.work / f'incus-{log.name}')
 
     def end_processes(self):
         for worker in self.workers:
@@ -130,16 +149,11 @@ class Site:
 
     def worker(self, name='w1'):
         """Starts a worker, and waits until the first one leads and knows what runs where."""
-        tls = self.cluster.restricted_certificate() if self.restricted else (
-            self.cluster.settings['CERT'], self.cluster.settings['KEY'])
-        environment = {
-            'APELORA_DATABASE_URL': self.database.url,
-            'APELORA_INCUS_URL': ','.join(self.cluster.settings[member.upper()] for member in MEMBERS),
-            'APELORA_INCUS_CLIENT_CERT': str(tls[0]), 'APELORA_INCUS_CLIENT_KEY': str(tls[1]),
-            'APELORA_INCUS_SERVER_CERT': self.cluster.settings['SERVER_CERT'],
-            'APELORA_BMC_MAP': self.bmcs.map, 'APELORA_BMC_FENCE_AFTER_SECS': str(FENCE_AFTER),
-            'APELORA_LOG': 'info,apelora_worker::notice=debug', **self.bmcs.secrets()}
+        environment = worker_environment(self.cluster, self.database.url, self.bmcs)
+        environment['APELORA_BMC_FENCE_AFTER_SECS'] = str(FENCE_AFTER)
         if self.restricted:
+            certificate, key = self.cluster.restricted_certificate()
+            environment.update(APELORA_INCUS_CLIENT_CERT=str(certificate), APELORA_INCUS_CLIENT_KEY=str(key))
             # What such a certificate cannot see, somebody has to say.
             environment.update(APELORA_INCUS_HEALING_OFF='1', APELORA_INCUS_SHARED_POOLS='shared')
         worker = Worker(self.work, name, environment)
