@@ -31,6 +31,7 @@ pub mod ids;
 pub mod limits;
 mod member_tracker;
 pub mod memory_store;
+pub mod move_back;
 mod open_enum;
 mod power_off;
 pub mod proof;

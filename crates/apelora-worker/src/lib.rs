@@ -13,6 +13,7 @@ pub mod evacuation;
 mod health;
 mod leadership;
 mod metrics;
+pub mod move_back;
 mod notice;
 mod provider;
 mod recovery;

@@ -19,7 +19,7 @@ pub(crate) use common_args::{ClientArgs, ConfigArgs, DbArgs, OutputArgs};
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use member::{
     BmcCommand, BmcTrustArgs, ConfirmOffArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs,
-    SettingsCommand, WorkCommand, WorkStartArgs, WorkStopArgs,
+    MoveBackArgs, SettingsCommand, WorkCommand, WorkStartArgs, WorkStopArgs,
 };
 pub(crate) use node::{
     MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs, MaintenanceSetArgs,

@@ -23,6 +23,11 @@ pub(crate) enum MemberCommand {
     ConfirmOff(ConfirmOffArgs),
     /// Confirm that a member hangs and is not booting. It may then be switched off.
     EndBoot(EndBootArgs),
+    /// Return the instances that a recovery took away from a member. Shows its plan first.
+    ///
+    /// Run it on the worker's host, with the worker's environment. A running instance is stopped, moved and
+    /// started, unless it can be live-migrated. The exit code is 1 if a planned move did not succeed.
+    MoveBack(Box<MoveBackArgs>),
 }
 
 /// Options of `member show`.
@@ -122,6 +127,23 @@ pub(crate) struct EndBootArgs {
     /// How you know that the member hangs, for the audit trail. Prompted for on a terminal if omitted
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
+    #[command(flatten)]
+    pub(crate) common: ClientArgs,
+}
+
+/// Options of `member move-back`.
+#[derive(Debug, Args)]
+pub(crate) struct MoveBackArgs {
+    /// Name of the member in the cluster
+    pub(crate) member: String,
+    /// Only show the plan
+    #[arg(long, conflicts_with = "yes")]
+    pub(crate) dry_run: bool,
+    /// Do not ask for a confirmation
+    #[arg(long, short)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) incus: Flags<IncusConfig>,
     #[command(flatten)]
     pub(crate) common: ClientArgs,
 }

@@ -10,7 +10,7 @@ use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::time::format_duration;
 use serde_json::Value;
 
-use super::{api_client, evidence_table, member_confirm_off, member_list, member_work};
+use super::{api_client, evidence_table, member_confirm_off, member_list, member_move_back, member_work};
 use crate::cli::{BmcTrustArgs, ClientArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -25,6 +25,7 @@ pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), Co
         MemberCommand::Show(args) => show(args, environment),
         MemberCommand::Work(command) => member_work::run(*command, environment),
         MemberCommand::ConfirmOff(args) => member_confirm_off::run(args, environment),
+        MemberCommand::MoveBack(args) => member_move_back::run(*args, environment),
         MemberCommand::EndBoot(args) => end_boot(args, environment),
     }
 }

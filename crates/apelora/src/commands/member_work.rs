@@ -250,7 +250,7 @@ async fn release_locks<'l>(
 }
 
 /// Loads the connection settings of the cluster, in the same way as the worker.
-fn incus_config(
+pub(super) fn incus_config(
     file: Option<PathBuf>,
     environment: EnvVars,
     flags: Flags<IncusConfig>,

@@ -19,6 +19,7 @@ mod maintenance_bulk;
 mod member;
 mod member_confirm_off;
 mod member_list;
+mod member_move_back;
 mod member_work;
 mod node;
 mod package_files;

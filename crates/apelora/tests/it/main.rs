@@ -22,6 +22,7 @@ mod graph;
 mod lease;
 mod maintenance;
 mod members;
+mod move_back;
 mod nights;
 mod nodes;
 mod policy;

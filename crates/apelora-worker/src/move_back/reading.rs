@@ -1,0 +1,117 @@
+//! Reads the cluster, and converts the answers into the input of the plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use apelora_fencing::move_back::{
+    self, CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, QualifiedName,
+    is_working,
+};
+use apelora_incus::{IncusError, Instance, InstanceConfig, Pool, Project, RefusalKind};
+use tokio::time::Instant;
+
+use super::{MoveBack, MoveBackError, read_deadline};
+
+/// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
+const INSTANCES_TIMEOUT: Duration = Duration::from_secs(45);
+
+impl MoveBack {
+    /// Reads the cluster and makes the plan. `history` must have been read just now.
+    ///
+    /// # Errors
+    /// See [`MoveBackError`].
+    pub async fn plan(&mut self, history: &MoveBackHistory) -> Result<MoveBackPlan, MoveBackError> {
+        let history_read_at = Instant::now();
+        let members = self.members().await?;
+        let mut cluster = MoveBackCluster {
+            statuses: members.iter().map(|m| (m.name.as_str().into(), m.status.clone())).collect(),
+            ..MoveBackCluster::default()
+        };
+        // Without a working member the plan is a refusal, whatever the other answers are.
+        if let Some(member) =
+            members.into_iter().find(|m| m.name == self.member.as_str() && is_working(&m.status))
+        {
+            let elapsed = history_read_at.elapsed();
+            let state = self.client().member_state(&member.name, read_deadline()).await.ok();
+            // Incus reports whole seconds. Zero is no uptime of a server that already answers.
+            let seconds =
+                state.and_then(|state| u64::try_from(state.uptime).ok()).filter(|seconds| *seconds > 0);
+            cluster.uptime = seconds.map(|seconds| Duration::from_secs(seconds).saturating_sub(elapsed));
+            cluster.groups = member.groups;
+            cluster.instances = self.read_instances().await?;
+        }
+        Ok(move_back::plan(history, &cluster)?)
+    }
+
+    async fn read_instances(&self) -> Result<BTreeMap<QualifiedName, CurrentInstance>, IncusError> {
+        let client = self.client();
+        let instances = client.instances(Instant::now() + INSTANCES_TIMEOUT).await?.instances;
+        let projects = empty_if_restricted(client.projects(read_deadline()).await)?;
+        let mut pools = Vec::new();
+        // A project sees only the pools that it may use.
+        for project in
+            instances.iter().filter(|i| has_volumes(i)).map(|i| &i.project).collect::<BTreeSet<_>>()
+        {
+            pools.extend(empty_if_restricted(client.pools(Some(project), read_deadline()).await)?);
+        }
+        let convert = |instance: &Instance| {
+            let project = projects.iter().find(|project| project.name == instance.project);
+            let settings = instance.config.as_ref().map(|config| settings(instance, config, project, &pools));
+            let current = CurrentInstance {
+                location: instance.location.as_str().into(),
+                running: is_running(instance),
+                settings: settings.ok_or_else(|| instance.problem.clone().unwrap_or_default()),
+            };
+            (QualifiedName { project: instance.project.clone(), name: instance.name.clone() }, current)
+        };
+        Ok(instances.iter().map(convert).collect())
+    }
+}
+
+/// Whether an instance runs. Returns `None` if it is neither running nor stopped.
+pub(super) fn is_running(instance: &Instance) -> Option<bool> {
+    match instance.status.as_str() {
+        "Running" | "Ready" => Some(true),
+        "Stopped" => Some(false),
+        _ => None,
+    }
+}
+
+fn empty_if_restricted<T>(answer: Result<Vec<T>, IncusError>) -> Result<Vec<T>, IncusError> {
+    answer
+        .or_else(|err| if err.refusal() == Some(RefusalKind::Restricted) { Ok(Vec::new()) } else { Err(err) })
+}
+
+fn has_volumes(instance: &Instance) -> bool {
+    let has_any = |c: &InstanceConfig| !c.filesystem_volumes().is_empty() || !c.block_volumes().is_empty();
+    instance.config.as_ref().is_some_and(has_any)
+}
+
+/// Converts an instance's settings. An unknown project or pool is assumed to share and bind its volumes.
+fn settings(
+    instance: &Instance,
+    config: &InstanceConfig,
+    project: Option<&Project>,
+    pools: &[Pool],
+) -> MoveSettings {
+    let pool = |name: &str| pools.iter().find(|pool| pool.name == name);
+    let mut volumes = config.filesystem_volumes();
+    volumes.retain(|(name, _)| pool(name).is_none_or(Pool::binds_volumes_to_one_member));
+    let block_volumes = config.block_volumes().into_iter();
+    volumes.extend(
+        block_volumes.filter(|(name, _)| pool(name).is_some_and(Pool::binds_block_volumes_to_one_member)),
+    );
+    let owner =
+        project.filter(|project| !project.shares_default_volumes).map_or("default", |p| p.name.as_str());
+    MoveSettings {
+        live_migration: instance.kind == "virtual-machine" && config.migration_stateful,
+        ephemeral: config.ephemeral,
+        start_protected: config.start_protected,
+        priority: config.autostart_priority,
+        delay: config.autostart_delay,
+        shutdown_timeout: config.shutdown_timeout.unwrap_or_default(),
+        cluster_group: config.cluster_group.clone(),
+        allowed_groups: project.and_then(|project| project.allowed_groups.clone()),
+        volumes: volumes.into_iter().map(|(pool, volume)| format!("{owner}/{pool}/{volume}")).collect(),
+    }
+}
