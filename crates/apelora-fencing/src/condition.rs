@@ -16,13 +16,14 @@ use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
 use crate::decide::Verdict;
 use crate::decision_input::{HardwareMatch, MemberFacts, World};
 use crate::reason::ReasonCode;
+use crate::restart_plan::PlanKind;
 use crate::status::{CheckStatus, InstanceStatus};
 use crate::stored_rows::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
 use crate::supervisor::Obstacle;
 use crate::time::format_duration;
 
 use reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
-use restarts::RestartSummary;
+use restarts::{RestartSummary, describe_instances_in_need};
 
 /// The state of a member. The variants are ordered by urgency, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -195,6 +196,19 @@ pub struct Situation<'a> {
 impl Situation<'_> {
     /// Summarizes the member's state.
     pub fn condition(&self) -> Condition {
+        let condition = self.describe_server();
+        let is_proven_off =
+            matches!(condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
+        match describe_instances_in_need(self.instances).filter(|_| !is_proven_off) {
+            Some(clause) => {
+                let sentence = format!("{}; {clause}", condition.sentence);
+                Condition { sentence, needs_person: true, ..condition }
+            }
+            None => condition,
+        }
+    }
+
+    fn describe_server(&self) -> Condition {
         let proof = self.row.and_then(|row| row.proof.as_ref()).filter(|_| self.facts.proof.is_some());
         match (&self.facts.status, proof) {
             _ if self.power_off == Some(RecordStatus::Sent) => Condition::new(
@@ -293,7 +307,7 @@ impl Situation<'_> {
             return locked.with_needs_person(left.is_zero()).with_reason(ReasonCode::PowerLocked.as_str());
         }
         if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {
-            return self.describe_booting(boot_left.saturating_sub(self.age));
+            return self.describe_booting(boot_left, heartbeat.max(offline_for));
         }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.
@@ -344,7 +358,8 @@ impl Situation<'_> {
         }
     }
 
-    fn describe_booting(&self, left: Duration) -> Condition {
+    fn describe_booting(&self, boot_left: Duration, silent_for: Duration) -> Condition {
+        let left = boot_left.saturating_sub(self.age);
         let left_text = format_duration(left);
         let until = time_of_day(self.now + left);
         let summary = match self.row.map(|row| row.boot) {
@@ -360,8 +375,22 @@ impl Situation<'_> {
             // The event that started the boot is not stored yet.
             _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
         };
-        let sentence = format!("{summary}. If it hangs: `apelora member end-boot {}`", self.facts.name);
-        Condition::new(MemberState::Booting, sentence).with_reason(ReasonCode::Booting.as_str())
+        // The wait has no end if the BMC cannot be read, or if it keeps changing between Off and On.
+        let boot_time = match self.row.map(|row| row.boot) {
+            Some(Boot::Since(ago) | Boot::Paused(ago)) => boot_left + ago,
+            _ => boot_left,
+        };
+        let is_overdue =
+            silent_for > boot_time && self.instances.iter().any(|instance| instance.plan != PlanKind::Move);
+        let overdue = if is_overdue {
+            format!(". Its instances have been down for {}", format_duration(silent_for))
+        } else {
+            String::new()
+        };
+        let sentence =
+            format!("{summary}{overdue}. If it hangs: `apelora member end-boot {}`", self.facts.name);
+        let condition = Condition::new(MemberState::Booting, sentence).with_needs_person(is_overdue);
+        condition.with_reason(ReasonCode::Booting.as_str())
     }
 
     /// Returns the part of the summary sentence that says who set the power lock, why and when.
@@ -388,7 +417,7 @@ impl Situation<'_> {
         };
         let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {
-            let sentence = format!("{off}, {}", restarts.describe());
+            let sentence = format!("{off}, {}", restarts.describe(&self.facts.name));
             Condition::new(state, sentence).with_needs_person(restarts.needs_person())
         };
         let blocked = |cause: &str| {
@@ -401,7 +430,9 @@ impl Situation<'_> {
             condition.with_needs_person(true).with_reason(ReasonCode::DryRun.as_str())
         } else if let Some(obstacle) = self.obstacle {
             let condition = blocked(&obstacle.clause(&self.facts.name));
-            condition.with_needs_person(obstacle.needs_person()).with_reason(obstacle.as_str())
+            condition
+                .with_needs_person(obstacle.needs_person() || restarts.needs_person())
+                .with_reason(obstacle.as_str())
         } else {
             progress(MemberState::RestartingElsewhere)
         }

@@ -1,7 +1,7 @@
 //! Decides whether a failed cluster member is switched off, and controls the power-off.
 //!
 //! [`decide()`] checks the guards, [`Supervisor`] runs the protocol of a power-off, and [`proof`] defines
-//! what proves a member off. The crate has no clock, sockets or threads: times, ids and everything read from
+//! what proves a member off. [`Recovery`] then restarts the member's instances. The crate has no clock, sockets or threads: times, ids and everything read from
 //! outside are arguments. `docs/fencing.md` explains the protocol; the worker executes the [`Effect`]s.
 //!
 //! Terms:
@@ -57,6 +57,7 @@ pub use ids::{Epoch, HolderId, Incarnation, MemberName, RecordId, Ticket};
 pub use limits::Limits;
 pub use open_enum::OpenEnum;
 pub use reason::ReasonCode;
+pub use recovery::Recovery;
 pub use supervisor::Supervisor;
 pub use time::{BootTime, Clock};
 pub use write::Write;

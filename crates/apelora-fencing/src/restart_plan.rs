@@ -1,23 +1,27 @@
 //! Plans which instances of a failed member are restarted, and where.
 //!
 //! This module only computes the plan, which is also shown as a preview while the member is healthy.
-//! [`crate::Supervisor::may_recover`] decides whether restarts may begin. As in Incus, an instance's
-//! evacuation and boot settings determine whether it is restarted.
+//! [`crate::Recovery`] carries it out. As in Incus, an instance's evacuation and boot settings determine
+//! whether it is restarted, and the cluster's scheduling rules determine where it may go.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+mod packing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
+use self::packing::{Demand, Room};
 use crate::ids::MemberName;
 
 /// The instance's `cluster.evacuate` setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Evacuate {
     /// `auto`: the instance may move unless a device binds it to its server.
+    #[default]
     Auto,
-    /// `migrate` or `live-migrate`.
+    /// `migrate`, `live-migrate` or `refresh-migrate`: the instance moves whatever devices it has.
     Migrate,
     /// `stop`, `stateful-stop`, `force-stop` or an unknown value: the instance is not moved.
     Stop,
@@ -28,7 +32,7 @@ impl Evacuate {
     pub fn from_setting(value: Option<&str>) -> Self {
         match value {
             None | Some("" | "auto") => Self::Auto,
-            Some("migrate" | "live-migrate") => Self::Migrate,
+            Some("migrate" | "live-migrate" | "refresh-migrate") => Self::Migrate,
             Some(_) => Self::Stop,
         }
     }
@@ -47,26 +51,106 @@ pub struct Instance {
     pub member: MemberName,
     /// Its CPU architecture.
     pub architecture: String,
-    /// `boot.autostart`, if set.
+    /// Whether it is a virtual machine.
+    pub is_vm: bool,
+    /// `boot.autostart`, if set. An instance that Incus refuses to start has `Some(false)`.
     pub autostart: Option<bool>,
     /// The instance's `boot.autostart.priority` setting. Instances with higher values start first.
     pub priority: i64,
+    /// `boot.autostart.delay`: how long later instances wait after this one has started.
+    pub delay: Duration,
     /// Whether the instance was running (`volatile.last_state.power`).
     pub was_running: bool,
+    /// Whether the instance really ran. An evacuation stops instances and keeps their last power state.
+    pub is_running: bool,
+    /// Whether the instance has a saved memory image. A start without it would delete the image.
+    pub stateful: bool,
     /// The instance's `cluster.evacuate` setting.
     pub evacuate: Evacuate,
-    /// Whether the instance is deleted when it stops.
-    pub ephemeral: bool,
+    /// The cluster group that the instance was created in (`volatile.cluster.group`).
+    pub group: Option<String>,
     /// Whether all the instance's volumes are on storage that other members can use.
     pub shared_storage: bool,
+    /// The instance's custom volumes that only the instances of one member may use.
+    ///
+    /// The texts are only compared for equality.
+    pub volumes: Vec<String>,
     /// Whether a device binds the instance to its server.
     ///
     /// Examples are a passed-through disk, GPU or USB device.
     pub local_device: bool,
-    /// Whether the instance has backups. Incus refuses to move such instances.
-    pub has_backups: bool,
     /// The instance's memory limit in bytes, if any.
     pub memory: Option<u64>,
+    /// Whether the instance's memory comes from the pool of huge pages.
+    pub hugepages: bool,
+}
+
+impl Instance {
+    /// Creates a running x86-64 container on shared storage, with Incus' default settings.
+    pub fn new(project: &str, name: &str, member: MemberName) -> Self {
+        Self {
+            project: project.to_owned(),
+            name: name.to_owned(),
+            member,
+            architecture: "x86_64".to_owned(),
+            is_vm: false,
+            autostart: None,
+            priority: 0,
+            delay: Duration::ZERO,
+            was_running: true,
+            is_running: true,
+            stateful: false,
+            evacuate: Evacuate::Auto,
+            group: None,
+            shared_storage: true,
+            volumes: Vec::new(),
+            local_device: false,
+            memory: None,
+            hugepages: false,
+        }
+    }
+
+    /// Whether Incus would start the instance when its server boots.
+    pub fn should_run(&self) -> bool {
+        self.autostart.unwrap_or(self.was_running)
+    }
+
+    /// Whether both instances must be on the same member, because they use the same volume.
+    pub fn shares_volume_with(&self, other: &Self) -> bool {
+        self.volumes.iter().any(|volume| other.volumes.contains(volume))
+    }
+
+    fn reason_to_stay(&self) -> Option<StayReason> {
+        match self.evacuate {
+            _ if !self.shared_storage => Some(StayReason::LocalStorage),
+            Evacuate::Auto if self.local_device => Some(StayReason::LocalDevice),
+            Evacuate::Stop => Some(StayReason::Evacuate),
+            Evacuate::Auto | Evacuate::Migrate => None,
+        }
+    }
+}
+
+/// A member's `scheduler.instance` setting: which instances it may be chosen for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Scheduler {
+    /// Any instance.
+    #[default]
+    All,
+    /// Only instances that were created in one of the member's cluster groups.
+    Group,
+    /// None.
+    Manual,
+}
+
+impl Scheduler {
+    /// Parses the setting. As in Incus, an unknown value means `all`.
+    pub fn from_setting(value: Option<&str>) -> Self {
+        match value {
+            Some("manual") => Self::Manual,
+            Some("group") => Self::Group,
+            _ => Self::All,
+        }
+    }
 }
 
 /// The capacity of a member that may take over instances.
@@ -74,26 +158,40 @@ pub struct Instance {
 pub struct MemberCapacity {
     /// The member.
     pub member: MemberName,
-    /// Whether the member is Online.
-    pub online: bool,
     /// Whether the member's node is in maintenance. If so, the member gets no new instances.
     pub in_maintenance: bool,
     /// The CPU architectures that the member supports.
     pub architectures: Vec<String>,
-    /// The member's free memory in bytes, if known.
-    pub free_memory: Option<u64>,
-    /// The number of instances on the member.
-    pub instances: usize,
+    /// The cluster groups that the member belongs to.
+    pub groups: Vec<String>,
+    /// Which instances the member may be chosen for.
+    pub scheduler: Scheduler,
+    /// The member's free memory; `None` if the member did not report it.
+    pub free: Option<FreeMemory>,
+}
+
+/// The memory that a member has left, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct FreeMemory {
+    /// Ordinary memory. The page cache counts as free.
+    pub ordinary: u64,
+    /// The unused part of the pool of huge pages.
+    pub hugepages: u64,
+}
+
+/// What the cluster can take, and the rules that limit where an instance may go.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Capacity {
+    /// All members.
+    pub members: Vec<MemberCapacity>,
+    /// `restricted.cluster.groups` of each project that is limited to certain cluster groups.
+    pub project_groups: BTreeMap<String, Vec<String>>,
 }
 
 /// Why an instance is not moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum StayReason {
-    /// The instance's member is not proven off.
-    NotFenced,
-    /// The instance is ephemeral, so it is lost with its server.
-    Ephemeral,
     /// One of the instance's volumes is on storage that other members cannot use.
     LocalStorage,
     /// A device binds the instance to its server.
@@ -103,10 +201,18 @@ pub enum StayReason {
     Evacuate,
     /// The instance has backups, so Incus refuses to move it.
     Backups,
-    /// No member supports the instance's CPU architecture.
-    Architecture,
+    /// The instance shares a filesystem volume with an instance that cannot move.
+    SharedVolume,
+    /// The instance's settings were never read.
+    UnknownSettings,
     /// Every other member is either not Online or in maintenance.
     NoTarget,
+    /// No member supports the instance's CPU architecture.
+    Architecture,
+    /// Incus' scheduling rules allow no member.
+    Scheduling,
+    /// Every possible member has refused the instance.
+    Refused,
     /// No member has enough free memory.
     NoRoom,
 }
@@ -117,19 +223,34 @@ impl StayReason {
         self.into()
     }
 
+    /// Whether the reason lies in the other members, so that a target may still turn up.
+    pub const fn is_temporary(self) -> bool {
+        matches!(self, Self::NoTarget | Self::Architecture | Self::Scheduling | Self::Refused | Self::NoRoom)
+    }
+
     /// Explains the reason in one sentence, with what to do about it.
     pub const fn sentence(self) -> &'static str {
         match self {
-            Self::NotFenced => "Its member is not proven off; nothing restarts before that.",
-            Self::Ephemeral => "It is ephemeral and is gone with its server.",
             Self::LocalStorage => "A volume is on a local pool; it starts again when its server returns.",
             Self::LocalDevice => "A device ties it to its server; remove the device or wait for the server.",
             Self::Evacuate => {
                 "Its cluster.evacuate setting keeps it on its server; set it to migrate to allow a move."
             }
             Self::Backups => "It has backups, which the cluster refuses to move; delete or export them.",
-            Self::Architecture => "No other member has its architecture.",
+            Self::SharedVolume => {
+                "It shares a volume with an instance that cannot move; it starts again when its server returns."
+            }
+            Self::UnknownSettings => {
+                "Its settings could not be read, so it is unknown whether it may run elsewhere; move and start it \
+                 by hand."
+            }
             Self::NoTarget => "No other member is Online and out of maintenance.",
+            Self::Architecture => "No other member has its architecture.",
+            Self::Scheduling => {
+                "No other member may take it; check its cluster group, its project's restricted.cluster.groups and \
+                 the members' scheduler.instance."
+            }
+            Self::Refused => "Every member that could take it has refused.",
             Self::NoRoom => "No other member has enough free memory for it.",
         }
     }
@@ -159,205 +280,136 @@ pub enum PlanKind {
     Stay,
 }
 
-/// Sorts instances into start order: highest priority first, then by project and name.
-pub fn sort(instances: &mut [Instance]) {
-    instances.sort_by(|a, b| (b.priority, &a.project, &a.name).cmp(&(a.priority, &b.project, &b.name)));
+/// An instance that needs a target.
+#[derive(Clone, Debug)]
+pub struct Request<'a> {
+    /// The instance.
+    pub instance: &'a Instance,
+    /// Whether it is started after the move.
+    pub start: bool,
+    /// Members that refused the instance, or must not get it for another reason.
+    pub excluded: Vec<&'a MemberName>,
 }
 
-/// Plans the restart of each of `instances`, in order.
-///
-/// An instance whose member is not in `fenced` gets [`StayReason::NotFenced`]. Each moved instance goes to
-/// the member with the most memory left after the earlier placements. Ties are broken by fewest instances,
-/// then by name. Members whose free memory is not known come last.
-pub fn plan(
-    instances: &[Instance],
-    fenced: &[MemberName],
-    capacities: &[MemberCapacity],
-) -> Vec<RestartPlan> {
-    let mut remaining: BTreeMap<&MemberName, (Option<u64>, usize)> =
-        capacities.iter().map(|r| (&r.member, (r.free_memory, r.instances))).collect();
-    instances
-        .iter()
-        .map(|instance| {
-            if let Some(reason) = reason_to_stay(instance, fenced) {
-                return RestartPlan::Stay(reason);
-            }
-            let target = match choose_target(instance, fenced, capacities, &remaining) {
-                Ok(target) => target,
-                Err(reason) => return RestartPlan::Stay(reason),
-            };
-            if let Some((memory, count)) = remaining.get_mut(target) {
-                *memory = memory.map(|free| free.saturating_sub(instance.memory.unwrap_or(0)));
-                *count += 1;
-            }
-            // Incus uses the same rule to decide which instances to start when a server boots.
-            if instance.autostart.unwrap_or(instance.was_running) {
-                RestartPlan::Restart(target.clone())
-            } else {
-                RestartPlan::Move(target.clone())
-            }
-        })
-        .collect()
-}
-
-/// Why an instance cannot leave its server; `None` if it can.
-fn reason_to_stay(instance: &Instance, fenced: &[MemberName]) -> Option<StayReason> {
-    let reasons = [
-        (!fenced.contains(&instance.member), StayReason::NotFenced),
-        (instance.ephemeral, StayReason::Ephemeral),
-        (!instance.shared_storage, StayReason::LocalStorage),
-        (instance.local_device, StayReason::LocalDevice),
-        (instance.evacuate == Evacuate::Stop, StayReason::Evacuate),
-        (instance.has_backups, StayReason::Backups),
-    ];
-    reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
-}
-
-fn choose_target<'a>(
-    instance: &Instance,
-    fenced: &[MemberName],
-    capacities: &'a [MemberCapacity],
-    remaining: &BTreeMap<&MemberName, (Option<u64>, usize)>,
-) -> Result<&'a MemberName, StayReason> {
-    let usable: Vec<_> =
-        capacities.iter().filter(|r| r.online && !r.in_maintenance && !fenced.contains(&r.member)).collect();
-    if usable.is_empty() {
-        return Err(StayReason::NoTarget);
+impl<'a> From<&'a Instance> for Request<'a> {
+    fn from(instance: &'a Instance) -> Self {
+        Self { instance, start: instance.should_run(), excluded: Vec::new() }
     }
-    let fitting: Vec<_> =
-        usable.into_iter().filter(|r| r.architectures.contains(&instance.architecture)).collect();
-    if fitting.is_empty() {
-        return Err(StayReason::Architecture);
+}
+
+/// The members that can take instances now, with the room that each has left.
+#[derive(Clone, Debug)]
+pub struct Targets<'a> {
+    members: Vec<&'a MemberCapacity>,
+    /// The room on each of `members`.
+    rooms: Vec<Room>,
+    project_groups: &'a BTreeMap<String, Vec<String>>,
+}
+
+impl<'a> Targets<'a> {
+    /// Selects the members that are out of maintenance and can be used.
+    ///
+    /// `instances_on` returns the number of instances on a member, or `None` if the member is down.
+    pub fn new(capacity: &'a Capacity, instances_on: impl Fn(&MemberName) -> Option<usize>) -> Self {
+        let mut members: Vec<_> = capacity.members.iter().filter(|member| !member.in_maintenance).collect();
+        members.sort_by_key(|member| &member.member);
+        let room = |member: &'a MemberCapacity| {
+            Some((member, Room::new(member.free, instances_on(&member.member)?)))
+        };
+        let (members, rooms) = members.into_iter().filter_map(room).unzip();
+        Self { members, rooms, project_groups: &capacity.project_groups }
     }
-    let remaining_on =
-        |capacity: &MemberCapacity| remaining.get(&capacity.member).copied().unwrap_or_default();
-    let has_enough_memory = |capacity: &&MemberCapacity| match (remaining_on(capacity).0, instance.memory) {
-        (Some(free), Some(needed)) => free >= needed,
-        _ => true,
-    };
-    let best = fitting.into_iter().filter(has_enough_memory).max_by_key(|capacity| {
-        let (free, count) = remaining_on(capacity);
-        (free, Reverse(count), Reverse(&capacity.member))
-    });
-    best.map(|capacity| &capacity.member).ok_or(StayReason::NoRoom)
+
+    /// Books the memory of an instance that `member` is about to start.
+    pub fn reserve(&mut self, member: &MemberName, instance: &Instance) {
+        if let Some(index) = self.members.iter().position(|target| target.member == *member) {
+            self.rooms[index].book(&Demand::of(instance, true));
+        }
+    }
+
+    /// Plans the restart of each of `requests`. The plans have the same order as the requests.
+    ///
+    /// Instances that share a volume get the same target. [`packing`] describes how targets are chosen.
+    pub fn plan(self, requests: &[Request<'_>]) -> Vec<RestartPlan> {
+        let mut plans = vec![RestartPlan::Stay(StayReason::NoRoom); requests.len()];
+        let mut placeable = Vec::new();
+        for group in volume_groups(&requests.iter().map(|request| request.instance).collect::<Vec<_>>()) {
+            let members: Vec<_> = group.iter().map(|index| &requests[*index]).collect();
+            match self.candidates(&members) {
+                Ok(candidates) => placeable.push((group, packing::Unit::new(&members, candidates))),
+                Err(reason) => group.iter().for_each(|index| {
+                    plans[*index] =
+                        RestartPlan::Stay(requests[*index].instance.reason_to_stay().unwrap_or(reason));
+                }),
+            }
+        }
+        let (groups, units): (Vec<_>, Vec<_>) = placeable.into_iter().unzip();
+        for (group, target) in groups.into_iter().zip(packing::place(&units, &self.rooms)) {
+            let Some(target) = target.map(|index| &self.members[index].member) else { continue };
+            for index in group {
+                let plan = if requests[index].start { RestartPlan::Restart } else { RestartPlan::Move };
+                plans[index] = plan(target.clone());
+            }
+        }
+        plans
+    }
+
+    /// Returns the indices of the members that may take all of `requests`, whatever their free memory.
+    fn candidates(&self, requests: &[&Request<'_>]) -> Result<Vec<usize>, StayReason> {
+        if requests.iter().any(|request| request.instance.reason_to_stay().is_some()) {
+            return Err(StayReason::SharedVolume);
+        }
+        type Rule<'r> = &'r dyn Fn(&Request<'_>, &MemberCapacity) -> bool;
+        let rules: [(StayReason, Rule<'_>); 4] = [
+            (StayReason::NoTarget, &|_, _| true),
+            (StayReason::Architecture, &|r, member| member.architectures.contains(&r.instance.architecture)),
+            (StayReason::Scheduling, &|r, member| self.may_schedule(r.instance, member)),
+            (StayReason::Refused, &|r, member| !r.excluded.contains(&&member.member)),
+        ];
+        let mut candidates: Vec<_> = (0..self.members.len()).collect();
+        for (reason, allows) in rules {
+            candidates.retain(|index| requests.iter().all(|request| allows(request, self.members[*index])));
+            if candidates.is_empty() {
+                return Err(reason);
+            }
+        }
+        Ok(candidates)
+    }
+
+    /// Whether Incus' own scheduler would consider `member` for `instance`.
+    fn may_schedule(&self, instance: &Instance, member: &MemberCapacity) -> bool {
+        let is_scheduled = match (&instance.group, member.scheduler) {
+            (_, Scheduler::Manual) | (None, Scheduler::Group) => false,
+            (None, Scheduler::All) => true,
+            (Some(group), _) => member.groups.contains(group),
+        };
+        let allowed = self.project_groups.get(&instance.project);
+        is_scheduled
+            && allowed.is_none_or(|allowed| allowed.iter().any(|group| member.groups.contains(group)))
+    }
+}
+
+/// Partitions the indices of `instances` into groups that are connected by shared volumes.
+pub(crate) fn volume_groups(instances: &[&Instance]) -> Vec<Vec<usize>> {
+    let mut alone = Vec::new();
+    let mut groups: Vec<(BTreeSet<&String>, Vec<usize>)> = Vec::new();
+    for (index, instance) in instances.iter().enumerate() {
+        if instance.volumes.is_empty() {
+            alone.push(vec![index]);
+            continue;
+        }
+        let mut merged = (instance.volumes.iter().collect::<BTreeSet<_>>(), vec![index]);
+        let is_connected =
+            |(volumes, _): &mut (BTreeSet<&String>, _)| instance.volumes.iter().any(|v| volumes.contains(v));
+        for (volumes, indices) in groups.extract_if(.., is_connected) {
+            merged.0.extend(volumes);
+            merged.1.extend(indices);
+        }
+        groups.push(merged);
+    }
+    alone.extend(groups.into_iter().map(|(_, indices)| indices));
+    alone
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn instance(name: &str) -> Instance {
-        Instance {
-            project: "default".into(),
-            name: name.into(),
-            member: "s1".into(),
-            architecture: "x86_64".into(),
-            autostart: None,
-            priority: 0,
-            was_running: true,
-            evacuate: Evacuate::Auto,
-            ephemeral: false,
-            shared_storage: true,
-            local_device: false,
-            has_backups: false,
-            memory: Some(4),
-        }
-    }
-
-    fn capacity(member: &str, free: u64) -> MemberCapacity {
-        MemberCapacity {
-            member: member.into(),
-            online: true,
-            in_maintenance: false,
-            architectures: vec!["x86_64".into()],
-            free_memory: Some(free),
-            instances: 0,
-        }
-    }
-
-    fn plan_one(instance: Instance, capacities: &[MemberCapacity]) -> RestartPlan {
-        plan(&[instance], &["s1".into()], capacities).remove(0)
-    }
-
-    #[test]
-    fn nothing_restarts_without_a_fenced_member() {
-        assert_eq!(
-            plan(&[instance("a")], &[], &[capacity("s2", 9)]),
-            [RestartPlan::Stay(StayReason::NotFenced)]
-        );
-    }
-
-    #[test]
-    fn what_ties_an_instance_to_its_server() {
-        type Change = fn(&mut Instance);
-        let changes: [(Change, StayReason); 5] = [
-            (|i| i.ephemeral = true, StayReason::Ephemeral),
-            (|i| i.shared_storage = false, StayReason::LocalStorage),
-            (|i| i.local_device = true, StayReason::LocalDevice),
-            (|i| i.evacuate = Evacuate::from_setting(Some("stop")), StayReason::Evacuate),
-            (|i| i.has_backups = true, StayReason::Backups),
-        ];
-        for (change, reason) in changes {
-            let mut tied = instance("a");
-            change(&mut tied);
-            assert_eq!(plan_one(tied, &[capacity("s2", 9)]), RestartPlan::Stay(reason));
-        }
-    }
-
-    #[test]
-    fn autostart_decides_and_otherwise_the_last_state() {
-        for (autostart, was_running, restarts) in
-            [(None, true, true), (None, false, false), (Some(true), false, true), (Some(false), true, false)]
-        {
-            let actual = plan_one(Instance { autostart, was_running, ..instance("a") }, &[capacity("s2", 9)]);
-            let target = "s2".into();
-            assert_eq!(
-                actual,
-                if restarts { RestartPlan::Restart(target) } else { RestartPlan::Move(target) }
-            );
-        }
-    }
-
-    #[test]
-    fn instances_spread_over_the_room_there_is() {
-        let many: Vec<_> = ["a", "b", "c", "d"].map(instance).to_vec();
-        let capacities = [capacity("s3", 9), capacity("s2", 9)];
-        let plans = plan(&many, &["s1".into()], &capacities);
-        let targets: Vec<_> = plans
-            .iter()
-            .map(|p| match p {
-                RestartPlan::Restart(m) | RestartPlan::Move(m) => m.as_str(),
-                RestartPlan::Stay(reason) => reason.as_str(),
-            })
-            .collect();
-        assert_eq!(targets, ["s2", "s3", "s2", "s3"]);
-        let five = plan(&[many, vec![instance("e")]].concat(), &["s1".into()], &capacities);
-        assert_eq!(five[4], RestartPlan::Stay(StayReason::NoRoom));
-    }
-
-    #[test]
-    fn higher_priorities_come_first_and_names_decide_among_equals() {
-        let with_priority = |name: &str, priority| Instance { priority, ..instance(name) };
-        let mut all =
-            [with_priority("c", 0), with_priority("b", 9), with_priority("a", 0), with_priority("d", -1)];
-        sort(&mut all);
-        assert_eq!(all.map(|i| i.name), ["b", "a", "c", "d"]);
-    }
-
-    #[test]
-    fn a_target_is_online_out_of_maintenance_and_of_the_architecture() {
-        let away = MemberCapacity { online: false, ..capacity("s2", 9) };
-        let maintained = MemberCapacity { in_maintenance: true, ..capacity("s3", 9) };
-        let other = MemberCapacity { architectures: vec!["aarch64".into()], ..capacity("s4", 9) };
-        let fenced = capacity("s1", 9);
-        let none = [away, maintained, fenced];
-        assert_eq!(plan_one(instance("a"), &none), RestartPlan::Stay(StayReason::NoTarget));
-        assert_eq!(plan_one(instance("a"), &[other]), RestartPlan::Stay(StayReason::Architecture));
-        let unknown = MemberCapacity { free_memory: None, ..capacity("s2", 0) };
-        assert_eq!(
-            plan_one(instance("a"), &[unknown.clone(), capacity("s5", 4)]),
-            RestartPlan::Restart("s5".into())
-        );
-        assert_eq!(plan_one(instance("a"), &[unknown]), RestartPlan::Restart("s2".into()));
-    }
-}
+mod tests;

@@ -180,6 +180,9 @@ pub struct InstanceStatus {
     pub step: Option<OpenEnum<RestartStep>>,
     /// A sentence that describes the restart's progress, or explains why the instance stays on its member.
     pub sentence: String,
+    /// Whether the instance is down, or would stay down after a failure, until a person acts.
+    #[serde(default)]
+    pub needs_person: bool,
 }
 
 /// A setting and its effective value.

@@ -3,6 +3,7 @@
 mod boot;
 mod dispatch;
 mod pass;
+mod pass_timing;
 mod readings;
 mod recovery_obstacle;
 mod wrong_server;
@@ -141,6 +142,11 @@ impl Supervisor {
         }
     }
 
+    /// Whether this worker may still act as the leader.
+    pub(crate) fn is_leading(&self, now: BootTime) -> bool {
+        !self.stepped_down && now < self.leadership.deadline
+    }
+
     /// The decision of the latest pass.
     pub fn decision(&self) -> Option<&Decision> {
         self.latest.as_ref().map(|l| &*l.decision)
@@ -171,7 +177,7 @@ impl Supervisor {
     /// Probing is needed while a member is down, unless it was proven off more than `Limits::loop_guard` ago.
     pub fn should_probe_members(&self) -> bool {
         // A permit needs a fresh member list, and waiting for the probes would delay the pass too long.
-        if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) {
+        if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) || self.is_pass_at_end_of_grace() {
             return false;
         }
         let Some(latest) = &self.latest else { return true };
@@ -193,7 +199,7 @@ impl Supervisor {
     }
 
     /// Returns the database row of `member`, as read in the latest pass.
-    fn stored_row(&self, member: &MemberName) -> Option<&MemberRow> {
+    pub(crate) fn stored_row(&self, member: &MemberName) -> Option<&MemberRow> {
         self.latest.as_ref()?.stored.members.get(member)
     }
 }

@@ -1,15 +1,14 @@
-//! Pure functions that convert Incus responses into cluster views and inventories for the state machine.
+//! Pure functions that convert Incus responses into cluster views for the state machine.
 //!
 //! Where a response is ambiguous, they assume the worst case.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
 };
 use apelora_fencing::ids::ClusterId;
-use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::{BootTime, MemberName};
 use apelora_incus::{HealingSetting, Member};
 
@@ -175,73 +174,6 @@ pub(crate) fn address(url: &str) -> Option<IpAddr> {
         None => host.rsplit_once(':').map_or(host, |(host, _)| host),
     };
     host.parse().ok()
-}
-
-/// Groups the instances by member, for the members in `online`.
-///
-/// A member is omitted if the settings of any of its instances are missing. That is a sign that the member is
-/// failing.
-pub(crate) fn inventory(
-    instances: &[apelora_incus::Instance],
-    online: &BTreeSet<MemberName>,
-    shared_pools: &BTreeSet<String>,
-) -> BTreeMap<MemberName, Vec<Instance>> {
-    let mut inventory: BTreeMap<_, _> = online.iter().map(|member| (member.clone(), Vec::new())).collect();
-    for instance in instances {
-        let member = MemberName::from(instance.location.as_str());
-        let Some(list) = inventory.get_mut(&member) else { continue };
-        match instance_from_incus(instance, shared_pools) {
-            Some(instance) => list.push(instance),
-            // An instance without settings means that its member is failing, so that member's list is incomplete.
-            None => drop(inventory.remove(&member)),
-        }
-    }
-    for list in inventory.values_mut() {
-        list.sort_by(|a, b| (&a.project, &a.name).cmp(&(&b.project, &b.name)));
-    }
-    inventory
-}
-
-fn instance_from_incus(
-    instance: &apelora_incus::Instance,
-    shared_pools: &BTreeSet<String>,
-) -> Option<Instance> {
-    let config = instance.config.as_ref()?;
-    let evacuate = Evacuate::from_setting(config.evacuate.as_deref());
-    let pools = config.pools();
-    let shared_storage =
-        config.root_pool().is_some() && pools.iter().all(|pool| shared_pools.contains(*pool));
-    let local_device = evacuate != Evacuate::Migrate && config.has_local_device(&BTreeSet::new());
-    Some(Instance {
-        project: instance.project.clone(),
-        name: instance.name.clone(),
-        member: instance.location.as_str().into(),
-        architecture: config.architecture.clone(),
-        autostart: config.autostart.as_bool(),
-        priority: config.autostart_priority,
-        was_running: config.was_running() || matches!(instance.status.as_str(), "Running" | "Ready"),
-        evacuate,
-        ephemeral: config.ephemeral,
-        shared_storage,
-        local_device,
-        has_backups: false,
-        memory: match config.memory {
-            // Incus' default memory limit for a virtual machine.
-            None if instance.kind == "virtual-machine" => Some(1 << 30),
-            _ => config.memory_bytes(),
-        },
-    })
-}
-
-/// Returns the storage pools that every member can access.
-///
-/// `pools` is `None` if the worker may not read the pools. The operator's list, `attested`, is then used
-/// instead.
-pub(crate) fn shared_pools(pools: Option<&[apelora_incus::Pool]>, attested: &[String]) -> BTreeSet<String> {
-    match pools {
-        Some(pools) => pools.iter().filter(|p| p.is_shared(None)).map(|p| p.name.clone()).collect(),
-        None => attested.iter().cloned().collect(),
-    }
 }
 
 #[cfg(test)]

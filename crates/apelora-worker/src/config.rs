@@ -96,17 +96,11 @@ pub struct Intervals {
     /// Maximum random delay added to the `campaign` interval, so that workers do not all try to become leader
     /// at once.
     pub jitter: Duration,
-    /// Time between two readings of the cluster's instances.
-    pub inventory: Duration,
 }
 
 impl Default for Intervals {
     fn default() -> Self {
-        Self {
-            campaign: Duration::from_secs(3),
-            jitter: Duration::from_secs(1),
-            inventory: Duration::from_secs(60),
-        }
+        Self { campaign: Duration::from_secs(3), jitter: Duration::from_secs(1) }
     }
 }
 
@@ -193,11 +187,8 @@ impl WorkerConfig {
         if self.host.is_empty() || self.host.len() > 255 || self.host.chars().any(char::is_control) {
             return Err(invalid("APELORA_HOST", "give the service a name of 1 to 255 printable characters"));
         }
-        let Intervals { campaign, inventory, .. } = self.intervals;
-        for (name, interval) in [("campaign", campaign), ("inventory", inventory)] {
-            if interval.is_zero() {
-                return Err(invalid("the worker's intervals", format!("`{name}` must be more than zero")));
-            }
+        if self.intervals.campaign.is_zero() {
+            return Err(invalid("the worker's intervals", "`campaign` must be more than zero"));
         }
         Ok(())
     }

@@ -13,11 +13,10 @@ use apelora_fencing::status::{
     StatusDocument,
 };
 use apelora_fencing::stored_rows::{RecordStatus, StoredState};
-use apelora_fencing::{BootTime, MemberName, OpenEnum, ReasonCode, Supervisor, World};
+use apelora_fencing::{BootTime, MemberName, OpenEnum, ReasonCode, Recovery, Supervisor, World};
 
 use crate::config::WorkerConfig;
 use crate::leadership::PassReading;
-use crate::recovery::RecoveryHandle;
 
 /// Result of the latest check of a BMC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +59,7 @@ pub(crate) struct StatusInput<'a> {
     pub(crate) stored: &'a StoredState,
     /// Whether the power-off in progress was sent.
     pub(crate) power_off_sent: bool,
-    pub(crate) recovery: &'a RecoveryHandle,
+    pub(crate) recovery: &'a Recovery,
 }
 
 impl StatusBuilder {
@@ -120,7 +119,7 @@ impl StatusBuilder {
                 state: OpenEnum::Known(*power),
             });
             status.answers = supervisor.answers(&status.member);
-            status.instances = input.recovery.instances(&status.member);
+            status.instances = input.recovery.instances(now, supervisor, &status.member);
             status.condition = self.condition(input, status);
         }
         let in_progress = supervisor.in_progress();
@@ -148,7 +147,7 @@ impl StatusBuilder {
             let is_sent = input.power_off_sent || open.is_some_and(|open| open.status == RecordStatus::Sent);
             if is_sent { RecordStatus::Sent } else { RecordStatus::Intent }
         });
-        let obstacle = supervisor.recovery_obstacle(now, member).or_else(|| input.recovery.obstacle(member));
+        let obstacle = input.recovery.obstacle(now, supervisor, member);
         let situation = Situation {
             world,
             facts: world.members.iter().find(|facts| facts.name == *member)?,

@@ -1,6 +1,7 @@
 //! Summarizes the restarts of a failed member's instances.
 
 use crate::OpenEnum;
+use crate::ids::MemberName;
 use crate::recovery::RestartStep;
 use crate::restart_plan::PlanKind;
 use crate::status::InstanceStatus;
@@ -16,8 +17,10 @@ pub(super) struct RestartSummary<'a> {
     cannot_move: usize,
     /// Instances whose restart is not finished.
     in_progress: usize,
-    /// `(instance name, reason)` for each instance that has no target member.
-    without_target: Vec<(&'a str, &'a str)>,
+    /// `(instance name, reason)` for each unfinished restart that needs a person.
+    stuck: Vec<(&'a str, &'a str)>,
+    /// Instances that should run and cannot run elsewhere.
+    down: Vec<&'a str>,
     given_up: Vec<&'a str>,
 }
 
@@ -33,18 +36,26 @@ impl<'a> RestartSummary<'a> {
     fn add(&mut self, instance: &'a InstanceStatus) {
         if instance.plan == PlanKind::Stay {
             self.cannot_move += 1;
+            self.down.extend(instance.needs_person.then_some(instance.name.as_str()));
             return;
         }
         let should_restart = instance.plan == PlanKind::Restart;
         self.to_restart += usize::from(should_restart);
         match instance.step.as_ref().and_then(OpenEnum::known) {
             Some(RestartStep::Done) => self.restarted += usize::from(should_restart),
-            Some(RestartStep::GaveUp | RestartStep::ProofLost) => self.given_up.push(&instance.name),
-            Some(RestartStep::Planned) if instance.target.is_none() => {
-                self.in_progress += 1;
-                self.without_target.push((&instance.name, &instance.sentence));
+            Some(RestartStep::GaveUp | RestartStep::ProofLost) if instance.needs_person => {
+                self.given_up.push(&instance.name);
             }
-            _ => self.in_progress += 1,
+            // Somebody else, or a later restart, has taken the instance over.
+            Some(RestartStep::GaveUp | RestartStep::ProofLost) => {
+                self.to_restart -= usize::from(should_restart)
+            }
+            _ => {
+                self.in_progress += 1;
+                self.stuck.extend(
+                    instance.needs_person.then_some((instance.name.as_str(), instance.sentence.as_str())),
+                );
+            }
         }
     }
 
@@ -55,11 +66,11 @@ impl<'a> RestartSummary<'a> {
 
     /// Whether some instances stay down until a person acts.
     pub(super) const fn needs_person(&self) -> bool {
-        !self.without_target.is_empty() || !self.given_up.is_empty()
+        !self.stuck.is_empty() || !self.down.is_empty() || !self.given_up.is_empty()
     }
 
     /// Describes the progress of the restarts.
-    pub(super) fn describe(&self) -> String {
+    pub(super) fn describe(&self, member: &MemberName) -> String {
         let mut parts = match (self.to_restart, self.cannot_move) {
             (0, 0) => vec!["no instance has to run elsewhere".to_owned()],
             (0, 1) => vec!["its instance cannot run elsewhere".to_owned()],
@@ -71,11 +82,24 @@ impl<'a> RestartSummary<'a> {
             let were = if others.is_empty() { "was" } else { "were" };
             parts.push(format!("{} {were} given up", with_others(first, others.len())));
         }
-        if let Some(((first, cause), others)) = self.without_target.split_first() {
+        if let Some(((first, cause), others)) = self.stuck.split_first() {
             let wait = if others.is_empty() { "waits" } else { "wait" };
             parts.push(format!("{} {wait}: {}", with_others(first, others.len()), clause(cause)));
         }
-        parts.join(", ")
+        let progress = parts.join(", ");
+        match self.down.as_slice() {
+            [] => progress,
+            [only] => format!("{progress}; {only} is down until {member} is switched on"),
+            [first, second] => {
+                format!("{progress}; {first} and {second} are down until {member} is switched on")
+            }
+            [first, others @ ..] => {
+                format!(
+                    "{progress}; {} are down until {member} is switched on",
+                    with_others(first, others.len())
+                )
+            }
+        }
     }
 
     /// Describes the progress of the restarts, and adds that the remaining instances are waiting.
@@ -97,6 +121,14 @@ impl<'a> RestartSummary<'a> {
             (some, to_restart) => format!("{some} of {to_restart} instances run elsewhere"),
         }
     }
+}
+
+/// Names the instances that need a person although their member is not proven off; `None` if none does.
+pub(super) fn describe_instances_in_need(instances: &[InstanceStatus]) -> Option<String> {
+    let mut in_need = instances.iter().filter(|instance| instance.needs_person);
+    let (first, others) = (in_need.next()?, in_need.count());
+    let needs = if others == 0 { "needs" } else { "need" };
+    Some(format!("{} {needs} you: {}", with_others(&first.name, others), clause(&first.sentence)))
 }
 
 fn with_others(first: &str, others: usize) -> String {

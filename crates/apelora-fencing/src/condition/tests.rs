@@ -105,6 +105,8 @@ impl MemberCase {
             target: target.map(MemberName::from),
             step: step.map(|step| step.as_str().into()),
             sentence: sentence.to_owned(),
+            needs_person: step
+                .is_some_and(|step| step.is_failure() || (step == RestartStep::Planned && target.is_none())),
         });
         self
     }

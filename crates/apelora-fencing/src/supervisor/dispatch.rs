@@ -10,7 +10,7 @@ use crate::proof::PowerState;
 use crate::read_session::ReadPurpose;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
-use crate::write::{CheckFinding, CommitError, Intent, Observation, ObservedMember, Write};
+use crate::write::{CheckFinding, CommitError, Committed, Intent, Observation, ObservedMember, Write};
 use crate::write_queue::FinishedWrite;
 
 impl Supervisor {
@@ -108,6 +108,10 @@ impl Supervisor {
             return true;
         }
         self.stale_passes = Ticket(self.last_ticket);
+        if result == Ok(Committed::Proof(true)) {
+            // Restarts begin once a pass has read the proof.
+            self.next_pass_at = now;
+        }
         if let (Write::Observed(observations), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);
             // This write made the cached rows stale. Update them now, so that an invalidated proof is not

@@ -13,10 +13,13 @@ use crate::ids::MemberName;
 use crate::power_off::EventContext;
 use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
-use crate::stored_rows::StoredState;
+use crate::stored_rows::{ProofKind, StoredState};
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 use crate::write::{NewProof, ProofSource};
+
+/// How long after a `power-off` proof the BMC is first read again. Starts wait for that reading.
+const FIRST_RECHECK: Duration = Duration::from_secs(3);
 
 impl Supervisor {
     /// Starts and stops BMC watches as `decision` requires.
@@ -57,10 +60,16 @@ impl Supervisor {
             // restarts would have to wait.
             let lead_time =
                 if tracked.rechecked_at.is_none() { self.limits.pass_interval } else { Duration::ZERO };
-            let is_due = tracked
+            let mut is_due = tracked
                 .rechecked_at
                 .max(tracked.off_at)
                 .is_none_or(|last| now.since(last) + lead_time >= pause);
+            if proof.kind == ProofKind::PowerOff && tracked.rechecked_at.is_none() {
+                match FIRST_RECHECK.checked_sub(proof.age).filter(|left| !left.is_zero()) {
+                    Some(left) => self.next_pass_at = self.next_pass_at.min(now + left),
+                    None => is_due = true,
+                }
+            }
             let busy = self.sessions.is_reading(member)
                 || self.sessions.count(ReadPurpose::Recheck) >= self.limits.max_concurrent_reads;
             let Some(entry) = self.allowed_entry(&pass.map, member).filter(|_| is_due && !busy) else {

@@ -126,7 +126,7 @@ impl Supervisor {
     /// * The member's BMC is not suspected of being swapped with another silent member's.
     /// * The member's storage lease is released or dead, or `Limits::lease_delay` has passed.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
-        let latest = self.latest.as_ref().filter(|_| !self.stepped_down && now < self.leadership.deadline);
+        let latest = self.latest.as_ref().filter(|_| self.is_leading(now));
         let Some(latest) = latest else { return Some(Obstacle::NotLeading) };
         let Some(row) = latest.stored.members.get(member) else { return Some(Obstacle::NotProven) };
         let Some(proof) = row.valid_proof() else { return Some(Obstacle::NotProven) };

@@ -173,6 +173,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     for (member, facts) in verdicts.iter_mut().zip(&world.members) {
         member.check = Some(CheckStatus { age_ms: 4_000, reason: None, detail: "no word".to_owned() });
         member.instances = vec![InstanceStatus {
+            needs_person: false,
             project: "default".to_owned(),
             name: format!("vm-of-{}", member.member),
             plan: "restart".into(),

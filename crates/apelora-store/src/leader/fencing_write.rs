@@ -16,7 +16,7 @@ use super::evidence::{self, NewEvidence};
 use super::fence_record::{self, RecordEnd, StoredRecord};
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, LockLevel};
 use super::write_steps::{ProofBasis, WriteSteps};
-use super::{LeaderConfig, Warning, lease, member_node, recovery, status_tables};
+use super::{LeaderConfig, Warning, inventory, lease, member_node, status_tables};
 use crate::engine::DbTime;
 
 /// The transaction that stores one [`Write`].
@@ -164,7 +164,7 @@ async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord)
     evidence::insert(steps.tx, final_record.record, record.row.provider.as_str(), base, first_number, &rows)
         .await?;
 
-    let inventory = recovery::inventory(steps.tx.conn(), Some(&record.row.member), now).await?;
+    let inventory = inventory::list(steps.tx.conn(), Some(&record.row.member), now).await?;
     let instances: Vec<String> =
         inventory.iter().map(|i| format!("{}/{}", i.instance.project, i.instance.name)).collect();
     let details = |steps: &WriteSteps<'_, '_>, event: &AuditRow| match event.action {

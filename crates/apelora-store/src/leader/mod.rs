@@ -17,6 +17,7 @@ mod evidence;
 mod fault_entry;
 mod fence_record;
 mod fencing_write;
+mod inventory;
 mod lease;
 mod member;
 mod member_node;
@@ -32,6 +33,7 @@ mod status_tables;
 mod transaction;
 mod write_steps;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -215,16 +217,15 @@ impl LeaderHandle {
         self.retry_fault_entries(pending).await
     }
 
-    /// Replaces the stored list of a healthy member's instances.
+    /// Replaces the stored instances of each of `members`, in one transaction.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
     pub async fn store_inventory(
         &self,
-        member: &MemberName,
-        instances: &[Instance],
+        members: &BTreeMap<MemberName, Vec<Instance>>,
     ) -> Result<(), CommitError> {
-        let write = recovery::StoreInventory { member, instances };
+        let write = inventory::StoreInventory(members);
         self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
     }
 

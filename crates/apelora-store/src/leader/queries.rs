@@ -11,7 +11,7 @@ use super::fence_record::StoredRecord;
 use super::member::MemberMap;
 use super::{
     EvidenceRow, FenceRecord, LeaderConfig, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery,
-    RecordQuery, StatusRow, StoredInstance, StoredRecovery, evidence, fence_record, lease, member,
+    RecordQuery, StatusRow, StoredInstance, StoredRecovery, evidence, fence_record, inventory, lease, member,
     member_node, member_states, proof, recovery, status_tables,
 };
 use crate::engine::{Conn, DbError, DbTime, clock};
@@ -122,7 +122,7 @@ impl Store {
     pub async fn inventory(&self) -> Result<Vec<StoredInstance>, StoreError> {
         let mut conn = self.reader().await?;
         let now = clock::read(&mut conn, self.clock_offset()).await?;
-        Ok(recovery::inventory(&mut conn, None, now).await?)
+        Ok(inventory::list(&mut conn, None, now).await?)
     }
 }
 

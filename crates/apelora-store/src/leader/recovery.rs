@@ -1,30 +1,25 @@
-//! Stores instance restarts (`apelora_recovery`) and the instance lists of healthy members
-//! (`apelora_inventory`).
-
-use std::collections::BTreeMap;
+//! Stores instance restarts (`apelora_recovery`).
 
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
-use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::write::RecordOutcome;
 use sea_query::{Cond, Expr, ExprTrait, OnConflict, Order, Query, SelectStatement};
-use serde_json::{Value, json};
+use serde_json::json;
 use uuid::Uuid;
 
 use super::audit_rows::{AuditDetails, LeaderIdentity};
-use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, insert_row, to_i64};
-use super::{StoredInstance, StoredRecovery, proof};
+use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, to_i64};
+use super::{StoredRecovery, proof};
 use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
 use crate::table::{CHUNK_SIZE, audit, change_feed};
 
 const RECOVERY: &str = "apelora_recovery";
-const INVENTORY: &str = "apelora_inventory";
 
 /// Audit action of a finished restart.
 const RECOVERED: &str = "cluster.member.recovered";
 
-const COLUMNS: [(&str, CellKind); 11] = [
+const COLUMNS: [(&str, CellKind); 14] = [
     ("member", CellKind::Text),
     ("incarnation", CellKind::Int),
     ("project", CellKind::Text),
@@ -34,6 +29,9 @@ const COLUMNS: [(&str, CellKind); 11] = [
     ("step", CellKind::Text),
     ("attempts", CellKind::Int),
     ("detail", CellKind::Text),
+    ("tried", CellKind::Text),
+    ("moved_at", CellKind::Int),
+    ("settled", CellKind::Bool),
     ("created_at", CellKind::Int),
     ("updated_at", CellKind::Int),
 ];
@@ -55,7 +53,7 @@ async fn fetch(
 ) -> Result<Vec<StoredRecovery>, DbError> {
     let rows = conn.fetch_rows(RECOVERY, select, &COLUMNS.map(|(_, kind)| kind)).await?;
     rows.map(|mut row| {
-        let recovery = RecoveryRow {
+        let mut recovery = RecoveryRow {
             member: row.text()?.as_str().into(),
             incarnation: Incarnation(row.count()?),
             project: row.text()?,
@@ -65,11 +63,21 @@ async fn fetch(
             step: parse_step(&row.text()?)?,
             attempts: u32::try_from(row.count()?).unwrap_or(u32::MAX),
             detail: row.text()?,
+            tried: parse_members(row.opt_text())?,
+            moved: false,
+            settled: false,
         };
+        let moved_age = row.opt_int().map(|at| now.since(DbTime(at)));
+        (recovery.moved, recovery.settled) = (moved_age.is_some(), row.bool());
         let (created, updated) = (DbTime(row.int()?), DbTime(row.int()?));
-        Ok(StoredRecovery { row: recovery, created_at: created.utc(), age: now.since(updated) })
+        Ok(StoredRecovery { row: recovery, created_at: created.utc(), age: now.since(updated), moved_age })
     })
     .collect()
+}
+
+fn parse_members(list: Option<String>) -> Result<Vec<MemberName>, DbError> {
+    let parsed = list.map(|list| serde_json::from_str(&list)).transpose();
+    Ok(parsed.map_err(|error| DbError::corrupt(format!("{RECOVERY}: tried: {error}")))?.unwrap_or_default())
 }
 
 fn parse_step(text: &str) -> Result<RestartStep, DbError> {
@@ -143,10 +151,22 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
     let now = tx.now();
     let by_id = select().and_where(Expr::col("id").eq(recovery_id(row))).take();
     let before = fetch(tx.conn(), &by_id, now).await?.pop();
+    let moved_age = before.as_ref().and_then(|before| before.moved_age).unwrap_or_default();
+    let moved_at = row.moved.then(|| now.0 - i64::try_from(moved_age.as_micros()).unwrap_or(0));
     let mut insert = Query::insert();
     insert.into_table(RECOVERY).columns(["id"].into_iter().chain(COLUMNS.map(|(name, _)| name))).on_conflict(
         OnConflict::column("id")
-            .update_columns(["target", "start", "step", "attempts", "detail", "updated_at"])
+            .update_columns([
+                "target",
+                "start",
+                "step",
+                "attempts",
+                "detail",
+                "tried",
+                "moved_at",
+                "settled",
+                "updated_at",
+            ])
             .to_owned(),
     );
     insert.values([
@@ -160,6 +180,9 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
         row.step.as_str().into(),
         i64::from(row.attempts).into(),
         row.detail.clone().into(),
+        json!(row.tried).to_string().into(),
+        moved_at.into(),
+        row.settled.into(),
         now.0.into(),
         now.0.into(),
     ])?;
@@ -173,7 +196,7 @@ async fn store(tx: &mut LeaderTx<'_>, row: &RecoveryRow) -> Result<Option<Restar
 /// incarnation.
 ///
 /// Until such a proof exists, the worker needs the rows to avoid restarting an instance twice. The rows also
-/// show which instances were moved, in case the member turns out to be alive (apelora-worker, `recovery`).
+/// show which instances were moved, in case the member turns out to be alive (apelora-fencing, `recovery`).
 fn is_obsolete(before: DbTime) -> Cond {
     let column = |name: &'static str| Expr::col((RECOVERY, name));
     let later_proof = Query::select()
@@ -207,100 +230,4 @@ pub(crate) async fn delete_obsolete(conn: &mut Conn, before: DbTime, limit: u64)
         deleted += conn.execute(&*delete.cond_where(is_obsolete(before))).await?;
     }
     Ok(deleted)
-}
-
-const fn evacuate_str(evacuate: Evacuate) -> &'static str {
-    match evacuate {
-        Evacuate::Auto => "auto",
-        Evacuate::Migrate => "migrate",
-        Evacuate::Stop => "stop",
-    }
-}
-
-fn instance_json(instance: &Instance) -> Value {
-    json!({
-        "project": instance.project,
-        "name": instance.name,
-        "architecture": instance.architecture,
-        "autostart": instance.autostart,
-        "priority": instance.priority,
-        "was_running": instance.was_running,
-        "evacuate": evacuate_str(instance.evacuate),
-        "ephemeral": instance.ephemeral,
-        "shared_storage": instance.shared_storage,
-        "local_device": instance.local_device,
-        "has_backups": instance.has_backups,
-        "memory": instance.memory,
-    })
-}
-
-fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
-    Some(Instance {
-        project: value["project"].as_str()?.to_owned(),
-        name: value["name"].as_str()?.to_owned(),
-        member: member.clone(),
-        architecture: value["architecture"].as_str()?.to_owned(),
-        autostart: value["autostart"].as_bool(),
-        priority: value["priority"].as_i64().unwrap_or(0),
-        was_running: value["was_running"].as_bool()?,
-        evacuate: Evacuate::from_setting(value["evacuate"].as_str()),
-        ephemeral: value["ephemeral"].as_bool()?,
-        shared_storage: value["shared_storage"].as_bool()?,
-        local_device: value["local_device"].as_bool()?,
-        has_backups: value["has_backups"].as_bool()?,
-        memory: value["memory"].as_u64(),
-    })
-}
-
-/// Stores the instances of a member and replaces its previous inventory.
-pub(super) struct StoreInventory<'a> {
-    pub(super) member: &'a MemberName,
-    pub(super) instances: &'a [Instance],
-}
-
-impl LeaderWrite for StoreInventory<'_> {
-    type Output = ();
-
-    async fn run(&self, tx: &mut LeaderTx<'_>, _ids: &mut IdGenerator) -> Result<(), LeaderAbort> {
-        let instances: Vec<Value> = self.instances.iter().map(instance_json).collect();
-        let instances = Value::from(instances).to_string();
-        let cells = [
-            ("member", self.member.as_str().into()),
-            ("instances", instances.into()),
-            ("at", tx.now().0.into()),
-        ];
-        let mut insert = insert_row(INVENTORY, cells)?;
-        insert.on_conflict(OnConflict::column("member").update_columns(["instances", "at"]).to_owned());
-        tx.conn().execute(&insert).await?;
-        Ok(())
-    }
-}
-
-/// Reads the stored instances of `member`, or of all members if `None`.
-///
-/// If an instance appears under several members, the newest row wins.
-pub(super) async fn inventory(
-    conn: &mut Conn,
-    member: Option<&MemberName>,
-    now: DbTime,
-) -> Result<Vec<StoredInstance>, DbError> {
-    let mut select = Query::select();
-    select.columns(["member", "instances", "at"]).from(INVENTORY).order_by("at", Order::Asc);
-    select.and_where_option(member.map(|member| Expr::col("member").eq(member.as_str())));
-    let rows = conn.fetch_rows(INVENTORY, &select, &[CellKind::Text, CellKind::Json, CellKind::Int]).await?;
-    let mut instances = BTreeMap::new();
-    for mut row in rows {
-        let member = MemberName::from(row.text()?.as_str());
-        let corrupt =
-            |problem: &str| DbError::corrupt(format!("{INVENTORY}: instances of {member}: {problem}"));
-        let list: Vec<Value> =
-            serde_json::from_str(&row.text()?).map_err(|error| corrupt(&error.to_string()))?;
-        let age = now.since(DbTime(row.int()?));
-        for value in &list {
-            let instance = parse_instance(&member, value).ok_or_else(|| corrupt("a part is missing"))?;
-            let key = (instance.project.clone(), instance.name.clone());
-            instances.insert(key, StoredInstance { instance, age });
-        }
-    }
-    Ok(instances.into_values().collect())
 }

@@ -271,6 +271,8 @@ pub struct StoredRecovery {
     pub created_at: PrimitiveDateTime,
     /// Time since the last update.
     pub age: Duration,
+    /// Time since the instance was first stored as moved.
+    pub moved_age: Option<Duration>,
 }
 
 /// An instance of a member, as stored when the member was last healthy.

@@ -93,6 +93,19 @@ pub(super) fn member_state() -> TableDef {
     }
 }
 
+/// Returns the statements of migration 9, which add the history of a restart's moves.
+pub(super) fn add_restart_moves(engine: Engine) -> Vec<String> {
+    let columns = [
+        // The members to which a move was or may have been requested, as a JSON list.
+        ColumnDef::nullable("tried", Text),
+        // When the cluster first showed the instance on another member.
+        ColumnDef::nullable("moved_at", BigInt),
+        // Whether a failed restart needs no more attention.
+        ColumnDef::nullable("settled", Bool),
+    ];
+    columns.iter().map(|column| add_column(engine, "apelora_recovery", column)).collect()
+}
+
 fn insert_if_empty(table: &str, columns: &str, values: &str) -> String {
     format!("INSERT INTO {table} ({columns}) SELECT {values} WHERE NOT EXISTS (SELECT 1 FROM {table})")
 }

@@ -81,6 +81,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         additive: true,
         statements: |engine| fencing_tables::member_state().create_statements(engine),
     },
+    Migration {
+        version: 9,
+        name: "when and where a restart moved its instance",
+        additive: true,
+        statements: fencing_tables::add_restart_moves,
+    },
 ];
 
 /// The first schema version that supports sharing the database with a running Ironic.

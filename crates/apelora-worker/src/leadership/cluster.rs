@@ -8,14 +8,16 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::{ClusterView, ViewError};
 use apelora_fencing::event::MemberReport;
 use apelora_fencing::ids::ClusterId;
+use apelora_fencing::recovery::{ListedInstance, Listing};
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{ClientIdentity, Dial, Endpoint, Network, Trust};
-use apelora_incus::{Client, RefusalKind, View};
+use apelora_incus::{Client, InstanceList, View};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::catalog::Catalog;
 use super::member_reports::CachedReport;
 use crate::cluster_view::{self, ClusterReading, MemberListResponse};
 use crate::config::{ClusterAccess, IncusConfig};
@@ -45,7 +47,9 @@ pub(crate) trait ClusterSource: Send + Sync {
     /// timeout.
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading>;
     /// Lists all instances with their configuration. The error text is human-readable.
-    fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>>;
+    fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>>;
+    /// Converts an instance, using the pools and networks that were read with the latest list.
+    fn describe(&self, instance: &apelora_incus::Instance) -> ListedInstance;
     /// Asks the members of `view` for their hardware and uptime.
     ///
     /// With `probe_all`, also checks whether each member answers at its own address.
@@ -73,13 +77,6 @@ pub(super) async fn read_cluster(cluster: &dyn ClusterSource, clock: &Arc<dyn Cl
     })
 }
 
-/// All instances of the cluster.
-pub(crate) struct ClusterInstances {
-    pub(crate) instances: Vec<apelora_incus::Instance>,
-    /// Storage pools that every member can access.
-    pub(crate) shared_pools: BTreeSet<String>,
-}
-
 /// An Incus cluster: the configured endpoints, and those learnt from member lists.
 pub(crate) struct IncusCluster {
     dial: Arc<dyn Dial>,
@@ -89,6 +86,7 @@ pub(crate) struct IncusCluster {
     /// The names of this host.
     host_names: Vec<String>,
     table: Mutex<EndpointTable>,
+    catalog: Mutex<Catalog>,
     /// The hardware UUID and boot time that each member has reported since it came Online.
     pub(super) reports: Mutex<BTreeMap<MemberName, CachedReport>>,
 }
@@ -153,6 +151,7 @@ impl IncusCluster {
             config: config.clone(),
             host_names,
             table: Mutex::new(EndpointTable { endpoints, ..EndpointTable::default() }),
+            catalog: Mutex::default(),
             reports: Mutex::default(),
             trust,
             identity,
@@ -292,21 +291,24 @@ impl ClusterSource for IncusCluster {
         self.read_members(clock).boxed()
     }
 
-    fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>> {
+    fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>> {
         async move {
             let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
-            let instances = client.instances(deadline).await.map_err(|err| err.to_string())?.instances;
-            let pools = match client.pools(None, deadline).await {
-                Ok(pools) => Some(pools),
-                // A restricted certificate is not allowed to read pools, so fall back to the configured list.
-                Err(err) if err.refusal() == Some(RefusalKind::Restricted) => None,
-                // After any other failure it is unknown which pools are shared.
-                Err(err) => return Err(err.to_string()),
-            };
-            let shared_pools = cluster_view::shared_pools(pools.as_deref(), &self.config.shared_pools);
-            Ok(ClusterInstances { instances, shared_pools })
+            let InstanceList { instances, unnamed } =
+                client.instances(deadline).await.map_err(|err| err.to_string())?;
+            let mut catalog = lock(&self.catalog).clone();
+            if !catalog.is_current(&instances) {
+                catalog.refresh(&client, &instances).await;
+                lock(&self.catalog).clone_from(&catalog);
+            }
+            let describe = |instance| catalog.describe(instance, &self.config.shared_pools);
+            Ok(Listing { instances: instances.iter().map(describe).collect(), unnamed })
         }
         .boxed()
+    }
+
+    fn describe(&self, instance: &apelora_incus::Instance) -> ListedInstance {
+        lock(&self.catalog).describe(instance, &self.config.shared_pools)
     }
 
     fn member_reports<'a>(

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::proof::{PermitRequest, SendPermit};
-use apelora_fencing::recovery::RecoveryRow;
+use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
 use apelora_maintenance::Entry;
-use apelora_store::{LeaderConfig, LeaderHandle, Store};
+use apelora_store::{LeaderConfig, LeaderHandle, Store, StoredRecovery};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -42,7 +42,7 @@ pub(crate) trait DatabaseReader: Send + Sync {
     /// Reads the members' power locks. Omits members whose locks cannot be read.
     fn power_locks<'a>(&'a self, stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
     /// Reads the stored instance restarts for all members, oldest first.
-    fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>>;
+    fn restarts(&self) -> ReadFuture<'_, Vec<StoredRestart>>;
     /// Reads the stored instances of all members, as recorded when each member was last healthy.
     fn inventory(&self) -> ReadFuture<'_, Vec<Instance>>;
     /// Returns the members whose nodes are in maintenance.
@@ -66,8 +66,8 @@ pub(crate) trait LeaderLease: Send + Sync {
     fn renew(&self) -> BoxFuture<'_, Result<BootTime, CommitError>>;
     /// Publishes the status document.
     fn publish<'a>(&'a self, status: &'a str) -> WriteFuture<'a>;
-    /// Replaces the stored instances of a healthy member.
-    fn save_inventory<'a>(&'a self, member: &'a MemberName, instances: &'a [Instance]) -> WriteFuture<'a>;
+    /// Replaces the stored instances of each of `members`.
+    fn save_inventory<'a>(&'a self, members: &'a BTreeMap<MemberName, Vec<Instance>>) -> WriteFuture<'a>;
     /// Stores the progress of a restart.
     fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a>;
     /// Releases the lease, if it is still held.
@@ -125,10 +125,13 @@ impl DatabaseReader for StoreDatabase {
         .boxed()
     }
 
-    fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>> {
+    fn restarts(&self) -> ReadFuture<'_, Vec<StoredRestart>> {
         async move {
             let stored = self.store.recoveries(None).await.map_err(|e| e.to_string())?;
-            Ok(stored.into_iter().map(|stored| stored.row).collect())
+            Ok(stored
+                .into_iter()
+                .map(|StoredRecovery { row, age, moved_age, .. }| StoredRestart { row, age, moved_age })
+                .collect())
         }
         .boxed()
     }
@@ -189,8 +192,8 @@ impl LeaderLease for LeaderHandle {
         async move { Self::publish(self, status).await.map(log_warnings) }.boxed()
     }
 
-    fn save_inventory<'a>(&'a self, member: &'a MemberName, instances: &'a [Instance]) -> WriteFuture<'a> {
-        self.store_inventory(member, instances).boxed()
+    fn save_inventory<'a>(&'a self, members: &'a BTreeMap<MemberName, Vec<Instance>>) -> WriteFuture<'a> {
+        self.store_inventory(members).boxed()
     }
 
     fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use apelora_fencing::event::{Effect, ReadDone};
 use apelora_fencing::proof::{Reading, SendAnswer, SendReport};
+use apelora_fencing::recovery::{RecoveryEffect, RecoveryReport};
 use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, ReasonCode, Ticket};
 
@@ -13,8 +14,10 @@ use super::database::timed_commit;
 use super::leader_loop::LeaderLoop;
 use super::messages::LoopMessage;
 use super::pass::read_pass;
+use super::term::LeaderTerm;
 use crate::notice::StepDownReason;
 use crate::provider::transient_error;
+use crate::recovery;
 
 impl LeaderLoop {
     pub(super) fn execute(&mut self, effect: Effect) {
@@ -50,6 +53,21 @@ impl LeaderLoop {
             Effect::Renew => self.renew_now.notify_one(),
             Effect::Wake(at) => self.wake_at = Some(at),
             Effect::StepDown(reason) => self.step_down_reason = Some(StepDownReason::StateMachine(reason)),
+        }
+    }
+
+    pub(super) fn execute_for_recovery(&mut self, effect: RecoveryEffect) {
+        match effect {
+            // Reports are not given to tasks, so that they keep their order.
+            RecoveryEffect::Report(report) => {
+                self.status_changed |= matches!(report, RecoveryReport::Finished(..));
+                recovery::report(&self.context, report);
+            }
+            effect => {
+                let (context, lease) = (Arc::clone(&self.context), Arc::clone(&self.lease));
+                let term = LeaderTerm { context, lease, leader_loop: self.sender.clone() };
+                self.tasks.spawn(recovery::execute(term, effect));
+            }
         }
     }
 

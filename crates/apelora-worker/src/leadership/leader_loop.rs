@@ -1,5 +1,5 @@
-//! The leader loop: passes events to the fencing state machine and carries out its effects. The loop makes no
-//! decisions itself.
+//! The leader loop: passes events to the supervisor and the recovery machine, and carries out their effects.
+//! The loop makes no decisions itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::proof::{SendPermit, SendReport};
+use apelora_fencing::recovery::RecoveryEvent;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
-use apelora_fencing::{BootTime, Event, HolderId, MemberName, Supervisor, Ticket};
+use apelora_fencing::{BootTime, Event, HolderId, MemberName, Recovery, Supervisor, Ticket};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -19,7 +20,6 @@ use tracing::error;
 use super::bmc_session::SessionHandle;
 use super::context::WorkerContext;
 use super::database::LeaderLease;
-use super::inventory::InventoryHandle;
 use super::lease_renewal::{self, LoopProgress};
 use super::messages::{LoopMessage, LoopSender};
 use super::pass::PassReading;
@@ -27,7 +27,6 @@ use super::reporter::Reporter;
 use super::status_publisher::StatusPublisher;
 use super::term::LeaderTerm;
 use crate::notice::{Notice, StepDownReason};
-use crate::recovery::{self, RecoveryHandle};
 
 /// The longest time that the leader loop sleeps.
 ///
@@ -76,10 +75,9 @@ pub(super) struct LeaderLoop {
     /// The fencing rows from the most recent successful database read.
     stored: StoredState,
     publisher: StatusPublisher,
-    /// Whether a pass or a write has ended since the status document was last built.
-    status_changed: bool,
-    inventory: InventoryHandle,
-    recovery: RecoveryHandle,
+    /// Whether a pass, a write or a recovery has ended since the status document was last built.
+    pub(super) status_changed: bool,
+    recovery: Recovery,
     /// Why the leadership ends. The loop stops when this is set.
     pub(super) step_down_reason: Option<StepDownReason>,
 }
@@ -118,11 +116,7 @@ impl LeaderLoop {
             leader_loop: sender.clone(),
         };
         tasks.spawn(lease_renewal::run(term.clone(), Arc::clone(&progress), Arc::clone(&renew_now)));
-        let (publisher, task) = StatusPublisher::new(term.clone());
-        tasks.spawn(task);
-        let (inventory, task) = InventoryHandle::new(term.clone());
-        tasks.spawn(task);
-        let (recovery, task) = RecoveryHandle::new(term);
+        let (publisher, task) = StatusPublisher::new(term);
         tasks.spawn(task);
         context.metrics.set_leader(Some(epoch));
         context.health.set_leading(epoch);
@@ -148,8 +142,7 @@ impl LeaderLoop {
             stored: StoredState::default(),
             publisher,
             status_changed: true,
-            inventory,
-            recovery,
+            recovery: Recovery::default(),
             step_down_reason: None,
         }
     }
@@ -160,7 +153,8 @@ impl LeaderLoop {
         while self.step_down_reason.is_none() {
             let now = self.context.clock.boot();
             self.progress.record(now);
-            let pause = self.wake_at.map_or(MAX_SLEEP, |at| at.since(now)).clamp(MIN_SLEEP, MAX_SLEEP);
+            let wake_at = self.wake_at.into_iter().chain(self.recovery.wake_at()).min();
+            let pause = wake_at.map_or(MAX_SLEEP, |at| at.since(now)).clamp(MIN_SLEEP, MAX_SLEEP);
             let message = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => {
@@ -192,8 +186,12 @@ impl LeaderLoop {
         if now >= self.deadline || self.wake_at.is_some_and(|at| now >= at) {
             self.handle_event(Event::Woke);
         }
-        if let Some(message) = message.filter(|_| self.step_down_reason.is_none()) {
-            self.handle_message(message);
+        match message.filter(|_| self.step_down_reason.is_none()) {
+            Some(message) => self.handle_message(message),
+            None if self.recovery.wake_at().is_some_and(|at| now >= at) => {
+                self.handle_recovery_event(RecoveryEvent::Woke)
+            }
+            None => {}
         }
         let now = self.context.clock.boot();
         if self.step_down_reason.is_none()
@@ -219,6 +217,14 @@ impl LeaderLoop {
     fn handle_event(&mut self, event: Event) {
         for effect in self.supervisor.handle_event(self.context.clock.boot(), event) {
             self.execute(effect);
+        }
+        self.handle_recovery_event(RecoveryEvent::Woke);
+    }
+
+    /// Passes an event to the recovery machine and carries out the effects.
+    fn handle_recovery_event(&mut self, event: RecoveryEvent) {
+        for effect in self.recovery.handle_event(self.context.clock.boot(), &self.supervisor, event) {
+            self.execute_for_recovery(effect);
         }
     }
 
@@ -265,10 +271,7 @@ impl LeaderLoop {
                 self.handle_event(Event::Renewed(deadline));
             }
             LoopMessage::LeaseLost => self.handle_event(Event::Lost),
-            LoopMessage::MayRecover { member, incarnation, reply } => {
-                let allowed = self.supervisor.may_recover(self.context.clock.boot(), &member);
-                let _ = reply.send(recovery::permission(allowed, &self.stored, &member, incarnation));
-            }
+            LoopMessage::Recovery(event) => self.handle_recovery_event(event),
         }
     }
 
@@ -292,22 +295,13 @@ impl LeaderLoop {
         if let Some(stored) = &reading.pass.stored {
             self.stored = stored.clone();
         }
-        if let Ok(view) = &reading.pass.view {
-            self.inventory.update(view);
-        }
-        let view = reading.pass.view.as_ref().ok().cloned();
         self.handle_event(Event::Pass(Box::new(reading.pass)));
-        let now = self.context.clock.boot();
-        if self.step_down_reason.is_none() {
-            self.recovery.update(now, &self.supervisor, view.as_ref(), &self.stored);
-        }
     }
 
     /// Closes all BMC sessions, stops all tasks, and releases the leader lease.
     async fn step_down(mut self) -> EndedLeadership {
         let reason = self.step_down_reason.unwrap_or(StepDownReason::Stopped);
         self.sessions.clear();
-        self.recovery.stop();
         self.permit = None;
         if let Some(pass_task) = self.pass_task.take() {
             pass_task.abort();

@@ -2,10 +2,10 @@
 
 use apelora_fencing::event::{BmcError, ReadDone};
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::recovery::Permission;
+use apelora_fencing::recovery::RecoveryEvent;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
-use apelora_fencing::{BootTime, Incarnation, MemberName, Ticket};
-use tokio::sync::{mpsc, oneshot};
+use apelora_fencing::{BootTime, Ticket};
+use tokio::sync::mpsc;
 
 use super::pass::PassReading;
 
@@ -31,15 +31,8 @@ pub(crate) enum LoopMessage {
     LeaseRenewed(BootTime),
     /// Another worker holds the leader lease.
     LeaseLost,
-    /// Asks whether the worker may continue to restart a fenced member's instances.
-    MayRecover {
-        /// The fenced member.
-        member: MemberName,
-        /// The incarnation for which the member's proof is valid.
-        incarnation: Incarnation,
-        /// The channel on which the leader loop sends its answer.
-        reply: oneshot::Sender<Permission>,
-    },
+    /// An effect of the recovery machine has finished.
+    Recovery(RecoveryEvent),
 }
 
 /// Sends messages to the leader loop.
@@ -54,16 +47,8 @@ impl LoopSender {
 
     /// Sends a message, unless the leader loop has ended.
     ///
-    /// An unbounded channel is safe here: each effect, lease renewal or `MayRecover` query sends only one
-    /// message.
+    /// An unbounded channel is safe here: each effect or lease renewal sends only one message.
     pub(crate) fn send(&self, message: LoopMessage) {
         let _ = self.0.send(message);
-    }
-
-    /// Asks whether restarts for a fenced member may continue now. The answer is "not now" if the loop has ended.
-    pub(crate) async fn may_recover(&self, member: &MemberName, incarnation: Incarnation) -> Permission {
-        let (reply, answer) = oneshot::channel();
-        self.send(LoopMessage::MayRecover { member: member.clone(), incarnation, reply });
-        answer.await.unwrap_or(Permission::NotNow)
     }
 }

@@ -13,13 +13,12 @@ use apelora_fencing::stored_rows::{ProofKind, StoredState};
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, NewProof, RecordOutcome, Write,
 };
-use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Supervisor};
+use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Recovery, Supervisor};
 
 use super::context::WorkerContext;
 use super::pass::PassReading;
 use crate::metrics::PassResult;
 use crate::notice::Notice;
-use crate::recovery::RecoveryHandle;
 use crate::status::{LastCheck, StatusBuilder, StatusInput};
 
 /// Remembers the last reported state, so that only changes are reported.
@@ -56,7 +55,7 @@ impl Reporter {
         context: &WorkerContext,
         supervisor: &Supervisor,
         stored: &StoredState,
-        recovery: &RecoveryHandle,
+        recovery: &Recovery,
     ) -> status::StatusDocument {
         let input = StatusInput {
             now: context.clock.boot(),

@@ -147,8 +147,8 @@ impl fmt::Display for Notice {
             Self::StoreReadable => f.write_str("The database answers again."),
             Self::InstancesUnreadable { problem } => write!(
                 f,
-                "The instances of the cluster cannot be listed: {problem}. An instance that was created since then is not \
-                 restarted if its server fails."
+                "Some instances of the cluster cannot be listed: {problem}. An instance whose settings were never read is \
+                 not restarted if its server fails."
             ),
             Self::InstancesReadable => f.write_str("The instances of the cluster can be listed again."),
             Self::OwnHost { member } => write!(f, "This worker runs on {member}."),

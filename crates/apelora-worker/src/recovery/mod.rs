@@ -1,98 +1,108 @@
-//! Restarts the instances of fenced members on other members.
+//! Carries out the effects of [`apelora_fencing::Recovery`], which makes all decisions about restarts.
 //!
-//! [`apelora_fencing::recovery`] decides each step of a restart; this module carries the steps out. Before each move and each
-//! start it asks the leader loop for permission ([`crate::leadership::LoopSender::may_recover`]).
+//! Each effect becomes one task, and each task sends exactly one event back to the leader loop.
 
-mod context;
-mod coordinator;
-mod probes;
+mod capacity;
+mod incus;
 mod report;
-mod restart_task;
-mod targets;
 
-use std::sync::Arc;
+use std::time::Duration;
 
-use apelora_fencing::cluster_view::ClusterView;
-use apelora_fencing::recovery::Permission;
-use apelora_fencing::status::InstanceStatus;
-use apelora_fencing::stored_rows::StoredState;
-use apelora_fencing::supervisor::Obstacle;
-use apelora_fencing::{BootTime, Incarnation, MemberName, Supervisor};
-use tokio::sync::watch;
+use apelora_fencing::recovery::{RecoveryEffect, RecoveryEvent, RestartKey};
+use apelora_fencing::write::CommitError;
+use tracing::{debug, warn};
 
-use self::context::{PassSnapshot, RecoveryContext};
-use crate::leadership::LeaderTerm;
+pub(crate) use self::report::report;
+use crate::leadership::{LeaderTerm, LoopMessage, timed_commit, timed_read, timed_write};
 
-/// The leader loop's handle to the recovery task of one leadership.
-pub(crate) struct RecoveryHandle {
-    context: Arc<RecoveryContext>,
-    /// Sends each pass's snapshot to the recovery task. It is `None` after [`Self::stop`].
-    snapshots: Option<watch::Sender<PassSnapshot>>,
-}
+/// Time limit for reading the stored restarts, and for reading the stored inventory.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl RecoveryHandle {
-    /// Returns the handle and the future that runs the recoveries.
-    pub(crate) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
-        let context = Arc::new(RecoveryContext::new(term));
-        let (sender, receiver) = watch::channel(PassSnapshot::default());
-        (Self { context: Arc::clone(&context), snapshots: Some(sender) }, coordinator::run(context, receiver))
-    }
+// Operators filter the log by these targets, so they do not follow the module names.
+const LOG_RESTARTS: &str = "apelora_worker::recovery::coordinator";
+const LOG_ROWS: &str = "apelora_worker::recovery::context";
+const LOG_TARGETS: &str = "apelora_worker::recovery::targets";
+const LOG_INVENTORY: &str = "apelora_worker::leadership::inventory";
 
-    /// Hands the result of a pass to the recovery task.
-    ///
-    /// `view` is the member list, if it could be read. `stored` holds the latest rows read from the database.
-    pub(crate) fn update(
-        &mut self,
-        now: BootTime,
-        supervisor: &Supervisor,
-        view: Option<&ClusterView>,
-        stored: &StoredState,
-    ) {
-        let Some(snapshots) = &self.snapshots else { return };
-        let mut snapshot = PassSnapshot::new(now, supervisor, view, stored);
-        if self.context.worker.config.dry_run {
-            // In a dry run, the plan is still published, but nothing is restarted.
-            snapshot.ready.clear();
+/// Carries out one effect and sends its result to the leader loop.
+pub(crate) async fn execute(term: LeaderTerm, effect: RecoveryEffect) {
+    let LeaderTerm { context, lease, leader_loop } = &term;
+    let cluster = &*context.cluster;
+    let event = match effect {
+        RecoveryEffect::Report(report) => return self::report(context, report),
+        RecoveryEffect::Load => {
+            let loaded = async {
+                let restarts = timed_read(LOAD_TIMEOUT, context.database.restarts()).await?;
+                Ok((restarts, timed_read(LOAD_TIMEOUT, context.database.inventory()).await?))
+            };
+            RecoveryEvent::Loaded(loaded.await.inspect_err(|problem: &String| {
+                warn!(target: LOG_RESTARTS, problem, "earlier restarts could not be read; nothing is restarted");
+            }))
         }
-        self.context.ready.send_replace(snapshot.ready.clone());
-        snapshots.send_replace(snapshot);
-    }
-
-    /// Returns plans and progress for the instances of `member`, for the status document.
-    pub(crate) fn instances(&self, member: &MemberName) -> Vec<InstanceStatus> {
-        report::instances(&self.context, member)
-    }
-
-    /// Returns a sign that a fenced member is still running, if any. Its instances must then not be
-    /// restarted.
-    pub(crate) fn obstacle(&self, member: &MemberName) -> Option<Obstacle> {
-        self.context.liveness_obstacle(member)
-    }
-
-    /// Tells the recovery task to stop.
-    pub(crate) fn stop(&mut self) {
-        self.snapshots = None;
-    }
+        RecoveryEffect::List(ticket) => RecoveryEvent::Listed(
+            ticket,
+            incus::list(cluster).await.inspect_err(|problem| {
+                debug!(target: LOG_INVENTORY, problem, "the instances could not be listed");
+            }),
+        ),
+        RecoveryEffect::ReadCapacity => {
+            RecoveryEvent::CapacityRead(capacity::read(context).await.inspect_err(|problem| {
+                debug!(target: LOG_TARGETS, problem, "the capacity of the members could not be read");
+            }))
+        }
+        RecoveryEffect::Locate(key) => {
+            let found = incus::locate(cluster, &key.instance).await;
+            RecoveryEvent::Located(key, found)
+        }
+        RecoveryEffect::Probe(member) => {
+            let answers = cluster.answers(&member).await;
+            RecoveryEvent::Probed(member, answers)
+        }
+        RecoveryEffect::ReadUptime(member) => {
+            let uptime = incus::uptime(cluster, &member).await;
+            RecoveryEvent::UptimeRead(member, uptime)
+        }
+        RecoveryEffect::Move(key, target) => {
+            let result = incus::move_instance(cluster, &key.instance, &target).await;
+            RecoveryEvent::OperationEnded(key, result)
+        }
+        RecoveryEffect::Start { key, stateful } => {
+            let result = incus::start(cluster, &key.instance, stateful).await;
+            RecoveryEvent::OperationEnded(key, result)
+        }
+        RecoveryEffect::Save(row) => {
+            let is_stored = is_stored(&term, timed_write(lease.save_restart(&row)).await, |failure| {
+                let (member, project, instance) = (&row.member, &row.project, &row.instance);
+                warn!(target: LOG_ROWS, %member, project, instance, ?failure, "the progress of a restart could not be stored");
+            });
+            RecoveryEvent::Saved(RestartKey::from(&row), is_stored)
+        }
+        RecoveryEffect::SaveInventory(members) => {
+            let result = timed_write(lease.save_inventory(&members)).await;
+            RecoveryEvent::InventorySaved(is_stored(&term, result, |failure| {
+                warn!(target: LOG_INVENTORY, ?failure, "the inventory could not be stored");
+            }))
+        }
+        RecoveryEffect::MarkProof(member, write) => {
+            let (result, audit) = timed_commit(lease.commit(write)).await;
+            audit.iter().for_each(|row| context.metrics.record_audit_row(row, None));
+            let is_stored = is_stored(&term, result, |failure| {
+                warn!(target: LOG_ROWS, %member, ?failure, "a note on its proof could not be stored");
+            });
+            RecoveryEvent::ProofMarked(member, is_stored)
+        }
+    };
+    leader_loop.send(LoopMessage::Recovery(event));
 }
 
-/// Decides whether an instance's restart may continue.
-///
-/// `allowed` says whether the supervisor currently allows restarts for `member`. Returns `Revoked` if
-/// `stored` shows that the member has a newer incarnation or is no longer proven off.
-pub(crate) fn permission(
-    allowed: bool,
-    stored: &StoredState,
-    member: &MemberName,
-    incarnation: Incarnation,
-) -> Permission {
-    let row = stored.members.get(member);
-    let is_proven = row.is_some_and(|row| row.incarnation == incarnation && row.is_proven_off());
-    match (allowed && is_proven, row) {
-        (true, _) => Permission::Granted,
-        (false, Some(_)) if !is_proven => Permission::Revoked,
-        // No database rows were read yet, or the supervisor forbids restarts for now.
-        (false, _) => Permission::NotNow,
+/// Whether a write is known to be stored. Tells the leader loop if another worker leads.
+fn is_stored<T>(term: &LeaderTerm, result: Result<T, CommitError>, log: impl FnOnce(&CommitError)) -> bool {
+    match &result {
+        Ok(_) => {}
+        Err(CommitError::Deposed) => term.leader_loop.send(LoopMessage::LeaseLost),
+        Err(failure) => log(failure),
     }
+    result.is_ok()
 }
 
 #[cfg(test)]

@@ -78,6 +78,7 @@ fn report(age: Duration) -> StatusDocument {
         detail: "no route".to_owned(),
     });
     members[1].instances = vec![InstanceStatus {
+        needs_person: false,
         project: "default".to_owned(),
         name: "mail".to_owned(),
         plan: "restart".into(),

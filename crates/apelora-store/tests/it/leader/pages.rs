@@ -75,23 +75,26 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         assert_eq!((status.holder, status.epoch), (leader.holder(), leader.epoch()));
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_leader_status").await, 1);
 
-        leader.store_inventory(&"s1".into(), &[instance("web", "s1"), instance("db", "s1")]).await.unwrap();
-        leader.store_inventory(&"s2".into(), &[]).await.unwrap();
+        leader
+            .store_inventory(
+                &[
+                    ("s1".into(), vec![instance("web", "s1"), instance("db", "s1")]),
+                    ("s2".into(), Vec::new()),
+                ]
+                .into(),
+            )
+            .await
+            .unwrap();
         // The instance moved and is returned as it was last seen.
-        leader.store_inventory(&"s2".into(), &[instance("web", "s2")]).await.unwrap();
+        leader.store_inventory(&[("s2".into(), vec![instance("web", "s2")])].into()).await.unwrap();
         let actual: Vec<_> = store.inventory().await.unwrap().into_iter().map(|i| i.instance).collect();
         assert_eq!(actual, [instance("db", "s1"), instance("web", "s2")]);
 
         let mut row = RecoveryRow {
-            member: "s1".into(),
-            incarnation: Incarnation(1),
-            project: "default".into(),
-            instance: "db".into(),
             target: Some("s2".into()),
             start: true,
-            step: RestartStep::Planned,
-            attempts: 0,
-            detail: String::new(),
+            tried: vec!["s3".into(), "s2".into()],
+            ..RecoveryRow::new("s1".into(), Incarnation(1), "default", "db")
         };
         for step in [
             RestartStep::Planned,
@@ -102,9 +105,16 @@ async fn status_inventory_and_restarts_are_told_with_their_age() {
         ] {
             row.step = step;
             row.attempts += 1;
+            row.moved = step >= RestartStep::Moved;
             leader.store_recovery(&row).await.unwrap();
             assert_eq!(store.recoveries(None).await.unwrap()[0].row, row);
         }
+        // A later write keeps the time of the move.
+        store.shift_clock(secs(14));
+        row.settled = true;
+        leader.store_recovery(&row).await.unwrap();
+        let stored = store.recoveries(None).await.unwrap().remove(0);
+        assert!(stored.row == row && stored.moved_age.unwrap() >= stored.age + secs(7), "{stored:?}");
         assert_eq!(store.recoveries(Some(&"s2".into())).await.unwrap(), []);
         let other = RecoveryRow {
             incarnation: Incarnation(2),
@@ -131,15 +141,11 @@ async fn restarts_of_before_go_when_a_later_life_was_proven_off_and_not_earlier(
         let store = lab.store().await;
         let day = 86_400;
         let restart = |member: &str, incarnation, step: RestartStep| RecoveryRow {
-            member: member.into(),
-            incarnation: Incarnation(incarnation),
-            project: "default".into(),
-            instance: step.as_str().into(),
             target: Some("s3".into()),
             start: true,
             step,
             attempts: 1,
-            detail: String::new(),
+            ..RecoveryRow::new(member.into(), Incarnation(incarnation), "default", step.as_str())
         };
         let leader = lead(&store).await;
         for member in ["s1", "s2"] {

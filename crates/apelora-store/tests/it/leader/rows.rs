@@ -50,10 +50,15 @@ pub fn instance(name: &str, member: &str) -> Instance {
         priority: -3,
         was_running: true,
         evacuate: Evacuate::Migrate,
-        ephemeral: false,
         shared_storage: true,
         local_device: false,
-        has_backups: true,
+        is_running: true,
+        is_vm: true,
+        hugepages: true,
+        delay: std::time::Duration::from_secs(7),
+        stateful: true,
+        group: Some("gpu".into()),
+        volumes: vec!["shared/default/data".into()],
         memory: Some(4 << 30),
     }
 }
@@ -108,7 +113,10 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
         let leader = lead(&store).await;
         fail_member(&leader, "s1").await;
         lab.bind_members().await;
-        leader.store_inventory(&"s1".into(), &[instance("web", "s1"), instance("db", "s1")]).await.unwrap();
+        leader
+            .store_inventory(&[("s1".into(), vec![instance("web", "s1"), instance("db", "s1")])].into())
+            .await
+            .unwrap();
         let record = record_id();
         commit(&leader, Write::Intent(intent("s1", 1, record))).await;
         let (permit, audit) = leader.permit(request(record, false)).await;

@@ -15,7 +15,7 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{
     PermitRequest, PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport,
 };
-use apelora_fencing::recovery::RecoveryRow;
+use apelora_fencing::recovery::{ListedInstance, Listing, RecoveryRow, RestartKey, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster_view::ClusterReading;
 use crate::leadership::bmc::{BmcConnector, BmcSession};
-use crate::leadership::cluster::{ClusterInstances, ClusterSource};
+use crate::leadership::cluster::ClusterSource;
 use crate::leadership::database::{AuditedWrite, DatabaseReader, LeaderLease, ReadFuture, WriteFuture};
 
 /// A simulated boot-time clock. It shows tokio's virtual time plus the duration of all simulated suspends.
@@ -78,6 +78,8 @@ pub(crate) struct FakeDatabase {
     pub(crate) statuses: Mutex<Vec<String>>,
     pub(crate) inventory: Mutex<BTreeMap<MemberName, Vec<Instance>>>,
     pub(crate) restarts: Mutex<Vec<RecoveryRow>>,
+    /// When each restart was last stored, and when it was first stored as moved.
+    restart_times: Mutex<BTreeMap<RestartKey, (Duration, Option<Duration>)>>,
     /// Every version of a restart row, in the order of writing.
     pub(crate) restart_log: Mutex<Vec<RecoveryRow>>,
     pub(crate) in_maintenance: Mutex<BTreeSet<MemberName>>,
@@ -97,6 +99,7 @@ impl FakeDatabase {
             statuses: Mutex::default(),
             inventory: Mutex::default(),
             restarts: Mutex::default(),
+            restart_times: Mutex::default(),
             restart_log: Mutex::default(),
             in_maintenance: Mutex::default(),
             renewals: AtomicU64::new(0),
@@ -155,10 +158,19 @@ impl DatabaseReader for Arc<FakeDatabase> {
         async move { BTreeMap::new() }.boxed()
     }
 
-    fn restarts(&self) -> ReadFuture<'_, Vec<RecoveryRow>> {
+    fn restarts(&self) -> ReadFuture<'_, Vec<StoredRestart>> {
         async move {
             self.answer().await?;
-            Ok(self.restarts.lock().unwrap().clone())
+            let times = self.restart_times.lock().unwrap();
+            let stored = |row: &RecoveryRow| {
+                let (saved_at, moved_at) = times.get(&row.into()).copied().unwrap_or_default();
+                StoredRestart {
+                    row: row.clone(),
+                    age: self.now() - saved_at,
+                    moved_age: moved_at.map(|at| self.now() - at),
+                }
+            };
+            Ok(self.restarts.lock().unwrap().iter().map(stored).collect())
         }
         .boxed()
     }
@@ -261,10 +273,10 @@ impl LeaderLease for FakeLease {
         .boxed()
     }
 
-    fn save_inventory<'a>(&'a self, member: &'a MemberName, instances: &'a [Instance]) -> WriteFuture<'a> {
+    fn save_inventory<'a>(&'a self, members: &'a BTreeMap<MemberName, Vec<Instance>>) -> WriteFuture<'a> {
         async move {
             self.database.answer_write().await?;
-            self.database.inventory.lock().unwrap().insert(member.clone(), instances.to_vec());
+            self.database.inventory.lock().unwrap().extend(members.clone());
             Ok(())
         }
         .boxed()
@@ -278,6 +290,9 @@ impl LeaderLease for FakeLease {
                 return Err(CommitError::Deposed);
             }
             self.database.restart_log.lock().unwrap().push(row.clone());
+            let (now, mut times) = (self.database.now(), self.database.restart_times.lock().unwrap());
+            let times = times.entry(row.into()).or_default();
+            *times = (now, row.moved.then(|| times.1.unwrap_or(now)));
             let mut rows = self.database.restarts.lock().unwrap();
             let key = |row: &RecoveryRow| {
                 (row.member.clone(), row.incarnation, row.project.clone(), row.instance.clone())
@@ -393,15 +408,19 @@ impl ClusterSource for Arc<FakeCluster> {
         .boxed()
     }
 
-    fn instances(&self, _deadline: Instant) -> BoxFuture<'_, Result<ClusterInstances, String>> {
+    fn instances(&self, _deadline: Instant) -> BoxFuture<'_, Result<Listing, String>> {
         async move {
             sleep(Duration::from_millis(50)).await;
             if *self.listing_fails.lock().unwrap() {
                 return Err("the answer is too large".into());
             }
-            Ok(ClusterInstances { instances: Vec::new(), shared_pools: BTreeSet::new() })
+            Ok(Listing::default())
         }
         .boxed()
+    }
+
+    fn describe(&self, _instance: &apelora_incus::Instance) -> ListedInstance {
+        unreachable!("this cluster has no client that could return an instance")
     }
 
     fn member_reports<'a>(

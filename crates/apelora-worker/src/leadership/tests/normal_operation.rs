@@ -1,7 +1,6 @@
 //! Normal operation: election, power-off, return of a member, shutdown.
 
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::recovery::Permission;
 use apelora_fencing::status::MapCondition;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{MemberName, OpenEnum};
@@ -62,7 +61,8 @@ async fn a_returned_member_is_told_and_its_restarts_end() {
     let mut worker = harness.start();
     wait_secs(20).await;
     harness.fail("s3");
-    wait_secs(60).await;
+    // Heal it between two passes. A pass in flight would see the BMC On first, and withdraw the proof.
+    wait_secs(62).await;
     assert!(harness.is_fenced("s3"));
     harness.heal("s3");
     wait_secs(15).await;
@@ -172,21 +172,4 @@ async fn the_member_that_the_worker_runs_on_is_never_its_own_victim() {
             .iter()
             .any(|n| n.to_string().contains("reports the host that it runs on as Offline"))
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn restarts_are_permitted_by_the_loop_alone() {
-    let harness = Harness::new();
-    let worker = harness.start();
-    wait_secs(20).await;
-    harness.fail("s3");
-    wait_secs(60).await;
-    assert!(harness.is_fenced("s3"));
-    let stored = harness.database.store.lock().unwrap().read(std::time::Duration::ZERO);
-    let incarnation = stored.members[&"s3".into()].incarnation;
-    // The loop has ended.
-    let (leader_loop, messages) = crate::leadership::LoopSender::channel();
-    drop(messages);
-    assert_eq!(leader_loop.may_recover(&"s3".into(), incarnation).await, Permission::NotNow);
-    drop(worker);
 }

@@ -124,11 +124,15 @@ async fn what_runs_where_is_kept_while_it_can_be_asked() {
     );
     let s3 = inventory_of("s3");
     assert!(matches!(&s3[..], [cache, web] if !cache.shared_storage && web.shared_storage), "{s3:?}");
-    assert!(s3.iter().all(|i| i.was_running && !i.has_backups && !i.local_device), "{s3:?}");
+    assert!(s3.iter().all(|i| i.was_running && !i.local_device), "{s3:?}");
     // Incus no longer reports the settings of a dead member's instances, so the stored inventory is kept.
     site.cluster().crash("s3").unwrap();
     tokio::time::sleep(Duration::from_secs(150)).await;
-    assert_eq!(inventory_of("s3"), s3);
+    assert_eq!(inventory_of("s3"), s3[..1]);
+    let stored = harness.database.inventory.lock().unwrap().clone();
+    let restarted: Vec<_> =
+        stored.values().flatten().filter(|i| i.name == "web").map(|i| i.member.as_str()).collect();
+    assert_eq!(restarted, site.cluster().running_on("default", "web"));
     drop((worker, pace));
 }
 

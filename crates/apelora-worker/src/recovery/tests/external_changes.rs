@@ -11,7 +11,7 @@ use crate::leadership::tests::harness::{Harness, wait_secs};
 use crate::notice::Notice;
 
 /// Fences `s3` and waits until one of its instances is being started.
-async fn fence_until_starting(lab: &RecoveryHarness) {
+pub(super) async fn fence_until_starting(lab: &RecoveryHarness) {
     lab.fence("s3").await;
     let predicate = |harness: &Harness| {
         harness.database.restarts.lock().unwrap().iter().any(|r| r.step == RestartStep::Starting)
@@ -211,7 +211,7 @@ async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again
         .await;
         let mut worker = lab.start_settled_worker().await;
         fence_until_starting(&lab).await;
-        lab.heal("s3");
+        lab.heal_without_sign_of_boot("s3");
         lab.wait_ended(120, 1).await;
         let lost = lab.row("default", "db");
         assert_eq!(lost.step, RestartStep::ProofLost);
@@ -232,13 +232,8 @@ async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again
             }
             None => {}
         }
-        // The inventory is read once a minute.
         wait_secs(130).await;
         assert_eq!(lab.running_on("default", "db").len(), 0, "it may run on s3, so a person decides");
-        // As if the instance had been stopped after the latest inventory.
-        for instance in lab.harness.database.inventory.lock().unwrap().values_mut().flatten() {
-            instance.was_running = true;
-        }
         let rows = lab.rows();
         lab.fence("s3").await;
         wait_secs(60).await;
@@ -253,7 +248,7 @@ async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again
 
 #[tokio::test(start_paused = true)]
 async fn what_had_no_place_and_was_moved_by_hand_ends() {
-    let lab = RecoveryHarness::new(&[plan("huge", "s3").memory(1 << 20)]).await;
+    let lab = RecoveryHarness::new(&[plan("huge", "s3").virtual_machine().memory(1 << 20)]).await;
     let mut worker = lab.start_settled_worker().await;
     lab.fence("s3").await;
     lab.harness
@@ -394,7 +389,7 @@ async fn a_member_that_is_back_and_evacuated_is_left_and_told_of() {
     fence_until_starting(&lab).await;
     first.kill().await;
     // No worker runs while the member returns and is evacuated.
-    lab.heal("s3");
+    lab.heal_without_sign_of_boot("s3");
     wait_secs(60).await;
     lab.cluster.set_status("s3", Some("Evacuated")).unwrap();
     let started = lab.move_and_start_counts("default", "db").1;

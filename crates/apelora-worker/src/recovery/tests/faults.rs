@@ -38,7 +38,7 @@ async fn a_start_is_tried_until_the_storage_lets_the_dead_host_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_loudly() {
+async fn a_member_that_returns_without_a_boot_ends_the_recovery_loudly() {
     let lease = VolumeLocking::Exclusive(Duration::from_secs(1_000));
     let lab = RecoveryHarness::with_plan(&[plan("db", "s3"), plan("local", "s3").on_pool("local")], |plan| {
         plan.volume_locking = lease;
@@ -51,7 +51,7 @@ async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_lou
             harness.database.restarts.lock().unwrap().iter().any(|r| r.attempts >= 2)
         })
         .await;
-    lab.heal("s3");
+    lab.heal_without_sign_of_boot("s3");
     lab.wait_ended(120, 2).await;
     wait_secs(30).await;
     let row = lab.row("default", "db");
@@ -63,6 +63,8 @@ async fn a_member_that_returns_while_its_storage_is_locked_ends_the_recovery_lou
     wait_secs(1_200).await;
     assert_eq!(lab.move_and_start_counts("default", "db").1, started, "nothing is started any more");
     assert_eq!(lab.running_on("default", "local"), ["s3"], "what stayed runs where it was");
+    let condition = lab.condition("s3");
+    assert!(condition.needs_person && condition.sentence.contains("db needs you"), "{condition:?}");
     lab.assert_never_twice();
 }
 
@@ -271,22 +273,18 @@ async fn what_somebody_moved_by_hand_is_left() {
 
 #[tokio::test(start_paused = true)]
 async fn an_instance_that_nobody_knows_is_told_and_left() {
-    let lab = RecoveryHarness::new(&[plan("a", "s3"), plan("late", "s3")]).await;
+    let lab = RecoveryHarness::new(&[plan("a", "s3")]).await;
     let _worker = lab.start_settled_worker().await;
-    // As if the instance had been created after the latest inventory.
-    lab.harness
-        .database
-        .inventory
-        .lock()
-        .unwrap()
-        .get_mut(&"s3".into())
-        .unwrap()
-        .retain(|i| i.name != "late");
+    // The server crashes before the next list.
+    lab.cluster.create_instance(&plan("late", "s3")).unwrap();
     lab.fence("s3").await;
     lab.wait_ended(60, 2).await;
     lab.assert_restarted("default", "a", "s3");
     let row = lab.row("default", "late");
     assert!(row.step == RestartStep::Stays && row.detail.contains("by hand"), "{row:?}");
+    wait_secs(10).await;
+    let condition = lab.condition("s3");
+    assert!(condition.needs_person && condition.sentence.contains("late is down"), "{condition:?}");
 }
 
 #[tokio::test(start_paused = true)]

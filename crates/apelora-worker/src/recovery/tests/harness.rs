@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use apelora_fencing::condition::Condition;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::{Clock, MemberName};
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_lab::https::TlsIdentity;
-use apelora_lab::incus::{self, ClusterPlan, EventKind, InstancePlan};
+use apelora_lab::incus::{self, ClusterPlan, EventKind, InstancePlan, ReportedUptime};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::task::AbortHandle;
@@ -128,6 +129,12 @@ impl RecoveryHarness {
         self.cluster.heal(member).unwrap();
     }
 
+    /// Switches a member on, and makes it report an uptime that shows no boot.
+    pub(super) fn heal_without_sign_of_boot(&self, member: &str) {
+        self.cluster.set_reported_uptime(member, ReportedUptime::Fixed(Duration::from_secs(86_400))).unwrap();
+        self.heal(member);
+    }
+
     /// Returns all stored restarts.
     pub(super) fn rows(&self) -> Vec<RecoveryRow> {
         self.harness.database.restarts.lock().unwrap().clone()
@@ -184,6 +191,12 @@ impl RecoveryHarness {
     /// Checks that no instance ever ran on two members at once.
     pub(super) fn assert_never_twice(&self) {
         assert_eq!(self.cluster.ran_twice(), []);
+    }
+
+    /// Returns a member's condition in the status document.
+    pub(super) fn condition(&self, member: &str) -> Condition {
+        let members = self.harness.status().members;
+        members.into_iter().find(|status| status.member.as_str() == member).unwrap().condition.unwrap()
     }
 
     /// Returns an instance's entry in the status document.

@@ -4,7 +4,7 @@ mod external_changes;
 mod faults;
 mod harness;
 mod leader_killed;
+mod moved_and_not_started;
 mod normal_operation;
-mod permission;
 mod random_faults;
 mod with_database;

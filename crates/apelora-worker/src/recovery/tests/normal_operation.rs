@@ -54,7 +54,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
         plan("short", "s3").ephemeral(),
         plan("stop", "s3").evacuate("stop"),
         plan("saved", "s3").with_backup(),
-        plan("huge", "s3").memory(1 << 20),
+        plan("huge", "s3").virtual_machine().memory(1 << 20),
         plan("quiet", "s3").autostart(false),
         plan("idle", "s3").stopped(),
         plan("eager", "s3").stopped().autostart(true),
@@ -66,7 +66,6 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
     for (name, stays) in [
         ("local", StayReason::LocalStorage),
         ("key", StayReason::LocalDevice),
-        ("short", StayReason::Ephemeral),
         ("stop", StayReason::Evacuate),
         ("saved", StayReason::Backups),
     ] {
@@ -85,6 +84,7 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
         );
     }
     lab.assert_restarted("default", "eager", "s3");
+    lab.assert_restarted("default", "short", "s3");
     let huge = lab.row("default", "huge");
     assert_eq!(
         (huge.step, huge.target, huge.detail.as_str()),
@@ -93,11 +93,16 @@ async fn what_is_tied_to_its_server_stays_and_says_why() {
     wait_secs(15).await;
     assert!(lab.instance_status("s3", "default", "huge").sentence.contains("enough free memory"));
     let noted = lab.harness.database.restart_log.lock().unwrap().clone();
+    let condition = lab.condition("s3");
+    assert!(
+        condition.needs_person && condition.sentence.contains("key and 3 others are down"),
+        "{condition:?}"
+    );
     for name in ["local", "huge"] {
         assert_eq!(noted.iter().filter(|row| row.instance == name).count(), 1, "{name} is stored once");
     }
-    assert_eq!(worker.metric("apelora_recovery_instances_total{outcome=\"stayed\"}"), 5);
-    assert_eq!(worker.notice_kinds().iter().filter(|w| **w == "stays").count(), 5);
+    assert_eq!(worker.metric("apelora_recovery_instances_total{outcome=\"stayed\"}"), 4);
+    assert_eq!(worker.notice_kinds().iter().filter(|w| **w == "stays").count(), 4);
     assert!(!worker.notice_kinds().contains(&"recovered"), "one has no place yet");
 }
 
@@ -167,7 +172,7 @@ async fn two_hundred_instances_a_few_at_a_time() {
     for row in &noted {
         match row.step {
             RestartStep::Moving => drop(busy.insert(row.instance.clone())),
-            RestartStep::Done => drop(busy.remove(&row.instance)),
+            RestartStep::Moved => drop(busy.remove(&row.instance)),
             _ => {}
         }
         most = most.max(busy.len());

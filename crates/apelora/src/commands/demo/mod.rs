@@ -14,7 +14,7 @@ use apelora_maintenance::Stamp;
 use apelora_server::{Server, ServerConfig};
 use apelora_store::{DatabaseUrl, Store, StoreConfig};
 use apelora_worker::secret::EnvironmentSecrets;
-use apelora_worker::{Intervals, ProviderSettings, WorkerConfig};
+use apelora_worker::{ProviderSettings, WorkerConfig};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 
@@ -35,8 +35,6 @@ const DEFAULT_PORT: u16 = 6385;
 const HOST: &str = "demo";
 /// The log filter. It suppresses the worker's notices, because the demo prints them itself.
 const LOG: &str = "warn,apelora_worker::notice=off";
-/// How often the worker refreshes its list of instances. The default of a minute is too slow for a demo.
-const INVENTORY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Result<(), CommandError> {
     if let Some(command) = args.command {
@@ -107,9 +105,8 @@ fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Comma
     let (settings, provenance) = load_settings::<WorkerOptions>(url, cluster.environment())?;
     let providers = ProviderSettings::default();
     let config = worker::worker_config(settings, providers, LeaseConfig::default(), false, provenance);
-    let intervals = Intervals { inventory: INVENTORY_INTERVAL, ..config.intervals };
     // Never treat the worker's host as a cluster member, even if its name matches a simulated server.
-    Ok(WorkerConfig { node_name: None, intervals, ..config })
+    Ok(WorkerConfig { node_name: None, ..config })
 }
 
 /// Loads the settings of the demo's server or worker from `environment`, with `url` as the database.

@@ -1,0 +1,248 @@
+//! Keeps track of where each instance is, and of its settings.
+//!
+//! Incus stops reporting an instance's settings when its member fails. The leader therefore lists all
+//! instances every few seconds, keeps the last settings that it could read, and stores them for the next
+//! leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
+use super::event::{InstanceId, InstanceState, ListedInstance, Listing, RecoveryEffect, RecoveryReport};
+use crate::cluster_view::ClusterView;
+use crate::ids::{MemberName, Ticket};
+use crate::restart_plan::Instance;
+use crate::time::BootTime;
+
+/// The pause between two lists. A change is in the inventory at most this long, plus two lists, after it.
+const LIST_PAUSE: Duration = Duration::from_secs(5);
+/// The pause between two lists while a restart waits for one.
+const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
+/// How long after its arrival an answer may be acted on. A slow answer lasts longer, by the time it took.
+const SIGHTING_LIFETIME: Duration = Duration::from_secs(2);
+/// How long instances may be unreadable before that is reported.
+///
+/// Those of a member that has just died are unreadable until the cluster lists it as Offline.
+pub(super) const UNREADABLE_LIMIT: Duration = Duration::from_secs(150);
+
+/// The latest answer of the cluster about one instance.
+#[derive(Clone, Debug)]
+pub(super) struct Sighting {
+    pub(super) member: MemberName,
+    pub(super) state: InstanceState,
+    /// Why the answer had no settings, and since when they have been missing.
+    pub(super) problem: Option<(Arc<str>, BootTime)>,
+    /// The request that this answers.
+    pub(super) ticket: Ticket,
+    /// Until when a move or a start may rely on this answer.
+    pub(super) valid_until: BootTime,
+}
+
+/// What is known about one instance.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Entry {
+    /// The last settings that could be read. Their `member` is the instance's current location.
+    pub(super) settings: Option<Arc<Instance>>,
+    /// `None` until the cluster has shown the instance to this leader.
+    pub(super) sighting: Option<Sighting>,
+}
+
+impl Entry {
+    pub(super) fn member(&self) -> Option<&MemberName> {
+        let stored = || self.settings.as_ref().map(|settings| &settings.member);
+        self.sighting.as_ref().map(|sighting| &sighting.member).or_else(stored)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Inventory {
+    entries: BTreeMap<InstanceId, Entry>,
+    /// The list that is awaited, and when it was requested.
+    awaited: Option<(Ticket, BootTime)>,
+    /// When the latest list arrived or failed.
+    ended_at: BootTime,
+    /// The ticket of the latest list that could be read.
+    pub(super) listed: Option<Ticket>,
+    /// Why the latest list failed.
+    pub(super) failure: Option<String>,
+    /// Since when some instances have been unreadable, and whether that was reported.
+    unreadable: Option<(BootTime, bool)>,
+    /// The members whose stored instances are out of date.
+    unsaved: BTreeSet<MemberName>,
+    /// The members in the write that is in flight.
+    saving: Vec<MemberName>,
+    save: Poll,
+}
+
+impl Inventory {
+    pub(super) fn load(&mut self, stored: Vec<Instance>) {
+        for instance in stored {
+            let id = InstanceId::new(&instance.project, &instance.name);
+            self.entries.insert(id, Entry { settings: Some(Arc::new(instance)), sighting: None });
+        }
+    }
+
+    pub(super) fn settings(&self, id: &InstanceId) -> Option<&Arc<Instance>> {
+        self.entries.get(id)?.settings.as_ref()
+    }
+
+    pub(super) fn sighting(&self, id: &InstanceId) -> Option<&Sighting> {
+        self.entries.get(id)?.sighting.as_ref()
+    }
+
+    /// Whether a list was read and lacks the instance.
+    pub(super) fn lacks(&self, id: &InstanceId) -> bool {
+        self.listed.is_some() && !self.entries.contains_key(id)
+    }
+
+    pub(super) fn on_member<'a>(
+        &'a self,
+        member: &'a MemberName,
+    ) -> impl Iterator<Item = (&'a InstanceId, &'a Entry)> {
+        self.entries.iter().filter(move |(_, entry)| entry.member() == Some(member))
+    }
+
+    /// Counts the instances of each member.
+    pub(super) fn counts(&self) -> BTreeMap<&MemberName, usize> {
+        let mut counts = BTreeMap::new();
+        for member in self.entries.values().filter_map(Entry::member) {
+            *counts.entry(member).or_default() += 1;
+        }
+        counts
+    }
+
+    /// Requests a list when one is due.
+    ///
+    /// `urgent` says that a restart waits for a list. A list in flight is replaced if its ticket is not later
+    /// than `outdated`, because it may hang on a member that has died since.
+    pub(super) fn request_list(&mut self, cx: &mut RecoveryContext<'_>, urgent: bool, outdated: Ticket) {
+        let is_due = match self.awaited {
+            Some((ticket, _)) => urgent && ticket <= outdated,
+            None if urgent && self.failure.is_none() => cx.has_reached(self.ended_at + URGENT_LIST_PAUSE),
+            None => cx.has_reached(self.ended_at + LIST_PAUSE),
+        };
+        if is_due {
+            let ticket = cx.next_ticket();
+            self.awaited = Some((ticket, cx.now));
+            cx.effects.push(RecoveryEffect::List(ticket));
+        }
+    }
+
+    pub(super) fn on_listed(
+        &mut self,
+        cx: &mut RecoveryContext<'_>,
+        ticket: Ticket,
+        result: Result<Listing, String>,
+    ) {
+        let Some(request) = self.awaited.take_if(|(awaited, _)| *awaited == ticket) else { return };
+        self.ended_at = cx.now;
+        self.failure = result.as_ref().err().cloned();
+        let problem = match result {
+            Ok(listing) => self.apply(cx, request, listing),
+            Err(problem) => Some(problem),
+        };
+        let Some(problem) = problem else {
+            if let Some((_, true)) = self.unreadable.take() {
+                cx.report(RecoveryReport::InstancesReadable);
+            }
+            return;
+        };
+        let (since, is_reported) = self.unreadable.get_or_insert((cx.now, false));
+        if cx.now.since(*since) >= UNREADABLE_LIMIT && !std::mem::replace(is_reported, true) {
+            cx.report(RecoveryReport::InstancesUnreadable(problem));
+        }
+    }
+
+    /// Takes over a list. Returns what is wrong with it, apart from members that are down.
+    fn apply(
+        &mut self,
+        cx: &RecoveryContext<'_>,
+        request: (Ticket, BootTime),
+        listing: Listing,
+    ) -> Option<String> {
+        let mut problem = listing.unnamed.first().cloned();
+        if self.listed.replace(request.0).is_none() {
+            // Earlier leaders may have stored an instance under two members.
+            let view = cx.supervisor.latest.as_ref().and_then(|latest| latest.view.as_ref());
+            self.unsaved
+                .extend(view.into_iter().flat_map(ClusterView::members).map(|listed| listed.name.clone()));
+        }
+        for listed in listing.instances {
+            if let (None, Err(reason)) = (&problem, &listed.settings)
+                && cx.supervisor.is_up(&listed.member)
+            {
+                let ListedInstance { id, member, .. } = &listed;
+                problem =
+                    Some(format!("{member} is Online but does not list the settings of {id} ({reason})"));
+            }
+            self.record(cx.now, request, listed);
+        }
+        // An entry without a name may be any of the missing instances.
+        if listing.unnamed.is_empty() {
+            let is_listed =
+                |entry: &Entry| entry.sighting.as_ref().is_some_and(|seen| seen.ticket >= request.0);
+            for (_, deleted) in self.entries.extract_if(.., |_, entry| !is_listed(entry)) {
+                self.unsaved.extend(deleted.member().cloned());
+            }
+        }
+        problem
+    }
+
+    /// Takes over an answer about one instance, unless a later request was answered first.
+    pub(super) fn record(
+        &mut self,
+        now: BootTime,
+        (ticket, requested_at): (Ticket, BootTime),
+        listed: ListedInstance,
+    ) {
+        let ListedInstance { id, member, state, settings } = listed;
+        let entry = self.entries.entry(id).or_default();
+        if entry.sighting.as_ref().is_some_and(|newer| newer.ticket > ticket) {
+            return;
+        }
+        let missing_since = entry.sighting.as_ref().and_then(|seen| Some(seen.problem.as_ref()?.1));
+        let problem =
+            settings.as_ref().err().map(|problem| (Arc::clone(problem), missing_since.unwrap_or(now)));
+        let relocated = || {
+            let known = entry.settings.as_ref().filter(|known| known.member != member)?;
+            Some(Arc::new(Instance { member: member.clone(), ..Instance::clone(known) }))
+        };
+        if let Some(settings) =
+            settings.ok().or_else(relocated).filter(|new| entry.settings.as_ref() != Some(new))
+        {
+            self.unsaved.extend(entry.settings.replace(settings).map(|old| old.member.clone()));
+            self.unsaved.insert(member.clone());
+        }
+        let valid_until = now + now.since(requested_at) + SIGHTING_LIFETIME;
+        entry.sighting = Some(Sighting { member, state, problem, ticket, valid_until });
+    }
+
+    /// Stores the members whose instances have changed.
+    pub(super) fn request_save(&mut self, cx: &mut RecoveryContext<'_>) {
+        if self.unsaved.is_empty() {
+            return;
+        }
+        let pause = if self.saving.is_empty() { Duration::from_secs(1) } else { RETRY_PAUSE };
+        self.save.request(cx, pause, || {
+            let unsaved = std::mem::take(&mut self.unsaved);
+            let mut members: BTreeMap<_, _> =
+                unsaved.into_iter().map(|member| (member, Vec::new())).collect();
+            for settings in self.entries.values().filter_map(|entry| entry.settings.as_deref()) {
+                if let Some(instances) = members.get_mut(&settings.member) {
+                    instances.push(settings.clone());
+                }
+            }
+            self.saving = members.keys().cloned().collect();
+            RecoveryEffect::SaveInventory(members)
+        });
+    }
+
+    pub(super) fn on_saved(&mut self, is_stored: bool) {
+        self.save.finish();
+        match is_stored {
+            true => self.saving.clear(),
+            false => self.unsaved.extend(self.saving.iter().cloned()),
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! Decides whether an instance can still be running on the server that it was taken from.
+//!
+//! It cannot if that server is proven off and shows no sign of life. It also cannot if the server began to
+//! boot after the move, because Incus starts only the instances that its database assigns to a server.
+
+use std::time::Duration;
+
+use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
+use super::event::RecoveryEffect;
+use crate::cluster_view::ListedStatus;
+use crate::ids::{Incarnation, MemberName, Ticket};
+use crate::stored_rows::{Boot, ProofKind, ProofRow};
+use crate::supervisor::{Obstacle, Supervisor};
+use crate::time::BootTime;
+use crate::write::Write;
+
+/// The time between two probes while restarts rely on the member being off.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long after its beginning an unanswered probe may be acted on. Such a probe takes a second.
+const PROBE_LIFETIME: Duration = Duration::from_millis(2_500);
+/// A short period that begins when a person confirms that a member is off.
+///
+/// If the member answers its first probe in this period, it is assumed never to have stopped answering. The
+/// answer therefore does not count as the member coming back.
+const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
+/// The minimum time between a member's last sign of life and a usable proof.
+///
+/// The margin is needed because a proof's time is only accurate to a few seconds.
+const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
+/// Two proofs of the same kind whose times differ by at most this much are the same proof.
+const PROOF_TIME_TOLERANCE: Duration = Duration::from_secs(2);
+/// How long after a `power-off` proof no instance starts. The proof's first Off reading is a second older.
+///
+/// Some BMCs read Off for a moment after the request, although the server still runs.
+const OFF_HOLD_TIME: Duration = Duration::from_secs(4);
+/// How long after a `power-off` proof starts wait for the next reading of the BMC.
+const RECHECK_TIME: Duration = Duration::from_secs(8);
+/// How often the uptime may be unreadable before a person is asked.
+const UPTIME_ATTEMPTS: u32 = 3;
+/// The time between two readings of the uptime once it is known, or has failed too often.
+const UPTIME_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Whether a restart may go on, as far as one old server is concerned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Clearance {
+    /// The instance does not run on the server.
+    Clear,
+    /// The server is proven off, and a probe or a write must end first.
+    Checking,
+    /// The server is proven off, but something stands in the way.
+    Blocked(Obstacle),
+    /// The server is coming back. Its uptime will show whether it can be running the instance.
+    AwaitsBoot,
+    /// The instance may run on the server.
+    Lost,
+}
+
+/// A valid proof, and what this leader has learnt since.
+#[derive(Clone, Debug)]
+pub(super) struct Proof {
+    pub(super) row: ProofRow,
+    pub(super) proven_at: BootTime,
+    /// When this leader first saw the proof, and the latest ticket at that time.
+    pub(super) noticed: (Ticket, BootTime),
+    /// Why the supervisor forbids restarts now.
+    pub(super) obstacle: Option<Obstacle>,
+    /// When the latest probe began, and whether it showed a sign of life.
+    probed: Option<(BootTime, bool)>,
+    /// Whether the member has answered every probe since a person confirmed that it is off.
+    is_overruled: bool,
+    /// Whether the database knows that the member was seen alive.
+    is_life_stored: bool,
+}
+
+/// A reading of a member's uptime.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Uptime {
+    pub(super) requested_at: BootTime,
+    pub(super) uptime: Duration,
+}
+
+/// A member that is, or was, proven off.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OldServer {
+    pub(super) proof: Option<Proof>,
+    incarnation: Incarnation,
+    /// When the member was last seen alive while it was proven off.
+    alive_at: Option<BootTime>,
+    probe: Poll,
+    /// The write to the proof that is in flight, or was sent last.
+    mark: (Poll, Option<Write>),
+    uptime_poll: Poll,
+    /// The latest uptime in this incarnation.
+    pub(super) uptime: Option<Uptime>,
+    uptime_failures: u32,
+    /// The member is known to have begun a boot after this time.
+    booted_after: BootTime,
+}
+
+impl OldServer {
+    /// Takes over the supervisor's latest knowledge of the member.
+    pub(super) fn update(&mut self, cx: &RecoveryContext<'_>, member: &MemberName) {
+        let (Some(row), Some(read_at)) = (cx.supervisor.stored_row(member), cx.supervisor.decided_at())
+        else {
+            return;
+        };
+        if std::mem::replace(&mut self.incarnation, row.incarnation) != row.incarnation {
+            (self.proof, self.alive_at, self.uptime, self.uptime_failures) = (None, None, None, 0);
+        }
+        let Some(stored) = row.valid_proof() else {
+            self.proof = None;
+            return;
+        };
+        let proven_at = read_at.earlier(stored.age);
+        let is_same = |known: &Proof| {
+            let distance = known.proven_at.since(proven_at).max(proven_at.since(known.proven_at));
+            known.row.kind == stored.kind && distance <= PROOF_TIME_TOLERANCE
+        };
+        let proof = self.proof.take().filter(is_same).unwrap_or_else(|| Proof {
+            row: *stored,
+            proven_at,
+            noticed: (cx.last_ticket, cx.now),
+            obstacle: None,
+            probed: None,
+            is_overruled: stored.kind == ProofKind::Person && !stored.seen_alive,
+            is_life_stored: false,
+        });
+        let proof = self.proof.insert(proof);
+        proof.row.recovery_started |= stored.recovery_started;
+        proof.row.seen_alive |= stored.seen_alive;
+        proof.is_life_stored |= stored.seen_alive;
+        proof.obstacle = cx.supervisor.recovery_obstacle(cx.now, member);
+    }
+
+    /// Returns the proof if the supervisor allows restarts on its basis.
+    pub(super) fn usable_proof(&self) -> Option<&Proof> {
+        self.proof.as_ref().filter(|proof| proof.obstacle.is_none())
+    }
+
+    /// Returns the sign of life that contradicts the proof, if any.
+    pub(super) fn sign_of_life(&self) -> Option<Obstacle> {
+        let proof = self.proof.as_ref()?;
+        let earliest_proof_time = match proof.row.kind {
+            ProofKind::Person => proof.proven_at,
+            ProofKind::PowerOff | ProofKind::LeaseDead => proof.proven_at.earlier(PROOF_TIME_MARGIN),
+        };
+        let was_alive = proof.row.seen_alive || self.alive_at.is_some_and(|at| at >= earliest_proof_time);
+        match proof.probed {
+            Some((_, true)) => Some(Obstacle::Answers),
+            _ => was_alive.then_some(Obstacle::WasAlive),
+        }
+    }
+
+    /// Decides whether an instance that was on `member` in `incarnation` may be moved or started now.
+    ///
+    /// `moved_at` is the time at which the cluster first showed the instance on another member.
+    pub(super) fn clearance(
+        &self,
+        (now, supervisor): (BootTime, &Supervisor),
+        (member, incarnation): (&MemberName, Incarnation),
+        moved_at: Option<BootTime>,
+    ) -> Clearance {
+        if moved_at.is_some_and(|at| self.booted_after > at) {
+            return Clearance::Clear;
+        }
+        // Once the instance has left, a proof for any later incarnation covers it too.
+        let covers = |proof: &&Proof| proof.row.incarnation == incarnation || moved_at.is_some();
+        let Some(proof) = self.proof.as_ref().filter(covers) else {
+            let is_coming_back = moved_at.is_some() && self.is_coming_back(supervisor, member);
+            return if is_coming_back { Clearance::AwaitsBoot } else { Clearance::Lost };
+        };
+        if let Some(obstacle) = proof.obstacle.clone().or_else(|| self.sign_of_life()) {
+            return Clearance::Blocked(obstacle);
+        }
+        // A booting member answers before it starts its instances. So if a probe that began after the move
+        // goes unanswered, the member has not started this instance, and will not.
+        let is_fresh = |began: BootTime| now.since(began) <= PROBE_LIFETIME && Some(began) >= moved_at;
+        let is_silent = proof.probed.is_some_and(|(began, _)| is_fresh(began));
+        if is_silent && proof.row.recovery_started { Clearance::Clear } else { Clearance::Checking }
+    }
+
+    /// Whether a new `power-off` proof has lasted long enough for instances to start.
+    pub(super) fn has_off_held(&self, cx: &mut RecoveryContext<'_>, member: &MemberName) -> bool {
+        let Some(proof) = self.proof.as_ref().filter(|proof| proof.row.kind == ProofKind::PowerOff) else {
+            return true;
+        };
+        let tracked = cx.supervisor.tracker.members.get(member);
+        let is_rechecked = tracked.is_some_and(|tracked| tracked.rechecked_at.is_some());
+        cx.has_reached(proof.proven_at + if is_rechecked { OFF_HOLD_TIME } else { RECHECK_TIME })
+    }
+
+    /// Whether the member is booting, or is back and has not told its uptime yet.
+    fn is_coming_back(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
+        if can_tell_uptime(supervisor, member) {
+            return self.is_uptime_awaited();
+        }
+        let boot = supervisor.stored_row(member).map(|row| row.boot).unwrap_or_default();
+        matches!(boot, Boot::Since(_) | Boot::Paused(_))
+            && boot.time_left(supervisor.limits.boot_time).is_some()
+    }
+
+    pub(super) const fn is_uptime_awaited(&self) -> bool {
+        self.uptime.is_none() && self.uptime_failures < UPTIME_ATTEMPTS
+    }
+
+    /// Probes the member and marks its proof as used, because a restart relies on the proof.
+    ///
+    /// The member list lags behind: a booting member can start its instances while it is still listed as
+    /// Offline. It answers probes about a second before it starts them.
+    pub(super) fn watch(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
+        let Some(proof) = &self.proof else { return };
+        if proof.obstacle.is_none() && !proof.row.recovery_started {
+            let write = Write::RecoveryStarted { member: member.clone(), incarnation: self.incarnation };
+            self.mark_proof(cx, member, write);
+        }
+        self.probe.request(cx, PROBE_INTERVAL, || RecoveryEffect::Probe(member.clone()));
+    }
+
+    fn mark_proof(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName, write: Write) {
+        let (poll, sent) = &mut self.mark;
+        let pause = if sent.as_ref() == Some(&write) { PROBE_INTERVAL } else { Duration::ZERO };
+        poll.request(cx, pause, || RecoveryEffect::MarkProof(member.clone(), sent.insert(write).clone()));
+    }
+
+    pub(super) fn on_marked(&mut self, is_stored: bool) {
+        let requested_at = self.mark.0.finish();
+        let Some(proof) = self.proof.as_mut().filter(|proof| is_stored && proof.noticed.1 <= requested_at)
+        else {
+            return;
+        };
+        match self.mark.1 {
+            Some(Write::SeenAlive { .. }) => proof.is_life_stored = true,
+            _ => proof.row.recovery_started = true,
+        }
+    }
+
+    /// Handles the result of a probe.
+    ///
+    /// After a person confirms that the member is off, answers are ignored until a probe goes unanswered.
+    pub(super) fn on_probed(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName, answers: bool) {
+        let began = self.probe.finish();
+        let Some(proof) = self.proof.as_mut().filter(|proof| proof.noticed.1 <= began) else { return };
+        let is_in_time = proof.probed.is_some() || began.since(proof.proven_at) <= FIRST_PROBE_WINDOW;
+        proof.is_overruled &= answers && is_in_time;
+        let is_alive = answers && !proof.is_overruled;
+        proof.probed = Some((began, is_alive));
+        if is_alive {
+            self.alive_at = Some(cx.now);
+        }
+        self.store_sign_of_life(cx, member);
+    }
+
+    /// Records that one of the member's instances was seen running on it.
+    pub(super) fn on_seen_alive(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
+        self.alive_at = Some(cx.now);
+        self.store_sign_of_life(cx, member);
+    }
+
+    /// Stores a sign of life with the proof, so that the next leader knows of it too.
+    fn store_sign_of_life(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
+        let Some(proof) = self.proof.as_ref().filter(|proof| !proof.is_life_stored) else { return };
+        if self.sign_of_life().is_some() {
+            let ProofRow { incarnation, kind, .. } = proof.row;
+            self.mark_proof(cx, member, Write::SeenAlive { member: member.clone(), incarnation, kind });
+        }
+    }
+
+    /// Asks the member for its uptime, if it may be able to answer.
+    pub(super) fn request_uptime(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
+        if self.proof.is_none() && can_tell_uptime(cx.supervisor, member) {
+            let interval = if self.is_uptime_awaited() { RETRY_PAUSE } else { UPTIME_INTERVAL };
+            self.uptime_poll.request(cx, interval, || RecoveryEffect::ReadUptime(member.clone()));
+        }
+    }
+
+    pub(super) fn on_uptime(&mut self, uptime: Option<Duration>) {
+        let requested_at = self.uptime_poll.finish();
+        let Some(uptime) = uptime else {
+            self.uptime_failures += 1;
+            return;
+        };
+        self.uptime = Some(Uptime { requested_at, uptime });
+        // The uptime is rounded down, so the boot may have begun up to a second earlier than it says.
+        let booted_after = requested_at.earlier(uptime.saturating_add(Duration::from_secs(1)));
+        self.booted_after = self.booted_after.max(booted_after);
+    }
+}
+
+/// Whether the cluster would forward a request to the member. An evacuated member may be up.
+fn can_tell_uptime(supervisor: &Supervisor, member: &MemberName) -> bool {
+    let status = supervisor.listed_status(member);
+    status.is_some_and(|status| status.is_alive() || matches!(status, ListedStatus::Moved(_)))
+}

@@ -1,0 +1,210 @@
+//! Gives each restart a target, and replaces targets that fail or refuse.
+
+use std::time::Duration;
+
+use super::Recovery;
+use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
+use super::event::{RecoveryEffect, RestartKey};
+use super::restart::Restart;
+use super::row::RestartStep;
+use crate::ids::MemberName;
+use crate::restart_plan::{Capacity, Instance, Request, RestartPlan, StayReason, Targets, volume_groups};
+use crate::supervisor::Supervisor;
+use crate::time::BootTime;
+
+/// The time between two readings of the capacity while no restart needs a target.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// The time between two readings of the capacity while a restart needs a target.
+const BUSY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The latest reading of what the members can take.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CapacityCache {
+    poll: Poll,
+    /// The latest reading, and when it was requested.
+    latest: Option<(BootTime, Capacity)>,
+    /// Why the latest reading failed.
+    pub(super) failure: Option<String>,
+    /// Whether a restart needs a target.
+    is_needed: bool,
+    /// The input of the latest plan: the times of the capacity and of the pass, and the restarts.
+    planned: Option<(BootTime, Option<BootTime>, Vec<(RestartKey, u32)>)>,
+}
+
+impl CapacityCache {
+    /// Requests a reading when one is due, or when the latest one began before `proof_noticed_at`.
+    pub(super) fn request(&mut self, cx: &mut RecoveryContext<'_>, proof_noticed_at: BootTime) {
+        let interval = match () {
+            () if self.poll.is_older_than(proof_noticed_at) => Duration::ZERO,
+            () if self.failure.is_some() => RETRY_PAUSE,
+            () if self.is_needed => BUSY_INTERVAL,
+            () => IDLE_INTERVAL,
+        };
+        self.poll.request(cx, interval, || RecoveryEffect::ReadCapacity);
+    }
+
+    pub(super) fn on_read(&mut self, result: Result<Capacity, String>) {
+        let requested_at = self.poll.finish();
+        self.failure = result.as_ref().err().cloned();
+        self.latest = result.ok().map(|capacity| (requested_at, capacity)).or(self.latest.take());
+    }
+
+    fn is_in_maintenance(&self, member: &MemberName) -> bool {
+        let mut members = self.latest.iter().flat_map(|(_, capacity)| &capacity.members);
+        members.any(|capacity| capacity.member == *member && capacity.in_maintenance)
+    }
+}
+
+impl Recovery {
+    /// Returns the members that can take the instances of `failed`; `None` before the capacity was read.
+    ///
+    /// Memory is booked for instances that were started after the reading, or are about to start. The
+    /// restarts in `replanned` are left out.
+    pub(super) fn targets(
+        &self,
+        supervisor: &Supervisor,
+        failed: Option<&MemberName>,
+        replanned: &[RestartKey],
+    ) -> Option<Targets<'_>> {
+        let (read_at, capacity) = self.capacity.latest.as_ref()?;
+        let counts = self.inventory.counts();
+        let mut targets = Targets::new(capacity, |member| {
+            (Some(member) != failed && supervisor.is_up(member))
+                .then(|| counts.get(member).copied().unwrap_or(0))
+        });
+        for (key, Restart { row, ended_at, .. }) in &self.restarts {
+            let is_uncounted = !row.step.is_final() || (row.step == RestartStep::Done && ended_at >= read_at);
+            if let (true, Some(target)) = (row.start && is_uncounted && !replanned.contains(key), &row.target)
+                && let Some(settings) = self.inventory.settings(&key.instance)
+            {
+                targets.reserve(target, settings);
+            }
+        }
+        Some(targets)
+    }
+
+    /// Whether the restart has no target, or one that cannot take the instance.
+    fn needs_target(&self, cx: &RecoveryContext<'_>, restart: &Restart) -> bool {
+        let Some(target) = &restart.row.target else { return true };
+        let is_down =
+            || cx.supervisor.listed_status(&restart.row.member).is_some() && !cx.supervisor.is_up(target);
+        restart.avoids(cx.now, target)
+            || match restart.row.step {
+                RestartStep::Planned => is_down() || self.capacity.is_in_maintenance(target),
+                // The move may already have been requested, so only a target that is gone is replaced.
+                RestartStep::Moving => is_down(),
+                _ => false,
+            }
+    }
+
+    /// Plans the restarts that need a target, together with those that share a volume with them.
+    pub(super) fn choose_targets(&mut self, cx: &mut RecoveryContext<'_>) {
+        let keys = self.restarts_to_plan(cx);
+        self.capacity.is_needed = !keys.is_empty();
+        let Some((read_at, _)) = self.capacity.latest.as_ref().filter(|_| !keys.is_empty()) else { return };
+        let proofs = keys.iter().filter_map(|key| self.old_servers.get(&key.member)?.proof.as_ref());
+        // A reading from before the proof may lack a hold that somebody placed because of the failure.
+        if proofs.into_iter().any(|proof| *read_at < proof.noticed.1) {
+            return;
+        }
+        let attempts = keys.iter().map(|key| (key.clone(), self.restarts[key].row.attempts)).collect();
+        let input = Some((*read_at, cx.supervisor.decided_at(), attempts));
+        if std::mem::replace(&mut self.capacity.planned, input) == self.capacity.planned {
+            return;
+        }
+        let Some(targets) = self.targets(cx.supervisor, None, &keys) else { return };
+        let requests: Vec<_> = keys.iter().filter_map(|key| self.request(cx.now, key)).collect();
+        let plans = targets.plan(&requests);
+        for (key, plan) in keys.iter().zip(plans) {
+            self.apply_plan(cx, key, plan);
+        }
+    }
+
+    /// Returns the restarts that may get another target now. All of them have settings.
+    fn restarts_to_plan(&self, cx: &RecoveryContext<'_>) -> Vec<RestartKey> {
+        let unfinished = || self.restarts.iter().filter(|(_, restart)| !restart.row.step.is_final());
+        if !unfinished().any(|(_, restart)| self.needs_target(cx, restart)) {
+            return Vec::new();
+        }
+        let with_settings = |(key, restart)| {
+            Some(((key, restart), &**self.inventory.settings(&RestartKey::clone(key).instance)?))
+        };
+        let (restarts, settings): (Vec<(&RestartKey, &Restart)>, Vec<&Instance>) =
+            unfinished().filter_map(with_settings).unzip();
+        // An instance must not leave a member on which a start may still take effect.
+        let is_idle = |(key, restart): (&RestartKey, &Restart)| {
+            let is_current =
+                self.inventory.sighting(&key.instance).is_some_and(|seen| seen.ticket > restart.outdated);
+            is_current
+                && !restart.is_operating()
+                && (restart.row.step < RestartStep::Moved || cx.now >= restart.start_pending_until)
+        };
+        let groups = volume_groups(&settings).into_iter().filter(|group| {
+            group.iter().any(|index| self.needs_target(cx, restarts[*index].1))
+                && group.iter().all(|index| is_idle(restarts[*index]))
+        });
+        groups.flatten().map(|index| restarts[index].0.clone()).collect()
+    }
+
+    fn request(&self, now: BootTime, key: &RestartKey) -> Option<Request<'_>> {
+        let (restart, instance) = (self.restarts.get(key)?, self.inventory.settings(&key.instance)?);
+        let mut excluded: Vec<_> =
+            restart.refusals.keys().filter(|member| restart.avoids(now, member)).collect();
+        excluded.push(&restart.row.member);
+        if let Some(required) = self.member_of_volume(key, instance) {
+            let all = self.capacity.latest.iter().flat_map(|(_, capacity)| &capacity.members);
+            excluded.extend(all.map(|capacity| &capacity.member).filter(|member| *member != required));
+        }
+        Some(Request { instance, start: restart.row.start, excluded })
+    }
+
+    /// Returns the member on which a finished restart has left an instance that shares a volume with this one.
+    fn member_of_volume(&self, key: &RestartKey, instance: &Instance) -> Option<&MemberName> {
+        if instance.volumes.is_empty() {
+            return None;
+        }
+        let is_finished = |(other, restart): &(&RestartKey, &Restart)| {
+            other.member == key.member && other.incarnation == key.incarnation && restart.row.step.is_final()
+        };
+        let mut finished = self
+            .restarts
+            .iter()
+            .filter(is_finished)
+            .filter_map(|(other, _)| self.inventory.settings(&other.instance));
+        finished.find(|other| other.shares_volume_with(instance)).map(|other| &other.member)
+    }
+
+    fn apply_plan(&mut self, cx: &mut RecoveryContext<'_>, key: &RestartKey, plan: RestartPlan) {
+        let Some(settings) = self.inventory.settings(&key.instance) else { return };
+        let is_volume_left_behind = self.member_of_volume(key, settings) == Some(&key.member);
+        let Some(restart) = self.restarts.get_mut(key) else { return };
+        let reason = match plan {
+            RestartPlan::Restart(target) | RestartPlan::Move(target) => {
+                if restart.row.target.is_none() {
+                    restart.row.detail.clear();
+                }
+                return restart.retarget(Some(target));
+            }
+            // No other member can take it, so its starts go on where it is.
+            RestartPlan::Stay(_) if restart.row.moved => {
+                return restart.retarget(Some(settings.member.clone()));
+            }
+            RestartPlan::Stay(StayReason::Refused) if is_volume_left_behind => StayReason::SharedVolume,
+            RestartPlan::Stay(reason) => reason,
+        };
+        restart.retarget(None);
+        if !reason.is_temporary() {
+            return restart.end(cx.now, RestartStep::Stays, reason.sentence().to_owned());
+        }
+        let refusal = restart.refusals.iter().rfind(|(member, _)| restart.avoids(cx.now, member));
+        restart.row.detail = match refusal {
+            Some((member, refusal)) => format!(
+                "{} {member} refused it: {}.",
+                reason.sentence(),
+                refusal.problem.trim_end_matches('.')
+            ),
+            None => reason.sentence().to_owned(),
+        };
+        restart.report_problem(cx, reason.sentence());
+    }
+}

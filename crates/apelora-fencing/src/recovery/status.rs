@@ -1,0 +1,210 @@
+//! Describes each instance for the status document: its plan, its progress, and whether it needs a person.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Recovery;
+use super::event::{InstanceId, InstanceState, RestartKey};
+use super::inventory::{Entry, UNREADABLE_LIMIT};
+use super::old_server::Clearance;
+use super::reports::WARNING_DELAY;
+use super::restart::Restart;
+use super::row::{RecoveryRow, RestartStep};
+use crate::OpenEnum;
+use crate::cluster_view::ListedStatus;
+use crate::ids::MemberName;
+use crate::restart_plan::{PlanKind, Request, RestartPlan, StayReason};
+use crate::status::InstanceStatus;
+use crate::supervisor::Supervisor;
+use crate::time::BootTime;
+
+/// How long a restart may have problems before a person is asked. A storage lock ends well before that.
+const TROUBLE_LIMIT: Duration = Duration::from_secs(300);
+
+impl Recovery {
+    /// Returns the status of each instance that is on `member`, or that its recovery is concerned with.
+    ///
+    /// For an instance whose restart has not begun, the status describes the plan.
+    pub fn instances(
+        &self,
+        now: BootTime,
+        supervisor: &Supervisor,
+        member: &MemberName,
+    ) -> Vec<InstanceStatus> {
+        let mut statuses = self.planned_statuses(now, supervisor, member);
+        let proof = self.old_servers.get(member).and_then(|server| server.proof.as_ref());
+        for (key, restart) in self.restarts.iter().filter(|(key, _)| key.member == *member) {
+            let needs_person = self.needs_person((now, supervisor), key, restart);
+            let is_current = proof.is_some_and(|proof| proof.row.incarnation == key.incarnation);
+            let is_planned =
+                restart.stored.is_some() || !restart.row.detail.is_empty() || restart.row.target.is_some();
+            if is_planned && (is_current || needs_person || !restart.row.step.is_final()) {
+                let sentence = self.progress_sentence((now, supervisor), key, restart);
+                statuses.insert(&key.instance, restart_status(&restart.row, sentence, needs_person));
+            }
+        }
+        statuses.into_values().collect()
+    }
+
+    /// Describes what would happen to the instances on `member` if it were proven off now.
+    fn planned_statuses<'a>(
+        &'a self,
+        now: BootTime,
+        supervisor: &Supervisor,
+        member: &'a MemberName,
+    ) -> BTreeMap<&'a InstanceId, InstanceStatus> {
+        let entries: Vec<_> = self.inventory.on_member(member).collect();
+        let requests: Vec<_> =
+            entries.iter().filter_map(|(_, entry)| entry.settings.as_deref()).map(Request::from).collect();
+        let plans = self.targets(supervisor, Some(member), &[]).map(|targets| targets.plan(&requests));
+        let mut plans = plans.into_iter().flatten();
+        let proof = self.old_servers.get(member).and_then(|server| server.usable_proof());
+        let is_proven_off = self.old_servers.get(member).is_some_and(|server| server.proof.is_some());
+        // The cluster never lists an evacuated member as Offline, so its failure shows only in its instances.
+        let is_evacuated = matches!(supervisor.listed_status(member), Some(ListedStatus::Moved(_)));
+        let failure = self.inventory.failure.as_ref().or(self.capacity.failure.as_ref());
+        let stall =
+            failure.filter(|_| proof.is_some_and(|proof| now.since(proof.noticed.1) >= WARNING_DELAY));
+        let status = |(id, entry): (&'a InstanceId, &Entry)| {
+            let plan = if entry.settings.is_some() {
+                plans.next()
+            } else {
+                Some(RestartPlan::Stay(StayReason::UnknownSettings))
+            };
+            let mut status = plan_status(id, entry, plan);
+            let should_run = entry.settings.as_ref().is_none_or(|settings| settings.should_run());
+            status.needs_person = is_proven_off && should_run && status.plan == PlanKind::Stay;
+            let problem = entry.sighting.as_ref().and_then(|sighting| sighting.problem.as_ref());
+            if let Some(stall) = stall {
+                (status.sentence, status.needs_person) =
+                    (format!("It waits. The cluster cannot be read: {stall}."), true);
+            } else if let Some((problem, since)) = problem.filter(|_| supervisor.is_up(member)) {
+                status.sentence =
+                    format!("{} The cluster does not show its settings: {problem}.", status.sentence);
+                status.needs_person = entry.settings.is_none() && now.since(*since) >= UNREADABLE_LIMIT;
+            } else if let Some((_, since)) = problem.filter(|_| is_evacuated && !is_proven_off)
+                && entry.settings.as_ref().is_some_and(|settings| settings.is_running)
+                && now.since(*since) >= UNREADABLE_LIMIT
+            {
+                status.sentence = format!(
+                    "It still ran when {member} stopped answering. If {member} is off: `apelora member confirm-off {member}`."
+                );
+                status.needs_person = true;
+            }
+            (id, status)
+        };
+        entries.into_iter().map(status).collect()
+    }
+
+    /// Whether the instance should run, does not, and stays down unless a person acts.
+    fn needs_person(&self, at: (BootTime, &Supervisor), key: &RestartKey, restart: &Restart) -> bool {
+        let row = &restart.row;
+        let sighting = self.inventory.sighting(&key.instance);
+        match row.step {
+            RestartStep::Done => false,
+            RestartStep::Stays => {
+                let proof = self.old_servers.get(&key.member).and_then(|server| server.proof.as_ref());
+                proof.is_some_and(|proof| proof.row.incarnation == key.incarnation)
+                    && !self.inventory.lacks(&key.instance)
+                    && sighting.is_none_or(|seen| seen.member == key.member)
+                    && self.inventory.settings(&key.instance).is_none_or(|settings| settings.should_run())
+            }
+            RestartStep::GaveUp | RestartStep::ProofLost => {
+                row.is_unresolved()
+                    && sighting.is_none_or(|seen| seen.state != InstanceState::Running)
+                    && !self.inventory.lacks(&key.instance)
+                    && self.restarts_of(&key.instance).all(|(_, other)| other.row.step.is_final())
+            }
+            _ if !row.start => false,
+            _ => {
+                let is_hopeless = |clearance: Clearance| match clearance {
+                    Clearance::Blocked(obstacle) => obstacle.needs_person(),
+                    clearance => clearance == Clearance::Lost,
+                };
+                let since = restart.trouble_since.or(restart.pending.as_ref().map(|(_, since)| *since));
+                row.target.is_none()
+                    || since.is_some_and(|since| at.0.since(since) >= TROUBLE_LIMIT)
+                    || is_hopeless(self.clearance(at, restart))
+                    || self.earlier_servers(at, key).any(|(_, clearance)| is_hopeless(clearance))
+            }
+        }
+    }
+
+    fn progress_sentence(&self, at: (BootTime, &Supervisor), key: &RestartKey, restart: &Restart) -> String {
+        let row = &restart.row;
+        let target = row.target.as_ref().map_or("another member", MemberName::as_str);
+        let detail = row.detail.trim_end_matches('.');
+        let last_error = match row.attempts {
+            _ if detail.is_empty() => String::new(),
+            0 => format!(" Last heard: {detail}."),
+            attempts => format!(" Failed attempts: {attempts}; the last one: {detail}."),
+        };
+        let is_safe = |clearance: &Clearance| matches!(clearance, Clearance::Clear | Clearance::Checking);
+        match row.step {
+            RestartStep::Done => format!("It {detail}."),
+            RestartStep::Stays => row.detail.clone(),
+            RestartStep::GaveUp | RestartStep::ProofLost if row.is_unresolved() && row.moved => {
+                format!("Given up: {detail}. If it is to stay stopped, set its boot.autostart to false.")
+            }
+            RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {detail}."),
+            // Here the detail is a whole sentence.
+            _ if row.target.is_none() || self.earlier_servers(at, key).any(|(_, state)| !is_safe(&state)) => {
+                format!("It waits. {}", row.detail)
+            }
+            _ if self.clearance(at, restart) == Clearance::AwaitsBoot => format!(
+                "It was moved to {target}, and starts there once the uptime of {} shows a boot after the move.",
+                key.member
+            ),
+            RestartStep::Planned => format!("It is going to be moved to {target}.{last_error}"),
+            RestartStep::Moving => format!("It is being moved to {target}.{last_error}"),
+            RestartStep::Moved => format!("It was moved to {target} and is going to be started.{last_error}"),
+            RestartStep::Starting => format!("It is on {target} and is being started.{last_error}"),
+        }
+    }
+}
+
+/// Describes a plan. `plan` is `None` while the members' capacity is unknown.
+fn plan_status(id: &InstanceId, entry: &Entry, plan: Option<RestartPlan>) -> InstanceStatus {
+    let (kind, target, sentence) = match plan {
+        Some(RestartPlan::Restart(target)) => {
+            let sentence = format!("It would be moved to {target} and started there.");
+            (PlanKind::Restart, Some(target), sentence)
+        }
+        Some(RestartPlan::Move(target)) => {
+            let sentence = format!("It would be moved to {target} and left stopped, as configured.");
+            (PlanKind::Move, Some(target), sentence)
+        }
+        Some(RestartPlan::Stay(reason)) => (PlanKind::Stay, None, reason.sentence().to_owned()),
+        None => {
+            let should_run = entry.settings.as_ref().is_some_and(|settings| settings.should_run());
+            let kind = if should_run { PlanKind::Restart } else { PlanKind::Move };
+            (kind, None, "It has no plan yet, because the members' capacity has not been read.".to_owned())
+        }
+    };
+    InstanceStatus {
+        project: id.project.to_string(),
+        name: id.name.to_string(),
+        plan: OpenEnum::Known(kind),
+        target,
+        step: None,
+        sentence,
+        needs_person: false,
+    }
+}
+
+fn restart_status(row: &RecoveryRow, sentence: String, needs_person: bool) -> InstanceStatus {
+    let kind = match (row.step, row.start) {
+        (RestartStep::Stays, _) => PlanKind::Stay,
+        (_, true) => PlanKind::Restart,
+        (_, false) => PlanKind::Move,
+    };
+    InstanceStatus {
+        project: row.project.clone(),
+        name: row.instance.clone(),
+        plan: OpenEnum::Known(kind),
+        target: row.target.clone(),
+        step: Some(OpenEnum::Known(row.step)),
+        sentence,
+        needs_person,
+    }
+}

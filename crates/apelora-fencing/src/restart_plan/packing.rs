@@ -1,0 +1,171 @@
+//! Distributes instances over members by their memory.
+//!
+//! Virtual machines that will start are placed first, because only they can lack room: a container's limit
+//! is a cap that may be overcommitted, and a stopped instance needs no memory. Higher priorities go first,
+//! and within a priority the biggest. Each goes to the member with the most memory left. Ties are broken by
+//! fewest instances, then by name. Members whose free memory is not known come last.
+//!
+//! If a virtual machine does not fit, the ones before it are rearranged to make room.
+
+use std::cmp::Reverse;
+
+use super::{FreeMemory, Instance, Request};
+
+/// The memory booked for a running instance without a limit, so that such instances are spread too.
+const NOMINAL_MEMORY: u64 = 256 << 20;
+/// How many placements one plan may try while it rearranges virtual machines.
+const SEARCH_STEPS: u32 = 20_000;
+
+/// The memory that instances take on their target, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Demand {
+    /// The memory without which they cannot start.
+    required: FreeMemory,
+    /// The ordinary memory that they are expected to use.
+    expected: u64,
+    instances: usize,
+}
+
+impl Demand {
+    pub(super) fn of(instance: &Instance, start: bool) -> Self {
+        let mut demand = Self { instances: 1, ..Self::default() };
+        let limit = instance.memory;
+        match (start, instance.is_vm, instance.hugepages) {
+            (false, _, _) => {}
+            (true, true, true) => demand.required.hugepages = limit.unwrap_or(0),
+            (true, is_vm, _) => {
+                demand.required.ordinary = limit.filter(|_| is_vm).unwrap_or(0);
+                demand.expected = limit.unwrap_or(NOMINAL_MEMORY);
+            }
+        }
+        demand
+    }
+
+    const fn plus(mut self, other: Self) -> Self {
+        self.required.ordinary = self.required.ordinary.saturating_add(other.required.ordinary);
+        self.required.hugepages = self.required.hugepages.saturating_add(other.required.hugepages);
+        self.expected = self.expected.saturating_add(other.expected);
+        self.instances += other.instances;
+        self
+    }
+
+    const fn required_total(&self) -> u64 {
+        self.required.ordinary.saturating_add(self.required.hugepages)
+    }
+}
+
+/// A member's free memory, and what is booked on it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Room {
+    free: Option<FreeMemory>,
+    booked: Demand,
+}
+
+impl Room {
+    pub(super) fn new(free: Option<FreeMemory>, instances: usize) -> Self {
+        Self { free, booked: Demand { instances, ..Demand::default() } }
+    }
+
+    pub(super) const fn book(&mut self, demand: &Demand) {
+        self.booked = self.booked.plus(*demand);
+    }
+
+    fn fits(&self, demand: &Demand) -> bool {
+        let (needed, booked) = (demand.required, self.booked.required);
+        self.free.is_none_or(|free| {
+            needed.ordinary <= free.ordinary.saturating_sub(booked.ordinary)
+                && needed.hugepages <= free.hugepages.saturating_sub(booked.hugepages)
+        })
+    }
+
+    /// Orders rooms by preference; the greatest is the best.
+    fn rank(&self) -> impl Ord + use<> {
+        let left = self.free.map(|free| i128::from(free.ordinary) - i128::from(self.booked.expected));
+        (left, Reverse(self.booked.instances))
+    }
+}
+
+/// Instances that must all go to the same member.
+#[derive(Debug)]
+pub(super) struct Unit {
+    demand: Demand,
+    priority: i64,
+    /// The indices of the rooms that the instances may go to.
+    candidates: Vec<usize>,
+}
+
+impl Unit {
+    pub(super) fn new(requests: &[&Request<'_>], candidates: Vec<usize>) -> Self {
+        let demands = requests.iter().map(|request| Demand::of(request.instance, request.start));
+        let priority = requests.iter().map(|request| request.instance.priority).max().unwrap_or(0);
+        Self { demand: demands.fold(Demand::default(), Demand::plus), priority, candidates }
+    }
+
+    /// Returns the candidates that have enough room, the best one first.
+    fn fitting(&self, rooms: &[Room]) -> Vec<usize> {
+        let mut fitting = self.candidates.clone();
+        fitting.retain(|index| rooms[*index].fits(&self.demand));
+        fitting.sort_by_key(|index| Reverse(rooms[*index].rank()));
+        fitting
+    }
+}
+
+/// Returns the index of each unit's room; `None` for a unit that fits nowhere.
+pub(super) fn place(units: &[Unit], empty_rooms: &[Room]) -> Vec<Option<usize>> {
+    let mut order: Vec<_> = (0..units.len()).collect();
+    order.sort_by_key(|index| {
+        let Unit { demand, priority, .. } = &units[*index];
+        Reverse((demand.required_total() > 0, *priority, demand.required_total(), demand.expected))
+    });
+    let (mut rooms, mut targets) = (empty_rooms.to_vec(), vec![None; units.len()]);
+    let mut steps = SEARCH_STEPS;
+    for index in order {
+        let unit = &units[index];
+        if let Some(&room) = unit.fitting(&rooms).first() {
+            rooms[room].book(&unit.demand);
+            targets[index] = Some(room);
+            continue;
+        }
+        if steps == 0 || unit.fitting(empty_rooms).is_empty() {
+            continue;
+        }
+        let mut all: Vec<_> =
+            (0..units.len()).filter(|other| *other == index || targets[*other].is_some()).collect();
+        all.sort_by_key(|other| Reverse(units[*other].demand.required_total()));
+        let mut search =
+            Search { units, rooms: empty_rooms.to_vec(), targets: targets.clone(), steps: &mut steps };
+        if search.place_all(&all) {
+            (rooms, targets) = (search.rooms, search.targets);
+        }
+    }
+    targets
+}
+
+/// A depth-first search for an arrangement in which all units fit.
+struct Search<'a> {
+    units: &'a [Unit],
+    rooms: Vec<Room>,
+    targets: Vec<Option<usize>>,
+    /// How many more placements may be tried.
+    steps: &'a mut u32,
+}
+
+impl Search<'_> {
+    fn place_all(&mut self, indices: &[usize]) -> bool {
+        let Some((&index, rest)) = indices.split_first() else { return true };
+        let unit = &self.units[index];
+        // The fullest member first: that leaves the largest gaps for the others.
+        for room in unit.fitting(&self.rooms).into_iter().rev() {
+            let Some(steps) = self.steps.checked_sub(1) else { return false };
+            *self.steps = steps;
+            let before = self.rooms[room];
+            self.rooms[room].book(&unit.demand);
+            self.targets[index] = Some(room);
+            if self.place_all(rest) {
+                return true;
+            }
+            self.rooms[room] = before;
+        }
+        false
+    }
+}

@@ -1,0 +1,213 @@
+use super::*;
+
+const GIB: u64 = 1 << 30;
+
+fn container(name: &str) -> Instance {
+    Instance { memory: Some(4 * GIB), ..Instance::new("default", name, "s1".into()) }
+}
+
+fn vm(name: &str, gib: u64) -> Instance {
+    Instance { is_vm: true, memory: Some(gib * GIB), ..container(name) }
+}
+
+fn member(name: &str, free_gib: u64) -> MemberCapacity {
+    MemberCapacity {
+        member: name.into(),
+        in_maintenance: false,
+        architectures: vec!["x86_64".into()],
+        groups: vec!["default".into()],
+        scheduler: Scheduler::All,
+        free: Some(FreeMemory { ordinary: free_gib * GIB, hugepages: 0 }),
+    }
+}
+
+fn capacity(members: &[MemberCapacity]) -> Capacity {
+    Capacity { members: members.to_vec(), ..Capacity::default() }
+}
+
+fn targets(capacity: &Capacity) -> Targets<'_> {
+    Targets::new(capacity, |member| (member.as_str() != "s1").then_some(0))
+}
+
+/// Returns each instance's target, or its reason to stay.
+fn outcomes(targets: Targets<'_>, instances: &[Instance]) -> Vec<String> {
+    let requests: Vec<_> = instances.iter().map(Request::from).collect();
+    let outcome = |plan| match plan {
+        RestartPlan::Restart(member) => format!("{member}"),
+        RestartPlan::Move(member) => format!("{member}, stopped"),
+        RestartPlan::Stay(reason) => reason.as_str().to_owned(),
+    };
+    targets.plan(&requests).into_iter().map(outcome).collect()
+}
+
+fn plan(instances: &[Instance], members: &[MemberCapacity]) -> Vec<String> {
+    outcomes(targets(&capacity(members)), instances)
+}
+
+#[test]
+fn storage_devices_and_the_evacuate_setting_decide_whether_an_instance_moves() {
+    for (evacuate, shared_storage, local_device, expected) in [
+        (None, true, false, "s2"),
+        (None, false, false, "local_storage"),
+        (Some("migrate"), false, false, "local_storage"),
+        (None, true, true, "local_device"),
+        (Some("migrate"), true, true, "s2"),
+        (Some("live-migrate"), true, true, "s2"),
+        (Some("refresh-migrate"), true, true, "s2"),
+        (Some("stop"), true, false, "evacuate_stop"),
+        (Some("unknown"), true, false, "evacuate_stop"),
+    ] {
+        let instance = Instance {
+            evacuate: Evacuate::from_setting(evacuate),
+            shared_storage,
+            local_device,
+            ..container("a")
+        };
+        assert_eq!(plan(&[instance], &[member("s2", 9)]), [expected], "{evacuate:?}");
+    }
+}
+
+#[test]
+fn autostart_decides_and_otherwise_the_last_state() {
+    for (autostart, was_running, expected) in [
+        (None, true, "s2"),
+        (None, false, "s2, stopped"),
+        (Some(true), false, "s2"),
+        (Some(false), true, "s2, stopped"),
+    ] {
+        assert_eq!(
+            plan(&[Instance { autostart, was_running, ..container("a") }], &[member("s2", 9)]),
+            [expected]
+        );
+    }
+}
+
+#[test]
+fn virtual_machines_spread_until_no_room_is_left() {
+    let five = ["a", "b", "c", "d", "e"].map(|name| vm(name, 4));
+    assert_eq!(plan(&five[..4], &[member("s3", 9), member("s2", 9)]), ["s2", "s3", "s2", "s3"]);
+    assert_eq!(plan(&five, &[member("s3", 9), member("s2", 9)]), ["s2", "s3", "s2", "s3", "no_room"]);
+}
+
+#[test]
+fn memory_never_forbids_a_container_or_a_stopped_virtual_machine() {
+    let stopped = Instance { was_running: false, ..vm("c", 64) };
+    let plans = plan(&[container("a"), container("b"), stopped], &[member("s2", 1), member("s3", 0)]);
+    assert_eq!(plans, ["s2", "s3", "s2, stopped"]);
+}
+
+#[test]
+fn a_container_takes_no_room_from_a_virtual_machine() {
+    let first = Instance { priority: 9, ..container("a") };
+    assert_eq!(plan(&[first.clone(), vm("b", 4)], &[member("s2", 4)]), ["s2", "s2"]);
+    let capacity = capacity(&[member("s2", 4)]);
+    for (reserved, expected) in [(first, "s2"), (vm("a", 1), "no_room")] {
+        let mut targets = targets(&capacity);
+        targets.reserve(&"s2".into(), &reserved);
+        assert_eq!(outcomes(targets, &[vm("b", 4)]), [expected]);
+    }
+}
+
+#[test]
+fn containers_without_a_limit_spread_over_similar_members() {
+    let unlimited = ["a", "b"].map(|name| Instance { memory: None, ..container(name) });
+    let bigger =
+        MemberCapacity { free: Some(FreeMemory { ordinary: 9 * GIB + 1, hugepages: 0 }), ..member("s3", 0) };
+    assert_eq!(plan(&unlimited, &[member("s2", 9), bigger]), ["s3", "s2"]);
+}
+
+#[test]
+fn huge_pages_come_from_their_own_pool() {
+    let huge = Instance { hugepages: true, ..vm("a", 8) };
+    let pool =
+        MemberCapacity { free: Some(FreeMemory { ordinary: 0, hugepages: 8 * GIB }), ..member("s3", 0) };
+    assert_eq!(plan(&[huge.clone(), huge], &[member("s2", 64), pool]), ["s3", "no_room"]);
+}
+
+#[test]
+fn the_biggest_goes_first_within_a_priority() {
+    assert_eq!(
+        plan(&[vm("a", 4), vm("b", 4), vm("c", 8)], &[member("s2", 8), member("s3", 8)]),
+        ["s3", "s3", "s2"]
+    );
+    let important = Instance { priority: 1, ..vm("a", 4) };
+    assert_eq!(plan(&[important, vm("b", 8)], &[member("s2", 8)]), ["s2", "no_room"]);
+}
+
+#[test]
+fn virtual_machines_are_rearranged_if_only_that_makes_room() {
+    assert_eq!(
+        plan(&[vm("a", 6), vm("b", 5), vm("c", 5)], &[member("s2", 10), member("s3", 6)]),
+        ["s3", "s2", "s2"]
+    );
+    let important = Instance { priority: 1, ..vm("a", 2) };
+    assert_eq!(plan(&[important, vm("b", 8)], &[member("s2", 8), member("s3", 2)]), ["s3", "s2"]);
+}
+
+#[test]
+fn a_hopeless_search_ends_and_places_what_fits() {
+    let many: Vec<_> = (0..200).map(|n| vm(&format!("v{n}"), 2)).collect();
+    let members: Vec<_> = (2..22).map(|n| member(&format!("s{n}"), 11)).collect();
+    assert_eq!(plan(&many, &members).iter().filter(|plan| *plan == "no_room").count(), 100);
+}
+
+#[test]
+fn a_target_is_up_out_of_maintenance_and_of_the_architecture() {
+    let maintained = MemberCapacity { in_maintenance: true, ..member("s3", 9) };
+    assert_eq!(plan(&[container("a")], &[maintained, member("s1", 9)]), ["no_target"]);
+    let other = MemberCapacity { architectures: vec!["aarch64".into()], ..member("s4", 9) };
+    assert_eq!(plan(&[container("a")], &[other]), ["architecture"]);
+    let unknown = MemberCapacity { free: None, ..member("s2", 0) };
+    assert_eq!(plan(&[vm("a", 4)], &[unknown.clone(), member("s5", 4)]), ["s5"]);
+    assert_eq!(plan(&[vm("a", 4)], &[unknown]), ["s2"]);
+}
+
+#[test]
+fn scheduler_settings_and_the_instance_group_select_members() {
+    for (scheduler, group, expected) in [
+        (None, None, "s2"),
+        (None, Some("gpu"), "s2"),
+        (None, Some("other"), "scheduling"),
+        (Some("group"), None, "scheduling"),
+        (Some("group"), Some("gpu"), "s2"),
+        (Some("manual"), None, "scheduling"),
+        (Some("manual"), Some("gpu"), "scheduling"),
+    ] {
+        let scheduler = Scheduler::from_setting(scheduler);
+        let only = MemberCapacity { scheduler, groups: vec!["gpu".into()], ..member("s2", 9) };
+        let instance = Instance { group: group.map(str::to_owned), ..container("a") };
+        assert_eq!(plan(&[instance], &[only]), [expected], "{scheduler:?}, {group:?}");
+    }
+}
+
+#[test]
+fn a_restricted_project_stays_in_its_groups() {
+    let mut capacity =
+        capacity(&[member("s2", 9), MemberCapacity { groups: vec!["team".into()], ..member("s3", 1) }]);
+    for (allowed, expected) in [("team", "s3"), ("none", "scheduling")] {
+        capacity.project_groups.insert("default".into(), vec![allowed.into()]);
+        assert_eq!(outcomes(targets(&capacity), &[container("a")]), [expected]);
+    }
+}
+
+#[test]
+fn an_excluded_member_is_passed_over() {
+    let (capacity, instance) = (capacity(&[member("s2", 9), member("s3", 1)]), container("a"));
+    let (s2, s3) = (MemberName::from("s2"), MemberName::from("s3"));
+    let plan = |excluded| targets(&capacity).plan(&[Request { excluded, ..Request::from(&instance) }]);
+    assert_eq!(plan(vec![&s2]), [RestartPlan::Restart(s3.clone())]);
+    assert_eq!(plan(vec![&s2, &s3]), [RestartPlan::Stay(StayReason::Refused)]);
+}
+
+#[test]
+fn instances_that_share_volumes_move_or_stay_together() {
+    let with = |name, volumes: &[&str]| Instance {
+        volumes: volumes.iter().map(|v| (*v).into()).collect(),
+        ..container(name)
+    };
+    let mut all = [with("a", &["x"]), with("b", &["y"]), with("c", &["x", "y"]), with("d", &["z"])];
+    let members = [member("s2", 9), member("s3", 9)];
+    assert_eq!(plan(&all, &members), ["s2", "s2", "s2", "s3"]);
+    all[0].local_device = true;
+    assert_eq!(plan(&all, &members), ["local_device", "shared_volume", "shared_volume", "s2"]);
+}

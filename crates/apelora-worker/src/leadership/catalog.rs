@@ -1,0 +1,193 @@
+//! The cluster's pools, bridges and projects, which decide whether an instance can run on another member.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance};
+use apelora_fencing::restart_plan::{Evacuate, Instance};
+use apelora_incus::{Client, IncusError, InstanceConfig, Pool, RefusalKind};
+use tokio::time::Instant;
+
+/// How long the catalog is used before it is read again.
+const LIFETIME: Duration = Duration::from_secs(60);
+/// Time limit for reading the catalog.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Incus' memory limit for a virtual machine that sets none.
+const DEFAULT_VM_MEMORY: u64 = 1 << 30;
+
+/// What the instances' devices refer to.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Catalog {
+    /// When the catalog was last read without an error.
+    read_at: Option<Instant>,
+    /// The projects, pools and bridges that the instances referred to at that time.
+    covered: BTreeSet<String>,
+    /// The pools that instances use. The value is `None` if the worker may not see the pool.
+    pools: BTreeMap<String, Option<Pool>>,
+    remote_drivers: Option<BTreeSet<String>>,
+    managed_bridges: Option<BTreeSet<String>>,
+    /// The projects that use the custom volumes of the project `default`.
+    default_volume_projects: BTreeSet<String>,
+    /// Why the latest reading is incomplete.
+    problem: Option<String>,
+}
+
+impl Catalog {
+    /// Whether the catalog is recent, and was read for everything that `instances` refer to.
+    pub(super) fn is_current(&self, instances: &[apelora_incus::Instance]) -> bool {
+        self.read_at.is_some_and(|at| at.elapsed() < LIFETIME)
+            && references(instances).all(|name| self.covered.contains(name))
+    }
+
+    /// Reads the catalog again. Whatever cannot be read keeps its earlier value.
+    pub(super) async fn refresh(&mut self, client: &Client, instances: &[apelora_incus::Instance]) {
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let (server, pools, bridges, projects) = tokio::join!(
+            client.server(deadline),
+            read_pools(client, instances, deadline),
+            client.managed_bridges(deadline),
+            client.projects(deadline)
+        );
+        self.problem = None;
+        let mut note = |err: IncusError| self.problem = Some(err.to_string());
+        if let Ok(server) = server.map_err(&mut note) {
+            self.remote_drivers = server.remote_drivers;
+        }
+        if let Ok(pools) = pools.map_err(&mut note) {
+            self.pools = pools;
+        }
+        if let Ok(bridges) = or_hidden(bridges).map_err(&mut note) {
+            self.managed_bridges = Some(bridges);
+        }
+        if let Ok(projects) = or_hidden(projects).map_err(&mut note) {
+            let sharing = projects.into_iter().filter(|project| project.shares_default_volumes);
+            self.default_volume_projects = sharing.map(|project| project.name).collect();
+        }
+        if self.problem.is_none() {
+            self.read_at = Some(Instant::now());
+            self.covered = references(instances).map(str::to_owned).collect();
+        }
+    }
+
+    /// Converts an instance for the recovery machine.
+    ///
+    /// `attested` names the pools that the operator declares shared. It counts only for pools that the worker
+    /// may not see.
+    pub(super) fn describe(&self, instance: &apelora_incus::Instance, attested: &[String]) -> ListedInstance {
+        // A frozen instance counts as running, because it has its storage open. "Ready" is a running instance
+        // that reported itself ready.
+        let state = match instance.status.as_str() {
+            "Running" | "Ready" | "Frozen" => InstanceState::Running,
+            "Stopped" => InstanceState::Stopped,
+            _ => InstanceState::Unknown,
+        };
+        let settings = match &instance.config {
+            None => Err(instance.problem.as_deref().unwrap_or_default().into()),
+            Some(config) => self.settings(instance, config, state, attested).map(Arc::new).ok_or_else(|| {
+                let problem = self.problem.as_deref().unwrap_or("they have not been read yet");
+                format!("its pools and networks are unknown: {problem}").into()
+            }),
+        };
+        let id = InstanceId::new(&instance.project, &instance.name);
+        ListedInstance { id, member: instance.location.as_str().into(), state, settings }
+    }
+
+    /// Returns `None` if the instance refers to something that could not be read.
+    fn settings(
+        &self,
+        instance: &apelora_incus::Instance,
+        config: &InstanceConfig,
+        state: InstanceState,
+        attested: &[String],
+    ) -> Option<Instance> {
+        let mut shared_storage = config.root_pool().is_some();
+        for name in config.pools() {
+            shared_storage &= match self.pools.get(name)? {
+                Some(pool) => pool.is_shared(self.remote_drivers.as_ref()),
+                None => attested.iter().any(|attested| attested == name),
+            };
+        }
+        let no_bridges = BTreeSet::new();
+        let names_bridge = config.devices.iter().any(|device| device.bridge.is_some());
+        let bridges = if names_bridge { self.managed_bridges.as_ref()? } else { &no_bridges };
+        let is_vm = instance.kind == "virtual-machine";
+        Some(Instance {
+            project: instance.project.clone(),
+            name: instance.name.clone(),
+            member: instance.location.as_str().into(),
+            architecture: config.architecture.clone(),
+            is_vm,
+            autostart: if config.start_protected { Some(false) } else { config.autostart.as_bool() },
+            priority: config.autostart_priority,
+            delay: config.autostart_delay,
+            was_running: config.was_running() || state == InstanceState::Running,
+            is_running: state == InstanceState::Running,
+            stateful: config.stateful,
+            evacuate: Evacuate::from_setting(config.evacuate.as_deref()),
+            group: config.cluster_group.clone(),
+            shared_storage,
+            volumes: self.exclusive_volumes(&instance.project, config),
+            local_device: config.has_local_device(bridges),
+            memory: config.memory_bytes().or((is_vm && config.memory.is_none()).then_some(DEFAULT_VM_MEMORY)),
+            hugepages: config.hugepages,
+        })
+    }
+
+    /// Names the instance's volumes that only the instances of one member may use.
+    fn exclusive_volumes(&self, project: &str, config: &InstanceConfig) -> Vec<String> {
+        let project = if self.default_volume_projects.contains(project) { "default" } else { project };
+        let pool = |name: &str| self.pools.get(name)?.as_ref();
+        let filesystems = config.filesystem_volumes().into_iter();
+        let filesystems =
+            filesystems.filter(|(name, _)| pool(name).is_none_or(Pool::binds_volumes_to_one_member));
+        let blocks = config.block_volumes().into_iter();
+        let blocks =
+            blocks.filter(|(name, _)| pool(name).is_some_and(Pool::binds_block_volumes_to_one_member));
+        filesystems.chain(blocks).map(|(pool, volume)| format!("{pool}/{project}/{volume}")).collect()
+    }
+}
+
+/// Returns the names of the projects, pools and bridges that `instances` refer to.
+fn references(instances: &[apelora_incus::Instance]) -> impl Iterator<Item = &str> {
+    let devices =
+        instances.iter().filter_map(|instance| instance.config.as_ref()).flat_map(|config| &config.devices);
+    let names = devices.flat_map(|device| [&device.pool, &device.bridge]).flatten();
+    names.chain(instances.iter().map(|instance| &instance.project)).map(String::as_str)
+}
+
+/// Reads the pools that `instances` use. A pool can be hidden from every project but the instance's own.
+async fn read_pools(
+    client: &Client,
+    instances: &[apelora_incus::Instance],
+    deadline: Instant,
+) -> Result<BTreeMap<String, Option<Pool>>, IncusError> {
+    let (mut pools, mut asked) = (BTreeMap::new(), BTreeSet::new());
+    for instance in instances {
+        for name in instance.config.iter().flat_map(InstanceConfig::pools) {
+            for project in ["default", instance.project.as_str()] {
+                if pools.entry(name.to_owned()).or_insert(None).is_none() && asked.insert(project) {
+                    let visible = or_hidden(client.pools(Some(project), deadline).await)?;
+                    pools.extend(visible.into_iter().map(|pool| (pool.name.clone(), Some(pool))));
+                }
+            }
+        }
+    }
+    Ok(pools)
+}
+
+/// Treats a list that the worker's certificate may not see as empty.
+fn or_hidden<T: Default>(result: Result<T, IncusError>) -> Result<T, IncusError> {
+    match result {
+        Err(err)
+            if err.code() == Some(403)
+                || matches!(err.refusal(), Some(RefusalKind::Restricted | RefusalKind::NotFound)) =>
+        {
+            Ok(T::default())
+        }
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests;

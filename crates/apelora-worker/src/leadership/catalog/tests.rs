@@ -1,0 +1,145 @@
+use apelora_incus::{Autostart, Device};
+
+use super::*;
+
+fn disk(pool: &str, source: Option<&str>, path: &str) -> Device {
+    Device {
+        name: path.into(),
+        kind: "disk".into(),
+        pool: Some(pool.into()),
+        source: source.map(Into::into),
+        path: Some(path.into()),
+        network: None,
+        bridge: None,
+        ejectable: false,
+    }
+}
+
+fn nic(parent: &str) -> Device {
+    Device {
+        kind: "nic".into(),
+        pool: None,
+        path: None,
+        bridge: Some(parent.into()),
+        ..disk("", None, "eth0")
+    }
+}
+
+fn catalog() -> Catalog {
+    let pool = |name: &str, driver: &str| {
+        (name.to_owned(), Some(Pool { name: name.into(), driver: driver.into(), status: "Created".into() }))
+    };
+    let pools =
+        [pool("shared", "ceph"), pool("fs", "cephfs"), pool("local", "dir"), pool("odd", "new-driver")];
+    Catalog {
+        pools: pools.into_iter().chain([("hidden".to_owned(), None)]).collect(),
+        managed_bridges: Some(["incusbr0".to_owned()].into()),
+        ..Catalog::default()
+    }
+}
+
+fn instance(change: impl FnOnce(&mut InstanceConfig)) -> apelora_incus::Instance {
+    let mut config = InstanceConfig {
+        architecture: "x86_64".into(),
+        ephemeral: false,
+        autostart: Autostart::Unset,
+        autostart_priority: 0,
+        autostart_delay: Duration::ZERO,
+        shutdown_timeout: None,
+        cluster_group: None,
+        hugepages: false,
+        start_protected: false,
+        stateful: false,
+        migration_stateful: false,
+        evacuate: None,
+        last_power: Some("RUNNING".into()),
+        memory: None,
+        devices: vec![disk("shared", None, "/")],
+    };
+    change(&mut config);
+    apelora_incus::Instance {
+        project: "team".into(),
+        name: "a".into(),
+        location: "s1".into(),
+        status: "Running".into(),
+        kind: "container".into(),
+        config: Some(config),
+        problem: None,
+    }
+}
+
+fn with_device(device: Device, attested: &[&str]) -> Result<Arc<Instance>, Arc<str>> {
+    let attested: Vec<_> = attested.iter().map(|name| (*name).to_owned()).collect();
+    catalog().describe(&instance(|config| config.devices.push(device)), &attested).settings
+}
+
+#[test]
+fn running_ready_and_frozen_instances_run() {
+    use InstanceState::{Running, Stopped, Unknown};
+    for (status, expected) in [
+        ("Running", Running),
+        ("Ready", Running),
+        ("Frozen", Running),
+        ("Stopped", Stopped),
+        ("Error", Unknown),
+        ("running", Unknown),
+    ] {
+        let listed = apelora_incus::Instance { status: status.into(), ..instance(|_| {}) };
+        assert_eq!(catalog().describe(&listed, &[]).state, expected, "{status}");
+    }
+}
+
+#[test]
+fn a_readable_driver_overrules_the_attestation() {
+    for (pool, attested, is_shared) in [
+        ("fs", false, true),
+        ("local", true, false),
+        ("odd", true, false),
+        ("hidden", false, false),
+        ("hidden", true, true),
+    ] {
+        let settings = with_device(
+            disk(pool, Some("data"), "/data"),
+            if attested { &["local", "odd", "hidden"] } else { &[] },
+        );
+        assert_eq!(settings.unwrap().shared_storage, is_shared, "{pool}");
+    }
+    let without_root = catalog().describe(&instance(|config| config.devices.clear()), &[]);
+    assert!(!without_root.settings.unwrap().shared_storage);
+}
+
+#[test]
+fn only_a_managed_bridge_lets_an_instance_move() {
+    assert!(!with_device(nic("incusbr0"), &[]).unwrap().local_device);
+    assert!(with_device(nic("br0"), &[]).unwrap().local_device);
+}
+
+#[test]
+fn a_pool_or_bridge_that_was_never_read_leaves_the_settings_unknown() {
+    assert!(with_device(disk("new", Some("data"), "/data"), &[]).is_err());
+    let unread = Catalog { managed_bridges: None, ..catalog() };
+    assert!(unread.describe(&instance(|config| config.devices.push(nic("incusbr0"))), &[]).settings.is_err());
+    assert!(unread.describe(&instance(|_| {}), &[]).settings.is_ok());
+}
+
+#[test]
+fn a_volume_is_named_by_the_project_that_owns_it() {
+    let listed = instance(|config| {
+        config.devices.extend([disk("shared", Some("data"), "/a"), disk("fs", Some("data"), "/b")])
+    });
+    assert_eq!(catalog().describe(&listed, &[]).settings.unwrap().volumes, ["shared/team/data"]);
+    let sharing = Catalog { default_volume_projects: ["team".to_owned()].into(), ..catalog() };
+    assert_eq!(sharing.describe(&listed, &[]).settings.unwrap().volumes, ["shared/default/data"]);
+}
+
+#[test]
+fn a_virtual_machine_without_a_limit_needs_what_incus_gives_it() {
+    let memory = |kind: &str, limit: Option<&str>| {
+        let listed =
+            apelora_incus::Instance { kind: kind.into(), ..instance(|c| c.memory = limit.map(Into::into)) };
+        catalog().describe(&listed, &[]).settings.unwrap().memory
+    };
+    assert_eq!(memory("virtual-machine", None), Some(1 << 30));
+    assert_eq!(memory("virtual-machine", Some("2GiB")), Some(2 << 30));
+    assert_eq!(memory("container", None), None);
+}
