@@ -15,6 +15,7 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{MemberName, ReasonCode, RecordId};
 
+use super::instance_rules::Excuse;
 use super::server::{BmcAnswer, BmcBehaviour};
 use super::site::Site;
 
@@ -75,7 +76,7 @@ impl Invariants {
         *self.counts.entry(situation).or_default() += 1;
     }
 
-    fn check(&mut self, invariant: &str, holds: bool, detail: impl FnOnce() -> String) {
+    pub(crate) fn check(&mut self, invariant: &str, holds: bool, detail: impl FnOnce() -> String) {
         if !holds {
             self.violations.push(format!("{invariant}: {}", detail()));
         }
@@ -267,23 +268,26 @@ impl Invariants {
             _ if site.controlled_server(n) != n => !site.capabilities.reports_hardware,
             // A BMC that reads Off after the request, but acts late or never, looks like a good one.
             OffOrigin::Sent(_) => lies,
-            OffOrigin::Watched => false,
+            // Nothing else shows that a server runs if it is also cut off from the workers.
+            OffOrigin::Watched => lies && site.servers[n].reads_off_for_minutes,
         };
         self.check("PROOF-READBACK", is_limit, || format!("{member} runs at {now}, {:?}", proof.origin()));
         self.count("limit: proven off by readings that were not true");
     }
 
-    /// Checks that the worker `w` may start an instance of member `n` elsewhere.
-    pub(crate) fn check_restart(&mut self, w: usize, now: u64, n: usize, site: &Site, store: &MemoryStore) {
-        self.count("restarted");
+    /// Returns the known limit that lets worker `w` believe that the running server `n` is off.
+    pub(crate) fn excuse(
+        &mut self,
+        w: usize,
+        now: u64,
+        n: usize,
+        site: &Site,
+        store: &MemoryStore,
+    ) -> Excuse {
         let server = &site.servers[n];
-        self.restarted.entry(server.name.clone()).or_insert(now);
-        if !server.runs(now) {
-            return;
-        }
-        let proof = store.members[&server.name].proof.expect("a proof");
+        let proof = store.members[&server.name].proof?;
         if proof.kind == ProofKind::Person && self.wrongly_confirmed.contains(&server.name) {
-            return self.count("limit: a person called a server off that ran");
+            return Some("limit: a person called a server off that ran");
         }
         let reading = self.last_readings.get(&n).copied().filter(|reading| now <= reading.at + 30_000);
         if site.controlled_server(n) != n {
@@ -303,12 +307,11 @@ impl Invariants {
                 !(was_silent && is_offline) || both_read_off,
                 || format!("{} at {now}", server.name),
             );
-            return self.count("limit: exchanged entries, and nobody heard the other one fall silent");
+            return Some("limit: exchanged entries, and nobody heard the other one fall silent");
         }
-        self.check("TWICE", reading.is_some_and(|reading| !reading.is_true), || {
-            format!("{} runs at {now}, on since {}, told {reading:?}", server.name, server.on_at)
-        });
-        self.count("limit: started twice, because the BMC did not tell the truth");
+        reading
+            .filter(|reading| !reading.is_true)
+            .map(|_| "limit: started twice, because the BMC did not tell the truth")
     }
 
     /// Whether the record `id` was opened before `time`.

@@ -5,25 +5,34 @@
 //! To print a night's events, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it night::one --
 //! --ignored --nocapture`.
 
+mod instance_rules;
+mod instances;
 mod invariants;
-mod recovery;
+mod recovery_effects;
 mod rng;
 mod script;
 mod server;
 mod site;
+mod stories;
 mod workers;
 
 use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
+use instances::Workload;
 use rng::Rng;
 use script::{Fault, ScriptEvent, apply_event, random_script};
 use server::{BmcBehaviour, Partition, Server};
 use site::Site;
+use stories::{InstanceFault, random_story};
 use workers::{Action, Night};
 
 /// The length of a simulation run in milliseconds, enough for 200 passes.
 const END: u64 = 1_000_000;
+/// How long a run may go on after [`END`] until every instance runs or a person is asked.
+///
+/// It covers the longest boot time, during which a silent server is left alone, and the recovery after it.
+const SETTLE_TIME: u64 = 2_000_000;
 /// The maximum time that a power-off record may stay open under one leader, in milliseconds.
 const LONGEST_RECORD: u64 = 200_000;
 
@@ -39,6 +48,12 @@ fn night(seed: u64, verbose: bool) -> (Night, bool) {
     let members = rng.range(if clean { 3..12 } else { 5..max_members }) as usize;
     let own_hosts = !clean && rng.once_in(4);
     let site = Site::new(members, &mut rng, clean);
+    let is_story = !clean && rng.once_in(4);
+    let workload = match (clean, is_story) {
+        (true, _) => rng.pick(&[Workload::Plain, Workload::Rough]),
+        (false, true) => Workload::Delayed,
+        (false, false) => rng.pick(&[Workload::Rough, Workload::Hard]),
+    };
     let script = if clean {
         let fault = rng.pick(&[
             Fault::PowerLoss { with_bmc: false },
@@ -46,11 +61,19 @@ fn night(seed: u64, verbose: bool) -> (Night, bool) {
             Fault::Partition(Partition::Cluster),
             Fault::Partition(Partition::ClusterAndWorkers),
         ]);
-        vec![(rng.range(60_000..90_000), ScriptEvent::Fault(fault, rng.index(members)))]
+        let (at, victim) = (rng.range(60_000..90_000), rng.index(members));
+        let change = Fault::Instances(rng.pick(&[InstanceFault::Create, InstanceFault::Toggle]));
+        vec![(at - 10_000, ScriptEvent::Fault(change, victim)), (at, ScriptEvent::Fault(fault, victim))]
+    } else if is_story {
+        let mut script = random_story(&mut rng, members);
+        if rng.once_in(3) {
+            script.extend(random_script(&mut rng, members));
+        }
+        script
     } else {
         random_script(&mut rng, members)
     };
-    let mut night = Night::new(rng, site, own_hosts, clean, verbose);
+    let mut night = Night::new(rng, site, workload, own_hosts, clean, verbose);
     night.log(|| format!("{members} members, own hosts: {own_hosts}"));
     let (capabilities, swapped) = (night.site.capabilities, night.site.swapped);
     night.log(|| format!("{capabilities:?}, exchanged {swapped:?}"));
@@ -67,22 +90,26 @@ fn night(seed: u64, verbose: bool) -> (Night, bool) {
     {
         night.invariants.count("open at the end");
     }
+    check_instances_at_end(&mut night);
     (night, clean)
 }
 
 /// Runs the simulation to its end, with the events of `script` at their times.
-fn play(night: &mut Night, mut script: Vec<(u64, ScriptEvent)>) {
-    for (i, (at, _)) in script.iter().enumerate() {
-        night.schedule(*at, Action::Script(i));
+fn play(night: &mut Night, script: Vec<(u64, ScriptEvent)>) {
+    for (at, event) in script {
+        night.schedule(at, Action::Script(event));
     }
-    while let Some(action) = night.step(END) {
+    play_until(night, END);
+}
+
+fn play_until(night: &mut Night, end: u64) {
+    while let Some(action) = night.step(end) {
         match action {
-            Action::Script(i) => {
-                let event = script[i].1;
+            Action::Operation(operation) => night.finish_operation(*operation),
+            Action::Script(event) => {
                 night.log(|| format!("*** {event:?}"));
                 for (at, follow_up) in apply_event(night, event) {
-                    script.push((at, follow_up));
-                    night.schedule(at, Action::Script(script.len() - 1));
+                    night.schedule(at, Action::Script(follow_up));
                 }
             }
             Action::Lease(w) => {
@@ -106,6 +133,26 @@ fn play(night: &mut Night, mut script: Vec<(u64, ScriptEvent)>) {
     }
 }
 
+/// Checks the rule DOWN. The run goes on without new faults for as long as the rule does not hold yet.
+fn check_instances_at_end(night: &mut Night) {
+    night.calm = true;
+    let mut end = END;
+    while end < END + SETTLE_TIME && night.instances_down_in_silence().is_none_or(|down| !down.is_empty()) {
+        end += 50_000;
+        play_until(night, end);
+    }
+    let down = night.instances_down();
+    match night.instances_down_in_silence() {
+        _ if down.is_empty() => night.invariants.count("every instance runs at the end"),
+        _ if night.is_single_fault => {
+            night.invariants.check("DOWN", false, || format!("after one fault: {down:?}"))
+        }
+        None => night.invariants.count("limit: instances are down and no worker is left"),
+        Some(silent) if silent.is_empty() => night.invariants.count("a person is asked at the end"),
+        Some(silent) => night.invariants.check("DOWN", false, || silent.join("; ")),
+    }
+}
+
 fn workers_up_for_long(night: &Night) -> bool {
     night.workers.iter().all(|w| w.away_until + LONGEST_RECORD < night.now)
 }
@@ -114,7 +161,7 @@ fn workers_up_for_long(night: &Night) -> bool {
 ///
 /// This assumes a healthy leader, a working BMC, and a cluster of at least three members with one Offline.
 /// The proof must come at most 60 s after the grace period ends, and at most 5 s after the power goes off.
-/// The first instance must restart at most 15 s after the proof.
+/// If Incus' operations work, the first start must be requested at most 15 s after the proof.
 fn check_liveness(night: &mut Night) {
     let grace = night.limits.fence_after.as_millis() as u64;
     let away = |server: &&Server| server.beats_since.is_none();
@@ -128,7 +175,8 @@ fn check_liveness(night: &mut Night) {
         let in_time = [
             within(&invariants.first_offline, &invariants.proven, grace + 60_000),
             within(&invariants.sent, &invariants.proven, switches + 5_000),
-            within(&invariants.proven, &invariants.restarted, 15_000),
+            night.guests.workload != Workload::Plain
+                || within(&invariants.proven, &invariants.restarted, 15_000),
         ];
         match in_time {
             [true, true, true] => invariants.count("fenced and restarted in time"),
@@ -157,7 +205,7 @@ fn nights(seeds: std::ops::Range<u64>) -> Tally {
             *tally.counts.entry(situation).or_default() += n;
         }
         tally.violations.extend(night.invariants.violations.iter().map(|b| (seed, b.clone())));
-        assert!(tally.violations.len() < 20, "broken: {:#?}", tally.violations);
+        assert!(tally.violations.len() < 200, "broken: {:#?}", tally.violations);
     }
     tally
 }
@@ -208,7 +256,14 @@ fn run(from: u64, count: u64) {
 
 /// Situations that must occur in at least one run. Without this check, a supervisor that does nothing would
 /// pass.
-const COVERAGE_GOALS: [&str; 24] = [
+const COVERAGE_GOALS: [&str; 31] = [
+    "restarted",
+    "started on a later target",
+    "started after its old server came back",
+    "the answer of an operation was lost",
+    "a proven-off member answered",
+    "every instance runs at the end",
+    "a person is asked at the end",
     "sent",
     "fenced and restarted in time",
     "recovered",
@@ -240,6 +295,13 @@ fn nights_of_the_suite() {
     run(0, 5_000);
 }
 
+#[test]
+fn the_same_seed_gives_the_same_night() {
+    for seed in 0..20 {
+        assert_eq!(night(seed, true).0.event_log, night(seed, true).0.event_log, "seed {seed}");
+    }
+}
+
 /// Replays the seeds with which longer runs have found bugs.
 #[test]
 fn nights_that_once_broke_a_rule() {
@@ -263,7 +325,7 @@ fn nights_with_a_long_false_off() {
             (rng.range(60_000..200_000), Fault::Partition(Partition::Cluster)),
             (rng.range(60_000..300_000), Fault::BmcRestarts(rng.range(70_000..400_000))),
         ];
-        let mut night = Night::new(rng, site, false, false, false);
+        let mut night = Night::new(rng, site, Workload::Rough, false, false, false);
         play(&mut night, script.map(|(at, fault)| (at, ScriptEvent::Fault(fault, victim))).into());
         assert!(night.invariants.violations.is_empty(), "seed {seed}: {:#?}", night.invariants.violations);
     }
@@ -281,7 +343,7 @@ fn nights_with_an_off_that_cannot_be_stored() {
             (at, Fault::Reboot(rng.range(20_000..55_000))),
             (at + rng.range(10_000..25_000), Fault::Database(rng.range(5_000..20_000))),
         ];
-        let mut night = Night::new(rng, site, false, false, false);
+        let mut night = Night::new(rng, site, Workload::Rough, false, false, false);
         play(&mut night, script.map(|(at, fault)| (at, ScriptEvent::Fault(fault, victim))).into());
         assert!(night.invariants.violations.is_empty(), "seed {seed}: {:#?}", night.invariants.violations);
     }

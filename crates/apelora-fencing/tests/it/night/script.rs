@@ -6,11 +6,12 @@ use apelora_fencing::bmc_map::MapState;
 use super::END;
 use super::rng::Rng;
 use super::server::Partition;
+use super::stories::{self, InstanceFault};
 use super::workers::Night;
 
 /// A fault of the site, the database or the workers.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     PowerLoss {
         with_bmc: bool,
     },
@@ -44,11 +45,12 @@ pub(super) enum Fault {
     Person(u64),
     /// The server hangs. After the given delay, a person wrongly confirms that it is off.
     WrongPerson(u64),
+    Instances(InstanceFault),
 }
 
 /// A scheduled fault, or a follow-up such as its repair.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum ScriptEvent {
+pub(crate) enum ScriptEvent {
     Fault(Fault, usize),
     Unlock(usize),
     MapBack,
@@ -90,6 +92,10 @@ pub(super) fn random_script(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEv
             _ => Fault::Person(rng.range(1_000..100_000)),
         };
         script.push((at, ScriptEvent::Fault(fault, target)));
+        if rng.once_in(3) {
+            let fault = Fault::Instances(stories::random_fault(rng));
+            script.push((at - 30_000 + rng.range(0..200_000), ScriptEvent::Fault(fault, target)));
+        }
         if rng.once_in(3) {
             script.push((at + rng.range(20_000..300_000), ScriptEvent::Fault(Fault::Return, target)));
         }
@@ -147,6 +153,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
             }
             cut_power(night, target);
         }
+        Fault::Instances(fault) => follow_ups = stories::inject(night, fault, target),
         Fault::Hang => server.hung = true,
         Fault::Partition(partition) => server.partition = Some(partition),
         Fault::Reboot(after) => {
@@ -174,6 +181,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
         }
         Fault::Evacuated => {
             server.evacuated = true;
+            stories::evacuate(night, target);
             cut_power(night, target);
         }
         Fault::Database(duration) => night.db_away_until = now + duration,

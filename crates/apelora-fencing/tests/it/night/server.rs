@@ -62,8 +62,6 @@ pub(crate) struct Server {
     pub(crate) hung: bool,
     pub(crate) partition: Option<Partition>,
     pub(crate) evacuated: bool,
-    /// The number of instances on the server.
-    pub(crate) instances: u8,
     /// The time of the last heartbeat that the cluster received from the server.
     pub(crate) heartbeat: u64,
     /// When the server started sending heartbeats; `None` while it sends none.
@@ -73,6 +71,8 @@ pub(crate) struct Server {
     pub(crate) bmc_away_until: u64,
     /// The time until which the server's BMC falsely reads Off after a BMC restart.
     pub(crate) reads_off_until: u64,
+    /// Whether the BMC falsely reads Off for longer than the gap between the two readings of a watch.
+    pub(crate) reads_off_for_minutes: bool,
     /// When an accepted power-off takes effect.
     pub(crate) off_at: Option<u64>,
     /// When the server's power will come back.
@@ -92,12 +92,12 @@ impl Server {
             hung: false,
             partition: None,
             evacuated: false,
-            instances: 3,
             heartbeat: 0,
             beats_since: Some(0),
             bmc,
             bmc_away_until: 0,
             reads_off_until: 0,
+            reads_off_for_minutes: false,
             off_at: None,
             back_at: None,
         }

@@ -43,6 +43,8 @@ pub(crate) struct Site {
     pub(crate) mute_until: u64,
     /// Until this time, the member list cannot be cross-checked with another member's list.
     pub(crate) single_view_until: u64,
+    /// The time until which no member tells its uptime to the recovery.
+    pub(crate) no_uptime_until: u64,
     /// When all members lost power.
     pub(crate) outage_at: Option<u64>,
     /// The index of the Incus database leader, and the time when it took over.
@@ -84,6 +86,7 @@ impl Site {
             skewed_until: 0,
             mute_until: 0,
             single_view_until: 0,
+            no_uptime_until: 0,
             outage_at: None,
             leader: (0, 0),
             map: MapState::Invalid,
@@ -131,7 +134,7 @@ impl Site {
         let is_false = now < self.leader.1 + FALSE_OFFLINE_FOR && self.leader.1 > 0 && n % 2 == 1;
         match server.evacuated {
             true => ListedStatus::from_name("Evacuated"),
-            false if is_false || now > server.heartbeat + OFFLINE_AFTER => ListedStatus::Offline,
+            false if is_false || self.is_silent(n, now) => ListedStatus::Offline,
             false => ListedStatus::Online,
         }
     }
@@ -158,8 +161,7 @@ impl Site {
     ) -> (Result<ClusterView, ViewError>, SecondView, Healing) {
         let all = 0..self.servers.len();
         let healthy: Vec<_> = all.clone().filter(|n| self.is_healthy(*n)).collect();
-        // Without a majority of its database, the cluster's API fails.
-        if now < self.mute_until || healthy.len() * 3 < self.servers.len() {
+        if !self.is_readable(now) {
             return (Err(ViewError::Unreadable("no answer".into())), SecondView::Missing, Healing::Off);
         }
         let leader = self.servers[self.leader.0].name.clone();
@@ -175,8 +177,24 @@ impl Site {
         (list(first, skewed), second, Healing::Off)
     }
 
+    /// Whether the cluster's API answers. It fails without a majority of its database.
+    pub(crate) fn is_readable(&self, now: u64) -> bool {
+        let healthy = (0..self.servers.len()).filter(|n| self.is_healthy(*n)).count();
+        now >= self.mute_until && healthy * 3 >= self.servers.len()
+    }
+
+    /// Whether the other members reach server `n`.
+    pub(crate) fn is_connected(&self, n: usize) -> bool {
+        self.servers[n].beats_since.is_some()
+    }
+
+    /// Whether the last heartbeat of server `n` is old enough for Incus to treat it as Offline.
+    pub(crate) fn is_silent(&self, n: usize, now: u64) -> bool {
+        now > self.servers[n].heartbeat + OFFLINE_AFTER
+    }
+
     fn is_healthy(&self, n: usize) -> bool {
-        self.servers[n].beats_since.is_some() && !self.servers[n].evacuated
+        self.is_connected(n) && !self.servers[n].evacuated
     }
 
     /// Returns whether each member answers, and the hardware UUID and uptime that it reports.
@@ -188,7 +206,7 @@ impl Site {
             let report = MemberReport {
                 answers: self.capabilities.probes_members.then_some(answers),
                 hardware: if hardware { OwnUuid::Known(server.hardware) } else { OwnUuid::Unread },
-                uptime: answers.then(|| ms(now + INITIAL_UPTIME - server.up_since())),
+                uptime: answers.then(|| ms(server.uptime(now))),
             };
             (server.name.clone(), report)
         };
@@ -200,9 +218,9 @@ impl Site {
 const INITIAL_UPTIME: u64 = 1_000_000_000;
 
 impl Server {
-    /// When the server's operating system started, as simulated time plus `INITIAL_UPTIME`.
-    fn up_since(&self) -> u64 {
-        if self.on_at == 0 { 0 } else { INITIAL_UPTIME + self.on_at + self.boot_duration / 2 }
+    /// How long the server's operating system has been running. The first half of a boot is the firmware's.
+    pub(crate) fn uptime(&self, now: u64) -> u64 {
+        if self.on_at == 0 { now + INITIAL_UPTIME } else { now - self.on_at - self.boot_duration / 2 }
     }
 }
 

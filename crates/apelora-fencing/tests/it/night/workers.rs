@@ -7,15 +7,21 @@ use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::event::{Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
+use apelora_fencing::recovery::RecoveryEvent;
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::write::{CommitError, Write};
+use apelora_fencing::write::{AuditAction, CommitError, RecordOutcome, Write};
 use apelora_fencing::{
-    BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket,
+    BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Recovery, Supervisor, Ticket,
 };
 use uuid::Uuid;
 
+use super::instance_rules::InstanceRules;
+use super::instances::{Guests, Workload};
 use super::invariants::Invariants;
+use super::recovery_effects::{Operation, RecoveryTables};
 use super::rng::Rng;
+use super::script::ScriptEvent;
+use super::server::BmcAnswer;
 use super::site::{Site, ms};
 
 /// A scheduled event of the simulation.
@@ -29,8 +35,10 @@ pub(crate) enum Action {
     /// A worker's timer fires. The fields are the worker's index, its election count and the timer's sequence
     /// number.
     Wake(usize, u64, u64),
-    /// A scripted event, by its number in the script.
-    Script(usize),
+    /// A scripted event.
+    Script(ScriptEvent),
+    /// A move or a start takes effect.
+    Operation(Box<Operation>),
 }
 
 /// A pending answer to a worker. Its content is computed at the time of delivery.
@@ -42,6 +50,8 @@ pub(crate) enum Answer {
     Read(Ticket, BootTime),
     Sent(Ticket, SendReport),
     Renew,
+    /// An event for the recovery machine. Its content was computed at the time of the request.
+    Recovery(Box<RecoveryEvent>),
 }
 
 #[derive(Debug)]
@@ -51,9 +61,14 @@ pub(crate) struct Worker {
     boot_offset: u64,
     pub(crate) host: Option<MemberName>,
     pub(crate) supervisor: Option<Supervisor>,
+    pub(super) recovery: Recovery,
+    /// The earliest time for which a timer of the recovery machine is set.
+    pub(super) recovery_wake: Option<u64>,
+    /// Why the latest power-off of each member ended without a proof. The status document shows this.
+    pub(super) failures: BTreeMap<MemberName, ReasonCode>,
     pub(super) epoch: Epoch,
     /// How often this worker has been elected. Used to ignore answers left over from an earlier term.
-    term: u64,
+    pub(super) term: u64,
     wakes: u64,
     /// The time until which the worker is down or suspended.
     pub(crate) away_until: u64,
@@ -78,15 +93,25 @@ pub(crate) struct Night {
     pub(crate) db_offset: u64,
     ids: u128,
     pub(crate) passes: u64,
-    /// When the next instance may be restarted.
-    pub(super) next_restart: u64,
+    pub(super) guests: Guests,
+    pub(super) tables: RecoveryTables,
+    pub(super) rules: InstanceRules,
+    /// Whether only one server fails, so that nobody may be asked for help.
+    pub(super) is_single_fault: bool,
     pub(crate) event_log: Option<Vec<String>>,
     /// Whether random delays and lost answers are disabled.
     pub(crate) calm: bool,
 }
 
 impl Night {
-    pub(crate) fn new(mut rng: Rng, site: Site, own_hosts: bool, calm: bool, verbose: bool) -> Self {
+    pub(crate) fn new(
+        mut rng: Rng,
+        site: Site,
+        workload: Workload,
+        own_hosts: bool,
+        calm: bool,
+        verbose: bool,
+    ) -> Self {
         // Boots take up to 280 s here, and a night lasts 1,000 s.
         let boot_time = rng.pick(&[300, 1_200]);
         let limits = Limits::configured(30, 5, boot_time).expect("valid limits");
@@ -95,6 +120,9 @@ impl Night {
             boot_offset: rng.range(0..1_000_000),
             host: own_hosts.then(|| site.servers[i].name.clone()),
             supervisor: None,
+            recovery: Recovery::default(),
+            recovery_wake: None,
+            failures: BTreeMap::new(),
             epoch: Epoch(0),
             term: 0,
             wakes: 0,
@@ -116,7 +144,10 @@ impl Night {
             db_offset: 0,
             ids: 100,
             passes: 0,
-            next_restart: 0,
+            guests: Guests::new(&site, workload, &mut rng),
+            tables: RecoveryTables::default(),
+            rules: InstanceRules::default(),
+            is_single_fault: calm,
             event_log: verbose.then(Vec::new),
             calm,
             rng,
@@ -150,6 +181,7 @@ impl Night {
         self.queue.pop();
         self.now = time;
         self.site.advance_to(time);
+        self.follow_servers();
         self.actions[index].take()
     }
 
@@ -158,7 +190,7 @@ impl Night {
     }
 
     /// Returns `true` with probability 1/`n`. Always returns `false` if `calm` is set.
-    fn random_fault(&mut self, n: u64) -> bool {
+    pub(super) fn random_fault(&mut self, n: u64) -> bool {
         !self.calm && self.rng.once_in(n)
     }
 
@@ -191,6 +223,7 @@ impl Night {
         worker.supervisor = None;
         worker.sessions.clear();
         worker.permit = None;
+        worker.failures.clear();
         worker.term += 1;
         // A new process has a new holder id.
         worker.holder = HolderId(Uuid::from_u128(worker.holder.0.as_u128() + 2));
@@ -220,6 +253,7 @@ impl Night {
             worker.epoch = epoch;
             worker.term += 1;
             worker.sessions.clear();
+            (worker.recovery, worker.recovery_wake) = (Recovery::default(), None);
             worker.supervisor = Some(Supervisor::elected(before, leadership, self.limits.clone(), settings));
             self.deliver(w, Event::Woke);
             pause = 10_000;
@@ -256,10 +290,10 @@ impl Night {
         for effect in supervisor.handle_event(now, event) {
             self.execute(w, effect);
         }
-        self.recover(w);
+        self.deliver_to_recovery(w, RecoveryEvent::Woke);
     }
 
-    fn schedule_answer(&mut self, w: usize, after: u64, answer: Answer) {
+    pub(super) fn schedule_answer(&mut self, w: usize, after: u64, answer: Answer) {
         let term = self.workers[w].term;
         self.schedule(self.now + after, Action::Answer(w, term, answer));
     }
@@ -373,13 +407,29 @@ impl Night {
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
                 };
                 self.invariants.on_pass(w, self.now, &pass, boot.since(requested_at));
+                if let Ok(view) = &pass.view {
+                    self.workers[w]
+                        .failures
+                        .retain(|member, _| view.status(member).is_some_and(|status| !status.is_alive()));
+                }
                 self.deliver(w, Event::Pass(Box::new(pass)));
+                if self.is_single_fault {
+                    self.check_nobody_is_asked(w);
+                }
+            }
+            Answer::Recovery(event) => {
+                self.on_recovery_event(w, &event);
+                self.deliver_to_recovery(w, *event);
             }
             Answer::Commit(ticket, write) => self.commit(w, ticket, &write),
             Answer::Opened(ticket) => {
                 if let Some(member) = self.workers[w].sessions.get(&ticket).cloned() {
                     let controlled = self.site.controlled_server(self.site.index(&member));
                     let result = self.site.servers[controlled].open(self.now);
+                    if let Err(error) = &result {
+                        let failed = BmcAnswer { result: Err(error.clone()), is_true: false };
+                        self.invariants.read(w, self.site.index(&member), self.now, &failed, &self.site);
+                    }
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Opened(result)));
                 }
             }
@@ -408,6 +458,14 @@ impl Night {
         if is_applied {
             let (answer, rows) = self.store.commit(self.db_now(), (epoch, holder), write);
             self.invariants.check_commit(self.clocks(), write, &answer, &rows, &self.site, &self.store);
+            for row in
+                rows.iter().filter(|row| !lost && row.action == AuditAction::PowerOff && row.record.is_some())
+            {
+                match row.reason.filter(|_| row.outcome != Some(RecordOutcome::Success)) {
+                    Some(reason) => self.workers[w].failures.insert(row.member.clone(), reason),
+                    None => self.workers[w].failures.remove(&row.member),
+                };
+            }
             for row in &rows {
                 self.log(|| format!("audit: {row:?}"));
             }

@@ -1,0 +1,268 @@
+//! Checks the two rules about instances against the simulated truth, independently of the recovery machine.
+//!
+//! * TWICE: no instance runs on two servers, except within the known limits, which are counted.
+//! * DOWN: at the end, an instance that should run does run, or the status names it and asks for a person.
+//!   After a single fault, nobody is ever asked (ASKED).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use apelora_fencing::condition::{Condition, Situation};
+use apelora_fencing::recovery::{RecoveryEvent, RestartKey, RestartStep};
+use apelora_fencing::status::InstanceStatus;
+use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
+
+use super::instances::Workload;
+use super::recovery_effects::SLOWEST_LIST;
+use super::site::ms;
+use super::workers::Night;
+
+/// The known limit that explains why an instance is moved or started although it runs; `None` if none does.
+pub(crate) type Excuse = Option<&'static str>;
+
+/// How long a leader may need to store that a member has answered, in milliseconds.
+const TIME_TO_STORE: u64 = 15_000;
+
+/// A probe that a proven-off member answered.
+#[derive(Clone, Copy, Debug)]
+struct SignOfLife {
+    /// The database's time of the proof that it contradicts.
+    proof: std::time::Duration,
+    worker: (usize, u64),
+    at: u64,
+    /// Whether the leader had the time and the database to tell its successors.
+    is_common_knowledge: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct InstanceRules {
+    /// For each instance that was moved while it ran, the excuse of that move.
+    left_running: BTreeMap<usize, Excuse>,
+    /// The instances whose second copy was already judged.
+    judged: BTreeSet<usize>,
+    /// The moves and starts whose worker waits for the answer: instance, worker and term.
+    awaited: BTreeSet<(usize, usize, u64)>,
+    signs_of_life: BTreeMap<usize, SignOfLife>,
+    /// Instances that a person stopped while a restart was under way, or had failed to start them.
+    pub(super) stopped_in_restart: BTreeSet<usize>,
+    /// When a person last stopped each instance.
+    pub(super) stopped_at: BTreeMap<usize, u64>,
+    /// When each instance was restarted.
+    restarted_at: BTreeMap<usize, u64>,
+}
+
+impl Night {
+    /// Notes what worker `w` is about to learn.
+    pub(super) fn on_recovery_event(&mut self, w: usize, event: &RecoveryEvent) {
+        let worker = (w, self.workers[w].term);
+        match event {
+            RecoveryEvent::OperationEnded(key, _) => {
+                self.rules.awaited.remove(&(self.guests.index(&key.instance), w, worker.1));
+            }
+            RecoveryEvent::Probed(member, answers) => {
+                let n = self.site.index(member);
+                let Some(proof) =
+                    self.store.members[member].proof.filter(|proof| proof.kind != ProofKind::Person)
+                else {
+                    return;
+                };
+                let signs = &mut self.rules.signs_of_life;
+                match signs.get_mut(&n).filter(|sign| sign.proof == proof.at) {
+                    Some(sign) => {
+                        sign.is_common_knowledge |= sign.worker == worker
+                            && self.now >= sign.at.max(self.db_away_until) + TIME_TO_STORE;
+                    }
+                    None if *answers => {
+                        signs.insert(
+                            n,
+                            SignOfLife { proof: proof.at, worker, at: self.now, is_common_knowledge: false },
+                        );
+                        self.invariants.count("a proven-off member answered");
+                    }
+                    None => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks a request of worker `w` for instance `g`. Returns the excuse if the instance runs elsewhere.
+    pub(super) fn check_request(&mut self, w: usize, key: &RestartKey, g: usize, is_start: bool) -> Excuse {
+        let (now, id) = (self.now, &key.instance);
+        let is_only = self.rules.awaited.insert((g, w, self.workers[w].term));
+        self.invariants.check("ONE-REQUEST", is_only, || format!("{id} at {now}"));
+        let step = self.tables.restarts.get(key).map(|(row, _, _)| row.step);
+        let expected = if is_start { RestartStep::Starting } else { RestartStep::Moving };
+        self.invariants.check("STORED-FIRST", step == Some(expected), || format!("{id} at {now}: {step:?}"));
+        if is_start {
+            self.invariants.restarted.entry(key.member.clone()).or_insert(now);
+        }
+        let guest = &self.guests.all[g];
+        let copies: Vec<_> =
+            guest.runs_on.iter().copied().filter(|n| !is_start || *n != guest.location).collect();
+        let excuses: Vec<_> = copies.into_iter().map(|n| self.excuse(w, n, g)).collect();
+        excuses.iter().copied().min().flatten()
+    }
+
+    /// Returns why worker `w` may believe that instance `g` does not run on server `n`, although it does.
+    fn excuse(&mut self, w: usize, n: usize, g: usize) -> Excuse {
+        // A copy that a known limit has caused stays, whatever happens to the other copy later.
+        if self.rules.judged.contains(&g) && self.guests.all[g].location != n {
+            return Some("limit: restarted again after it had run twice");
+        }
+        let proof = self.store.members[&self.site.servers[n].name].proof?;
+        let sign = self.rules.signs_of_life.get(&n).filter(|sign| sign.proof == proof.at);
+        if sign.is_some_and(|sign| sign.is_common_knowledge || sign.worker == (w, self.workers[w].term)) {
+            return None;
+        }
+        self.invariants.excuse(w, self.now, n, &self.site, &self.store)
+    }
+
+    /// Notes that a restart that had ended is taken up again. A slow list may predate a recent stop.
+    pub(super) fn on_resumed(&mut self, key: &RestartKey) {
+        let g = self.guests.index(&key.instance);
+        if self.rules.stopped_at.get(&g).is_some_and(|at| self.now <= at + 2 * SLOWEST_LIST) {
+            self.rules.stopped_in_restart.insert(g);
+        }
+    }
+
+    /// Notes a move that takes effect.
+    pub(super) fn on_moved(&mut self, g: usize, to: usize, excuse: Excuse) {
+        let guest = &self.guests.all[g];
+        if guest.runs_at_its_location() && guest.location != to {
+            self.rules.left_running.insert(g, excuse);
+        }
+    }
+
+    /// Checks a start that a worker requested and that has succeeded.
+    pub(super) fn on_restarted(&mut self, key: &RestartKey, g: usize, was_wanted: bool, excuse: Excuse) {
+        let (now, id) = (self.now, &key.instance);
+        self.invariants.count("restarted");
+        if self.site.is_connected(self.site.index(&key.member)) {
+            self.invariants.count("started after its old server came back");
+        }
+        if self.tables.restarts[key].0.tried.len() > 1 {
+            self.invariants.count("started on a later target");
+        }
+        let may_start = was_wanted || self.rules.stopped_in_restart.contains(&g);
+        self.invariants.check("STOPPED", may_start, || format!("{id} at {now}"));
+        if self.is_single_fault && self.guests.workload == Workload::Plain {
+            self.check_order(g);
+        }
+        self.rules.restarted_at.insert(g, now);
+        self.check_copies(g, excuse);
+    }
+
+    /// Checks that every instance of a higher priority has started before `g`, and that its delay is over.
+    fn check_order(&mut self, g: usize) {
+        let guest = &self.guests.all[g];
+        for (other, earlier) in self.guests.all.iter().enumerate() {
+            let is_over = match self.rules.restarted_at.get(&other) {
+                Some(at) => ms(self.now - at) >= earlier.settings.delay,
+                None => other == g || !earlier.is_wanted || !earlier.runs_on.is_empty(),
+            };
+            let is_earlier = earlier.settings.priority > guest.settings.priority;
+            self.invariants
+                .check("ORDER", is_over || !is_earlier, || format!("{} before {}", guest.id, earlier.id));
+        }
+    }
+
+    /// Applies power changes to the instances, and checks those that Incus has started at a boot.
+    pub(super) fn follow_servers(&mut self) {
+        for g in self.guests.follow_servers(&self.site, self.now) {
+            self.check_copies(g, self.rules.left_running.get(&g).copied().flatten());
+        }
+    }
+
+    /// Checks that an instance that has just started runs only once. Every start comes through here.
+    pub(super) fn check_copies(&mut self, g: usize, excuse: Excuse) {
+        let guest = &self.guests.all[g];
+        if guest.runs_on.len() < 2 {
+            self.rules.judged.remove(&g);
+            return;
+        }
+        let is_known = !self.rules.judged.insert(g);
+        let now = self.now;
+        match excuse {
+            _ if is_known => {}
+            Some(limit) => self.invariants.count(limit),
+            None => self
+                .invariants
+                .check("TWICE", false, || format!("{} on {:?} at {now}", guest.id, guest.runs_on)),
+        }
+    }
+
+    /// Returns the leader's condition and instances of member `n`, as the status document has them.
+    fn status(&self, w: usize, n: usize) -> Option<(Condition, Vec<InstanceStatus>)> {
+        let (worker, now, member) = (&self.workers[w], self.boot(w), &self.site.servers[n].name);
+        let supervisor = worker.supervisor.as_ref()?;
+        let (world, stored) = (supervisor.world()?, self.store.read(self.db_now()));
+        let instances = worker.recovery.instances(now, supervisor, member);
+        let obstacle = worker.recovery.obstacle(now, supervisor, member);
+        let is_in_progress = supervisor.in_progress().is_some_and(|(target, _)| target == member);
+        let situation = Situation {
+            world,
+            facts: world.members.iter().find(|facts| facts.name == *member)?,
+            verdict: supervisor.decision()?.verdict(member)?,
+            row: stored.members.get(member),
+            age: now.since(supervisor.decided_at()?),
+            heartbeat: None,
+            power_off: is_in_progress
+                .then(|| stored.open.as_ref().map_or(RecordStatus::Intent, |open| open.status)),
+            last_failure: worker.failures.get(member).copied(),
+            obstacle: obstacle.as_ref(),
+            instances: &instances,
+            check: None,
+            lock: None,
+            dry_run: false,
+            now: ms(self.now),
+        };
+        Some((situation.condition(), instances))
+    }
+
+    fn leader(&self) -> Option<usize> {
+        (0..self.workers.len())
+            .find(|w| self.workers[*w].supervisor.is_some() && self.workers[*w].away_until <= self.now)
+    }
+
+    /// Checks that the status asks for nobody because of a member that is down.
+    pub(super) fn check_nobody_is_asked(&mut self, w: usize) {
+        for n in (0..self.site.servers.len()).filter(|n| !self.site.is_connected(*n)) {
+            let condition =
+                self.status(w, n).map(|(condition, _)| condition).filter(|condition| condition.needs_person);
+            let now = self.now;
+            self.invariants.check("ASKED", condition.is_none(), || format!("at {now}: {condition:?}"));
+        }
+    }
+
+    /// Returns the instances that should run and do not. Those on a hung server do no work, so they count.
+    pub(super) fn instances_down(&self) -> Vec<usize> {
+        let works = |n: &usize| !self.site.servers[*n].hung;
+        (0..self.guests.all.len())
+            .filter(|g| self.guests.all[*g].is_wanted && !self.guests.all[*g].runs_on.iter().any(works))
+            .collect()
+    }
+
+    /// Describes each instance that is down while no member that needs a person lists it.
+    ///
+    /// Returns `None` if no worker leads.
+    pub(super) fn instances_down_in_silence(&self) -> Option<Vec<String>> {
+        let (mut down, w) = (self.instances_down(), self.leader()?);
+        if down.is_empty() {
+            return Some(Vec::new());
+        }
+        let statuses: Vec<_> = (0..self.site.servers.len()).filter_map(|n| self.status(w, n)).collect();
+        let listings = |g: usize| {
+            let name = &*self.guests.all[g].id.name;
+            statuses.iter().filter_map(move |(condition, all)| {
+                Some((condition, all.iter().find(|status| status.name == name)?))
+            })
+        };
+        down.retain(|g| !listings(*g).any(|(condition, _)| condition.needs_person));
+        let describe = |g: usize| {
+            let said: Vec<_> =
+                listings(g).map(|(condition, status)| (&condition.sentence, &status.sentence)).collect();
+            format!("{} on s{:02}: {said:?}", self.guests.all[g].id, self.guests.all[g].location)
+        };
+        Some(down.into_iter().map(describe).collect())
+    }
+}
