@@ -184,9 +184,8 @@ class Cluster:
             return False
 
     def lease(self, seconds):
-        """How long the storage keeps the lease of a host that is off, from now on; None: also when it is back."""
+        """How long the storage keeps the lease of a host that is off, from now on; None: until it boots."""
         (self.folder / 'san/lease').write_text(str(seconds or 86400))
-        (self.folder / 'san/keep').write_text('no' if seconds else 'yes')
 
     def restricted_certificate(self):
         """A client certificate that may use two projects and nothing else: (certificate, key)."""
@@ -253,7 +252,7 @@ class Cluster:
                     raise
                 print(f'# once more to a cluster that is well: {why}', flush=True)
                 if 'locked by other host' in str(why):
-                    # Leases that were kept over a boot end with the next one.
+                    # A lease that was left behind ends with the next boot of its host.
                     for member in MEMBERS:
                         self.script('poweroff', member)
                 time.sleep(1)

@@ -6,7 +6,7 @@ import time
 
 from harness import apelora, equal, eventually
 from incus_cluster import Instance, lives
-from incus_lab import Site
+from incus_lab import Site, worker_environment
 from incus_scenarios import LONG, fault_entries
 
 START_DELAY = 8  # s, `boot.autostart.delay` of the instance that starts first
@@ -60,7 +60,9 @@ def placement_rules(site: Site) -> None:
     eventually(cluster.all_online, 90, "m3 is back")
     eventually(lambda: not fault_entries(site, "m3"), 60, "its node is released again")
     equal({instance: instance.where()[0] for instance in targets}, targets, "nothing moves back by itself")
-    apelora("member", "move-back", "m3", "--yes", APELORA_ENDPOINT=site.server.url)
+    # The command talks to the cluster itself, with the worker's settings.
+    settings = worker_environment(cluster, site.database.url, site.bmcs)
+    apelora("member", "move-back", "m3", "--yes", APELORA_ENDPOINT=site.server.url, **settings)
     for instance, target in targets.items():
         instance.counts(starts=3, seconds=LONG)
         equal(hosts(instance), ["m3", target, "m3"], f"where {instance} ran")

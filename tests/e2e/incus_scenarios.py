@@ -146,7 +146,7 @@ def evacuated(site):
 
 
 def returned(site):
-    """A member comes back while its instances are being restarted: what was begun ends loudly, nothing runs twice."""
+    """A member comes back while its instances are being restarted: each runs once, or a person is asked."""
     instances = [site.make(f'return-{number}', 'm3', project=project)
                  for number, project in enumerate(['default', PROJECT] * 3)]
     site.cluster.lease(None)
@@ -154,8 +154,9 @@ def returned(site):
     site.knows()
     site.broken()
     site.cluster.script('cut', 'm3', 'all')
-    # The storage keeps the dead host's leases: the starts fail, and are tried again.
+    # The storage keeps the dead host's leases until it boots: the starts fail, and are tried again.
     eventually(lambda: 'starting' in [step for step, _ in site.steps().values()], LONG, 'a restart is under way')
+    equal(site.cluster.running(), set(), 'what runs when m3 comes back')
     site.bmcs.tell('on m3')
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
@@ -174,14 +175,14 @@ def returned(site):
             # Its server starts one after the other.
             eventually(lambda one=instance: one.where() == ['m3'], 60, f'{instance}, which was not moved, starts at home')
         else:
-            # Moved and not started, or moved in the moment in which its server booted and started it: Incus shows it as
-            # stopped then, and the worker has to say that it may run on m3.
+            # Moved so close to the boot of its server that the uptime cannot tell which came first. Incus shows it as
+            # stopped even if m3 has started it, and the worker has to say that it may run there.
             assert step == 'proof_lost' and where in ([], ['m3']), f'{instance}: {step}, runs on {where}'
             equal(listed[1], 'Stopped', str(instance))
             site.wait_for('gave_up', f'{instance.name} (project {instance.project}) was given up: m3 is not proven off', 5)
+            eventually(lambda: site.member('m3')['member']['condition']['needs_person'], 30, 'm3 asks for a person')
             unseen += where == ['m3']
     site.say(f'{unseen} of those given up run on m3 without being shown there')
-    assert any(step == 'proof_lost' for step, _ in ends.values()), 'the member came back too late to disturb anything'
     site.power_offs(m3=1)
     # Somebody makes sure that the server runs none of them, and starts what was left.
     site.cluster.lease(LEASE)
@@ -390,7 +391,8 @@ def booting(site):
 
 
 def switched_on(site):
-    """A member was proven off; somebody switches it on, and it boots slowly: restarts stop, and it is not switched off again."""
+    """A member was proven off; somebody switches it on, and it boots slowly: it is not switched off again, and what was
+    moved starts only when the member's uptime shows the boot."""
     web = site.make('switched-on-web', 'm3')
     site.cluster.lease(None)
     site.worker()
@@ -401,13 +403,18 @@ def switched_on(site):
     site.bmcs.tell('on m3')
     site.wait_for('withdrawn', 'm3', LONG)
     site.wait_for('state', 'm3: booting', 60)
-    nothing_is_sent(site, m3=1)
-    equal((web.where(), site.steps()[str(web)][0]), ([], 'proof_lost'))
+    # A start that was in flight ends. After that, the storage would allow a start: only the worker prevents it.
+    time.sleep(5)
     site.cluster.lease(LEASE)
+    nothing_is_sent(site, m3=1)
+    equal(web.where(), [], 'it is not started while m3 may be running it')
+    boot_began = time.monotonic()
     site.cluster.script('heal', 'm3')
     eventually(site.cluster.all_online, 90, 'm3 is back')
-    eventually(lambda: starts(web), 60, 'a person starts it')
-    web.counts(starts=2)
+    uptime = site.cluster.ask('GET', '/1.0/cluster/members/m3/state', member='m3')['sysinfo']['uptime']
+    assert uptime <= time.monotonic() - boot_began + 2, f'the lab gives m3 an uptime of {uptime} s'
+    site.wait_for('started', web.name, LONG)
+    site.runs_elsewhere(web, 'm3')
     site.power_offs(m3=1)
 
 
