@@ -183,6 +183,11 @@ class Cluster:
         except (Refused, OSError, ValueError):
             return False
 
+    def is_reached_by_all(self, member: str) -> bool:
+        """For some seconds after a member is Online again, the others refuse to pass requests on to it."""
+        path = f'/1.0/cluster/members/{member}/state'
+        return all(self.raw('GET', path, None, asked, 10)['type'] == 'sync' for asked in MEMBERS)
+
     def lease(self, seconds):
         """How long the storage keeps the lease of a host that is off, from now on; None: until it boots."""
         (self.folder / 'san/lease').write_text(str(seconds or 86400))

@@ -59,6 +59,7 @@ def placement_rules(site: Site) -> None:
     cluster.script("heal", "m3")
     eventually(cluster.all_online, 90, "m3 is back")
     eventually(lambda: not fault_entries(site, "m3"), 60, "its node is released again")
+    eventually(lambda: cluster.is_reached_by_all("m3"), 60, "the others pass requests on to m3")
     equal({instance: instance.where()[0] for instance in targets}, targets, "nothing moves back by itself")
     # The command talks to the cluster itself, with the worker's settings.
     settings = worker_environment(cluster, site.database.url, site.bmcs)
