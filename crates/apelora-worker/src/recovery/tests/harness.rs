@@ -31,6 +31,8 @@ pub(super) fn plan(name: &str, member: &str) -> InstancePlan {
 pub(super) struct RecoveryHarness {
     pub(super) harness: Harness,
     pub(super) cluster: Arc<incus::Cluster>,
+    /// The pools that the settings of new workers name as shared.
+    pub(super) shared_pools: Vec<String>,
     trust: Trust,
     identity: Arc<ClientIdentity>,
     client: Vec<u8>,
@@ -66,6 +68,7 @@ impl RecoveryHarness {
         Self {
             harness,
             cluster,
+            shared_pools: Vec::new(),
             trust,
             identity: Arc::new(identity),
             client: client.der().to_vec(),
@@ -74,8 +77,12 @@ impl RecoveryHarness {
     }
 
     pub(super) fn endpoints(&self) -> Box<dyn ClusterSource> {
-        let config =
-            IncusConfig { urls: self.cluster.urls().to_vec(), healing_off: true, ..IncusConfig::default() };
+        let config = IncusConfig {
+            urls: self.cluster.urls().to_vec(),
+            healing_off: true,
+            shared_pools: self.shared_pools.clone(),
+            ..IncusConfig::default()
+        };
         let endpoint = |url: &String| apelora_incus::endpoint(url).unwrap();
         let endpoints = config.urls.iter().map(endpoint).collect();
         let access = ClusterAccess {

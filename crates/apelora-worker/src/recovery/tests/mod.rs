@@ -2,9 +2,17 @@
 
 mod external_changes;
 mod faults;
+mod fresh_inventory;
 mod harness;
+mod incus_rules;
 mod leader_killed;
+mod memory;
 mod moved_and_not_started;
 mod normal_operation;
+mod odd_answers;
+mod outcomes;
 mod random_faults;
+mod shared_volumes;
+mod start_order;
+mod targets;
 mod with_database;

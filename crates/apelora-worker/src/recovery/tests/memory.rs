@@ -1,0 +1,99 @@
+//! Tests how memory limits and ranks the targets of a recovery.
+
+use apelora_lab::incus::{EventKind, InstancePlan};
+
+use super::harness::RecoveryHarness;
+use super::outcomes::{FAILED, SURVIVORS, container, vm};
+
+/// The memory that a simulated member uses without any instance, in MiB.
+const SYSTEM_MEMORY: u32 = 2048;
+
+/// Starts a cluster in which the survivors have the given amounts of unused memory, in MiB.
+async fn with_unused_memory(instances: &[InstancePlan], unused: [u32; 4]) -> RecoveryHarness {
+    let lab = RecoveryHarness::new(instances).await;
+    for (member, unused) in SURVIVORS.into_iter().zip(unused) {
+        lab.cluster.set_memory(member, SYSTEM_MEMORY + unused).unwrap();
+    }
+    lab
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_page_cache_does_not_count_as_used_memory() {
+    let lab = RecoveryHarness::new(&[vm("db", 8192), container("web").memory(4096)]).await;
+    for member in SURVIVORS {
+        lab.cluster.fill_page_cache(member).unwrap();
+    }
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(20, "db").await;
+    lab.wait_running(20, "web").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_container_whose_limit_fits_nowhere_restarts_on_the_emptiest_member() {
+    let lab = with_unused_memory(&[container("web").memory(64 << 10).using(200)], [500, 500, 900, 500]).await;
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(20, "web").await, "s4");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_of_a_container_leaves_the_room_for_a_vm() {
+    let instances = [container("capped").memory(64 << 10).using(200), vm("db", 4000)];
+    let lab = with_unused_memory(&instances, [500, 5000, 500, 500]).await;
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(20, "db").await, "s2");
+    lab.wait_running(20, "capped").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vm_that_stays_stopped_needs_no_room_and_takes_none() {
+    let instances = [vm("archive", 64 << 10).stopped(), vm("backup", 4500).stopped(), vm("db", 4000)];
+    let lab = with_unused_memory(&instances, [500, 5000, 500, 500]).await;
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(20, "db").await, "s2");
+    lab.wait_ended(20, 3).await;
+    lab.assert_moved_and_stopped("archive");
+    lab.assert_moved_and_stopped("backup");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vm_with_huge_pages_goes_to_the_member_that_has_them() {
+    let instances = [vm("db", 8000).with_config("limits.memory.hugepages", "true")];
+    let lab = with_unused_memory(&instances, [20_000, 20_000, 20_000, 8500]).await;
+    lab.cluster.set_huge_pages("s5", 8192).unwrap();
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(20, "db").await, "s5");
+    assert_eq!(lab.asked_targets("db"), ["s5"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_biggest_vm_is_placed_first_so_that_all_fit() {
+    let instances = [vm("app1", 4000), vm("app2", 4000), vm("db", 8000)];
+    let lab = with_unused_memory(&instances, [10_000, 10_000, 500, 500]).await;
+    let _worker = lab.start_and_fence().await;
+    for instance in &instances {
+        lab.wait_running(20, &instance.name).await;
+    }
+    assert!(!lab.cluster.events().iter().any(|event| matches!(event.kind, EventKind::StartFailed { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_room_goes_to_the_higher_priority_and_the_other_vm_waits_for_more() {
+    let lab =
+        with_unused_memory(&[vm("big", 8000), vm("urgent", 4000).priority(10)], [9000, 500, 500, 500]).await;
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(20, "urgent").await, "s1");
+    lab.wait_needs_person(20, "big").await;
+    lab.assert_left_in_place("big");
+    assert!(lab.instance_status(FAILED, "default", "big").sentence.contains("enough free memory"));
+    lab.make_emptiest("s4");
+    assert_eq!(lab.wait_running(40, "big").await, "s4");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vm_restarts_although_no_member_reports_its_resources() {
+    let lab = RecoveryHarness::new(&[vm("db", 4000)]).await;
+    let _worker = lab.start_settled_worker().await;
+    lab.cluster.set_failing_path(Some("resources"));
+    lab.fence(FAILED).await;
+    lab.wait_running(20, "db").await;
+}

@@ -1,0 +1,87 @@
+//! Tests instances that share a custom volume which only one member at a time may use.
+
+use apelora_lab::incus::{EventKind, InstancePlan, PlacementRule, PoolPlan};
+
+use super::harness::{RecoveryHarness, plan};
+use super::outcomes::{FAILED, container};
+
+#[tokio::test(start_paused = true)]
+async fn instances_that_share_filesystem_volumes_start_on_one_member_without_a_failed_start() {
+    let folder = [("type", "disk"), ("pool", "shared"), ("source", "logs/c"), ("path", "/logs")];
+    let lab = RecoveryHarness::new(&[
+        container("a").with_volume("shared", "data"),
+        container("b").with_volume("shared", "data").with_volume("shared", "logs"),
+        container("c").with_device("logs", &folder),
+        container("idle").with_volume("shared", "data").stopped(),
+    ])
+    .await;
+    let _worker = lab.start_and_fence().await;
+    let host = lab.wait_running(20, "a").await;
+    for name in ["b", "c"] {
+        assert_eq!(lab.wait_running(20, name).await, host, "{name}");
+    }
+    assert_eq!(lab.cluster.location("default", "idle"), Some(host));
+    assert!(!lab.cluster.events().iter().any(|event| matches!(event.kind, EventKind::StartFailed { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn projects_without_volumes_of_their_own_share_those_of_the_default_project() {
+    let instances = [container("a"), InstancePlan::new("shop", "b", FAILED)];
+    let lab = RecoveryHarness::new(&instances.map(|instance| instance.with_volume("shared", "data"))).await;
+    lab.cluster.set_project_config("shop", "features.storage.volumes", "false");
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(20, "a").await, lab.wait_running(20, "b").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_that_share_a_block_volume_on_linstor_start_on_one_member() {
+    let disk = [("type", "disk"), ("pool", "drbd"), ("source", "quorum")];
+    let instances = ["a", "b"].map(|name| container(name).virtual_machine().with_device("disk", &disk));
+    let lab =
+        RecoveryHarness::with_plan(&instances, |plan| plan.pools.push(PoolPlan::new("drbd", "linstor")))
+            .await;
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(20, "a").await, lab.wait_running(20, "b").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_iso_or_cephfs_volume_does_not_tie_instances_together() {
+    let iso = [("type", "disk"), ("pool", "shared"), ("source", "setup.iso")];
+    let attach =
+        |instance: InstancePlan| instance.virtual_machine().with_device("cd", &iso).with_volume("fs", "data");
+    let instances = [container("free"), container("tied").with_local_device()].map(attach);
+    let lab =
+        RecoveryHarness::with_plan(&instances, |plan| plan.pools.push(PoolPlan::new("fs", "cephfs"))).await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(20, "free").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn if_one_instance_of_a_shared_volume_must_stay_all_stay() {
+    let instances = [container("free"), container("tied").with_local_device()];
+    let lab = RecoveryHarness::new(&instances.map(|instance| instance.with_volume("shared", "data"))).await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_needs_person(20, "free").await;
+    lab.assert_left_in_place("free");
+    assert!(lab.instance_status(FAILED, "default", "free").sentence.contains("shares a volume"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_of_a_shared_volume_move_on_together_when_their_target_fails_the_starts() {
+    let lab =
+        RecoveryHarness::new(&["a", "b"].map(|name| container(name).with_volume("shared", "data"))).await;
+    lab.make_emptiest("s2");
+    lab.cluster.fail_starts("s2", None, "Failed to run: forkstart: exit status 1").unwrap();
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(90, "a").await, lab.wait_running(30, "b").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_of_a_shared_volume_end_together_when_the_scriptlet_refuses_one_of_them() {
+    let sharing = |name| container(name).with_volume("shared", "data");
+    let lab = RecoveryHarness::new(&[sharing("a"), sharing("b"), plan("replica", "s2")]).await;
+    lab.make_emptiest("s2");
+    lab.cluster.add_placement_rule(PlacementRule::KeepApart(vec!["b".to_owned(), "replica".to_owned()]));
+    let _worker = lab.start_and_fence().await;
+    assert_eq!(lab.wait_running(90, "a").await, lab.wait_running(30, "b").await);
+}

@@ -1,0 +1,166 @@
+//! Tests when instances start: their order, their delays, and the wait for storage locks.
+
+use std::time::Duration;
+
+use apelora_lab::incus::{EventKind, InstancePlan, PoolPlan, VolumeLocking};
+use tokio::time::Instant;
+
+use super::harness::RecoveryHarness;
+use super::outcomes::{FAILED, SURVIVORS, container, vm};
+use crate::leadership::tests::harness::wait_secs;
+
+/// How long sanlock keeps the locks of a server after its power-off.
+const LOCK_TIME: Duration = Duration::from_secs(140);
+
+async fn with_locks(instances: &[InstancePlan]) -> RecoveryHarness {
+    RecoveryHarness::with_plan(instances, |plan| {
+        plan.volume_locking = VolumeLocking::ExclusiveForContainers(LOCK_TIME);
+        plan.pools.push(PoolPlan::new("rbd", "ceph"));
+    })
+    .await
+}
+
+/// Instances whose names are in the opposite order of their priorities.
+fn tiers() -> [InstancePlan; 4] {
+    [
+        container("z-db").priority(100).delay(60),
+        container("y-app").priority(1).delay(10),
+        container("x-plain"),
+        container("w-batch").priority(-5),
+    ]
+}
+
+/// Checks that each of [`tiers`] started after the delay of the one before it, and at most 5 s later.
+async fn assert_tiers_start_in_order(lab: &RecoveryHarness) {
+    lab.wait_running(240, "w-batch").await;
+    for (first, second, delay) in [("z-db", "y-app", 60), ("y-app", "x-plain", 10), ("x-plain", "w-batch", 0)]
+    {
+        let gap = lab.started_at(second).checked_duration_since(lab.started_at(first));
+        let expected = Duration::from_secs(delay)..Duration::from_secs(delay + 5);
+        assert!(
+            gap.is_some_and(|gap| !gap.is_zero() && expected.contains(&gap)),
+            "{first}, {second}: {gap:?}"
+        );
+    }
+}
+
+fn powered_off_at(lab: &RecoveryHarness) -> Instant {
+    lab.cluster.events().iter().find(|event| matches!(event.kind, EventKind::PowerOff(_))).unwrap().at
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_start_by_priority_and_wait_for_the_delay() {
+    let lab = RecoveryHarness::new(&tiers()).await;
+    let _worker = lab.start_and_fence().await;
+    assert_tiers_start_in_order(&lab).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn order_and_delay_hold_while_locks_make_the_starts_wait() {
+    let lab = with_locks(&tiers()).await;
+    let _worker = lab.start_and_fence().await;
+    assert_tiers_start_in_order(&lab).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_without_a_lock_waits_for_a_locked_one_of_higher_priority() {
+    let lab = with_locks(&[container("db").priority(10), vm("app", 512).priority(1)]).await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(160, "app").await;
+    assert!(lab.started_at("db") < lab.started_at("app"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_of_one_priority_start_one_after_the_other_by_name() {
+    let lab = RecoveryHarness::new(&["c", "a", "b"].map(|name| container(name).priority(5))).await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(20, "c").await;
+    for (first, second) in [("a", "b"), ("b", "c")] {
+        assert!(lab.started_at(first) <= lab.start_requests(second)[0].at, "{first}, {second}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delay_outlasts_a_change_of_the_leader() {
+    let lab = RecoveryHarness::new(&[container("db").priority(10).delay(120), container("app")]).await;
+    let worker = lab.start_and_fence().await;
+    lab.wait_running(20, "db").await;
+    wait_secs(5).await;
+    worker.kill().await;
+    let _successor = lab.start_worker();
+    lab.wait_running(240, "app").await;
+    let gap = lab.started_at("app") - lab.started_at("db");
+    assert!(gap >= Duration::from_secs(120), "{gap:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_will_not_start_does_not_hold_up_the_others() {
+    let first = |instance: InstancePlan| instance.priority(100).delay(600);
+    let lab = RecoveryHarness::new(&[
+        first(container("local").on_pool("local")),
+        first(container("idle").stopped()),
+        first(container("saved").with_backup()),
+        first(vm("huge", 1 << 20)),
+        container("web"),
+    ])
+    .await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(10, "web").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_whose_starts_fail_holds_up_the_others_for_at_most_a_minute() {
+    let lab = RecoveryHarness::new(&[container("db").priority(10), container("web")]).await;
+    for member in SURVIVORS {
+        let db = lab.cluster.instances().remove(0);
+        lab.cluster.fail_starts(member, Some(db), "Failed to run: forkstart: exit status 1").unwrap();
+    }
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(70, "web").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn storage_without_an_exclusive_lock_makes_no_start_wait() {
+    let lab =
+        with_locks(&[container("no-lock").on_pool("rbd"), vm("shared-lock", 512), container("locked")]).await;
+    let _worker = lab.start_settled_worker().await;
+    lab.cluster.cut_off(FAILED).unwrap();
+    lab.harness.wait_until(120, "the proof", |harness| harness.is_fenced(FAILED)).await;
+    for name in ["no-lock", "shared-lock"] {
+        lab.wait_running(20, name).await;
+        assert_eq!(lab.start_requests(name).len(), 1, "{name}");
+    }
+    assert_eq!(lab.running_on("default", "locked"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_locked_start_is_tried_every_five_seconds_on_one_target_and_needs_no_person() {
+    let lab = with_locks(&[container("db")]).await;
+    let _worker = lab.start_and_fence().await;
+    wait_secs(110).await;
+    lab.assert_needs_nobody();
+    lab.wait_running(40, "db").await;
+    let starts = lab.start_requests("db");
+    let pauses: Vec<u64> = starts.windows(2).map(|pair| (pair[1].at - pair[0].at).as_secs()).collect();
+    assert!(pauses.len() > 20 && pauses.iter().all(|pause| (4..=5).contains(pause)), "{pauses:?}");
+    assert!(lab.started_at("db") - powered_off_at(&lab) < LOCK_TIME + Duration::from_secs(6));
+    assert_eq!(lab.asked_targets("db").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn forty_instances_run_within_ten_seconds_of_the_first_with_and_without_locks() {
+    let instances: Vec<_> = (0..40).map(|number| container(&format!("c{number:02}"))).collect();
+    for locking in [VolumeLocking::Shared, VolumeLocking::Exclusive(Duration::from_secs(40))] {
+        let lab = RecoveryHarness::with_plan(&instances, |plan| plan.volume_locking = locking).await;
+        let _worker = lab.start_and_fence().await;
+        lab.wait_ended(90, instances.len()).await;
+        let mut starts: Vec<Instant> =
+            instances.iter().map(|instance| lab.started_at(&instance.name)).collect();
+        starts.sort();
+        assert!(
+            starts[39] - starts[0] < Duration::from_secs(10),
+            "{locking:?}: {:?}",
+            starts[39] - starts[0]
+        );
+    }
+}
