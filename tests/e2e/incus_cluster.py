@@ -113,6 +113,7 @@ class Cluster:
 
     def has_its_hardware(self):
         """Each member reports the hardware UUID that its BMC reports, also after it was switched off and on."""
+        eventually(lambda: all(map(self.is_reached_by_all, MEMBERS)), 90, 'the members pass requests on to each other')
         told = {member: self.ask('GET', f'/1.0/resources?target={member}')['system']['uuid'] for member in MEMBERS}
         equal(told, self.hardware, 'the hardware UUIDs that the members report')
 
@@ -184,7 +185,7 @@ class Cluster:
             return False
 
     def is_reached_by_all(self, member: str) -> bool:
-        """For some seconds after a member is Online again, the others refuse to pass requests on to it."""
+        """For some seconds after a member has started, the others refuse to pass requests on to it."""
         path = f'/1.0/cluster/members/{member}/state'
         return all(self.raw('GET', path, None, asked, 10)['type'] == 'sync' for asked in MEMBERS)
 
