@@ -63,7 +63,7 @@ def failure():
         expect(page.locator('#notice')).to_contain_text('Done.')
         expect(page).to_have_url(f'{demo.url}/ui/')
         page.evaluate('window.isSamePage = true')
-        expect(title).to_have_text('s3 failed and was switched off. Nothing is needed from you.')
+        expect(title).to_have_text('s3 is off, but not all of its instances restart elsewhere. You are needed.')
         steps = page.locator('#failure-s3 .steps')
         expect(steps).to_contain_text('Instances run elsewhere (done)')
         looks_good(page, SHOTS / 'failure')

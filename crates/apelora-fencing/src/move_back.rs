@@ -348,7 +348,7 @@ fn plan_instance(
             LeaveReason::Back
         });
     }
-    check_taken_there(restart, &current.location, history)?;
+    check_taken_there(restart, current, history)?;
     if !cluster.statuses.get(&current.location).is_some_and(|status| is_working(status)) {
         return Err(LeaveReason::SourceNotOnline);
     }
@@ -375,12 +375,13 @@ fn plan_instance(
     })
 }
 
-/// Checks that `first`, or one of the later restarts that continued it, took the instance to `location`.
+/// Checks that `first`, or one of the later restarts that continued it, took the instance to where it is.
 fn check_taken_there(
     first: &PastRestart,
-    location: &MemberName,
+    current: &CurrentInstance,
     history: &MoveBackHistory,
 ) -> Result<(), LeaveReason> {
+    let location = &current.location;
     let age = |restart: &PastRestart| restart.proof_age.unwrap_or(Duration::MAX);
     let chain = std::iter::successors(Some(first), |earlier| {
         history.restarts.iter().find(|later| {
@@ -390,10 +391,18 @@ fn check_taken_there(
         })
     });
     let mut result = Err(LeaveReason::MovedElsewhere);
-    for restart in chain {
+    let mut chain = chain.peekable();
+    while let Some(restart) = chain.next() {
+        let is_at_target = restart.target.as_ref() == Some(location);
         match restart.step {
-            Some(RestartStep::Done) if restart.target.as_ref() == Some(location) => result = Ok(()),
+            Some(RestartStep::Done) if is_at_target => result = Ok(()),
+            // A person has finished this restart.
+            Some(step) if step.is_failure() && is_at_target && current.running == Some(true) => {
+                result = Ok(());
+            }
             Some(RestartStep::Done) => {}
+            // The target failed too, and a later restart took over.
+            Some(step) if step.is_failure() && chain.peek().is_some() => {}
             Some(RestartStep::Stays) => break,
             Some(RestartStep::GaveUp) => return result.or(Err(LeaveReason::GivenUp)),
             // This restart ended before it moved the instance.

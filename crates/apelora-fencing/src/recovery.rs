@@ -118,7 +118,7 @@ impl Recovery {
             RecoveryEvent::Located(key, result) => self.on_located(cx, &key, result),
             RecoveryEvent::CapacityRead(result) => self.capacity.on_read(result),
             RecoveryEvent::Probed(member, answers) => {
-                self.old_server(&member).on_probed(cx, &member, answers)
+                self.old_server(&member).on_probed(cx, &member, answers);
             }
             RecoveryEvent::UptimeRead(member, uptime) => self.old_server(&member).on_uptime(uptime),
             RecoveryEvent::ProofMarked(member, is_stored) => self.old_server(&member).on_marked(is_stored),
@@ -133,7 +133,18 @@ impl Recovery {
     }
 
     /// Takes over a restart that an earlier leader stored.
-    fn resume(&mut self, cx: &RecoveryContext<'_>, stored: StoredRestart) {
+    fn resume(&mut self, cx: &RecoveryContext<'_>, mut stored: StoredRestart) {
+        // A failure that was stored before schema 9 does not say whether somebody has dealt with it. Once its
+        // member has been back, it counts only if the instance still waits for a start.
+        let row = &mut stored.row;
+        if row.is_unresolved() && row.tried.is_empty() && !row.moved {
+            let has_returned =
+                cx.supervisor.stored_row(&row.member).is_some_and(|now| now.incarnation > row.incarnation);
+            let settings = self.inventory.settings(&InstanceId::new(&row.project, &row.instance));
+            let waits =
+                row.step == RestartStep::ProofLost && settings.is_some_and(|settings| settings.should_run());
+            row.settled = has_returned && !waits;
+        }
         let (key, restart) = (RestartKey::from(&stored.row), Restart::resumed(cx.now, stored));
         self.old_server(&key.member).update(cx, &key.member);
         self.restarts.insert(key.clone(), restart);
@@ -159,8 +170,10 @@ impl Recovery {
         }
         self.report(cx);
         let proofs = self.old_servers.values().filter_map(OldServer::usable_proof);
-        let newest_proof =
-            proofs.map(|proof| proof.noticed).max().unwrap_or((Ticket(0), BootTime::default()));
+        let newest_proof = proofs
+            .map(|proof| (proof.noticed_ticket, proof.noticed_at))
+            .max()
+            .unwrap_or((Ticket(0), BootTime::default()));
         self.inventory.request_list(cx, needs_list, newest_proof.0);
         self.inventory.request_save(cx);
         self.capacity.request(cx, newest_proof.1);

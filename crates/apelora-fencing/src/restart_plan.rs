@@ -329,7 +329,7 @@ impl<'a> Targets<'a> {
 
     /// Plans the restart of each of `requests`. The plans have the same order as the requests.
     ///
-    /// Instances that share a volume get the same target. [`packing`] describes how targets are chosen.
+    /// Instances that share a volume get the same target. The module `packing` describes how targets are chosen.
     pub fn plan(self, requests: &[Request<'_>]) -> Vec<RestartPlan> {
         let mut plans = vec![RestartPlan::Stay(StayReason::NoRoom); requests.len()];
         let mut placeable = Vec::new();

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::Device;
+use crate::Pool;
 use crate::device::RawDevice;
 use crate::error::{Problem, invalid_answer};
 use crate::strict_json::{JsonObject, UniqueMap, is_true, nullable};
@@ -121,7 +122,7 @@ impl InstanceConfig {
 
     /// The attached custom filesystem volumes, as sorted pairs of pool and volume.
     ///
-    /// See [`Pool::binds_volumes_to_one_member`](crate::Pool::binds_volumes_to_one_member). Incus requires a
+    /// See [`Pool::binds_volumes_to_one_member`]. Incus requires a
     /// mount point for these volumes, and forbids one for block and ISO volumes.
     #[must_use]
     pub fn filesystem_volumes(&self) -> Vec<(&str, &str)> {
@@ -130,7 +131,7 @@ impl InstanceConfig {
 
     /// The attached custom volumes that may be block volumes, as sorted pairs of pool and volume.
     ///
-    /// See [`Pool::binds_block_volumes_to_one_member`](crate::Pool::binds_block_volumes_to_one_member). The
+    /// See [`Pool::binds_block_volumes_to_one_member`]. The
     /// list includes ISO volumes unless they are [`ejectable`](Device::ejectable): their devices look the same.
     #[must_use]
     pub fn block_volumes(&self) -> Vec<(&str, &str)> {
@@ -140,6 +141,16 @@ impl InstanceConfig {
     fn custom_volumes(&self, wanted: fn(&Device) -> bool) -> Vec<(&str, &str)> {
         let volumes = self.devices.iter().filter(|device| wanted(device)).filter_map(Device::custom_volume);
         volumes.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The attached volumes that only the instances of one member may use, as pairs of pool and volume.
+    ///
+    /// `pool` looks a pool up by its name. An unknown pool is assumed to bind its filesystem volumes.
+    pub fn exclusive_volumes<'p>(&self, pool: impl Fn(&str) -> Option<&'p Pool>) -> Vec<(&str, &str)> {
+        let (mut filesystems, mut blocks) = (self.filesystem_volumes(), self.block_volumes());
+        filesystems.retain(|(name, _)| pool(name).is_none_or(Pool::binds_volumes_to_one_member));
+        blocks.retain(|(name, _)| pool(name).is_some_and(Pool::binds_block_volumes_to_one_member));
+        [filesystems, blocks].concat()
     }
 
     /// `limits.memory` in bytes.
@@ -167,13 +178,6 @@ impl InstanceConfig {
             _ => return None,
         };
         number.parse::<u64>().ok()?.checked_mul(u64::pow(base, power))
-    }
-
-    /// `limits.memory`, if it is a percentage of the server's memory. Values above 255 count as 255.
-    #[must_use]
-    pub fn memory_percent(&self) -> Option<u8> {
-        let percent = self.memory.as_deref()?.strip_suffix('%')?.parse::<u64>().ok()?;
-        Some(u8::try_from(percent).unwrap_or(u8::MAX))
     }
 }
 
@@ -329,15 +333,5 @@ mod tests {
         assert_eq!(both.pools(), BTreeSet::from(["local", "shared"]));
         assert!(is_local(&config(&[root, ("eth0", "nic", None, None)])));
         assert!(is_local(&config(&[("gpu", "gpu", None, None), ("tpm", "tpm", None, None), root])));
-    }
-
-    #[test]
-    fn a_memory_limit_may_be_a_percentage() {
-        for (text, percent) in
-            [("50%", Some(50)), ("300%", Some(255)), ("50", None), ("%", None), ("1.5%", None), ("-1%", None)]
-        {
-            let limited = InstanceConfig { memory: Some(text.to_owned()), ..config(&[]) };
-            assert_eq!(limited.memory_percent(), percent, "{text}");
-        }
     }
 }

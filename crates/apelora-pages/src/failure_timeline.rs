@@ -140,16 +140,20 @@ fn restart_step(detail: &MemberDetail) -> FailureStep {
     let will_move = |instance: &Instance| {
         matches!(instance.plan.as_ref().and_then(OpenEnum::known), Some(PlanKind::Restart | PlanKind::Move))
     };
+    let can_move = detail.instances.iter().any(will_move);
     // The first restart is recorded a few seconds after the server is proven off.
-    let is_expected = state == MemberState::RestartingElsewhere
-        || (state != MemberState::ProvenOff && detail.instances.iter().any(will_move));
+    let is_expected =
+        state == MemberState::RestartingElsewhere || (state != MemberState::ProvenOff && can_move);
+    let needs_person = detail.member.condition.needs_person;
     match (done, total) {
-        _ if detail.member.condition.needs_person => {
-            step(StepProgress::Stuck, "Restarts elsewhere wait", note)
+        // A person may be needed only for the instances that cannot move.
+        (_, 1..) if done == total => step(StepProgress::Done, "Instances run elsewhere", note),
+        (_, 0) if needs_person && !can_move && !detail.instances.is_empty() => {
+            step(StepProgress::Stuck, "No instance can restart elsewhere", None)
         }
+        _ if needs_person => step(StepProgress::Stuck, "Restarts elsewhere wait", note),
         (_, 0) if is_expected => step(StepProgress::InProgress, "Instances restart elsewhere", None),
         (_, 0) => step(StepProgress::Done, "No instance had to restart", None),
-        _ if done == total => step(StepProgress::Done, "Instances run elsewhere", note),
         _ => step(StepProgress::InProgress, "Instances restart elsewhere", note),
     }
 }

@@ -121,6 +121,9 @@ fn urgent_title(members: &[&Member]) -> String {
             format!("{names} {is} off, but not all of {its} instances restart elsewhere.")
         }
         Some(MemberState::Locked) => format!("{names} {is} silent and {stays} on: somebody works there."),
+        Some(MemberState::Healthy | MemberState::Evacuated) => {
+            format!("An instance of {names} has a problem.")
+        }
         Some(MemberState::Unknown) => format!("The state of {names} is not known."),
         _ => format!("{names} failed."),
     }

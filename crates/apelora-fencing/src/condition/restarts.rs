@@ -48,7 +48,7 @@ impl<'a> RestartSummary<'a> {
             }
             // Somebody else, or a later restart, has taken the instance over.
             Some(RestartStep::GaveUp | RestartStep::ProofLost) => {
-                self.to_restart -= usize::from(should_restart)
+                self.to_restart -= usize::from(should_restart);
             }
             _ => {
                 self.in_progress += 1;

@@ -134,9 +134,22 @@ fn only_an_instance_that_is_where_a_finished_restart_left_it_returns() {
         (|s| s.cluster.instances.clear(), "a gone"),
         (|s| s.history.restarts[0].step = Some(RestartStep::Stays), ""),
         (|s| s.history.restarts[0].step = Some(RestartStep::Starting), "a unfinished"),
-        (|s| s.history.restarts[0].step = Some(RestartStep::ProofLost), "a unfinished"),
+        (|s| s.history.restarts[0].step = Some(RestartStep::ProofLost), "a Restart from s1"),
+        (
+            |s| {
+                (s.history.restarts[0].step, s.instance("a").running) =
+                    (Some(RestartStep::ProofLost), Some(false));
+            },
+            "a unfinished",
+        ),
         (|s| s.history.restarts[0].step = None, "a unfinished"),
-        (|s| s.history.restarts[0].step = Some(RestartStep::GaveUp), "a given_up"),
+        (
+            |s| {
+                (s.history.restarts[0].step, s.instance("a").running) =
+                    (Some(RestartStep::GaveUp), Some(false));
+            },
+            "a given_up",
+        ),
     ]) {
         assert_eq!(actual, expected);
     }
@@ -152,9 +165,9 @@ fn an_instance_is_followed_through_later_recoveries() {
         (RestartStep::Moving, 300, "s1", "a unfinished"),
         (RestartStep::Moving, 900, "s1", "a Restart from s1"),
         (RestartStep::ProofLost, 300, "s1", "a Restart from s1"),
-        (RestartStep::ProofLost, 300, "s2", "a unfinished"),
+        (RestartStep::ProofLost, 300, "s2", "a Restart from s2"),
         (RestartStep::GaveUp, 300, "s1", "a Restart from s1"),
-        (RestartStep::GaveUp, 300, "s2", "a given_up"),
+        (RestartStep::GaveUp, 300, "s2", "a Restart from s2"),
     ] {
         let mut situation = Situation::new(&["a"]);
         situation.restart("a", ("s1", "s2"), step, age);
@@ -211,4 +224,13 @@ fn only_a_member_that_is_in_service_and_has_rebooted_gets_instances() {
     ]) {
         assert!(actual.starts_with(expected), "{actual}");
     }
+}
+
+#[test]
+fn an_instance_returns_although_its_first_target_failed_before_the_start() {
+    let mut situation = Situation::new(&["a"]);
+    situation.history.restarts[0].step = Some(RestartStep::GaveUp);
+    situation.restart("a", ("s1", "s2"), RestartStep::Done, 300);
+    situation.place("a", "s2");
+    assert_eq!(situation.summary(), "a Restart from s2");
 }

@@ -3,7 +3,6 @@
 use super::Recovery;
 use super::context::RecoveryContext;
 use super::event::{InstanceId, InstanceState, RestartKey};
-use super::old_server::Clearance;
 use super::restart::Restart;
 use super::row::{RecoveryRow, RestartStep};
 use crate::restart_plan::StayReason;
@@ -17,7 +16,7 @@ impl Recovery {
         let mut keys = Vec::new();
         for (member, server) in &self.old_servers {
             let Some(proof) = server.usable_proof() else { continue };
-            let Some(list) = self.inventory.listed.filter(|list| *list > proof.noticed.0) else {
+            let Some(list) = self.inventory.listed.filter(|list| *list > proof.noticed_ticket) else {
                 needs_list = true;
                 continue;
             };
@@ -72,7 +71,7 @@ impl Recovery {
         match self.should_start(&key.instance) {
             Some(start) => restart.row.start = start,
             None => {
-                restart.end(cx.now, RestartStep::Stays, StayReason::UnknownSettings.sentence().to_owned())
+                restart.end(cx.now, RestartStep::Stays, StayReason::UnknownSettings.sentence().to_owned());
             }
         }
         self.restarts.insert(key, restart);
@@ -103,7 +102,7 @@ impl Recovery {
             let Some(sighting) = sighting.filter(|sighting| sighting.ticket > restart.outdated) else {
                 continue;
             };
-            if sighting.member == key.member {
+            if sighting.member == key.member && !restart.row.moved {
                 let is_back = sighting.state != InstanceState::Unknown;
                 restart.row.settled = is_back && cx.now >= restart.move_pending_until;
                 continue;
@@ -138,12 +137,11 @@ impl Recovery {
         // An instance that somebody has stopped since then stays stopped.
         let should_run = self.inventory.settings(&key.instance).is_some_and(|settings| settings.should_run());
         let at = (cx.now, cx.supervisor);
-        let is_safe = |clearance: Clearance| matches!(clearance, Clearance::Clear | Clearance::Checking);
         is_stranded
             && should_run
             && restart.moved_at.is_some()
             && !self.restarts_of(&key.instance).any(|(_, other)| other.is_active())
-            && is_safe(self.clearance(at, restart))
-            && self.earlier_servers(at, key).all(|(_, clearance)| is_safe(clearance))
+            && self.clearance(at, restart).is_safe()
+            && self.earlier_servers(at, key).all(|(_, clearance)| clearance.is_safe())
     }
 }

@@ -96,6 +96,18 @@ impl Inventory {
         self.listed.is_some() && !self.entries.contains_key(id)
     }
 
+    /// Returns why the latest list did not show the instance, if it failed or has an entry without a name.
+    pub(super) fn why_not_listed(&self, id: &InstanceId) -> Option<&str> {
+        let is_left_out = || {
+            self.entries
+                .get(id)
+                .is_some_and(|entry| entry.sighting.as_ref().map(|seen| seen.ticket) < self.listed)
+        };
+        self.failure
+            .as_deref()
+            .or_else(|| is_left_out().then_some("its entry in the cluster's list cannot be read"))
+    }
+
     pub(super) fn on_member<'a>(
         &'a self,
         member: &'a MemberName,

@@ -35,8 +35,12 @@ const PROOF_TIME_TOLERANCE: Duration = Duration::from_secs(2);
 const OFF_HOLD_TIME: Duration = Duration::from_secs(4);
 /// How long after a `power-off` proof starts wait for the next reading of the BMC.
 const RECHECK_TIME: Duration = Duration::from_secs(8);
+/// How long a move may rely on a reading of the BMC. No server boots this fast.
+const READING_LIFETIME: Duration = Duration::from_secs(25);
 /// How often the uptime may be unreadable before a person is asked.
-const UPTIME_ATTEMPTS: u32 = 3;
+///
+/// Incus 7.0 forwards no request to a member until a heartbeat round after it is listed as Online.
+const UPTIME_ATTEMPTS: u32 = 6;
 /// The time between two readings of the uptime once it is known, or has failed too often.
 const UPTIME_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -55,19 +59,28 @@ pub(super) enum Clearance {
     Lost,
 }
 
+impl Clearance {
+    /// Whether nothing suggests that the instance runs on the server.
+    pub(super) const fn is_safe(&self) -> bool {
+        matches!(self, Self::Clear | Self::Checking)
+    }
+}
+
 /// A valid proof, and what this leader has learnt since.
 #[derive(Clone, Debug)]
 pub(super) struct Proof {
     pub(super) row: ProofRow,
     pub(super) proven_at: BootTime,
-    /// When this leader first saw the proof, and the latest ticket at that time.
-    pub(super) noticed: (Ticket, BootTime),
+    /// When this leader first saw the proof.
+    pub(super) noticed_at: BootTime,
+    /// The latest ticket at that time. Only later requests can show what happened since the proof.
+    pub(super) noticed_ticket: Ticket,
     /// Why the supervisor forbids restarts now.
     pub(super) obstacle: Option<Obstacle>,
     /// When the latest probe began, and whether it showed a sign of life.
     probed: Option<(BootTime, bool)>,
     /// Whether the member has answered every probe since a person confirmed that it is off.
-    is_overruled: bool,
+    ignores_answers: bool,
     /// Whether the database knows that the member was seen alive.
     is_life_stored: bool,
 }
@@ -114,15 +127,17 @@ impl OldServer {
         let proven_at = read_at.earlier(stored.age);
         let is_same = |known: &Proof| {
             let distance = known.proven_at.since(proven_at).max(proven_at.since(known.proven_at));
-            known.row.kind == stored.kind && distance <= PROOF_TIME_TOLERANCE
+            // The age stays zero for a while if the database's clock was set back.
+            known.row.kind == stored.kind && (distance <= PROOF_TIME_TOLERANCE || stored.age.is_zero())
         };
         let proof = self.proof.take().filter(is_same).unwrap_or_else(|| Proof {
             row: *stored,
             proven_at,
-            noticed: (cx.last_ticket, cx.now),
+            noticed_at: cx.now,
+            noticed_ticket: cx.last_ticket,
             obstacle: None,
             probed: None,
-            is_overruled: stored.kind == ProofKind::Person && !stored.seen_alive,
+            ignores_answers: stored.kind == ProofKind::Person && !stored.seen_alive,
             is_life_stored: false,
         });
         let proof = self.proof.insert(proof);
@@ -176,11 +191,12 @@ impl OldServer {
         // goes unanswered, the member has not started this instance, and will not.
         let is_fresh = |began: BootTime| now.since(began) <= PROBE_LIFETIME && Some(began) >= moved_at;
         let is_silent = proof.probed.is_some_and(|(began, _)| is_fresh(began));
-        if is_silent && proof.row.recovery_started { Clearance::Clear } else { Clearance::Checking }
+        let is_checked = is_silent && (moved_at.is_some() || !is_recheck_due(now, supervisor, member));
+        if is_checked && proof.row.recovery_started { Clearance::Clear } else { Clearance::Checking }
     }
 
     /// Whether a new `power-off` proof has lasted long enough for instances to start.
-    pub(super) fn has_off_held(&self, cx: &mut RecoveryContext<'_>, member: &MemberName) -> bool {
+    pub(super) fn is_off_long_enough(&self, cx: &mut RecoveryContext<'_>, member: &MemberName) -> bool {
         let Some(proof) = self.proof.as_ref().filter(|proof| proof.row.kind == ProofKind::PowerOff) else {
             return true;
         };
@@ -224,7 +240,7 @@ impl OldServer {
 
     pub(super) fn on_marked(&mut self, is_stored: bool) {
         let requested_at = self.mark.0.finish();
-        let Some(proof) = self.proof.as_mut().filter(|proof| is_stored && proof.noticed.1 <= requested_at)
+        let Some(proof) = self.proof.as_mut().filter(|proof| is_stored && proof.noticed_at <= requested_at)
         else {
             return;
         };
@@ -239,10 +255,10 @@ impl OldServer {
     /// After a person confirms that the member is off, answers are ignored until a probe goes unanswered.
     pub(super) fn on_probed(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName, answers: bool) {
         let began = self.probe.finish();
-        let Some(proof) = self.proof.as_mut().filter(|proof| proof.noticed.1 <= began) else { return };
+        let Some(proof) = self.proof.as_mut().filter(|proof| proof.noticed_at <= began) else { return };
         let is_in_time = proof.probed.is_some() || began.since(proof.proven_at) <= FIRST_PROBE_WINDOW;
-        proof.is_overruled &= answers && is_in_time;
-        let is_alive = answers && !proof.is_overruled;
+        proof.ignores_answers &= answers && is_in_time;
+        let is_alive = answers && !proof.ignores_answers;
         proof.probed = Some((began, is_alive));
         if is_alive {
             self.alive_at = Some(cx.now);
@@ -284,6 +300,17 @@ impl OldServer {
         let booted_after = requested_at.earlier(uptime.saturating_add(Duration::from_secs(1)));
         self.booted_after = self.booted_after.max(booted_after);
     }
+}
+
+/// Whether the member's BMC was last read too long ago for a move. An old proof is rechecked once a minute.
+fn is_recheck_due(now: BootTime, supervisor: &Supervisor, member: &MemberName) -> bool {
+    let has_bmc = supervisor
+        .latest
+        .as_ref()
+        .is_some_and(|latest| supervisor.allowed_entry(&latest.map, member).is_some());
+    let tracked = supervisor.tracker.members.get(member);
+    let read_at = tracked.and_then(|tracked| tracked.rechecked_at.max(tracked.off_at));
+    has_bmc && read_at.is_some_and(|at| now.since(at) > READING_LIFETIME)
 }
 
 /// Whether the cluster would forward a request to the member. An evacuated member may be up.

@@ -27,9 +27,12 @@ pub(super) struct CapacityCache {
     pub(super) failure: Option<String>,
     /// Whether a restart needs a target.
     is_needed: bool,
-    /// The input of the latest plan: the times of the capacity and of the pass, and the restarts.
-    planned: Option<(BootTime, Option<BootTime>, Vec<(RestartKey, u32)>)>,
+    /// The input of the latest plan. The same input is not planned again.
+    planned: Option<PlanInput>,
 }
+
+/// When the capacity and the member list were read, and the restarts with their attempts.
+type PlanInput = (BootTime, Option<BootTime>, Vec<(RestartKey, u32)>);
 
 impl CapacityCache {
     /// Requests a reading when one is due, or when the latest one began before `proof_noticed_at`.
@@ -104,7 +107,7 @@ impl Recovery {
         let Some((read_at, _)) = self.capacity.latest.as_ref().filter(|_| !keys.is_empty()) else { return };
         let proofs = keys.iter().filter_map(|key| self.old_servers.get(&key.member)?.proof.as_ref());
         // A reading from before the proof may lack a hold that somebody placed because of the failure.
-        if proofs.into_iter().any(|proof| *read_at < proof.noticed.1) {
+        if proofs.into_iter().any(|proof| *read_at < proof.noticed_at) {
             return;
         }
         let attempts = keys.iter().map(|key| (key.clone(), self.restarts[key].row.attempts)).collect();
@@ -151,7 +154,7 @@ impl Recovery {
         let mut excluded: Vec<_> =
             restart.refusals.keys().filter(|member| restart.avoids(now, member)).collect();
         excluded.push(&restart.row.member);
-        if let Some(required) = self.member_of_volume(key, instance) {
+        if let Some(required) = self.member_of_volume(key) {
             let all = self.capacity.latest.iter().flat_map(|(_, capacity)| &capacity.members);
             excluded.extend(all.map(|capacity| &capacity.member).filter(|member| *member != required));
         }
@@ -159,10 +162,8 @@ impl Recovery {
     }
 
     /// Returns the member on which a finished restart has left an instance that shares a volume with this one.
-    fn member_of_volume(&self, key: &RestartKey, instance: &Instance) -> Option<&MemberName> {
-        if instance.volumes.is_empty() {
-            return None;
-        }
+    pub(super) fn member_of_volume(&self, key: &RestartKey) -> Option<&MemberName> {
+        let instance = self.inventory.settings(&key.instance).filter(|own| !own.volumes.is_empty())?;
         let is_finished = |(other, restart): &(&RestartKey, &Restart)| {
             other.member == key.member && other.incarnation == key.incarnation && restart.row.step.is_final()
         };
@@ -176,7 +177,7 @@ impl Recovery {
 
     fn apply_plan(&mut self, cx: &mut RecoveryContext<'_>, key: &RestartKey, plan: RestartPlan) {
         let Some(settings) = self.inventory.settings(&key.instance) else { return };
-        let is_volume_left_behind = self.member_of_volume(key, settings) == Some(&key.member);
+        let is_volume_left_behind = self.member_of_volume(key) == Some(&key.member);
         let Some(restart) = self.restarts.get_mut(key) else { return };
         let reason = match plan {
             RestartPlan::Restart(target) | RestartPlan::Move(target) => {

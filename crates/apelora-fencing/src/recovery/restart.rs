@@ -56,6 +56,8 @@ pub(super) struct Restart {
     pub(super) row: RecoveryRow,
     /// The last version of `row` that is known to be stored.
     pub(super) stored: Option<RecoveryRow>,
+    /// Whether a write may have replaced `stored` without saying so.
+    pub(super) is_save_unconfirmed: bool,
     /// The request in flight, and when it was sent. There is never more than one.
     pub(super) pending: Option<(Pending, BootTime)>,
     /// When the cluster first showed the instance on another member.
@@ -79,8 +81,10 @@ pub(super) struct Restart {
     pub(super) trouble_since: Option<BootTime>,
     /// Whether the latest attempt failed because of a storage lock.
     pub(super) is_locked: bool,
-    /// The failures on the current target that were not caused by a lock, and the time spent on its lock.
-    failures: (u32, Duration),
+    /// The failures on the current target that were not caused by a lock.
+    failure_count: u32,
+    /// The sum of the pauses after failures on the current target.
+    time_on_target: Duration,
     /// The sum of the pauses after failed starts.
     failed_for: Duration,
     starts_without_effect: u32,
@@ -97,6 +101,7 @@ impl Restart {
         Self {
             row,
             stored: None,
+            is_save_unconfirmed: false,
             pending: None,
             moved_at: None,
             ended_at: never,
@@ -110,7 +115,8 @@ impl Restart {
             refusals: BTreeMap::new(),
             trouble_since: None,
             is_locked: false,
-            failures: (0, Duration::ZERO),
+            failure_count: 0,
+            time_on_target: Duration::ZERO,
             failed_for: Duration::ZERO,
             starts_without_effect: 0,
             unreadable: None,
@@ -144,7 +150,7 @@ impl Restart {
     }
 
     pub(super) fn is_stored(&self) -> bool {
-        self.stored.as_ref() == Some(&self.row)
+        !self.is_save_unconfirmed && self.stored.as_ref() == Some(&self.row)
     }
 
     /// Whether a move or a start is in flight.
@@ -159,7 +165,7 @@ impl Restart {
 
     /// Whether the instance has failed often enough to stop holding up the instances after it.
     pub(super) fn has_failed_often(&self) -> bool {
-        self.failures.0 >= ATTEMPTS_PER_TARGET
+        self.failure_count >= ATTEMPTS_PER_TARGET
             || self.refusals.values().any(|refusal| refusal.until.is_none())
     }
 
@@ -168,9 +174,13 @@ impl Restart {
         if self.row.target != target {
             self.row.target = target;
             self.enter(RestartStep::Planned);
-            self.failures = (0, Duration::ZERO);
-            self.operation_from = BootTime::default();
+            self.forget_failures();
         }
+    }
+
+    fn forget_failures(&mut self) {
+        (self.failure_count, self.time_on_target) = (0, Duration::ZERO);
+        self.operation_from = BootTime::default();
     }
 
     pub(super) fn enter(&mut self, step: RestartStep) {
@@ -211,6 +221,14 @@ impl Restart {
     pub(super) fn note_trouble(&mut self, now: BootTime, problem: &str) {
         self.trouble_since.get_or_insert(now);
         problem.clone_into(&mut self.row.detail);
+    }
+
+    /// Forgets the problems of a restart that is ready to start, unless starts have failed before.
+    pub(super) fn clear_trouble(&mut self) {
+        if self.failed_for.is_zero() {
+            self.trouble_since = None;
+            self.row.detail.clear();
+        }
     }
 
     /// Tells operators of a problem, unless they know it already.
@@ -270,9 +288,9 @@ impl Restart {
         }
         if self.row.step < RestartStep::Moved {
             self.enter(RestartStep::Moved);
-            (self.is_reported_done, self.failures, self.operation_from) =
-                (false, (0, Duration::ZERO), cx.now);
-            self.trouble_since.take_if(|_| self.failed_for.is_zero());
+            self.is_reported_done = false;
+            self.forget_failures();
+            self.clear_trouble();
         }
         if *state == InstanceState::Stopped && std::mem::take(&mut self.is_reported_done) {
             self.on_start_without_effect(cx);
@@ -302,7 +320,11 @@ impl Restart {
 
     /// Handles the result of a move or a start.
     pub(super) fn on_operation_ended(&mut self, cx: &mut RecoveryContext<'_>, result: OperationResult) {
-        let is_move = matches!(self.pending.take(), Some((Pending::Move, _)));
+        let Some((operation, requested_at)) = self.pending.take() else { return };
+        let is_move = operation == Pending::Move;
+        if result != OperationResult::Succeeded {
+            self.trouble_since.get_or_insert(requested_at);
+        }
         self.outdated = cx.last_ticket;
         self.unreadable.take_if(|_| !matches!(result, OperationResult::NotSent(_)));
         match result {
@@ -319,7 +341,7 @@ impl Restart {
             OperationResult::Refused(problem) if is_move => self.on_refusal(cx, &problem),
             OperationResult::Locked(problem) => self.on_failure(cx, &problem, true),
             OperationResult::Refused(problem) | OperationResult::Failed(problem) => {
-                self.on_failure(cx, &problem, false)
+                self.on_failure(cx, &problem, false);
             }
             OperationResult::Unknown(problem) => {
                 let until =
@@ -331,7 +353,7 @@ impl Restart {
     }
 
     fn on_refusal(&mut self, cx: &mut RecoveryContext<'_>, problem: &str) {
-        self.failures.0 = ATTEMPTS_PER_TARGET;
+        self.failure_count = ATTEMPTS_PER_TARGET;
         self.on_failure(cx, problem, false);
     }
 
@@ -341,13 +363,13 @@ impl Restart {
         self.note_trouble(cx.now, problem);
         self.report_problem(cx, problem);
         self.is_locked = is_locked;
-        self.failures.0 += u32::from(!is_locked);
-        let pause = if is_locked { RETRY_PAUSE } else { (RETRY_PAUSE * self.failures.0).min(MAX_PAUSE) };
-        self.failures.1 += pause;
+        self.failure_count += u32::from(!is_locked);
+        let pause = if is_locked { RETRY_PAUSE } else { (RETRY_PAUSE * self.failure_count).min(MAX_PAUSE) };
+        self.time_on_target += pause;
         self.operation_from = cx.now + pause;
         let is_start = self.row.step >= RestartStep::Moved;
         if let Some(target) = self.row.target.clone()
-            && (self.failures.0 >= ATTEMPTS_PER_TARGET || self.failures.1 > LOCK_TIME)
+            && (self.failure_count >= ATTEMPTS_PER_TARGET || self.time_on_target > LOCK_TIME)
         {
             let count = self.refusals.get(&target).map_or(0, |earlier| earlier.count + 1);
             let until = (!is_start).then(|| cx.now + REFUSAL_TIME * 2_u32.pow(count.min(MAX_DOUBLINGS)));
@@ -379,3 +401,6 @@ impl Restart {
         self.end(now, RestartStep::ProofLost, detail);
     }
 }
+
+#[cfg(test)]
+mod tests;

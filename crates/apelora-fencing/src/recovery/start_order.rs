@@ -44,11 +44,11 @@ impl Slots {
         self.saves += usize::from(is_save);
         match restart.row.step {
             RestartStep::Moving if !cx.has_reached(*since + SLOW_MOVE) => {
-                self.moves.extend(restart.row.target.clone())
+                self.moves.extend(restart.row.target.clone());
             }
             RestartStep::Moved if is_save => {}
             RestartStep::Moved | RestartStep::Starting => {
-                self.starts += usize::from(!cx.has_reached(*since + SLOW_START))
+                self.starts += usize::from(!cx.has_reached(*since + SLOW_START));
             }
             _ => {}
         }

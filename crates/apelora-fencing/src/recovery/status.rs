@@ -36,6 +36,8 @@ impl Recovery {
         for (key, restart) in self.restarts.iter().filter(|(key, _)| key.member == *member) {
             let needs_person = self.needs_person((now, supervisor), key, restart);
             let is_current = proof.is_some_and(|proof| proof.row.incarnation == key.incarnation);
+            // A restart that ended with an earlier proof begins again, so the plan describes the instance better.
+            let is_current = is_current && (restart.row.step != RestartStep::ProofLost || restart.row.moved);
             let is_planned =
                 restart.stored.is_some() || !restart.row.detail.is_empty() || restart.row.target.is_some();
             if is_planned && (is_current || needs_person || !restart.row.step.is_final()) {
@@ -64,7 +66,7 @@ impl Recovery {
         let is_evacuated = matches!(supervisor.listed_status(member), Some(ListedStatus::Moved(_)));
         let failure = self.inventory.failure.as_ref().or(self.capacity.failure.as_ref());
         let stall =
-            failure.filter(|_| proof.is_some_and(|proof| now.since(proof.noticed.1) >= WARNING_DELAY));
+            failure.filter(|_| proof.is_some_and(|proof| now.since(proof.noticed_at) >= WARNING_DELAY));
         let status = |(id, entry): (&'a InstanceId, &Entry)| {
             let plan = if entry.settings.is_some() {
                 plans.next()
@@ -113,7 +115,9 @@ impl Recovery {
                 row.is_unresolved()
                     && sighting.is_none_or(|seen| seen.state != InstanceState::Running)
                     && !self.inventory.lacks(&key.instance)
-                    && self.restarts_of(&key.instance).all(|(_, other)| other.row.step.is_final())
+                    && self
+                        .restarts_of(&key.instance)
+                        .all(|(_, other)| other.row.step.is_final() || !other.row.start)
             }
             _ if !row.start => false,
             _ => {
@@ -136,10 +140,9 @@ impl Recovery {
         let detail = row.detail.trim_end_matches('.');
         let last_error = match row.attempts {
             _ if detail.is_empty() => String::new(),
-            0 => format!(" Last heard: {detail}."),
+            0 => format!(" Last error: {detail}."),
             attempts => format!(" Failed attempts: {attempts}; the last one: {detail}."),
         };
-        let is_safe = |clearance: &Clearance| matches!(clearance, Clearance::Clear | Clearance::Checking);
         match row.step {
             RestartStep::Done => format!("It {detail}."),
             RestartStep::Stays => row.detail.clone(),
@@ -148,7 +151,7 @@ impl Recovery {
             }
             RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {detail}."),
             // Here the detail is a whole sentence.
-            _ if row.target.is_none() || self.earlier_servers(at, key).any(|(_, state)| !is_safe(&state)) => {
+            _ if row.target.is_none() || self.earlier_servers(at, key).any(|(_, state)| !state.is_safe()) => {
                 format!("It waits. {}", row.detail)
             }
             _ if self.clearance(at, restart) == Clearance::AwaitsBoot => format!(

@@ -2,7 +2,7 @@
 
 use super::Recovery;
 use super::context::{RETRY_PAUSE, RecoveryContext};
-use super::event::{InstanceState, ListedInstance, RecoveryEffect, RestartKey};
+use super::event::{InstanceId, InstanceState, ListedInstance, RecoveryEffect, RestartKey};
 use super::inventory::Sighting;
 use super::old_server::Clearance;
 use super::restart::{Pending, Restart};
@@ -16,6 +16,10 @@ enum Next {
     Wait,
     /// A current answer about the instance.
     Locate,
+    /// An instance that shares a volume with it must move first, and has problems.
+    AwaitPartner(InstanceId),
+    /// Only the start order or a free slot is missing.
+    AwaitTurn,
     Move(MemberName),
     Start,
 }
@@ -44,7 +48,9 @@ impl Recovery {
 
     /// Returns whether the cluster has shown the instance since the restart's latest move or start.
     fn observe_instance(&mut self, cx: &mut RecoveryContext<'_>, key: &RestartKey) -> bool {
-        let (is_volume_split, should_start) = (self.is_volume_split(key), self.should_start(&key.instance));
+        let (is_volume_split, should_start) =
+            (self.awaited_partner(key).is_some(), self.should_start(&key.instance));
+        let is_volume_left_behind = self.member_of_volume(key) == Some(&key.member);
         let Some(restart) = self.restarts.get_mut(key) else { return false };
         let Some(sighting) =
             self.inventory.sighting(&key.instance).filter(|seen| seen.ticket > restart.outdated)
@@ -54,7 +60,7 @@ impl Recovery {
         if sighting.member == key.member
             && sighting.state == InstanceState::Running
             && let Some(server) = self.old_servers.get_mut(&key.member)
-            && server.proof.as_ref().is_some_and(|proof| sighting.ticket > proof.noticed.0)
+            && server.proof.as_ref().is_some_and(|proof| sighting.ticket > proof.noticed_ticket)
             && cx.now <= sighting.valid_until
         {
             server.on_seen_alive(cx, &key.member);
@@ -63,24 +69,26 @@ impl Recovery {
         // read again later.
         restart.row.start = should_start.filter(|_| !restart.row.moved).unwrap_or(restart.row.start);
         restart.observe(cx, sighting);
-        if restart.row.step == RestartStep::Moved {
-            if !restart.row.start && !is_volume_split {
-                restart.end(
-                    cx.now,
-                    RestartStep::Done,
-                    format!("is on {}, left stopped, as configured", sighting.member),
-                );
-            }
+        if restart.row.step == RestartStep::Moved && is_volume_left_behind {
+            let old = &key.member;
+            let detail = format!(
+                "it shares a volume with an instance that was not moved, so neither can start: once {old} is \
+                 back, move it there and start both"
+            );
+            // A stopped instance blocks the other one too, so a person is asked in any case.
+            restart.row.start = true;
+            restart.end(cx.now, RestartStep::GaveUp, detail);
+        } else if restart.row.step == RestartStep::Moved && !restart.row.start && !is_volume_split {
+            let detail = format!("is on {}, left stopped, as configured", sighting.member);
+            restart.end(cx.now, RestartStep::Done, detail);
         }
         true
     }
 
-    /// Whether an instance that shares a volume with this one has yet to arrive at its target.
-    fn is_volume_split(&self, key: &RestartKey) -> bool {
-        let Some(own) = self.inventory.settings(&key.instance).filter(|own| !own.volumes.is_empty()) else {
-            return false;
-        };
-        self.restarts.iter().any(|(other, restart)| {
+    /// Returns a restart that has yet to move an instance that shares a volume with this one.
+    fn awaited_partner(&self, key: &RestartKey) -> Option<(&RestartKey, &Restart)> {
+        let own = self.inventory.settings(&key.instance).filter(|own| !own.volumes.is_empty())?;
+        self.restarts.iter().find(|(other, restart)| {
             restart.row.step < RestartStep::Moved
                 && other.instance != key.instance
                 && self.inventory.settings(&other.instance).is_some_and(|other| other.shares_volume_with(own))
@@ -117,8 +125,7 @@ impl Recovery {
             // All restarts of the member wait, so this one keeps its place in the order.
             restart.trouble_since = None;
         }
-        let doubtful =
-            earlier.iter().find(|(_, state)| !matches!(state, Clearance::Clear | Clearance::Checking));
+        let doubtful = earlier.iter().find(|(_, state)| !state.is_safe());
         if let (Some((member, state)), Some(_), false) =
             (doubtful, &restart.row.target, restart.is_operating())
         {
@@ -178,6 +185,9 @@ impl Recovery {
             let may_move =
                 slots.may_move_to(target) && !restart.avoids(cx.now, target) && cx.supervisor.is_up(target);
             may_move.then(|| Next::Move(target.clone()))
+        } else if let Some((partner, waiting)) = self.awaited_partner(key) {
+            let has_problems = !waiting.row.detail.is_empty();
+            return if has_problems { Next::AwaitPartner(partner.instance.clone()) } else { Next::Wait };
         } else {
             let settings = self.inventory.settings(&key.instance).map(AsRef::as_ref);
             let may_start = restart.row.start
@@ -186,12 +196,12 @@ impl Recovery {
                 && self
                     .old_servers
                     .get(&key.member)
-                    .is_none_or(|server| server.has_off_held(cx, &key.member))
-                && slots.may_start()
-                && !self.is_volume_split(key);
+                    .is_none_or(|server| server.is_off_long_enough(cx, &key.member))
+                && slots.may_start();
             may_start.then_some(Next::Start)
         };
         match next {
+            None if restart.row.step == RestartStep::Moved => Next::AwaitTurn,
             None => Next::Wait,
             Some(_) if cx.now > sighting.valid_until => Next::Locate,
             Some(next) => next,
@@ -225,7 +235,18 @@ impl Recovery {
                 restart.row.tried.push(target.clone());
             }
             Next::Start => restart.enter(RestartStep::Starting),
-            Next::Wait | Next::Locate => {}
+            Next::AwaitPartner(partner) => {
+                restart.note_trouble(
+                    cx.now,
+                    &format!("it shares a volume with {partner}, which has not moved yet"),
+                );
+            }
+            Next::AwaitTurn => restart.clear_trouble(),
+            Next::Locate => match self.inventory.why_not_listed(&key.instance) {
+                Some(problem) if !restart.row.moved => restart.on_unreadable(cx, problem),
+                _ => {}
+            },
+            Next::Wait => {}
         }
         let (pending, effect) = match next {
             // A new restart is first stored with its plan.
@@ -241,13 +262,13 @@ impl Recovery {
                 }
                 (Pending::Save(Box::new(restart.row.clone())), RecoveryEffect::Save(restart.row.clone()))
             }
-            Next::Wait => return false,
+            Next::Wait | Next::AwaitPartner(_) | Next::AwaitTurn => return false,
             Next::Locate => {
                 // Incus forwards a lookup to the instance's member, so only the list shows a dead member's.
                 let is_missing = self.inventory.lacks(&key.instance);
                 let may_answer = restart.row.moved || restart.is_reported_done || is_missing;
                 if !may_answer || !cx.has_reached(restart.locate_from) {
-                    return !is_missing;
+                    return !is_missing && self.inventory.why_not_listed(&key.instance).is_none();
                 }
                 (Pending::Locate(cx.next_ticket()), RecoveryEffect::Locate(key.clone()))
             }
@@ -290,10 +311,11 @@ impl Recovery {
         let Some((Pending::Save(row), _)) = restart.pending.take() else { return };
         if !is_stored {
             // The write may have been committed, so it must be repeated even if the row changes back.
-            restart.stored.iter_mut().for_each(|stored| stored.attempts = u32::MAX);
+            restart.is_save_unconfirmed = true;
             restart.save_from = cx.now + RETRY_PAUSE;
             return;
         }
+        restart.is_save_unconfirmed = false;
         let before = restart.stored.replace((*row).clone());
         self.report_step(cx, key, before.as_ref(), *row);
     }
@@ -316,7 +338,7 @@ fn objection(
         // An earlier target has no proof, so it must say itself that the instance is stopped.
         Next::Move(_) => is_stopped && cx.supervisor.is_up(member),
         Next::Start => is_stopped,
-        Next::Wait | Next::Locate => true,
+        _ => true,
     };
     (!is_allowed).then(|| format!("{member} does not say whether it runs"))
 }

@@ -34,6 +34,7 @@ impl Supervisor {
                 if let Some(cause) = self.on_pass(now, *pass, &mut effects) {
                     return self.step_down(cause);
                 }
+                self.schedule_pass_for_grace();
             }
             Event::Done(ticket, outcome) => {
                 if self.on_done(now, ticket, outcome, &mut effects) {

@@ -40,7 +40,6 @@ impl Supervisor {
         if let Ok(view) = &pass.view {
             let gap = self.tracker.update(view, now, &self.limits);
             cluster_away = gap.cluster_away;
-            self.schedule_pass_for_grace();
             // After a gap in observation, discard all storage lease readings, including this pass's.
             if gap.series_broken {
                 self.lease_watch.reset();

@@ -104,8 +104,6 @@ impl fmt::Display for Obstacle {
 
 impl Supervisor {
     /// Whether instances of `member` may be restarted elsewhere now.
-    ///
-    /// Call this before every step of a recovery.
     pub fn may_recover(&self, now: BootTime, member: &MemberName) -> bool {
         self.recovery_obstacle(now, member).is_none()
     }

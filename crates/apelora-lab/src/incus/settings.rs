@@ -8,7 +8,7 @@ impl Cluster {
     /// Replaces the cluster groups of a member. Each member begins in the group `default`.
     pub fn set_groups(&self, member: &str, groups: &[&str]) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| {
-            machine.groups = groups.iter().map(|name| (*name).to_owned()).collect()
+            machine.groups = groups.iter().map(|name| (*name).to_owned()).collect();
         })
     }
 
@@ -56,7 +56,7 @@ impl Cluster {
         value: &str,
     ) -> Result<(), ClusterError> {
         self.with_instance(project, instance, |found| {
-            drop(found.plan.config.insert(key.to_owned(), value.to_owned()))
+            drop(found.plan.config.insert(key.to_owned(), value.to_owned()));
         })
     }
 

@@ -54,9 +54,9 @@ impl Catalog {
         if let Ok(server) = server.map_err(&mut note) {
             self.remote_drivers = server.remote_drivers;
         }
-        if let Ok(pools) = pools.map_err(&mut note) {
-            self.pools = pools;
-        }
+        let (pools, failure) = pools;
+        failure.into_iter().for_each(&mut note);
+        self.pools.extend(pools);
         if let Ok(bridges) = or_hidden(bridges).map_err(&mut note) {
             self.managed_bridges = Some(bridges);
         }
@@ -137,14 +137,8 @@ impl Catalog {
     /// Names the instance's volumes that only the instances of one member may use.
     fn exclusive_volumes(&self, project: &str, config: &InstanceConfig) -> Vec<String> {
         let project = if self.default_volume_projects.contains(project) { "default" } else { project };
-        let pool = |name: &str| self.pools.get(name)?.as_ref();
-        let filesystems = config.filesystem_volumes().into_iter();
-        let filesystems =
-            filesystems.filter(|(name, _)| pool(name).is_none_or(Pool::binds_volumes_to_one_member));
-        let blocks = config.block_volumes().into_iter();
-        let blocks =
-            blocks.filter(|(name, _)| pool(name).is_some_and(Pool::binds_block_volumes_to_one_member));
-        filesystems.chain(blocks).map(|(pool, volume)| format!("{pool}/{project}/{volume}")).collect()
+        let volumes = config.exclusive_volumes(|name| self.pools.get(name)?.as_ref());
+        volumes.into_iter().map(|(pool, volume)| format!("{pool}/{project}/{volume}")).collect()
     }
 }
 
@@ -157,23 +151,30 @@ fn references(instances: &[apelora_incus::Instance]) -> impl Iterator<Item = &st
 }
 
 /// Reads the pools that `instances` use. A pool can be hidden from every project but the instance's own.
+///
+/// An error for one project leaves out only the pools that no other project shows.
 async fn read_pools(
     client: &Client,
     instances: &[apelora_incus::Instance],
     deadline: Instant,
-) -> Result<BTreeMap<String, Option<Pool>>, IncusError> {
-    let (mut pools, mut asked) = (BTreeMap::new(), BTreeSet::new());
+) -> (BTreeMap<String, Option<Pool>>, Option<IncusError>) {
+    let (mut pools, mut asked, mut failure) = (BTreeMap::new(), BTreeSet::new(), None);
     for instance in instances {
         for name in instance.config.iter().flat_map(InstanceConfig::pools) {
             for project in ["default", instance.project.as_str()] {
                 if pools.entry(name.to_owned()).or_insert(None).is_none() && asked.insert(project) {
-                    let visible = or_hidden(client.pools(Some(project), deadline).await)?;
-                    pools.extend(visible.into_iter().map(|pool| (pool.name.clone(), Some(pool))));
+                    match or_hidden(client.pools(Some(project), deadline).await) {
+                        Ok(visible) => {
+                            pools.extend(visible.into_iter().map(|pool| (pool.name.clone(), Some(pool))));
+                        }
+                        Err(err) => failure = Some(err),
+                    }
                 }
             }
         }
     }
-    Ok(pools)
+    pools.retain(|_, pool| pool.is_some() || failure.is_none());
+    (pools, failure)
 }
 
 /// Treats a list that the worker's certificate may not see as empty.

@@ -189,7 +189,7 @@ impl LeaderLoop {
         match message.filter(|_| self.step_down_reason.is_none()) {
             Some(message) => self.handle_message(message),
             None if self.recovery.wake_at().is_some_and(|at| now >= at) => {
-                self.handle_recovery_event(RecoveryEvent::Woke)
+                self.handle_recovery_event(RecoveryEvent::Woke);
             }
             None => {}
         }

@@ -94,13 +94,7 @@ fn settings(
     project: Option<&Project>,
     pools: &[Pool],
 ) -> MoveSettings {
-    let pool = |name: &str| pools.iter().find(|pool| pool.name == name);
-    let mut volumes = config.filesystem_volumes();
-    volumes.retain(|(name, _)| pool(name).is_none_or(Pool::binds_volumes_to_one_member));
-    let block_volumes = config.block_volumes().into_iter();
-    volumes.extend(
-        block_volumes.filter(|(name, _)| pool(name).is_some_and(Pool::binds_block_volumes_to_one_member)),
-    );
+    let volumes = config.exclusive_volumes(|name| pools.iter().find(|pool| pool.name == name));
     let owner =
         project.filter(|project| !project.shares_default_volumes).map_or("default", |p| p.name.as_str());
     MoveSettings {

@@ -49,7 +49,8 @@ pub(super) async fn locate(
 pub(super) async fn uptime(cluster: &dyn ClusterSource, member: &MemberName) -> Option<Duration> {
     let state =
         cluster.client()?.member_state(member.as_str(), Instant::now() + UPTIME_TIMEOUT).await.ok()?;
-    u64::try_from(state.uptime).ok().map(Duration::from_secs)
+    // A server that answers has been up for a while, so zero is no real uptime.
+    u64::try_from(state.uptime).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
 pub(super) async fn move_instance(
@@ -94,7 +95,10 @@ fn request_failure(err: &IncusError) -> OperationResult {
     let message = err.to_string();
     match &err.problem {
         Problem::Refused { code: 400 | 403, text, .. } => failure(text, message, OperationResult::Refused),
-        Problem::Refused { code: 400..=499, text, .. } => failure(text, message, OperationResult::Failed),
+        // A daemon that is starting or shutting down answers 503 before it does anything.
+        Problem::Refused { code: 400..=499 | 503, text, .. } => {
+            failure(text, message, OperationResult::Failed)
+        }
         // The answering member may have forwarded the request before its own connection broke.
         Problem::Refused { text, .. } => failure(text, message, OperationResult::Unknown),
         Problem::Name { .. } => OperationResult::Refused(message),

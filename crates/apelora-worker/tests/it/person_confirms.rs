@@ -34,7 +34,7 @@ async fn a_word_supersedes_a_power_off_that_was_not_sent() {
     pace.set(20);
     let mut worker = harness.start_worker(harness.config()).await;
     worker.wait_for_kind("cluster_readable").await;
-    // The inventory is stored once a minute.
+    // The inventory must be stored first.
     tokio::time::sleep(Duration::from_secs(90)).await;
     // The member's BMC is slow, so the power-off waits for its permit for some seconds.
     harness.site.bmc("s2").unwrap().set_fault(Some(&BmcFault::Slow(Duration::from_millis(500))));
@@ -102,7 +102,7 @@ async fn a_word_that_was_given_while_no_worker_ran_is_honoured_at_the_next_elect
     pace.set(20);
     let mut first = harness.start_worker(harness.config()).await;
     first.wait_for_kind("cluster_readable").await;
-    // The inventory is stored once a minute.
+    // The inventory must be stored first.
     tokio::time::sleep(Duration::from_secs(90)).await;
     harness.site.cluster().crash("s3").unwrap();
     first.wait_for_kind("grace").await;

@@ -102,7 +102,9 @@ async fn make_plan(
     let deadline = Instant::now() + WORKER_TIMEOUT;
     loop {
         match cluster.plan(&read_history(client, member).await?).await {
-            Err(MoveBackError::Refused(MoveBackRefusal::StillProvenOff(_))) if Instant::now() < deadline => {
+            Err(MoveBackError::Refused(
+                MoveBackRefusal::StillProvenOff(_) | MoveBackRefusal::UptimeUnknown(_),
+            )) if Instant::now() < deadline => {
                 sleep(Duration::from_secs(1)).await;
             }
             result => return result.map_err(CommandError::escaped),

@@ -91,8 +91,12 @@ impl Night {
         let is_only = self.rules.awaited.insert((g, w, self.workers[w].term));
         self.invariants.check("ONE-REQUEST", is_only, || format!("{id} at {now}"));
         let step = self.tables.restarts.get(key).map(|(row, _, _)| row.step);
+        // After a jump of the database's clock, a leader can be deposed without knowing it yet.
+        let is_deposed = self.store.lease.epoch != self.workers[w].epoch;
         let expected = if is_start { RestartStep::Starting } else { RestartStep::Moving };
-        self.invariants.check("STORED-FIRST", step == Some(expected), || format!("{id} at {now}: {step:?}"));
+        self.invariants.check("STORED-FIRST", step == Some(expected) || is_deposed, || {
+            format!("{id} at {now}: {step:?}")
+        });
         if is_start {
             self.invariants.restarted.entry(key.member.clone()).or_insert(now);
         }

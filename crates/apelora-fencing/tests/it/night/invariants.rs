@@ -290,6 +290,7 @@ impl Invariants {
             return Some("limit: a person called a server off that ran");
         }
         let reading = self.last_readings.get(&n).copied().filter(|reading| now <= reading.at + 30_000);
+        let is_faulty = now < server.bmc_away_until.max(server.reads_off_until);
         if site.controlled_server(n) != n {
             let answered = self.permits.get(&server.name).is_some_and(|permit| permit.answered);
             // A BMC that reads Off too early proves the member off before the other server is off.
@@ -309,9 +310,8 @@ impl Invariants {
             );
             return Some("limit: exchanged entries, and nobody heard the other one fall silent");
         }
-        reading
-            .filter(|reading| !reading.is_true)
-            .map(|_| "limit: started twice, because the BMC did not tell the truth")
+        let is_misled = is_faulty || reading.is_some_and(|reading| !reading.is_true);
+        is_misled.then_some("limit: started twice, because the BMC did not tell the truth")
     }
 
     /// Whether the record `id` was opened before `time`.

@@ -145,7 +145,7 @@ fn check_instances_at_end(night: &mut Night) {
     match night.instances_down_in_silence() {
         _ if down.is_empty() => night.invariants.count("every instance runs at the end"),
         _ if night.is_single_fault => {
-            night.invariants.check("DOWN", false, || format!("after one fault: {down:?}"))
+            night.invariants.check("DOWN", false, || format!("after one fault: {down:?}"));
         }
         None => night.invariants.count("limit: instances are down and no worker is left"),
         Some(silent) if silent.is_empty() => night.invariants.count("a person is asked at the end"),
@@ -205,7 +205,7 @@ fn nights(seeds: std::ops::Range<u64>) -> Tally {
             *tally.counts.entry(situation).or_default() += n;
         }
         tally.violations.extend(night.invariants.violations.iter().map(|b| (seed, b.clone())));
-        assert!(tally.violations.len() < 200, "broken: {:#?}", tally.violations);
+        assert!(tally.violations.len() < 50, "broken: {:#?}", tally.violations);
     }
     tally
 }
@@ -305,7 +305,8 @@ fn the_same_seed_gives_the_same_night() {
 /// Replays the seeds with which longer runs have found bugs.
 #[test]
 fn nights_that_once_broke_a_rule() {
-    for seed in [1_262_499, 1_368_574, 1_380_563, 1_388_381, 1_678_904] {
+    for seed in [7_290, 12_778, 15_685, 16_738, 33_991, 1_262_499, 1_368_574, 1_380_563, 1_388_381, 1_678_904]
+    {
         assert_eq!(nights(seed..seed + 1).violations, []);
     }
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::{
-    Listing, OperationResult, RecoveryEffect, RecoveryEvent, RecoveryRow, RestartKey, RestartStep,
-    StoredRestart,
+    Listing, OperationResult, RecoveryEffect, RecoveryEvent, RecoveryRow, RestartKey, StoredRestart,
 };
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{CommitError, Write};
@@ -38,6 +37,8 @@ pub(crate) struct Operation {
     /// The worker and its term, unless the answer was lost.
     requester: Option<(usize, u64)>,
     excuse: Excuse,
+    /// Whether the instance's owner expected it to run at the time of the request.
+    was_wanted: bool,
 }
 
 impl Night {
@@ -126,7 +127,8 @@ impl Night {
             }
             RecoveryEffect::Save(row) => {
                 let key = RestartKey::from(&row);
-                if row.step == RestartStep::Moved
+                if row.moved
+                    && !row.step.is_final()
                     && self.tables.restarts.get(&key).is_some_and(|(old, _, _)| old.step.is_final())
                 {
                     self.on_resumed(&key);
@@ -224,13 +226,14 @@ impl Night {
             }
         }
         let executor = self.site.is_connected(from).then(|| (from, self.site.servers[from].on_at));
-        let operation = Operation { key, target, executor, requester, excuse };
+        let was_wanted = self.guests.all[g].is_wanted;
+        let operation = Operation { key, target, executor, requester, excuse, was_wanted };
         self.schedule(self.now + takes, Action::Operation(Box::new(operation)));
     }
 
     /// Lets an operation take effect, and answers its worker.
     pub(super) fn finish_operation(&mut self, operation: Operation) {
-        let Operation { key, target, executor, requester, excuse } = operation;
+        let Operation { key, target, executor, requester, excuse, was_wanted } = operation;
         let g = self.guests.index(&key.instance);
         let location = self.guests.all[g].location;
         let is_dead = executor
@@ -248,8 +251,10 @@ impl Night {
                 self.guests.all[g].relocate(to, &self.site);
                 OperationResult::Succeeded
             }
+            None if self.site.servers[location].evacuated => {
+                OperationResult::Failed("it is evacuated".into())
+            }
             None => {
-                let was_wanted = self.guests.all[g].is_wanted;
                 let result = self.guests.start(g, self.now);
                 if result == OperationResult::Succeeded {
                     self.on_restarted(&key, g, was_wanted, excuse);

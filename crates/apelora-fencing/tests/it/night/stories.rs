@@ -138,7 +138,7 @@ fn act_on_server(night: &mut Night, action: InstanceFault, n: usize) {
             night.guests.all.push(guest);
         }
         (InstanceFault::Toggle, Some(g)) if night.guests.all[g].runs_at_its_location() => {
-            stop_by_hand(night, g)
+            stop_by_hand(night, g);
         }
         (InstanceFault::Toggle, Some(g)) => start_by_hand(night, g),
         (InstanceFault::Move, Some(g)) => next.into_iter().for_each(|to| move_by_hand(night, g, to)),

@@ -69,7 +69,9 @@ fn at_most_eight_are_watched_at_once() {
     rig.run(200_000);
     let from = rig.call_times("observed")[0];
     let mut most = 0;
-    for read in rig.calls.iter().filter(|c| c.kind == "read" && c.at > from + 30_000) {
+    // After the first proof, rechecks are read too. They have a limit of their own.
+    let until = rig.call_times("proof")[0];
+    for read in rig.calls.iter().filter(|c| c.kind == "read" && c.at > from + 30_000 && c.at < until) {
         let name: Vec<_> = rig.names[..20].iter().map(MemberName::as_str).collect();
         let together = rig.calls.iter().filter(|c| c.kind == "read" && name.contains(&c.member.as_str()));
         most = most.max(together.filter(|c| c.at <= read.at && c.at + 3_000 > read.at).count());

@@ -26,7 +26,7 @@ fn the_grace_runs_from_the_first_look() {
     let mut slow = rig();
     slow.limits.fence_after = std::time::Duration::from_secs(41);
     slow.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
-    assert_eq!(first_intent(&mut slow), 45_000, "in the first pass after the grace");
+    assert_eq!(first_intent(&mut slow), 41_000, "a pass comes when the grace ends");
 }
 
 #[test]

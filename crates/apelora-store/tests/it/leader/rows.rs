@@ -55,7 +55,7 @@ pub fn instance(name: &str, member: &str) -> Instance {
         is_running: true,
         is_vm: true,
         hugepages: true,
-        delay: std::time::Duration::from_secs(7),
+        delay: Duration::from_secs(7),
         stateful: true,
         group: Some("gpu".into()),
         volumes: vec!["shared/default/data".into()],

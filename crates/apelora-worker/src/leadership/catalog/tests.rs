@@ -125,7 +125,7 @@ fn a_pool_or_bridge_that_was_never_read_leaves_the_settings_unknown() {
 #[test]
 fn a_volume_is_named_by_the_project_that_owns_it() {
     let listed = instance(|config| {
-        config.devices.extend([disk("shared", Some("data"), "/a"), disk("fs", Some("data"), "/b")])
+        config.devices.extend([disk("shared", Some("data"), "/a"), disk("fs", Some("data"), "/b")]);
     });
     assert_eq!(catalog().describe(&listed, &[]).settings.unwrap().volumes, ["shared/team/data"]);
     let sharing = Catalog { default_volume_projects: ["team".to_owned()].into(), ..catalog() };

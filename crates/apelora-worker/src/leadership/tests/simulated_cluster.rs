@@ -130,9 +130,9 @@ async fn what_runs_where_is_kept_while_it_can_be_asked() {
     tokio::time::sleep(Duration::from_secs(150)).await;
     assert_eq!(inventory_of("s3"), s3[..1]);
     let stored = harness.database.inventory.lock().unwrap().clone();
-    let restarted: Vec<_> =
+    let moved: Vec<_> =
         stored.values().flatten().filter(|i| i.name == "web").map(|i| i.member.as_str()).collect();
-    assert_eq!(restarted, site.cluster().running_on("default", "web"));
+    assert_eq!(moved, [site.cluster().location("default", "web").unwrap()]);
     drop((worker, pace));
 }
 

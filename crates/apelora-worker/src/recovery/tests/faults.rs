@@ -301,3 +301,36 @@ async fn an_instance_is_restarted_again_if_its_new_server_fails_at_once() {
     lab.wait_ended(120, 2).await;
     lab.assert_restarted("default", "a", &second);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_somebody_deletes_ends_its_restart_and_needs_nobody() {
+    let lab = RecoveryHarness::with_plan(&[plan("a", "s3")], |plan| {
+        plan.volume_locking = VolumeLocking::Exclusive(Duration::from_secs(300));
+    })
+    .await;
+    let _worker = lab.start_settled_worker().await;
+    super::external_changes::fence_until_starting(&lab).await;
+    lab.cluster.delete_instance("default", "a").unwrap();
+    lab.wait_ended(30, 1).await;
+    let row = lab.row("default", "a");
+    assert_eq!((row.step, row.detail.as_str()), (RestartStep::GaveUp, "it was deleted"));
+    wait_secs(10).await;
+    assert!(!lab.condition("s3").needs_person);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_that_wait_for_an_unreadable_list_ask_for_a_person() {
+    let lab = RecoveryHarness::new(&[plan("a", "s3")]).await;
+    *lab.harness.database.in_maintenance.lock().unwrap() = MEMBERS.map(Into::into).into();
+    let _worker = lab.start_settled_worker().await;
+    lab.fence("s3").await;
+    wait_secs(10).await;
+    lab.cluster.set_failing_path(Some("instances"));
+    lab.harness.database.in_maintenance.lock().unwrap().clear();
+    wait_secs(340).await;
+    let condition = lab.condition("s3");
+    assert!(condition.needs_person && condition.sentence.contains("/1.0/instances"), "{condition:?}");
+    lab.cluster.set_failing_path(None);
+    lab.wait_ended(30, 1).await;
+    lab.assert_restarted("default", "a", "s3");
+}

@@ -166,3 +166,27 @@ async fn a_moved_instance_is_left_to_a_person_if_its_old_server_reports_an_uptim
     wait_secs(120).await;
     lab.assert_moved_and_stopped("db");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_whose_move_or_start_hangs_is_named_and_runs_once_that_ends() {
+    for fault in [InstanceFault::MoveHangs, InstanceFault::StartHangs] {
+        let lab = with_odd_instance().await;
+        set_fault(&lab, Some(fault));
+        let _worker = lab.start_and_fence().await;
+        assert_others_restart(&lab).await;
+        lab.wait_needs_person(330, "odd").await;
+        set_fault(&lab, None);
+        lab.wait_running(90, "odd").await;
+        lab.wait_for(90, "nobody is needed", || !lab.condition(FAILED).needs_person).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_of_higher_priority_that_hangs_only_delays_the_others() {
+    for fault in [InstanceFault::MoveHangs, InstanceFault::StartHangs] {
+        let lab = RecoveryHarness::new(&[container("odd").priority(10), container("web")]).await;
+        set_fault(&lab, Some(fault));
+        let _worker = lab.start_and_fence().await;
+        lab.wait_running(90, "web").await;
+    }
+}

@@ -4,6 +4,7 @@ use apelora_lab::incus::{EventKind, InstancePlan, PlacementRule, PoolPlan};
 
 use super::harness::{RecoveryHarness, plan};
 use super::outcomes::{FAILED, container};
+use crate::leadership::tests::harness::wait_secs;
 
 #[tokio::test(start_paused = true)]
 async fn instances_that_share_filesystem_volumes_start_on_one_member_without_a_failed_start() {
@@ -84,4 +85,22 @@ async fn instances_of_a_shared_volume_end_together_when_the_scriptlet_refuses_on
     lab.cluster.add_placement_rule(PlacementRule::KeepApart(vec!["b".to_owned(), "replica".to_owned()]));
     let _worker = lab.start_and_fence().await;
     assert_eq!(lab.wait_running(90, "a").await, lab.wait_running(30, "b").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_person_is_asked_if_backups_hold_back_one_instance_of_a_shared_volume() {
+    let instances = [container("free"), container("saved").with_backup()];
+    let lab = RecoveryHarness::new(&instances.map(|instance| instance.with_volume("shared", "data"))).await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_needs_person(60, "saved").await;
+    lab.heal(FAILED);
+    wait_secs(120).await;
+    let condition = lab.condition(FAILED);
+    assert!(
+        condition.needs_person && condition.sentence.contains("move it there and start both"),
+        "{condition:?}"
+    );
+    lab.cluster.move_instance("default", "free", FAILED).await.unwrap();
+    lab.cluster.start_instance("default", "free").await.unwrap();
+    lab.wait_for(30, "nobody is needed", || !lab.condition(FAILED).needs_person).await;
 }

@@ -126,9 +126,12 @@ async fn storage_without_an_exclusive_lock_makes_no_start_wait() {
     let _worker = lab.start_settled_worker().await;
     lab.cluster.cut_off(FAILED).unwrap();
     lab.harness.wait_until(120, "the proof", |harness| harness.is_fenced(FAILED)).await;
+    let proven_at = Instant::now();
     for name in ["no-lock", "shared-lock"] {
         lab.wait_running(20, name).await;
-        assert_eq!(lab.start_requests(name).len(), 1, "{name}");
+        let waits: Vec<_> = lab.start_requests(name).iter().map(|request| request.at - proven_at).collect();
+        // The proof is seen up to a second late. Off must have held for five seconds, one of them before the proof.
+        assert!(matches!(waits[..], [wait] if (3..5).contains(&wait.as_secs())), "{name}: {waits:?}");
     }
     assert_eq!(lab.running_on("default", "locked"), [""; 0]);
 }
