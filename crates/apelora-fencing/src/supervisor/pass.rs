@@ -64,6 +64,7 @@ impl Supervisor {
         // Skip the decision if one of this leader's writes may have changed the rows after the pass read
         // them.
         if ticket <= self.stale_passes || self.writes.is_busy() {
+            self.repeat_pass_for_recheck(now);
             return None;
         }
         match pass.stored.take() {

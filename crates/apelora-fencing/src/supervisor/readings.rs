@@ -19,7 +19,7 @@ use crate::time::BootTime;
 use crate::write::{NewProof, ProofSource};
 
 /// How long after a `power-off` proof the BMC is first read again. Starts wait for that reading.
-const FIRST_RECHECK: Duration = Duration::from_secs(3);
+pub(super) const FIRST_RECHECK: Duration = Duration::from_secs(3);
 
 impl Supervisor {
     /// Starts and stops BMC watches as `decision` requires.

@@ -296,6 +296,8 @@ async fn an_instance_is_restarted_again_if_its_new_server_fails_at_once() {
     let second = lab.running_on("default", "a").remove(0);
     // The first server returns, and its inventory no longer contains the instance.
     lab.heal("s3");
+    // While the new proof holds, a second silent member would cast doubt on the BMC map.
+    lab.harness.wait_until(20, "the return of s3", |harness| !harness.is_fenced("s3")).await;
     lab.fence(&second).await;
     assert_eq!(lab.harness.database.inventory.lock().unwrap()[&"s3".into()], []);
     lab.wait_ended(120, 2).await;

@@ -130,8 +130,9 @@ async fn storage_without_an_exclusive_lock_makes_no_start_wait() {
     for name in ["no-lock", "shared-lock"] {
         lab.wait_running(20, name).await;
         let waits: Vec<_> = lab.start_requests(name).iter().map(|request| request.at - proven_at).collect();
-        // The proof is seen up to a second late. Off must have held for five seconds, one of them before the proof.
-        assert!(matches!(waits[..], [wait] if (3..5).contains(&wait.as_secs())), "{name}: {waits:?}");
+        // Off must have held for five seconds, one of them before the proof. Here a drill's write overtakes the
+        // pass that rechecks the BMC, and repeating that pass takes another second.
+        assert!(matches!(waits[..], [wait] if (4..6).contains(&wait.as_secs())), "{name}: {waits:?}");
     }
     assert_eq!(lab.running_on("default", "locked"), [""; 0]);
 }
