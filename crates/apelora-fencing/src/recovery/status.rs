@@ -113,7 +113,8 @@ impl Recovery {
             }
             RestartStep::GaveUp | RestartStep::ProofLost => {
                 row.is_unresolved()
-                    && sighting.is_none_or(|seen| seen.state != InstanceState::Running)
+                    && (sighting.is_none_or(|seen| seen.state != InstanceState::Running)
+                        || self.is_partner_down(key))
                     && !self.inventory.lacks(&key.instance)
                     && self
                         .restarts_of(&key.instance)

@@ -102,5 +102,8 @@ async fn a_person_is_asked_if_backups_hold_back_one_instance_of_a_shared_volume(
     );
     lab.cluster.move_instance("default", "free", FAILED).await.unwrap();
     lab.cluster.start_instance("default", "free").await.unwrap();
+    wait_secs(30).await;
+    assert!(lab.condition(FAILED).needs_person, "the other instance is still down");
+    lab.cluster.start_instance("default", "saved").await.unwrap();
     lab.wait_for(30, "nobody is needed", || !lab.condition(FAILED).needs_person).await;
 }
