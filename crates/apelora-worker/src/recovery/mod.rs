@@ -97,10 +97,10 @@ pub(crate) async fn execute(term: LeaderTerm, effect: RecoveryEffect) {
 
 /// Whether a write is known to be stored. Tells the leader loop if another worker leads.
 fn is_stored<T>(term: &LeaderTerm, result: Result<T, CommitError>, log: impl FnOnce(CommitError)) -> bool {
-    match result {
-        Ok(_) => return true,
-        Err(CommitError::Deposed) => term.leader_loop.send(LoopMessage::LeaseLost),
-        Err(failure) => log(failure),
+    match result.err() {
+        None => return true,
+        Some(CommitError::Deposed) => term.leader_loop.send(LoopMessage::LeaseLost),
+        Some(failure) => log(failure),
     }
     false
 }
