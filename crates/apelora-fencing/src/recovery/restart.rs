@@ -206,7 +206,7 @@ impl Restart {
         self.moved_at.get_or_insert(now);
     }
 
-    /// Handles a request that failed without being an attempt, so that an outage uses up no attempts.
+    /// Records that the cluster could not be asked. This does not count as a failed move or start.
     ///
     /// The problem is reported if it lasts. Each outage is reported once, even if its text changes.
     pub(super) fn on_unreadable(&mut self, cx: &mut RecoveryContext<'_>, problem: &str) {

@@ -2,8 +2,8 @@
 //!
 //! Virtual machines that will start are placed first, because only they can lack room: a container's limit
 //! is a cap that may be overcommitted, and a stopped instance needs no memory. Higher priorities go first,
-//! and within a priority the biggest. Each goes to the member with the most memory left. Ties are broken by
-//! fewest instances, then by name. Members whose free memory is not known come last.
+//! and larger instances go first within a priority. Each instance goes to the member with the most memory
+//! left. Ties are broken by fewest instances, then by name. Members whose free memory is not known come last.
 //!
 //! If a virtual machine does not fit, the ones before it are rearranged to make room.
 
