@@ -4,14 +4,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use strum::IntoStaticStr;
 
 use crate::cluster_view::ListedStatus;
 use crate::ids::MemberName;
-use crate::recovery::RestartStep;
+use crate::recovery::{InstanceId, RestartStep};
 
 /// What Apelora's database says about the member, and about the restarts of its instances.
 #[derive(Clone, Debug)]
@@ -34,28 +33,13 @@ pub struct PastRestart {
     /// The member that failed.
     pub member: MemberName,
     /// The instance.
-    pub instance: QualifiedName,
+    pub instance: InstanceId,
     /// The restart's step; `None` if this version does not know it.
     pub step: Option<RestartStep>,
     /// The member that received the instance.
     pub target: Option<MemberName>,
     /// The age of the restart's proof, which orders the restarts. `None` counts as older than all others.
     pub proof_age: Option<Duration>,
-}
-
-/// The project and name of an instance.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct QualifiedName {
-    /// The instance's project.
-    pub project: String,
-    /// The instance's name in its project.
-    pub name: String,
-}
-
-impl fmt::Display for QualifiedName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.project, self.name)
-    }
 }
 
 /// What Incus says about the cluster now.
@@ -68,7 +52,7 @@ pub struct MoveBackCluster {
     /// The cluster groups of that member.
     pub groups: Vec<String>,
     /// The instances of all members.
-    pub instances: BTreeMap<QualifiedName, CurrentInstance>,
+    pub instances: BTreeMap<InstanceId, CurrentInstance>,
 }
 
 /// An instance as Incus lists it now.
@@ -176,7 +160,7 @@ pub enum ReturnMethod {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReturningInstance {
     /// The instance.
-    pub instance: QualifiedName,
+    pub instance: InstanceId,
     /// The member that has it now.
     pub from: MemberName,
     /// How it returns.
@@ -227,14 +211,14 @@ pub enum LeaveReason {
     OutsideGroups,
     /// It must be on the same member as an instance that does not return.
     #[error("it shares a volume with {0}, which does not return")]
-    SharedVolume(QualifiedName),
+    SharedVolume(InstanceId),
 }
 
 /// An instance that a recovery took away, and that is not moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeftInstance {
     /// The instance.
-    pub instance: QualifiedName,
+    pub instance: InstanceId,
     /// The member that has it now, if it exists.
     pub location: Option<MemberName>,
     /// Why it is not moved.
@@ -263,7 +247,7 @@ pub fn plan(history: &MoveBackHistory, cluster: &MoveBackCluster) -> Result<Move
     check_in_service(history, cluster)?;
     let mut returning = BTreeMap::new();
     let mut left = Vec::new();
-    let mut leave = |instance: &QualifiedName, reason| {
+    let mut leave = |instance: &InstanceId, reason| {
         let location = cluster.instances.get(instance).map(|current| current.location.clone());
         left.push(LeftInstance { instance: instance.clone(), location, reason });
     };
@@ -415,10 +399,10 @@ fn check_taken_there(
 
 /// The instances that share volumes with `first`, directly or through others. Those on `member` are omitted.
 fn volume_partners<'a>(
-    first: &QualifiedName,
+    first: &InstanceId,
     member: &MemberName,
     cluster: &'a MoveBackCluster,
-) -> BTreeSet<&'a QualifiedName> {
+) -> BTreeSet<&'a InstanceId> {
     let volumes =
         |current: &'a CurrentInstance| current.settings.iter().flat_map(|settings| &settings.volumes);
     let mut pending: Vec<_> = cluster.instances.get(first).into_iter().flat_map(volumes).collect();

@@ -6,8 +6,8 @@ struct Situation {
     cluster: MoveBackCluster,
 }
 
-fn name(name: &str) -> QualifiedName {
-    QualifiedName { project: "p".to_owned(), name: name.to_owned() }
+fn name(name: &str) -> InstanceId {
+    InstanceId::new("p", name)
 }
 
 impl Situation {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_fencing::move_back::{
-    self, CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, QualifiedName,
-    is_working,
+    self, CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, is_working,
 };
+use apelora_fencing::recovery::InstanceId;
 use apelora_incus::{IncusError, Instance, InstanceConfig, Pool, Project, RefusalKind};
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ impl MoveBack {
         Ok(move_back::plan(history, &cluster)?)
     }
 
-    async fn read_instances(&self) -> Result<BTreeMap<QualifiedName, CurrentInstance>, IncusError> {
+    async fn read_instances(&self) -> Result<BTreeMap<InstanceId, CurrentInstance>, IncusError> {
         let client = self.client();
         let instances = client.instances(Instant::now() + INSTANCES_TIMEOUT).await?.instances;
         let projects = empty_if_restricted(client.projects(read_deadline()).await)?;
@@ -62,7 +62,7 @@ impl MoveBack {
                 running: is_running(instance),
                 settings: settings.ok_or_else(|| instance.problem.clone().unwrap_or_default()),
             };
-            (QualifiedName { project: instance.project.clone(), name: instance.name.clone() }, current)
+            (InstanceId::new(&instance.project, &instance.name), current)
         };
         Ok(instances.iter().map(convert).collect())
     }

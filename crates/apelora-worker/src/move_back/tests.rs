@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use apelora_fencing::move_back::{MoveBackHistory, PastRestart, QualifiedName};
-use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::move_back::{MoveBackHistory, PastRestart};
+use apelora_fencing::recovery::{InstanceId, RestartStep};
 use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{
@@ -69,7 +69,7 @@ impl MoveBackLab {
         let proof_age = Some(Duration::from_secs(600));
         let restart = |plan: &InstancePlan| PastRestart {
             member: "s3".into(),
-            instance: QualifiedName { project: plan.project.clone(), name: plan.name.clone() },
+            instance: InstanceId::new(&plan.project, &plan.name),
             step: Some(RestartStep::Done),
             target: Some(plan.member.as_str().into()),
             proof_age,

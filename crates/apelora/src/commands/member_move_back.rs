@@ -8,9 +8,9 @@ use apelora_client::api::{MemberDetail, StoredProof};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
 use apelora_fencing::move_back::{
-    MoveBackHistory, MoveBackPlan, MoveBackRefusal, PastRestart, QualifiedName, ReturnMethod,
-    ReturningInstance,
+    MoveBackHistory, MoveBackPlan, MoveBackRefusal, PastRestart, ReturnMethod, ReturningInstance,
 };
+use apelora_fencing::recovery::InstanceId;
 use apelora_maintenance::entry_types::FAULT;
 use apelora_worker::move_back::{MoveBack, MoveBackError, ReturnOutcome};
 use serde::Serialize;
@@ -153,7 +153,7 @@ fn past_restarts(detail: &MemberDetail) -> Vec<PastRestart> {
         let recovery = instance.recovery.as_ref()?;
         Some(PastRestart {
             member: detail.member.name.as_str().into(),
-            instance: QualifiedName { project: instance.project.clone(), name: instance.name.clone() },
+            instance: InstanceId::new(&instance.project, &instance.name),
             step: recovery.step.known(),
             target: recovery.target.as_deref().map(MemberName::from),
             proof_age: detail
