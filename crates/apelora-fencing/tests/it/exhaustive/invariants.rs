@@ -1,5 +1,8 @@
 //! Checks the safety invariants independently of the supervisor, at every database write and power-off
 //! request.
+//!
+//! The random simulation in `night` checks most of them too, under the same names. A known limit is a
+//! violation that the leader cannot prevent; see *What can still go wrong* in `docs/fencing.md`.
 
 use super::model::*;
 
@@ -11,6 +14,14 @@ use apelora_fencing::{ReasonCode, RecordId};
 
 impl Exploration {
     /// Commits a write and checks its effect.
+    ///
+    /// * SEND-SINGLE: at most one record is open in the whole cluster.
+    /// * SEND-LOOP: two permits for one member are at least `loop_guard` apart, unless the member was back in
+    ///   between. A permit does not count if its record says that nothing was sent.
+    /// * PROOF-PERSON-WINS: a member that is proven off, by a person or otherwise, gets no permit in the same
+    ///   incarnation.
+    /// * PROOF-READBACK: a server that BMC readings prove off does not run, except within the known limits.
+    /// * AUDIT-EACH: closing a record writes exactly one audit row about the power-off.
     pub(super) fn commit_and_check(
         &self,
         s: &mut State,
@@ -118,6 +129,8 @@ impl Exploration {
     }
 
     /// Starts an instance of member `m` elsewhere.
+    ///
+    /// TWICE: the instance's old server does not run at that moment, except within the known limits.
     pub(super) fn restart(&self, s: &mut State, m: usize) {
         s.reached |= goal_bit("restarted");
         let server = s.servers[m];
@@ -141,6 +154,15 @@ impl Exploration {
     }
 
     /// Checks the invariants at the moment when the first byte of a power-off request is sent.
+    ///
+    /// * SEND-GUARDED: the sender's latest member list is at most `permit_valid` old. It shows the member as
+    ///   Offline, and fewer than half of all members.
+    /// * LEASE-COVERS-SEND: the sender holds the leader lease for at least another `send_deadline`.
+    /// * SEND-INTENT-FIRST: the member's record and permit were committed in the sender's epoch. A leader that
+    ///   takes over a record therefore never sends.
+    /// * SEND-MAPPED: the BMC map is still the one whose hash the record names.
+    /// * SEND-NOT-SELF: the member is not the sender's own host.
+    /// * SEND-BOOTING: the server is not booting, unless the leader could not know that it had been off.
     pub(super) fn check_send(&self, s: &mut State, w: usize, m: usize) {
         let worker = &s.workers[w];
         let PassSnapshot { requested_at, offline, map } = worker.last_pass.expect("a send after a look");
