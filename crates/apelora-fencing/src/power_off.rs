@@ -1,8 +1,8 @@
 //! Runs one power-off, from opening its database record to closing that record.
 //!
-//! A leader can also take over a record that an earlier leader left open. This module implements the state
-//! machine of tests/data/fencing/README.md section 2 for all BMC protocols. The supervisor evaluates the
-//! guards and passes in the result.
+//! A leader can also take over a record that an earlier leader left open. This module implements the five
+//! steps that `docs/fencing.md` describes, for all BMC protocols. The supervisor evaluates the guards and
+//! passes in the result.
 
 pub(crate) mod dialogue;
 

@@ -2,8 +2,8 @@
 //!
 //! A [`PowerOffProof`] needs two consecutive Off readings. [`Reading::verify`] checks that they come from the
 //! server named in the BMC map, and an [`OffStreak`] counts them. The BMC's answer to a power-off request is
-//! never proof (PROOF-READBACK in tests/data/fencing/README.md). Once committed, the proof is a database row,
-//! and [`crate::stored_rows::MemberRow::is_proven_off`] checks on each use that it is still valid.
+//! never proof. Once committed, the proof is a database row, and
+//! [`crate::stored_rows::MemberRow::is_proven_off`] checks on each use that it is still valid.
 
 use std::time::Duration;
 
@@ -184,7 +184,7 @@ impl OffOrigin {
 
 /// Counts consecutive Off readings.
 ///
-/// Any other reading in between restarts the count (PROOF-STABLE in tests/data/fencing/README.md).
+/// Any other reading in between restarts the count.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OffStreak {
     origin: OffOrigin,

@@ -1,4 +1,4 @@
-//! Uses storage leases to prove that a member is dead (tests/data/fencing/sanlock.md).
+//! Uses storage leases to prove that a member is dead (`docs/storage-leases.md`).
 //!
 //! One sanlock daemon, the observer, reports the leases of all hosts. sanlock's state `DEAD` counts as proof
 //! only if the observer's data is recent and the operator has attested that the member has a watchdog.

@@ -242,7 +242,7 @@ pub enum BootSign {
 /// Whether a proof that was stored for the incarnation `proven` is still valid.
 ///
 /// `proven` must be the member's current incarnation, and the member must not be marked as Online in the
-/// database (PROOF-INCARNATION in tests/data/fencing/README.md).
+/// database.
 pub(crate) fn is_proof_valid(proven: Incarnation, current: Incarnation, online: bool) -> bool {
     proven == current && !online
 }

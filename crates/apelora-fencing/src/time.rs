@@ -6,7 +6,7 @@ use std::time::Duration;
 /// A time on the worker's boot-time clock (`CLOCK_BOOTTIME`), which also counts during suspend.
 ///
 /// On Linux, `std::time::Instant` stops during suspend. With `Instant`, an expired leader lease could seem
-/// valid after the host resumes (tests/data/fencing/lease.md section 3).
+/// valid after the host resumes.
 ///
 /// A `BootTime` can also represent a time before this machine booted, such as the time when an old proof was
 /// stored.

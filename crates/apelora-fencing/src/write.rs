@@ -1,8 +1,7 @@
 //! The leader's database writes, as data.
 //!
 //! Each write is one transaction, which starts by updating the leader lease's row. It is rolled back if the
-//! lease has another holder or epoch, or has expired by the database's clock (tests/data/fencing/lease.md
-//! section 2).
+//! lease has another holder or epoch, or has expired by the database's clock.
 //!
 //! [`crate::memory_store::MemoryStore`] implements every [`Write`]. The SQL store locks the affected rows and
 //! then runs the same code on them.

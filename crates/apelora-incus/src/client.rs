@@ -31,7 +31,7 @@ use crate::{
 const LIMITS: ConnectionLimits =
     ConnectionLimits { connect: Duration::from_secs(5), head: 64 << 10, body: MAX_BODY };
 
-/// Maximum time of a single wait for an operation (`tests/data/incus/README.md` section 6, rule 4).
+/// Maximum time of a single wait for an operation.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// Extra time for the answer to arrive after the server-side timeout of a `/wait` request.

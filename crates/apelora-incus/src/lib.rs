@@ -48,7 +48,7 @@
 //! * **Unknown values are passed on as strings**, for example the status of a member, the type of an instance
 //!   or device, or the driver of a pool. The caller decides how to handle them. [`Pool::is_shared`] and
 //!   [`InstanceConfig::has_local_device`] assume the worst case.
-//! * **Required and nullable fields** are listed in `tests/data/incus/README.md` section 1. If an instance's
+//! * **The fields of the answers** are described in `tests/data/incus/README.md` section 1. If an instance's
 //!   member is down, [`Instance::config`] is `None`, never empty. An empty list may be `null`, as Go writes
 //!   it. A duplicate key is an error if this crate reads that key.
 //! * **An invalid entry affects only itself** in the lists of instances, pools, networks and projects. It

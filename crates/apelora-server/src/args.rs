@@ -1,6 +1,6 @@
 //! Request arguments from query, form and JSON body, merged and converted like Ironic does.
 //!
-//! Source: tests/data/ironic/README.md sections 1.5, 3.5, 4.1.
+//! Source: tests/data/ironic/README.md sections 1.5, 3.5, 4.
 
 use apelora_store::Direction;
 use serde_json::{Map, Value};

@@ -1,7 +1,8 @@
 //! Decides what a caller may do, based on the policy rules and the caller's authority.
 //!
 //! A change to a node is checked twice: before locking the node's row, and again under that lock. The first
-//! check keeps forbidden requests from taking the lock. Source: tests/data/policy/README.md sections 2 to 4.
+//! check keeps forbidden requests from taking the lock. Source: docs/policy.md;
+//! tests/data/policy/README.md section 2.
 
 use apelora_maintenance::{Authority, Entry, NodeFacts, Scope};
 pub(crate) use apelora_policy::rule_names::*;
@@ -184,7 +185,7 @@ pub(crate) fn visible_nodes(
 ///   any.
 /// * Any other caller must pass `rule`, and may choose any owner.
 ///
-/// Source: tests/data/ironic/README.md section 3.1; tests/data/policy/README.md, rows of `POST /v1/nodes`.
+/// Source: tests/data/ironic/README.md section 3.1; tests/data/policy/rbac-matrix.json, rows of `POST /v1/nodes`.
 ///
 /// # Errors
 /// Returns 403 if policy denies the request, and 400 if the caller may not choose the requested owner.

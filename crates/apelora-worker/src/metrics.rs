@@ -1,4 +1,4 @@
-//! Prometheus metrics of a worker, in the OpenMetrics text format (tests/data/fencing/README.md section 7).
+//! Prometheus metrics of a worker, in the OpenMetrics text format (`docs/metrics.md`).
 //!
 //! Each worker has its own registry. Power-offs, refusals and proofs are counted from committed audit rows only, so metrics
 //! and audit trail agree. Labels contain member names and reason codes, never addresses or free text.

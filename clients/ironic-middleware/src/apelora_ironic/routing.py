@@ -1,6 +1,7 @@
 """Decides which service a request belongs to, and what a PATCH does to the maintenance flag.
 
-The rules and their cases are in tests/data/beside-ironic of Apelora's source.
+In Apelora's source, the rules are in crates/apelora-server/src/gateway/routing.rs, and their cases in
+tests/data/beside-ironic.
 """
 
 import enum

@@ -17,7 +17,7 @@ impl LeaseConfig {
     /// Returns the host name in a storage lease's `owner_name`, if that host is not `member`.
     ///
     /// Also returns `None` if `owner_name` identifies no host. By default, sanlock's owner names have the
-    /// form `UUID.HOST`, truncated to 48 bytes (tests/data/fencing/sanlock.md section 6).
+    /// form `UUID.HOST`, truncated to 48 bytes (tests/data/fencing/sanlock.md section 4).
     pub fn other_owner<'a>(&self, member: &MemberName, owner_name: &'a str) -> Option<&'a str> {
         let host = owner_name.get(UUID_BYTES..).and_then(|tail| tail.strip_prefix('.'));
         let has_uuid_prefix = owner_name.get(..UUID_BYTES).is_some_and(|id| Uuid::try_parse(id).is_ok());

@@ -206,7 +206,7 @@ impl Supervisor {
     }
 
     /// Requests an early renewal of the leader lease if the lease might expire before the power-off permit
-    /// does (tests/data/fencing/lease.md section 4).
+    /// does. A BMC knows no epochs, so a request must end before another worker can become the leader.
     fn request_renewal(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let needed = self.limits.lease_for_send() + self.limits.permit_valid;
         let is_requested =

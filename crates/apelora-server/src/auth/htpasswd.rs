@@ -1,6 +1,6 @@
 //! Parses the user file: `user:hash` lines, bcrypt only.
 //!
-//! Source: tests/data/policy/README.md section 6. If a user has several lines, the first one counts, as in Ironic.
+//! Source: tests/data/policy/README.md section 4. If a user has several lines, the first one counts, as in Ironic.
 
 use std::collections::HashMap;
 

@@ -2,7 +2,7 @@
 //!
 //! The caller's identity comes only from validating `X-Auth-Token` with Keystone. Headers that merely claim
 //! an identity are ignored. A service token gives the caller no additional roles or scope. Source:
-//! tests/data/policy/README.md section 5.
+//! tests/data/policy/README.md section 3.
 
 use apelora_keystone::{AuthError, AuthRequest, Credentials, Identity, Token, Validator};
 use http::header::HeaderName;

@@ -221,7 +221,7 @@ fn policy_identity(identity: apelora_keystone::Identity) -> Identity {
     }
 }
 
-/// Whether a path of the Bare Metal API is open to everybody. Source: tests/data/policy/README.md section 6.
+/// Whether a path of the Bare Metal API is open to everybody. Source: tests/data/policy/README.md section 4.
 fn is_public(path: &str) -> bool {
     let Some(rest) = path.strip_prefix('/') else { return false };
     let rest = ["/", ".json", ".xml"].iter().find_map(|suffix| rest.strip_suffix(suffix)).unwrap_or(rest);

@@ -1,7 +1,18 @@
 //! Decides whether a request goes to Ironic or to Apelora.
 //!
-//! This module also determines how a PATCH would change the maintenance flag. The routing rules and their
-//! test cases are in tests/data/beside-ironic.
+//! This module also determines how a PATCH would change the maintenance flag. The gateway and the plugin in
+//! `clients/ironic-middleware` share these rules, and the test cases in tests/data/beside-ironic:
+//!
+//! * The path is decoded once. One trailing slash and a leading `v1` are ignored.
+//! * Apelora gets `nodes/{node}/maintenance` and everything below it, `/apelora/v1` and
+//!   `/apelora/v1/maintenance`.
+//! * Any other spelling that Ironic might read as a change of maintenance, or as a DELETE or PATCH of a node,
+//!   gets a 404.
+//! * Before Ironic deletes a node, Apelora is asked whether the caller may release all its entries.
+//! * In a PATCH, the last operation on `/maintenance` counts. Apelora sets the flag before Ironic gets the
+//!   other operations, and clears it afterwards. If the flag already has the value, Apelora gets no request.
+//! * If Apelora does not answer, or answers with a 5xx, requests that set the flag go to Ironic. All others
+//!   that need Apelora fail.
 
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};

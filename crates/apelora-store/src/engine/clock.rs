@@ -63,7 +63,7 @@ impl Engine {
     /// Returns an expression for the current time plus `clock_offset` microseconds. Only tests use an offset.
     ///
     /// The SQL functions used here return the time of evaluation, not the start of the transaction or
-    /// statement, which may precede a long lock wait (tests/data/fencing/lease.md section 2). MariaDB's
+    /// statement, which may precede a long lock wait (tests/data/fencing/lease.md). MariaDB's
     /// function depends on the session's time zone, which is UTC.
     pub(crate) fn now(self, clock_offset: i64) -> SimpleExpr {
         Expr::cust_with_values(

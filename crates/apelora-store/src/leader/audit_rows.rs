@@ -158,8 +158,7 @@ pub(super) fn off_times(
     Some((base.after(first), base.after(second)))
 }
 
-/// Returns the audit details of a closed fence record. Source of the fields: tests/data/fencing/README.md
-/// section 7.
+/// Returns the audit details of a closed fence record.
 pub(super) fn final_details(
     record: &StoredRecord,
     final_record: &FinalRecord,

@@ -1,5 +1,8 @@
 //! The leader lease, table `apelora_leader_lease`. Its expiry is computed and checked in SQL, on the
 //! database's clock.
+//!
+//! The lease is a row and not an advisory lock, because such a lock ends with its session, and its holder may
+//! not notice.
 
 use std::time::Duration;
 

@@ -188,7 +188,7 @@ pub struct ProofQuery {
     pub limit: u32,
 }
 
-/// A fence record: one attempt to switch a member off. Source of the fields: tests/data/fencing/README.md section 7.
+/// A fence record: one attempt to switch a member off.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FenceRecord {
     /// The record's sequence number, which increases with each new record.

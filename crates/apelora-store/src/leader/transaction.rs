@@ -165,6 +165,9 @@ pub(super) struct LockedLease {
 /// ends, nobody can take the lease over. If two Galera nodes write the row concurrently, only one commits.
 /// The expiry is checked again after the write, because a database may evaluate the condition before waiting
 /// for the row lock.
+///
+/// Merely reading the row would let a former leader commit after a takeover (tests/data/fencing/lease.md). The
+/// write increments a counter, because MariaDB may report 0 affected rows if no value changes.
 pub(super) async fn lock_lease(
     conn: &mut Conn,
     (epoch, holder): (Epoch, HolderId),

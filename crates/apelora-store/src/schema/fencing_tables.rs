@@ -1,8 +1,6 @@
 //! Tables for fencing: leader lease, members, fence records, proofs, restarts and status.
 //!
 //! Times are microseconds since 1970 on the database's clock ([`crate::engine::DbTime`]).
-//!
-//! Source: tests/data/fencing/README.md section 7 and lease.md section 1.
 
 use super::table_sql::{AutoIncrementKey, ColumnDef, TableDef, add_column, create_tables};
 use crate::Engine;

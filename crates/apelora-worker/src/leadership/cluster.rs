@@ -26,7 +26,7 @@ use crate::shared_state::lock;
 /// Number of endpoints queried concurrently. Two answers are needed; the third request is a spare in case one
 /// hangs.
 const CONCURRENT_REQUESTS: usize = 3;
-/// Time limit for `GET /1.0` (tests/data/incus/README.md section 6).
+/// Time limit for `GET /1.0`.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for reading the member list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(5);

@@ -145,7 +145,7 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
             "s1 is proven off by its BMC. The member was switched off and reads Off."
         );
         let actual = evidence(power_off);
-        // All fields of tests/data/fencing/README.md section 7.
+        // The audit row must explain the power-off by itself.
         for path in [
             "/record",
             "/member",

@@ -205,7 +205,7 @@ impl TestWorker {
         line.unwrap_or_else(|| panic!("no {series}")).rsplit(' ').next().unwrap().parse().unwrap()
     }
 
-    /// Checks that metrics and audit rows agree (METRIC-MATCH in tests/data/fencing/README.md).
+    /// Checks that the power-off counter of each outcome equals the number of its audit rows.
     pub(crate) fn assert_metrics_match(&self, harness: &Harness) {
         for outcome in [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused] {
             let series = format!("apelora_bmc_power_offs_total{{outcome=\"{}\"}}", outcome.as_str());
