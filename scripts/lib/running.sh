@@ -21,7 +21,7 @@ begin() {
   mkdir -p "$WORK"
   exec {LOCK}>"$WORK/lock"
   flock -n "$LOCK" || die "another scripts/test runs in this checkout; wait until it has ended"
-  rm -rf "$WORK/results" "$WORK/log" "$WORK/totals"
+  rm -rf "$WORK/results" "$WORK/log" "$WORK/totals" "$WORK/skipped"
   mkdir -p "$WORK/results" "$WORK/log"
   DATABASES=$(mktemp -d /tmp/apelora-databases.XXXXXX)
   export DATABASES
@@ -186,13 +186,14 @@ every_ignored_test_ran() {
 # may_skip REASON: whether a test may be skipped for this reason. Any other skipped test counts as failed.
 may_skip() {
   case $1 in
-    "--quick given" | "real hardware not given") return 0 ;;
+    "--quick given" | "real hardware not given" | "$NO_PUBLISHED_ANSWERS") return 0 ;;
     "no right to make network namespaces or loop devices") [[ $LEVEL != ci ]] ;;
     *) return 1 ;;
   esac
 }
 
-# Also writes the numbers of passed, failed and skipped tests to .work/totals, for .ci/run.
+# For .ci/run, it also writes the numbers of passed, failed and skipped tests to .work/totals, and the reason of each
+# allowed skip to .work/skipped.
 print_totals() {
   local passed failed skipped=0 name reason all=$WORK/results.tsv
   find "$WORK/results" -type f ! -name '*.*' -exec cat {} + >"$all"
@@ -206,6 +207,7 @@ print_totals() {
     if may_skip "$reason"; then
       skipped=$((skipped + 1))
       printf 'skipped: %s: %s\n' "$name" "$reason"
+      echo "$reason" >>"$WORK/skipped"
     else
       failed=$((failed + 1))
       printf 'failed: %s: could not run: %s\n' "$name" "$reason"

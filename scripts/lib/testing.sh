@@ -19,6 +19,9 @@ export NO_PROXY=127.0.0.1,localhost,::1${NO_PROXY:+,$NO_PROXY}
 export no_proxy=$NO_PROXY
 # The results of this suite, one a line: passed|failed|skipped, name, reason, seconds.
 RESULTS=$WORK/results/${SUITE:-}
+# Why the suite replay is skipped, which is allowed at every level.
+# shellcheck disable=SC2034 # used by the scripts that read this one
+NO_PUBLISHED_ANSWERS="the published BMC and MAAS answers are not in ../shared/contracts"
 
 die() { printf 'scripts/test: %s\n' "$*" >&2; exit 2; }
 say() { printf '\n== %s\n' "$*"; }

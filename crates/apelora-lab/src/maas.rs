@@ -15,9 +15,6 @@ use tokio::time::Instant;
 use crate::https::{FullResponse, Handler, HttpReply, ReceivedRequest};
 use crate::power::Switch;
 
-/// A machine description recorded from a real MAAS, used as the template for all simulated machines.
-const MACHINE_TEMPLATE: &str = include_str!("../../../tests/data/maas/machine-ipmi-hpe.json");
-
 /// The initial time of the simulated MAAS clock. It differs from real time, to catch clients that rely on
 /// their own clock.
 const START: OffsetDateTime = datetime!(2026-02-28 23:59:00 UTC);
@@ -100,18 +97,11 @@ impl Maas {
 
     /// Adds a machine with the system id `system`, the hardware UUID `uuid` and a power switch.
     pub fn add_machine(&self, system: &str, uuid: &str, switch: Arc<Switch>) {
-        let mut recorded: Value = serde_json::from_str(MACHINE_TEMPLATE).unwrap_or_default();
-        let record = recorded["body"].take();
+        let record = json!({
+            "system_id": system, "hardware_uuid": uuid, "node_type": 0, "owner": USER, "locked": false,
+            "power_type": "ipmi", "power_state": "off", "status": 6, "status_name": "Deployed",
+        });
         self.lock().machines.insert(system.to_owned(), MaasMachine { record, switch });
-        for (field, value) in [
-            ("system_id", json!(system)),
-            ("hardware_uuid", json!(uuid)),
-            ("owner", json!(USER)),
-            ("status", json!(6)),
-            ("status_name", json!("Deployed")),
-        ] {
-            self.set_field(system, field, value);
-        }
     }
 
     /// Changes a field of a machine, such as `locked`. Ignores an unknown machine.

@@ -103,36 +103,6 @@ fn with_hyphens(uuid: String) -> String {
 mod tests {
     use super::*;
 
-    /// Each recorded machine yields the expected hardware UUID or the expected error.
-    #[test]
-    fn recorded_machines() {
-        const UUID: &str = "37383638-3530-5A43-3238-323130354A47";
-        let user = User { username: "apelora".to_owned(), is_superuser: false };
-        for (text, id, expected) in [
-            (include_str!("../../../tests/data/maas/machine-ipmi-hpe.json"), "y3b3x3", Ok(UUID)),
-            (
-                include_str!("../../../tests/data/maas/machine-locked.json"),
-                "recrwg",
-                Err("power type in MAAS is `virsh`"),
-            ),
-            (include_str!("../../../tests/data/maas/machine-power-error.json"), "g8xyqs", Err("`virsh`")),
-            (include_str!("../../../tests/data/maas/machine-uuid-null.json"), "bhxws3", Err("`virsh`")),
-            (
-                include_str!("../../../tests/data/maas/machine-virsh-commissioning.json"),
-                "bhxws3",
-                Err("`virsh`"),
-            ),
-        ] {
-            let recorded: serde_json::Value = serde_json::from_str(text).unwrap();
-            let machine: Machine = serde_json::from_value(recorded["body"].clone()).unwrap();
-            match (machine.check(id, &user), expected) {
-                (Ok(uuid), Ok(expected)) => assert_eq!(uuid.as_deref(), Some(expected)),
-                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
-                other => panic!("{id}: {other:?}"),
-            }
-        }
-    }
-
     #[test]
     fn a_uuid_without_hyphens_gets_them() {
         let uuid = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27";

@@ -56,7 +56,7 @@ pub enum RedfishFault {
     Rejects(u16),
     /// Like [`Rejects`](Self::Rejects), with the given message in the body.
     Refuses(u16, String),
-    /// Refuses a power-off with 409 if the system is already off, overriding the vendor's recorded behaviour.
+    /// Refuses a power-off with 409 if the system is already off, whatever the personality.
     RefusesWhenOff,
     /// Reports success for a reset but does not carry it out.
     Ignores,
@@ -108,16 +108,16 @@ pub struct RedfishBmc {
 impl RedfishBmc {
     /// Creates a BMC with one account.
     ///
-    /// Each Redfish system starts in the power state recorded in `personality`. A power-off takes no time.
+    /// Its servers are running, unless `personality` says otherwise. A power-off takes no time.
     #[must_use]
     pub fn new(personality: Personality, user: &str, password: &str) -> Self {
         let systems = personality
-            .systems
-            .iter()
+            .systems()
+            .into_iter()
             .map(|(path, body)| System {
-                path: path.clone(),
-                body: body.clone(),
                 switch: Arc::new(Switch::new(body["PowerState"] != "Off")),
+                path,
+                body,
             })
             .collect();
         let state = RedfishState { systems, ..RedfishState::default() };
@@ -197,12 +197,15 @@ impl RedfishBmc {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn read(&self, state: &RedfishState, path: &str) -> FullResponse {
+    fn read(state: &RedfishState, path: &str) -> FullResponse {
         if path == "/redfish/v1" {
-            return FullResponse::json(200, &self.personality.root);
+            let systems = json!({ "@odata.id": "/redfish/v1/Systems" });
+            return FullResponse::json(200, &json!({ "@odata.id": "/redfish/v1/", "Systems": systems }));
         }
         if path == "/redfish/v1/Systems" {
-            return FullResponse::json(200, &self.personality.collection);
+            let members: Vec<Value> =
+                state.systems.iter().map(|system| json!({ "@odata.id": system.path })).collect();
+            return FullResponse::json(200, &json!({ "@odata.id": path, "Members": members }));
         }
         let fault = state.fault.clone();
         let now = Instant::now();
@@ -241,7 +244,7 @@ impl RedfishBmc {
         let body: Value = serde_json::from_slice(&request.body).unwrap_or_default();
         state.resets += 1;
         let before = system.power(now);
-        let accepted = || HttpReply::Full(self.recorded_answer(before));
+        let accepted = || HttpReply::Full(self.reset_answer(before));
         match (&fault, body["ResetType"].as_str()) {
             (Some(RedfishFault::Rejects(status)), _) => {
                 return HttpReply::json(*status, &error("Base.1.0.GeneralError"));
@@ -278,22 +281,19 @@ impl RedfishBmc {
                 state.restarting_until = Some(now + time);
                 HttpReply::Full(FullResponse {
                     after: AfterResponse::CloseSilently,
-                    ..self.recorded_answer(before)
+                    ..self.reset_answer(before)
                 })
             }
             _ => accepted(),
         }
     }
 
-    /// Returns this vendor's recorded response to `ForceOff`, or an empty 204 if none was recorded.
-    fn recorded_answer(&self, before: RedfishPower) -> FullResponse {
-        let recorded = self.personality.answers.iter().find(|(state, ..)| state == before.as_str());
-        match recorded {
-            Some((_, status, body)) if body.is_object() => FullResponse::json(*status, body),
-            // For refusals, only the length of the body was recorded.
-            Some((_, status, _)) if *status >= 400 => FullResponse::json(*status, &already_off()),
-            Some((_, status, _)) => FullResponse::empty(*status),
-            None => FullResponse::empty(204),
+    /// Returns the personality's answer to a reset of a server whose power state was `before`.
+    fn reset_answer(&self, before: RedfishPower) -> FullResponse {
+        match (self.personality, before) {
+            (Personality::Dell, RedfishPower::Off) => FullResponse::json(409, &already_off()),
+            (Personality::Hpe, RedfishPower::On) => FullResponse::json(200, &error("Base.1.0.Success")),
+            _ => FullResponse::empty(204),
         }
     }
 }
@@ -307,7 +307,7 @@ impl Handler for RedfishBmc {
         let fault = state.fault.clone();
         let path = request.path.strip_suffix('/').unwrap_or(&request.path);
         let is_get = request.method == "GET";
-        if self.personality.requires_trailing_slash && is_get && !request.path.ends_with('/') {
+        if self.personality == Personality::Hpe && is_get && !request.path.ends_with('/') {
             return HttpReply::redirect(308, &format!("{path}/"));
         }
         if path != "/redfish/v1" && request.header("authorization") != Some(self.authorization.as_str()) {
@@ -323,12 +323,12 @@ impl Handler for RedfishBmc {
             }
             ("GET", Some(RedfishFault::Redirect(to))) => HttpReply::redirect(302, &to),
             ("GET", Some(RedfishFault::Slow(wait))) => {
-                HttpReply::Delayed(wait, Box::new(HttpReply::Full(self.read(&state, path))))
+                HttpReply::Delayed(wait, Box::new(HttpReply::Full(Self::read(&state, path))))
             }
             ("GET", Some(RedfishFault::Drip(pace))) => {
-                HttpReply::Full(FullResponse { byte_delay: Some(pace), ..self.read(&state, path) })
+                HttpReply::Full(FullResponse { byte_delay: Some(pace), ..Self::read(&state, path) })
             }
-            ("GET", _) => HttpReply::Full(self.read(&state, path)),
+            ("GET", _) => HttpReply::Full(Self::read(&state, path)),
             ("POST", _) => self.reset(&mut state, request),
             _ => HttpReply::json(405, &error("Base.1.0.GeneralError")),
         }
@@ -346,18 +346,12 @@ fn error(message_id: &str) -> Value {
         "@Message.ExtendedInfo": [{ "MessageId": message_id }] } })
 }
 
-/// Builds an iDRAC-style error body that contains `message`.
 fn error_with_message(message_id: &str, message: &str) -> Value {
-    json!({ "error": {
-        "code": "Base.1.8.GeneralError", "message": "A general error has occurred. See ExtendedInfo for more information",
-        "@Message.ExtendedInfo": [{
-            "Message": message, "MessageArgs": [], "MessageArgs@odata.count": 0, "MessageId": message_id,
-            "RelatedProperties": [], "RelatedProperties@odata.count": 0,
-            "Resolution": "No response action is required.", "Severity": "Informational",
-        }],
-    } })
+    let mut body = error(message_id);
+    body["error"]["@Message.ExtendedInfo"][0]["Message"] = message.into();
+    body
 }
 
 fn already_off() -> Value {
-    error_with_message("IDRAC.2.8.PSU502", "Server is already powered OFF.")
+    error_with_message("Lab.1.0.AlreadyOff", "The server is off already.")
 }

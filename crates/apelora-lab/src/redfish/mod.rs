@@ -1,9 +1,9 @@
-//! A simulated Redfish BMC: HTTPS, the recorded answers of real vendors, and the faults of real BMCs.
+//! A simulated Redfish BMC: HTTPS, with the peculiarities and faults of real BMCs.
 //!
 //! * [`CertificateAuthority`] and [`CertificatePlan`] create valid and invalid certificates.
 //! * [`HttpsServer`] is an HTTP/1.1 server with TLS and counters. A [`Handler`] provides its answers.
-//! * [`RedfishBmc`] is a handler with power states, an account and [`RedfishFault`]s. It imitates the vendor
-//!   recorded in a [`Personality`].
+//! * [`RedfishBmc`] is a handler with power states, an account and [`RedfishFault`]s. Its [`Personality`]
+//!   decides which systems it has and how it answers.
 
 mod bmc;
 mod personality;
@@ -13,4 +13,4 @@ pub use crate::https::{
     HttpsServer, ListenerHandle, PkiError, ReceivedRequest, Stats, TlsIdentity, TlsVersion, Validity,
 };
 pub use bmc::{RedfishBmc, RedfishFault, RedfishPower};
-pub use personality::{Personality, PersonalityError};
+pub use personality::Personality;

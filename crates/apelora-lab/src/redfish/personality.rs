@@ -1,105 +1,72 @@
-//! The answers of real vendors' BMCs, recorded and anonymised (`tests/data/redfish/vendors`).
+//! The kinds of Redfish BMCs that the simulation can play.
+//!
+//! The answers are made up. Each has only the properties that show a peculiarity of real firmware
+//! (`tests/data/redfish/README.md`).
 
 use serde_json::{Value, json};
 
-/// The built-in vendor recordings, as pairs of name and JSON text.
-const RECORDINGS: [(&str, &str); 9] = [
-    ("dell-idrac9-r750", include_str!("../../../../tests/data/redfish/vendors/dell-idrac9-r750.json")),
-    (
-        "hpe-ilo5-dl385-gen10plus",
-        include_str!("../../../../tests/data/redfish/vendors/hpe-ilo5-dl385-gen10plus.json"),
-    ),
-    ("lenovo-xcc-sr670v2", include_str!("../../../../tests/data/redfish/vendors/lenovo-xcc-sr670v2.json")),
-    ("supermicro-x12-510t", include_str!("../../../../tests/data/redfish/vendors/supermicro-x12-510t.json")),
-    (
-        "supermicro-x13-821ge",
-        include_str!("../../../../tests/data/redfish/vendors/supermicro-x13-821ge.json"),
-    ),
-    ("gigabyte-h262", include_str!("../../../../tests/data/redfish/vendors/gigabyte-h262.json")),
-    ("cisco-cimc-c220m4", include_str!("../../../../tests/data/redfish/vendors/cisco-cimc-c220m4.json")),
-    ("nvidia-dgx-h100", include_str!("../../../../tests/data/redfish/vendors/nvidia-dgx-h100.json")),
-    ("cray-nc-two-nodes", include_str!("../../../../tests/data/redfish/vendors/cray-nc-two-nodes.json")),
-];
+const SYSTEMS: &str = "/redfish/v1/Systems";
 
-/// Why a recording of a BMC's answers cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum PersonalityError {
-    /// There is no built-in recording with the given name.
-    #[error("no recorded BMC is called `{0}`; there are {known}", known = RECORDINGS.map(|(name, _)| name).join(", "))]
-    Unknown(String),
-    /// The recording is not valid JSON, or contains no Redfish system with a resource path.
-    #[error("this is no recording of a BMC: {0}")]
-    Recording(String),
-}
-
-/// The recorded answers and behaviour of a vendor's BMC.
-#[derive(Debug, Clone)]
-pub struct Personality {
-    pub(crate) root: Value,
-    pub(crate) collection: Value,
-    /// The URL path and JSON body of each Redfish `ComputerSystem`.
-    pub(crate) systems: Vec<(String, Value)>,
-    /// The recorded answers to `ForceOff` requests, as `(prior power state, HTTP status, body)`.
-    pub(crate) answers: Vec<(String, u16, Value)>,
-    /// Whether paths without a trailing slash are redirected, as in HPE iLO 5.
-    pub(crate) requires_trailing_slash: bool,
+/// A kind of BMC, named after a vendor whose firmware has its peculiarities.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Personality {
+    /// Has dots in the system's id, and refuses to switch off a server that is off.
+    Dell,
+    /// Redirects paths without a trailing slash, and reports the success of a reset in an `error` object.
+    Hpe,
+    /// Lists no reset types. Its UUID is zeros and a MAC address, in upper case.
+    Supermicro,
+    /// Uses the serial number as the system's id. Its server is off at first.
+    Cisco,
+    /// Lists a second system, a GPU board that has a UUID but no reset.
+    Nvidia,
+    /// Controls two servers, and reports no UUIDs.
+    Cray,
 }
 
 impl Personality {
-    /// The names of the built-in recordings.
-    pub fn names() -> impl Iterator<Item = &'static str> {
-        RECORDINGS.iter().map(|(name, _)| *name)
-    }
+    /// All personalities.
+    pub const ALL: [Self; 6] =
+        [Self::Dell, Self::Hpe, Self::Supermicro, Self::Cisco, Self::Nvidia, Self::Cray];
 
-    /// Loads the built-in BMC recording called `name`.
-    ///
-    /// # Errors
-    /// Fails if there is no such recording.
-    pub fn named(name: &str) -> Result<Self, PersonalityError> {
-        let (_, text) = RECORDINGS
-            .iter()
-            .find(|(key, _)| *key == name)
-            .ok_or_else(|| PersonalityError::Unknown(name.to_owned()))?;
-        Self::parse(text)
-    }
-
-    /// Parses a recording in the format of `tests/data/redfish/vendors`.
-    ///
-    /// # Errors
-    /// Fails if the text is not JSON, or has no system with a path.
-    pub fn parse(text: &str) -> Result<Self, PersonalityError> {
-        let recording: Value =
-            serde_json::from_str(text).map_err(|error| PersonalityError::Recording(error.to_string()))?;
-        let mut systems = Vec::new();
-        for system in recording["system"].as_array().into_iter().flatten() {
-            let path = system["@odata.id"]
-                .as_str()
-                .ok_or_else(|| PersonalityError::Recording("no path".to_owned()))?;
-            systems.push((path.trim_end_matches('/').to_owned(), system.clone()));
-        }
-        if systems.is_empty() {
-            return Err(PersonalityError::Recording("no system".to_owned()));
-        }
-        let members: Vec<Value> = systems.iter().map(|(path, _)| json!({ "@odata.id": path })).collect();
-        let default_collection = json!({
-            "@odata.id": "/redfish/v1/Systems", "Members@odata.count": members.len(), "Members": members,
-        });
-        let object_or = |recorded: &Value, fallback: Value| {
-            if recorded.is_object() { recorded.clone() } else { fallback }
+    /// The URL path and JSON body of each Redfish `ComputerSystem`.
+    pub(crate) fn systems(self) -> Vec<(String, Value)> {
+        let server = |id: &str, properties: Value| {
+            let path = format!("{SYSTEMS}/{id}");
+            let mut reset = json!({ "target": format!("{path}/Actions/ComputerSystem.Reset") });
+            if self == Self::Supermicro {
+                reset["@Redfish.ActionInfo"] = format!("{path}/ResetActionInfo").into();
+            } else {
+                reset["ResetType@Redfish.AllowableValues"] = json!(["On", "ForceOff"]);
+            }
+            let mut body = properties;
+            body["Actions"] = json!({ "#ComputerSystem.Reset": reset });
+            (path, body)
         };
-        let answers = recording["reset_responses"].as_array().into_iter().flatten();
-        Ok(Self {
-            root: object_or(&recording["service_root"], json!({ "@odata.id": "/redfish/v1/" })),
-            collection: object_or(&recording["systems"], default_collection),
-            systems,
-            answers: answers.filter_map(force_off_answer).collect(),
-            requires_trailing_slash: recording["bmc"].as_str().is_some_and(|bmc| bmc.contains("iLO 5")),
-        })
+        let made_by = |vendor: &str, uuid: &str| json!({ "Manufacturer": vendor, "UUID": uuid });
+        let mut systems = match self {
+            Self::Dell => {
+                vec![server("System.Embedded.1", made_by("Dell", "1ab00001-7e57-4000-8000-00000000000a"))]
+            }
+            Self::Hpe => vec![server("1", made_by("HPE", "1ab00002-7e57-4000-8000-00000000000b"))],
+            Self::Supermicro => {
+                vec![server("1", made_by("Supermicro", "00000000-0000-0000-0000-02AB1AB00003"))]
+            }
+            Self::Cisco => {
+                let mut properties = made_by("Cisco", "1AB00004-7E57-4000-8000-00000000000C");
+                properties["SerialNumber"] = "LAB4711X".into();
+                properties["PowerState"] = "Off".into();
+                vec![server("LAB4711X", properties)]
+            }
+            Self::Nvidia => vec![
+                server("Host", made_by("NVIDIA", "1ab00005-7e57-4000-8000-00000000000d")),
+                (format!("{SYSTEMS}/Board"), made_by("NVIDIA", "1ab00006-7e57-4000-8000-00000000000e")),
+            ],
+            Self::Cray => ["Left", "Right"].map(|id| server(id, json!({ "Manufacturer": "Cray" }))).into(),
+        };
+        for (path, body) in &mut systems {
+            body["@odata.id"] = path.as_str().into();
+        }
+        systems
     }
-}
-
-fn force_off_answer(answer: &Value) -> Option<(String, u16, Value)> {
-    let before = answer["state_before"].as_str()?.to_owned();
-    let status = u16::try_from(answer["status"].as_u64()?).ok()?;
-    (answer["request"]["ResetType"] == "ForceOff").then(|| (before, status, answer["body"].clone()))
 }

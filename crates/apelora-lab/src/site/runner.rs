@@ -12,14 +12,11 @@ use crate::https::{CertificateAuthority, CertificatePlan, HttpsServer, PkiError,
 use crate::incus::{Cluster, ClusterError};
 use crate::ipmi::{self, Account, Level};
 use crate::maas::Maas;
-use crate::redfish::{self, Personality, PersonalityError};
+use crate::redfish::{self, Personality};
 use crate::site::bmc::{BmcBackend, MemberBmc};
 use crate::site::files::{USER, derive, secret_name, write_private};
 use crate::site::plan::{BmcKind, SitePlan};
 use crate::stable_ids::{hex, machine_uuid, uuid_text};
-
-/// The name of the vendor recording that the site's Redfish BMCs imitate.
-const PERSONALITY: &str = "dell-idrac9-r750";
 
 /// Why a site cannot be simulated.
 #[derive(Debug, thiserror::Error)]
@@ -30,9 +27,6 @@ pub enum SiteError {
     /// A certificate could not be created.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The recording of a real BMC cannot be used for the simulation.
-    #[error(transparent)]
-    Personality(#[from] PersonalityError),
     /// Two member names map to the same environment variable name for the BMC password.
     #[error("two members have the variable {0}: give them names that differ in letters and digits")]
     DuplicateSecret(String),
@@ -97,7 +91,7 @@ impl Site {
             let switch = cluster.switch(name)?;
             let (backend, listener, entry) = match member.bmc {
                 BmcKind::Redfish => {
-                    let bmc = redfish::RedfishBmc::new(Personality::named(PERSONALITY)?, USER, &password);
+                    let bmc = redfish::RedfishBmc::new(Personality::Dell, USER, &password);
                     bmc.wire(0, switch);
                     bmc.set_uuid(0, &uuid_text(uuid));
                     let system = bmc.path(0).unwrap_or_default();

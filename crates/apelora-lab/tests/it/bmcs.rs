@@ -132,8 +132,8 @@ async fn a_power_state_may_be_no_state_and_a_refusal_has_words() {
     assert!(!switch_off(&site, "i").await);
     let (status, body) = force_off(&site, "r");
     let info = &body["error"]["@Message.ExtendedInfo"][0];
-    assert_eq!((status, info["Message"].as_str()), (409, Some("Server is already powered OFF.")));
-    // The response is the same without the fault, because the recorded vendor BMC behaves this way too.
+    assert_eq!((status, info["Message"].as_str()), (409, Some("The server is off already.")));
+    // The response is the same without the fault, because the Dell personality behaves this way too.
     site.bmc("r").unwrap().set_fault(None);
     assert_eq!(force_off(&site, "r"), (409, body));
     set_fault(&site, "r", &BmcFault::Refuses(400, "A firmware update is in progress.".to_owned()));

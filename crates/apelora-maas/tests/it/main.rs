@@ -1,9 +1,10 @@
 //! Tests the client with a simulated MAAS over TLS.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout, reason = "tests")]
 #![expect(clippy::disallowed_methods, reason = "the client switches simulated machines")]
 
 mod independent;
+mod recordings;
 mod refusals;
 mod switching;
 

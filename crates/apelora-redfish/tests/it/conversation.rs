@@ -19,37 +19,40 @@ use crate::support::{PASSWORD, USER, Wire, open, path, server, soon, target, wit
 
 const DELL: &str = "/redfish/v1/Systems/System.Embedded.1";
 
-fn bmc(name: &str) -> Arc<HttpsServer<RedfishBmc>> {
-    server(RedfishBmc::new(Personality::named(name).unwrap(), USER, PASSWORD), TlsVersion::V13)
+fn bmc(personality: Personality) -> Arc<HttpsServer<RedfishBmc>> {
+    server(RedfishBmc::new(personality, USER, PASSWORD), TlsVersion::V13)
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_personality_is_switched_off_and_read_back() {
-    for name in Personality::names() {
-        let server = bmc(name);
+    for personality in Personality::ALL {
+        let server = bmc(personality);
         let bmc = server.handler();
         let mut conversation = open(&server, &target(path(&bmc.path(0).unwrap()))).await.unwrap();
         bmc.set_power(0, RedfishPower::On);
         bmc.set_delay(Duration::from_secs(3));
         let reported = conversation.read(soon()).await.unwrap();
-        assert_eq!(reported.power, PowerState::On, "{name}");
+        assert_eq!(reported.power, PowerState::On, "{personality:?}");
         let report = conversation.force_off(&reported, &mut || true, soon()).await;
-        assert!(matches!(report, SendReport::MaybeSent(ResetAnswer::Accepted { .. })), "{name}: {report:?}");
-        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::On, "{name}");
+        assert!(
+            matches!(report, SendReport::MaybeSent(ResetAnswer::Accepted { .. })),
+            "{personality:?}: {report:?}"
+        );
+        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::On, "{personality:?}");
         tokio::time::sleep(Duration::from_secs(3)).await;
-        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off, "{name}");
-        assert_eq!((bmc.power(0), bmc.resets()), (Some(RedfishPower::Off), 1), "{name}");
+        assert_eq!(conversation.read(soon()).await.unwrap().power, PowerState::Off, "{personality:?}");
+        assert_eq!((bmc.power(0), bmc.resets()), (Some(RedfishPower::Off), 1), "{personality:?}");
         let traffic = conversation.traffic();
         // A BMC that requires a trailing slash causes only one redirect per conversation.
-        let redirects = u32::from(name.starts_with("hpe"));
-        assert_eq!((traffic.connections, traffic.requests), (1, 4 + redirects), "{name}");
+        let redirects = u32::from(personality == Personality::Hpe);
+        assert_eq!((traffic.connections, traffic.requests), (1, 4 + redirects), "{personality:?}");
         conversation.close(soon()).await;
     }
 }
 
 #[tokio::test]
 async fn a_reading_allows_one_send_and_only_the_latest_does() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     server.handler().set_fault(Some(RedfishFault::Ignores));
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let old = conversation.read(soon()).await.unwrap();
@@ -74,7 +77,7 @@ async fn a_reading_allows_one_send_and_only_the_latest_does() {
 
 #[tokio::test]
 async fn a_failed_reading_takes_the_permission_of_the_one_before() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     server.handler().set_fault(Some(RedfishFault::Redirect("/elsewhere".to_owned())));
@@ -86,7 +89,7 @@ async fn a_failed_reading_takes_the_permission_of_the_one_before() {
 
 #[tokio::test]
 async fn the_caller_has_the_last_word() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     let mut gate_calls = 0;
@@ -101,7 +104,7 @@ async fn the_caller_has_the_last_word() {
 
 #[tokio::test]
 async fn a_system_that_reads_off_is_switched_off_all_the_same() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     server.handler().set_power(0, RedfishPower::Off);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
@@ -113,7 +116,7 @@ async fn a_system_that_reads_off_is_switched_off_all_the_same() {
 /// When the BMC refuses a reset because the system is already off, the report quotes the BMC's error message.
 #[tokio::test]
 async fn a_refusal_is_told_with_the_bmc_s_own_words() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     server.handler().set_power(0, RedfishPower::Off);
     server.handler().set_fault(Some(RedfishFault::Rejects(409)));
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
@@ -156,7 +159,7 @@ impl Handler for FixedPowerState {
 /// `may_have_sent` must remain true.
 #[tokio::test]
 async fn giving_up_half_way_leaves_the_flag_up() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     let reported = conversation.read(soon()).await.unwrap();
     let gate_calls = AtomicU32::new(0);
@@ -190,7 +193,7 @@ async fn no_answer_to_a_reset_is_maybe_sent() {
         (RedfishFault::Bomb, "bomb"),
         (RedfishFault::HeaderBomb, "headers"),
     ] {
-        let server = bmc("dell-idrac9-r750");
+        let server = bmc(Personality::Dell);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
         server.handler().set_fault(Some(fault));
@@ -209,7 +212,7 @@ async fn no_answer_to_a_reset_is_maybe_sent() {
 
 #[tokio::test(start_paused = true)]
 async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     server.handler().set_fault(Some(RedfishFault::Restarts(Duration::from_secs(60))));
     let reported = conversation.read(soon()).await.unwrap();
@@ -223,7 +226,7 @@ async fn a_bmc_that_is_gone_is_proven_to_have_been_sent_nothing() {
 
 #[tokio::test]
 async fn several_systems_behind_one_bmc() {
-    let server = bmc("cray-nc-two-nodes");
+    let server = bmc(Personality::Cray);
     let bmc = server.handler();
     let (left, right) = ("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27", "7f9e2a10-88c4-4f5d-b3d6-51a0c2e4f788");
     bmc.set_uuid(0, left);
@@ -255,7 +258,7 @@ impl Handler for Closing {
 #[tokio::test]
 async fn a_bmc_that_closes_each_connection_works() {
     for after in [AfterResponse::Close, AfterResponse::CloseSilently] {
-        let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+        let bmc = RedfishBmc::new(Personality::Dell, USER, PASSWORD);
         let server = server(Closing(bmc, after), TlsVersion::V12);
         let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
         let reported = conversation.read(soon()).await.unwrap();
@@ -269,7 +272,7 @@ async fn a_bmc_that_closes_each_connection_works() {
 
 #[tokio::test]
 async fn a_wrong_password_is_one_request() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     let wire = Wire::to(&server);
     let mut conversation =
         Conversation::open_with(wire, &target(path(DELL)), &"wrong".into(), soon()).await.unwrap();
@@ -301,7 +304,7 @@ async fn a_refused_account_ends_the_reading_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_bmc_is_waited_for_until_the_deadline() {
-    let server = bmc("dell-idrac9-r750");
+    let server = bmc(Personality::Dell);
     let mut conversation = open(&server, &target(path(DELL))).await.unwrap();
     server.handler().set_fault(Some(RedfishFault::Slow(Duration::from_secs(9))));
     assert!(conversation.read(within(Duration::from_secs(10))).await.is_ok());

@@ -50,10 +50,7 @@ fn cases() -> Vec<Case> {
 async fn each_fault_has_its_outcome() {
     let ca = ca_file(authority().pem());
     for (fault, outcome, reason, resets) in cases() {
-        let server = server(
-            RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD),
-            TlsVersion::V13,
-        );
+        let server = server(RedfishBmc::new(Personality::Dell, USER, PASSWORD), TlsVersion::V13);
         let bmc = server.handler();
         bmc.set_fault(fault.clone());
         bmc.set_delay(if fault == Some(RedfishFault::LosesAnswer) {
@@ -62,7 +59,7 @@ async fn each_fault_has_its_outcome() {
             Duration::from_secs(3)
         });
         let entry = json!({"provider": "redfish", "address": ADDRESS.to_string(), "user": USER,
-            "secret": "APELORA_BMC_SECRET_S1", "ca_file": ca, "uuid": "4c4c4544-0053-3410-8032-c6c04f363838",
+            "secret": "APELORA_BMC_SECRET_S1", "ca_file": ca, "uuid": "1ab00001-7e57-4000-8000-00000000000a",
             "system": "/redfish/v1/Systems/System.Embedded.1"});
         let ended = fence(&entry, Wire::to(&server), PASSWORD, Limits::PRODUCTION).await;
         let FenceResult::Record(last) = ended else { panic!("{fault:?}: no record") };

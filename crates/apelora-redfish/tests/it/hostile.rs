@@ -166,7 +166,7 @@ fn peak_kib() -> u64 {
 }
 
 fn dell() -> RedfishBmc {
-    RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD)
+    RedfishBmc::new(Personality::Dell, USER, PASSWORD)
 }
 
 fn at_dell() -> apelora_redfish::Target {
@@ -325,7 +325,7 @@ async fn an_identity_that_changes_is_reported_as_it_is() {
     let server = server(dell(), TlsVersion::V13);
     let mut conversation = open(&server, &at_dell()).await.unwrap();
     let before = conversation.read(soon()).await.unwrap();
-    assert_eq!(before.uuid.text(), Some("4c4c4544-0053-3410-8032-c6c04f363838"));
+    assert_eq!(before.uuid.text(), Some("1ab00001-7e57-4000-8000-00000000000a"));
     let impostor = "7f9e2a10-88c4-4f5d-b3d6-51a0c2e4f788";
     server.handler().set_fault(Some(RedfishFault::Impostor(impostor.to_owned())));
     let after = conversation.read(soon()).await.unwrap();

@@ -12,13 +12,13 @@ use apelora_lab::redfish::{
 use apelora_redfish::{Conversation, Endpoint, fetch_certificate};
 use serde_json::json;
 
-use crate::contract_vendors::replay;
+use crate::recordings::replay;
 use crate::support::{PASSWORD, USER, authority, ca_file, path, soon, target};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-fn bmc(name: &str) -> RedfishBmc {
-    RedfishBmc::new(Personality::named(name).unwrap(), USER, PASSWORD)
+fn bmc(personality: Personality) -> RedfishBmc {
+    RedfishBmc::new(personality, USER, PASSWORD)
 }
 
 async fn listening<S: Handler>(service: S) -> (Arc<HttpsServer<S>>, ListenerHandle) {
@@ -52,16 +52,19 @@ async fn fence_redfish(at: SocketAddr, system: String, action: &'static str, ca:
 #[ignore = "needs fence-agents: scripts/suites/redfish"]
 async fn each_personality_is_a_redfish_service() {
     let ca = ca_file(authority().pem());
-    for name in Personality::names() {
-        let (server, listening) = listening(bmc(name)).await;
+    for personality in Personality::ALL {
+        let (server, listening) = listening(bmc(personality)).await;
         let bmc = server.handler();
         bmc.set_power(0, RedfishPower::On);
         let system = bmc.path(0).unwrap();
         let status = fence_redfish(listening.address(), system.clone(), "status", ca.clone()).await;
-        assert!(String::from_utf8_lossy(&status.stdout).contains("Status: ON"), "{name}: {status:?}");
+        assert!(
+            String::from_utf8_lossy(&status.stdout).contains("Status: ON"),
+            "{personality:?}: {status:?}"
+        );
         let off = fence_redfish(listening.address(), system, "off", ca.clone()).await;
-        assert!(off.status.success(), "{name}: {off:?}");
-        assert_eq!(bmc.power(0), Some(RedfishPower::Off), "{name}");
+        assert!(off.status.success(), "{personality:?}: {off:?}");
+        assert_eq!(bmc.power(0), Some(RedfishPower::Off), "{personality:?}");
     }
 }
 
@@ -80,7 +83,7 @@ impl Handler for Liar {
 #[ignore = "needs fence-agents: scripts/suites/redfish"]
 async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
     let ca = ca_file(authority().pem());
-    let ((mapped, here), (liar, there)) = (listening(bmc("lenovo-xcc-sr670v2")).await, listening(Liar).await);
+    let ((mapped, here), (liar, there)) = (listening(bmc(Personality::Dell)).await, listening(Liar).await);
     let system = mapped.handler().path(0).unwrap();
     mapped.handler().set_fault(Some(RedfishFault::Redirect(format!("https://{}{system}", there.address()))));
 
@@ -102,10 +105,10 @@ async fn a_redirect_elsewhere_fools_fence_redfish_and_not_this_client() {
 async fn a_bmc_is_recorded_anonymised_and_replayed() {
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     let uuid = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27";
-    for name in Personality::names() {
-        let (server, listening) = listening(bmc(name)).await;
+    for personality in Personality::ALL {
+        let (server, listening) = listening(bmc(personality)).await;
         server.handler().set_uuid(0, uuid);
-        let (map, ca) = (folder.join(format!("record-{name}.json")), ca_file(authority().pem()));
+        let (map, ca) = (folder.join(format!("record-{personality:?}.json")), ca_file(authority().pem()));
         let endpoint = Endpoint::https(&listening.address().to_string()).unwrap();
         let pin = fetch_certificate(&endpoint, soon()).await.unwrap().fingerprint();
         for trust in [json!({"ca_file": ca}), json!({"certificate_sha256": pin})] {
@@ -115,13 +118,18 @@ async fn a_bmc_is_recorded_anonymised_and_replayed() {
             std::fs::write(&map, json!({"members": {"s1": entry}}).to_string()).unwrap();
             let recorded = record(&map).await;
             let text = String::from_utf8(recorded.stdout).unwrap();
-            assert!(recorded.status.success(), "{name}: {}", String::from_utf8_lossy(&recorded.stderr));
+            assert!(
+                recorded.status.success(),
+                "{personality:?}: {}",
+                String::from_utf8_lossy(&recorded.stderr)
+            );
             assert!(
                 !text.contains(uuid) && !text.contains(PASSWORD) && !text.contains("127.0.0.1"),
                 "{text}"
             );
             let body = serde_json::from_str(&text).unwrap();
-            assert!(replay(name, &body).await > 0);
+            assert!(!text.contains("LAB4711X"), "the serial number is also part of paths: {text}");
+            replay(&body).await.unwrap();
         }
         assert_eq!(server.handler().resets(), 0);
 

@@ -4,8 +4,6 @@
 
 mod contract_cases;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
-mod contract_vendors;
-#[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod conversation;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod emulator;
@@ -15,6 +13,8 @@ mod hostile;
 mod independent;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod machine;
+#[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
+mod recordings;
 mod script;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod secrets;

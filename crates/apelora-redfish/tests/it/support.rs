@@ -23,10 +23,14 @@ pub(crate) const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 10));
 pub(crate) const USER: &str = "apelora";
 pub(crate) const PASSWORD: &str = "S3cr3t-\"marker\"";
 
+#[expect(clippy::disallowed_methods, reason = "the one place where these tests read the environment")]
+pub(crate) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
 /// The path of recorded data: under `APELORA_TEST_DATA` if that is set, otherwise in the workspace.
 pub(crate) fn data(name: &str) -> PathBuf {
-    #[expect(clippy::disallowed_methods, reason = "the one place where these tests read the environment")]
-    let named = std::env::var_os("APELORA_TEST_DATA").map(PathBuf::from);
+    let named = variable("APELORA_TEST_DATA").map(PathBuf::from);
     let above = || Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|folder| folder.join("tests/data"));
     let root = named.or_else(|| above().find(|folder| folder.join("redfish").is_dir()));
     root.expect("tests/data/redfish, or a folder that APELORA_TEST_DATA names").join("redfish").join(name)

@@ -26,7 +26,7 @@ use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, path, se
 const ALERT: usize = 19;
 
 fn bmc() -> RedfishBmc {
-    RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD)
+    RedfishBmc::new(Personality::Dell, USER, PASSWORD)
 }
 
 fn at_system() -> Target {

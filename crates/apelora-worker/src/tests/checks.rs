@@ -149,7 +149,7 @@ async fn what_would_stop_a_power_off_is_found_without_one() {
 async fn certificates_are_judged_and_their_end_is_told() {
     let factory = BmcFactory::new();
     let good = CertificatePlan::for_address([127, 0, 0, 1].into());
-    let bmc = || RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+    let bmc = || RedfishBmc::new(Personality::Dell, USER, PASSWORD);
     for (plan, reason) in [
         (CertificatePlan { validity: Validity::Expired, ..good.clone() }, ReasonCode::TlsExpired),
         (CertificatePlan { validity: Validity::NotYetValid, ..good.clone() }, ReasonCode::TlsNotYetValid),
@@ -173,7 +173,7 @@ async fn certificates_are_judged_and_their_end_is_told() {
 /// Starts a simulated Dell BMC with the given UUID and certificate. Also returns a map entry that pins the
 /// certificate.
 async fn pinned_bmc(factory: &BmcFactory, uuid: &str, identity: &TlsIdentity) -> (Redfish, Value) {
-    let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+    let bmc = RedfishBmc::new(Personality::Dell, USER, PASSWORD);
     bmc.set_uuid(0, uuid);
     let path = bmc.path(0).unwrap();
     let served = factory.serve_as(bmc, &path, identity).await;
@@ -272,30 +272,25 @@ async fn eight_are_checked_at_once_and_each_within_its_time() {
     assert_eq!(slow.bmc().resets(), 0);
 }
 
-/// Runs the BMC check against nine simulated BMCs, based on recordings from different vendors.
+/// Runs the BMC check against each kind of simulated Redfish BMC.
 #[tokio::test]
-async fn contract_redfish_personalities_are_checked() {
+async fn each_redfish_personality_passes_the_check() {
     let factory = BmcFactory::new();
     let plan = CertificatePlan::for_address([127, 0, 0, 1].into());
     let mut vendors = Vec::new();
-    for name in Personality::names() {
-        let bmc = RedfishBmc::new(Personality::named(name).unwrap(), USER, PASSWORD);
+    for personality in Personality::ALL {
+        let bmc = RedfishBmc::new(personality, USER, PASSWORD);
         bmc.set_uuid(0, UUID);
         bmc.set_power(0, redfish::RedfishPower::On);
         let path = bmc.path(0).unwrap();
         let served = factory.serve(bmc, &path, &plan).await;
         let row = row(&served.entry).await;
-        assert!(row.passed(), "{name}: {row:?}");
-        assert_eq!(row.power, Some(PowerState::On), "{name}");
-        assert_eq!(served.server.handler().resets(), 0, "{name}");
+        assert!(row.passed(), "{personality:?}: {row:?}");
+        assert_eq!(row.power, Some(PowerState::On), "{personality:?}");
+        assert_eq!(served.server.handler().resets(), 0, "{personality:?}");
         vendors.extend(row.vendor);
     }
-    println!("{} recorded BMCs", Personality::names().count());
-    // This Gigabyte board reports its reseller, Cray, as the vendor.
-    assert_eq!(
-        vendors,
-        ["Dell", "HPE", "Lenovo", "Supermicro", "Supermicro", "HPE Cray", "Cisco", "NVIDIA", "HPE Cray"]
-    );
+    assert_eq!(vendors, ["Dell", "HPE", "Supermicro", "Cisco", "NVIDIA", "HPE Cray"]);
 }
 
 #[tokio::test]

@@ -103,7 +103,7 @@ impl BmcFactory {
 
     /// Starts the BMC of a running Dell server, with a valid certificate.
     pub(crate) async fn redfish(&self) -> Redfish {
-        let bmc = RedfishBmc::new(Personality::named("dell-idrac9-r750").unwrap(), USER, PASSWORD);
+        let bmc = RedfishBmc::new(Personality::Dell, USER, PASSWORD);
         bmc.set_uuid(0, UUID);
         bmc.set_power(0, apelora_lab::redfish::RedfishPower::On);
         let path = bmc.path(0).unwrap();
