@@ -3,6 +3,9 @@
 //! It sends Open Session, RAKP 1 and RAKP 3, each only once. If a message is lost, the attempt fails.
 //! Resending would not work: BMCs reject a repeated RAKP 3, and some create new ids for a repeated Open
 //! Session or RAKP 1.
+//!
+//! The client does not ask for the BMC's capabilities or cipher suites first. Those answers are not
+//! authenticated, and some BMCs never send them or list suites that they refuse.
 
 use crate::cipher_suite::CipherSuite;
 use crate::credentials::Credentials;

@@ -15,7 +15,8 @@ pub(crate) const OPERATOR: u8 = 3;
 
 /// The role byte of RAKP 1: Operator privilege level, plus "name-only lookup" (bit 4).
 ///
-/// Without bit 4, some BMCs accept only Operator accounts and refuse Administrator accounts.
+/// Without bit 4, some BMCs accept only Operator accounts and refuse Administrator accounts. The level
+/// must equal that of Open Session, because some firmware hashes that one.
 pub(crate) const ROLE: u8 = 0x10 | OPERATOR;
 
 /// A handshake message that the BMC sends.

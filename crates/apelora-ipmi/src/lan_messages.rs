@@ -17,6 +17,8 @@ pub(crate) enum IpmiCommand {
     /// The command "Set Session Privilege Level", which raises the level from User to Operator.
     SetOperator,
     /// Get System GUID, which identifies the server. (Get Device GUID identifies only the BMC.)
+    ///
+    /// The GUID in RAKP 2 is no substitute: some BMCs send zeros or their own GUID there.
     GetSystemGuid,
     /// Get Chassis Status.
     GetChassisStatus,

@@ -79,6 +79,8 @@ impl BmcConnection {
     }
 
     /// Creates a request with all Redfish headers.
+    ///
+    /// A cached answer could show an old power state, so the request forbids one and is never conditional.
     pub(crate) fn request(&self, method: Method, path: &str) -> Request {
         Request::new(method, path)
             .header(header::AUTHORIZATION, self.authorization.clone())

@@ -17,8 +17,8 @@
 //! * Text from the BMC is truncated to one line, and discarded if it contains the credentials.
 //! * [`Conversation::may_have_sent`] becomes true before the first byte of a `ForceOff` can be sent.
 //!
-//! Sources: DMTF DSP0266 (Redfish specification), the `ComputerSystem` schema, and recorded answers of real
-//! BMCs (`tests/data/redfish`).
+//! Sources: DMTF DSP0266 (Redfish specification), the `ComputerSystem` schema, and published answers of real
+//! BMCs (`tests/data/redfish/README.md`).
 
 mod certificate;
 mod connection;

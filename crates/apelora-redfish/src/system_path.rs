@@ -1,6 +1,8 @@
 //! The URL path of a Redfish `ComputerSystem` resource.
 
 /// The collection of computer systems. Every Redfish service has it at this path (DSP0266 section 6.4).
+///
+/// The service root is not read, because some AMI firmware omits its link to the collection.
 pub(crate) const SYSTEMS: &str = "/redfish/v1/Systems";
 
 /// The path of the reset action, relative to the system.
