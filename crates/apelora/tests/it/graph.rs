@@ -61,7 +61,10 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     for name in crates.keys().filter(|name| *name != "apelora") {
         must_not(name, &["apelora-lab", "apelora"]);
     }
-    for pure in ["apelora-fencing", "apelora-maintenance", "apelora-policy"] {
+    for name in crates.keys() {
+        must_not(name, &["apelora-nights"]);
+    }
+    for pure in ["apelora-fencing", "apelora-maintenance", "apelora-nights", "apelora-policy"] {
         violations.extend(
             transitive_dependencies(crates, pure).iter().map(|used| format!("{pure} is built from {used}")),
         );

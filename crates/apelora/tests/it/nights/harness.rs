@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apelora_lab::site::{Site, SitePlan};
+use apelora_lab::site::Site;
 use apelora_maintenance::Stamp;
+use apelora_nights::{Case, Command, Setup, WorkerEvent};
 use apelora_store::{Engine, NodeColumn, NodePatch, Store};
 use rustix::process::Signal;
 use sqlx::{Connection as _, Executor as _, SqliteConnection};
@@ -13,10 +14,9 @@ use time::macros::datetime;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::case::{Case, Setup};
 use super::keystone::TestKeystone;
 use super::play::do_step;
-use super::step::{Command, WorkerAction};
+use super::site::plan;
 use super::stopwatch::Stopwatch;
 use crate::command::{CommandOutput, apelora, run};
 use crate::failures::database::{Database, DatabaseLock};
@@ -70,9 +70,9 @@ impl Harness {
         let setup = &case.setup;
         let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
         let at = |name: &str| folder.path().join(name);
-        let site = start_site(&setup.site, at("site"), 1).await?;
+        let site = start_site(setup, at("site"), 1).await?;
         let other_site = match setup.other_cluster {
-            true => Some(start_site(&setup.site, at("other-site"), 2).await?),
+            true => Some(start_site(setup, at("other-site"), 2).await?),
             false => None,
         };
         let database = Database::new(Engine::Sqlite, folder.path()).await;
@@ -111,11 +111,11 @@ impl Harness {
                 .await
                 .map_err(|error| format!("line {}: {error}", line.number))?;
         }
-        harness.control_worker(0, WorkerAction::Start).await?;
+        harness.control_worker(0, WorkerEvent::Start).await?;
         harness.wait_until_known(&store).await?;
         store.close().await;
         if setup.workers > 1 {
-            harness.control_worker(1, WorkerAction::Start).await?;
+            harness.control_worker(1, WorkerEvent::Start).await?;
         }
         harness.began = Instant::now();
         Ok(harness)
@@ -179,29 +179,29 @@ impl Harness {
     }
 
     /// Applies `action` to the worker with the index `number`.
-    pub(super) async fn control_worker(&mut self, number: usize, action: WorkerAction) -> Result<(), String> {
+    pub(super) async fn control_worker(&mut self, number: usize, action: WorkerEvent) -> Result<(), String> {
         let folder = self.folder.path();
         let worker = self.workers.get_mut(number).ok_or("there is only one worker; say `given 2 workers`")?;
         match (action, &worker.process) {
-            (WorkerAction::Start, None) => {
+            (WorkerEvent::Start, None) => {
                 let environment: Vec<(&str, &str)> =
                     worker.environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
                 let command = &mut apelora(folder, &environment, &["worker"]);
                 worker.process = Some(Process::start(NAMES[number], command));
                 return Ok(());
             }
-            (WorkerAction::Start, Some(_)) => return Err("it runs already".to_owned()),
+            (WorkerEvent::Start, Some(_)) => return Err("it runs already".to_owned()),
             (_, None) => return Err("it does not run".to_owned()),
-            (WorkerAction::Freeze, Some(process)) => {
+            (WorkerEvent::Freeze, Some(process)) => {
                 process.signal(Signal::STOP);
                 return Ok(());
             }
-            (WorkerAction::Thaw, Some(process)) => {
+            (WorkerEvent::Thaw, Some(process)) => {
                 process.signal(Signal::CONT);
                 return Ok(());
             }
-            (WorkerAction::Kill, Some(process)) => process.signal(Signal::KILL),
-            (WorkerAction::End, Some(process)) => drop(process.terminate().await),
+            (WorkerEvent::Kill, Some(process)) => process.signal(Signal::KILL),
+            (WorkerEvent::End, Some(process)) => drop(process.terminate().await),
         }
         worker.earlier = worker.log_lines();
         worker.process = None;
@@ -322,9 +322,8 @@ async fn make_nodes(store: &Store, site: &Site) -> Result<(), String> {
     Ok(())
 }
 
-async fn start_site(plan: &SitePlan, folder: PathBuf, seed: u64) -> Result<Site, String> {
-    let mut plan = plan.clone();
-    plan.folder = folder;
+async fn start_site(setup: &Setup, folder: PathBuf, seed: u64) -> Result<Site, String> {
+    let mut plan = plan(setup, &folder);
     plan.cluster.seed = seed;
     #[expect(clippy::disallowed_methods, reason = "the clocks of the site and of the worker are one")]
     let now = std::time::SystemTime::now();
@@ -332,15 +331,13 @@ async fn start_site(plan: &SitePlan, folder: PathBuf, seed: u64) -> Result<Site,
     Site::start(plan).await.map_err(|error| error.to_string())
 }
 
-/// Returns a worker's environment: the shortest allowed timings, plus the scenario's own settings.
+/// Returns a worker's environment: how to reach the site, plus the scenario's settings.
 fn environment(number: usize, site: &Site, database: &str, setup: &Setup) -> Vec<(String, String)> {
     let path = |path: PathBuf| path.display().to_string();
     let fixed = [
         ("APELORA_HOST", format!("w{}", number + 1)),
         ("APELORA_DATABASE_URL", database.to_owned()),
         ("APELORA_WORKER_LISTEN", "127.0.0.1:0".to_owned()),
-        ("APELORA_BMC_FENCE_AFTER_SECS", "20".to_owned()),
-        ("APELORA_PASS_INTERVAL_SECS", "2".to_owned()),
         ("APELORA_INCUS_URL", site.incus_urls().join(",")),
         ("APELORA_INCUS_CLIENT_CERT", path(site.client_cert())),
         ("APELORA_INCUS_CLIENT_KEY", path(site.client_key())),
@@ -350,7 +347,7 @@ fn environment(number: usize, site: &Site, database: &str, setup: &Setup) -> Vec
     let mut all: BTreeMap<String, String> =
         fixed.map(|(name, value)| (name.to_owned(), value)).into_iter().collect();
     all.extend(site.secrets().clone());
-    all.extend(setup.settings.iter().cloned());
+    all.extend(setup.settings.clone());
     all.into_iter().collect()
 }
 

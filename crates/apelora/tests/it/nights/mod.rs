@@ -4,23 +4,20 @@
 
 #![allow(clippy::print_stdout, reason = "the table is the result")]
 
-mod case;
-mod check;
-mod given;
 mod harness;
 mod keystone;
-mod phrase;
+mod observation;
 mod play;
-mod read;
-mod step;
+mod site;
 mod stopwatch;
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use apelora_nights::{Case, files};
+
 use crate::failures::database::environment;
-use case::{Case, files};
 
 /// The default number of concurrent scenarios. `APELORA_NIGHTS_AT_ONCE` overrides it.
 const AT_ONCE: usize = 32;
@@ -31,6 +28,7 @@ fn scenario_dir() -> PathBuf {
 }
 
 /// Runs the scenarios listed in `APELORA_NIGHTS` (one file or directory per line; default `tests/nights`).
+/// If `APELORA_NIGHTS_ONLY_REAL` is set, it leaves out those that are played in virtual time.
 /// Prints one result line per scenario. The transcripts and a `results` file go to the directory
 /// `APELORA_NIGHTS_OUT`.
 #[test]
@@ -46,9 +44,12 @@ fn play_all() {
 
     let found = paths.iter().flat_map(|path| files(path).unwrap_or_else(|error| panic!("{error}")));
     let found: Vec<PathBuf> = found.collect();
-    assert!(!found.is_empty(), "there is no case in {paths:?}");
     let cases: Result<Vec<Case>, String> = found.iter().map(|path| Case::read(path)).collect();
     let mut cases = cases.unwrap_or_else(|error| panic!("{error}"));
+    if environment("APELORA_NIGHTS_ONLY_REAL").is_some() {
+        cases.retain(|case| case.setup.real_processes);
+    }
+    assert!(!cases.is_empty(), "there is no case in {paths:?}");
     // Start the longest scenarios first, to minimize the total run time.
     cases.sort_by_key(|case| std::cmp::Reverse(case.longest()));
     let width = cases.iter().map(|case| case.name.len()).max().unwrap_or_default();

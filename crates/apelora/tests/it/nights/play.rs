@@ -2,17 +2,13 @@
 
 use std::time::Duration;
 
-use apelora_lab::incus::EventKind;
-use apelora_lab::site::Site;
-use serde_json::Value;
+use apelora_nights::{Action, Case, Check, Line, Step};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::case::{Action, Case, Line};
-use super::check::Check;
 use super::harness::Harness;
-use super::phrase::Servers;
-use super::step::{InstanceAction, Step};
+use super::observation::{self, power_losses};
+use super::site;
 use super::stopwatch::Stopwatch;
 
 /// Interval between repeated checks.
@@ -92,7 +88,7 @@ impl Night<'_> {
 
     async fn act(&mut self, line: &Line<Action>) -> Result<(), String> {
         let began = Stopwatch::start();
-        let wrong = |error: &str| format!("{} (line {}): {}", line.text, line.number, clip(error));
+        let wrong = |error: &str| line.failure(&clip(error));
         match &line.parsed {
             Action::After(pause, step) => {
                 while began.elapsed() < *pause {
@@ -102,7 +98,7 @@ impl Night<'_> {
                 self.harness.mark();
                 do_step(&mut self.harness, step).await.map_err(|error| wrong(&error))
             }
-            Action::Within(time, check) => loop {
+            Action::Within(time, check) | Action::Eventually(time, check) => loop {
                 self.check_invariants().await?;
                 let found = mismatch(&self.harness, check, true).await.map_err(|error| wrong(&error))?;
                 let late = began.elapsed().saturating_sub(*time);
@@ -173,25 +169,27 @@ fn poll_interval(check: &Check) -> Duration {
 /// Executes a step, during the scenario or its setup.
 pub(super) async fn do_step(harness: &mut Harness, step: &Step) -> Result<(), String> {
     match step {
-        Step::Site(change) => {
-            let lost = lost_power(&harness.site);
-            change(&harness.site).map_err(|error| error.to_string())?;
-            for (server, times) in lost_power(&harness.site) {
-                let before = lost.iter().find(|(known, _)| *known == server).map_or(0, |(_, times)| *times);
-                *harness.manual_power_offs.entry(server).or_default() += times - before;
+        Step::Servers(servers, event) => {
+            for server in servers {
+                let before = power_losses(&harness.site, server);
+                site::change_server(&harness.site, server, event).map_err(|error| error.to_string())?;
+                *harness.manual_power_offs.entry(server.clone()).or_default() +=
+                    power_losses(&harness.site, server) - before;
             }
             Ok(())
         }
-        Step::Operator { instance, action } => {
-            let cluster = harness.site.cluster();
-            let done = match action {
-                InstanceAction::Move(to) => cluster.move_instance("default", instance, to).await,
-                InstanceAction::Start => cluster.start_instance("default", instance).await,
-                InstanceAction::Stop => cluster.stop_instance("default", instance).await,
-            };
-            done.map_err(|error| error.to_string())
+        Step::Bmcs(servers, event) => servers
+            .iter()
+            .try_for_each(|server| site::change_bmc(&harness.site, server, event))
+            .map_err(|error| error.to_string()),
+        Step::Instance(name, event) => site::change_instance(harness.site.cluster(), name, event)
+            .await
+            .map_err(|error| error.to_string()),
+        Step::Cluster(event) => {
+            site::change_cluster(harness.site.cluster(), event);
+            Ok(())
         }
-        Step::Worker { number, action } => harness.control_worker(*number, *action).await,
+        Step::Worker(number, event) => harness.control_worker(*number, *event).await,
         Step::Lock(locked) => harness.lock(*locked).await,
         Step::Lease(hours) => harness.prolong_lease(*hours).await,
         Step::Command { command, fails, says } => {
@@ -208,83 +206,12 @@ pub(super) async fn do_step(harness: &mut Harness, step: &Step) -> Result<(), St
     }
 }
 
-/// Returns the number of times that each server has lost power.
-fn lost_power(site: &Site) -> Vec<(String, usize)> {
-    let events = site.cluster().events();
-    let times = |server: &String| {
-        let lost = |what: &EventKind| matches!(what, EventKind::PowerOff(name) if name == server);
-        (server.clone(), events.iter().filter(|happening| lost(&happening.kind)).count())
-    };
-    site.cluster().members().iter().map(times).collect()
-}
-
 /// Returns why a check fails, or `None` if it passes. If `since_last_step` is set, the check sees only log
 /// lines written since the scenario's latest step.
 async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Result<Option<String>, String> {
-    let site = &harness.site;
-    let on = |instance: &str| site.cluster().running_on("default", instance);
     let unless = |condition: bool, state: String| Ok((!condition).then_some(state));
     match check {
-        Check::Power { servers, on } => {
-            let has = |server: &str| site.cluster().has_power(server).unwrap_or_default();
-            let word = if *on { "off" } else { "on" };
-            unless(
-                servers.satisfy(|server| has(server) == *on),
-                format!("{} is {word}", servers.names.join(", ")),
-            )
-        }
-        Check::SwitchedOff { servers, times } => {
-            let lost = lost_power(site);
-            let count = |server: &str| {
-                let lost = lost.iter().find(|(known, _)| known == server).map_or(0, |(_, times)| *times);
-                lost - harness.manual_power_offs.get(server).copied().unwrap_or_default()
-            };
-            let counts: Vec<usize> = servers.names.iter().map(|server| count(server)).collect();
-            unless(
-                servers.satisfy(|server| count(server) >= *times),
-                format!("it was switched off {counts:?} times"),
-            )
-        }
-        Check::Sent(servers) => {
-            let asked = |server: &str| site.bmc(server).is_ok_and(|bmc| bmc.power_off_requests() > 0);
-            unless(servers.satisfy(asked), "no power-off has reached its BMC".to_owned())
-        }
-        Check::RunsOn { instance, server } => {
-            unless(on(instance) == [server.clone()], format!("it runs on {:?}", on(instance)))
-        }
-        Check::RunsElsewhere { instance, server } => {
-            let here = on(instance);
-            unless(!here.is_empty() && !here.contains(server), format!("it runs on {here:?}"))
-        }
-        Check::Runs { instance, runs } => {
-            unless(on(instance).is_empty() != *runs, format!("it runs on {:?}", on(instance)))
-        }
-        Check::AllRun => {
-            let names = site.cluster().instances().into_iter().map(|instance| instance.name);
-            let down: Vec<String> = names.filter(|name| on(name).is_empty()).collect();
-            unless(down.is_empty(), format!("these do not run: {}", down.join(", ")))
-        }
-        Check::StartedBefore { first, second, gap } => {
-            let latest = |instance: &str| site.cluster().start_times("default", instance).pop();
-            let (Some(first), Some(second)) = (latest(first), latest(second)) else {
-                return Ok(Some("they have not both started".to_owned()));
-            };
-            let state = format!("they started at {} and {}", harness.clock(first), harness.clock(second));
-            unless(first < second && second - first >= *gap, state)
-        }
-        Check::StartedTogether(time) => {
-            let mut starts = site.cluster().events();
-            starts.retain(|event| matches!(event.kind, EventKind::Started { .. }));
-            let (Some(first), Some(last)) = (starts.first(), starts.last()) else {
-                return Ok(Some("nothing has started".to_owned()));
-            };
-            unless(last.at - first.at <= *time, format!("they took {} s", (last.at - first.at).as_secs()))
-        }
-        Check::Listed { servers, status } => {
-            let listed = listed(site).await;
-            let is = |server: &str| listed.iter().any(|(name, word)| name == server && word == status);
-            unless(servers.satisfy(is), format!("it lists {listed:?}"))
-        }
+        Check::Site(condition) => Ok(observation::mismatch(harness, condition).await),
         Check::Says { worker, text } => {
             let said = harness.log_lines(*worker, since_last_step);
             unless(said.iter().any(|line| line.contains(text)), "it did not say so".to_owned())
@@ -305,25 +232,4 @@ async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Re
             unless(done.text().contains(text) == *says, format!("it says: {}", done.text()))
         }
     }
-}
-
-impl Servers {
-    fn satisfy(&self, condition: impl Fn(&str) -> bool) -> bool {
-        if self.any {
-            self.names.iter().any(|name| condition(name))
-        } else {
-            self.names.iter().all(|name| condition(name))
-        }
-    }
-}
-
-/// Returns each server's name and status according to the Incus database leader. The list is empty if that
-/// database has no leader.
-async fn listed(site: &Site) -> Vec<(String, String)> {
-    let Some(leader) = site.cluster().leader() else { return Vec::new() };
-    let asked = site.cluster().request(&leader, "GET", "/1.0/cluster/members?recursion=1", None);
-    let Ok(Ok(Some((_, body)))) = timeout(Duration::from_secs(2), asked).await else { return Vec::new() };
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let members = body["metadata"].as_array().cloned().unwrap_or_default();
-    members.iter().map(|member| (text(&member["server_name"]), text(&member["status"]))).collect()
 }

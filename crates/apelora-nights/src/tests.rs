@@ -1,25 +1,30 @@
 //! Tests the scenario parser with the repository's scenarios, the README example and invalid input.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::case::{Action, Case, files};
-use super::check::CHECKS;
-use super::given::GIVEN;
-use super::phrase::list;
-use super::scenario_dir;
-use super::step::STEPS;
+use crate::case::{Action, Case, files};
+use crate::check::CHECKS;
+use crate::given::GIVEN;
+use crate::phrase::list;
+use crate::step::STEPS;
+
+fn scenario_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/nights")
+}
 
 fn parse(text: &str) -> Result<Case, String> {
     Case::parse(Path::new("night.txt"), text)
 }
 
 #[test]
-fn every_case_can_be_read() {
+fn every_case_can_be_read_and_promises_no_exact_limit_in_real_time() {
     let files = files(&scenario_dir()).unwrap();
     assert!(files.len() > 20, "{files:?}");
     for file in files {
-        if let Err(error) = Case::read(&file) {
-            panic!("{error}");
+        let case = Case::read(&file).unwrap_or_else(|error| panic!("{error}"));
+        for line in case.actions.iter().filter(|_| case.setup.real_processes) {
+            let is_exact = matches!(line.parsed, Action::Within(..));
+            assert!(!is_exact, "{}: {}", case.name, line.failure("with real processes, write `eventually`"));
         }
     }
 }
@@ -41,13 +46,14 @@ fn a_case_means_what_it_says() {
         "# A title.\n# More.\n\ngiven web1 runs on s3\ngiven APELORA_BMC_BOOT_SECS is 60\n\
          given the BMC of s3 reads Off\nthen every server loses mains power\nafter 5 s db1 is made on s2\n\
          within 30 s db1 runs on another server than s2\nnever any server is switched off\n\
-         for 2 s apelora member show s3 says \"proven off\"\n",
+         for 2 s apelora member show s3 says \"proven off\"\neventually (7 s) s2 is on\n",
     )
     .unwrap();
     assert_eq!((case.name.as_str(), case.title.as_str()), ("night", "A title"));
-    assert_eq!(case.setup.settings, [("APELORA_BMC_BOOT_SECS".to_owned(), "60".to_owned())]);
-    assert_eq!((case.before.len(), case.actions.len(), case.never.len()), (1, 4, 1));
+    assert_eq!(case.setup.settings["APELORA_BMC_BOOT_SECS"], "60");
+    assert_eq!((case.before.len(), case.actions.len(), case.never.len()), (1, 5, 1));
     assert!(matches!(&case.actions[1].parsed, Action::After(pause, _) if pause.as_secs() == 5));
+    assert!(matches!(&case.actions[4].parsed, Action::Eventually(time, _) if time.as_secs() == 7));
     assert_eq!(case.commands(), (true, false));
 }
 
@@ -62,6 +68,8 @@ fn a_mistake_names_the_file_the_line_and_the_words_that_exist() {
         ("after s3 crashes", "write `after N s ...`"),
         ("within 30 s web2 runs", "no instance is called web2; there are web1"),
         ("within soon web1 runs", "write `within N s ...`"),
+        ("eventually web1 runs", "write `eventually (N s) ...`"),
+        ("eventually (5 h) web1 runs", "write `eventually (N s) ...`"),
         ("then web1 is made on s3", "there is an instance web1 already"),
         ("given 5 servers", "say how many servers there are before"),
         ("then apelora member list says \"x", "a quote has no end"),

@@ -4,97 +4,57 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use apelora_lab::incus::VolumeLocking;
-use apelora_lab::site::{BmcKind, SitePlan};
-
-use super::check::{CHECKS, Check};
-use super::given::GIVEN;
-use super::phrase::{Names, PhraseError, Word, explain, find, list, split};
-use super::step::{STEPS, Step};
+use crate::check::{CHECKS, Check};
+use crate::given::{GIVEN, Setup};
+use crate::phrase::{Names, PhraseError, Word, explain, find, list, split};
+use crate::step::{STEPS, Step};
 
 /// The valid line prefixes, for error messages.
-const LINE_PREFIXES: &str = "given …, then …, after N s …, within N s …, for N s …, never …";
+const LINE_PREFIXES: &str =
+    "given …, then …, after N s …, within N s …, eventually (N s) …, for N s …, never …";
 
 /// A parsed scenario file.
-pub(super) struct Case {
+pub struct Case {
     /// The file name without its extension.
-    pub(super) name: String,
+    pub name: String,
     /// The first sentence of the scenario's description.
-    pub(super) title: String,
-    pub(super) setup: Setup,
+    pub title: String,
+    pub setup: Setup,
     /// The steps to run before the workers start.
-    pub(super) before: Vec<Line<Step>>,
-    pub(super) actions: Vec<Line<Action>>,
-    pub(super) never: Vec<Line<Check>>,
+    pub before: Vec<Line<Step>>,
+    pub actions: Vec<Line<Action>>,
+    pub never: Vec<Line<Check>>,
 }
 
 /// A source line and its parsed form.
-pub(super) struct Line<T> {
-    pub(super) number: usize,
-    pub(super) text: String,
-    pub(super) parsed: T,
+pub struct Line<T> {
+    pub number: usize,
+    pub text: String,
+    pub parsed: T,
 }
 
 /// The action of one scenario line.
-pub(super) enum Action {
+pub enum Action {
     /// Run the step after the delay.
     After(Duration, Step),
     /// The check must become true within the time limit.
     Within(Duration, Check),
+    /// The check must become true, and is expected to within the given time.
+    Eventually(Duration, Check),
     /// The check must stay true for the whole duration.
     For(Duration, Check),
 }
 
-/// The configuration of the simulated site and its workers.
-pub(super) struct Setup {
-    pub(super) site: SitePlan,
-    pub(super) workers: usize,
-    /// Settings of the workers.
-    pub(super) settings: Vec<(String, String)>,
-    /// Whether worker 2 is connected to a different cluster than worker 1.
-    pub(super) other_cluster: bool,
-    pub(super) may_run_twice: bool,
-    /// Whether to create a node for each server, with the server's name and hardware UUID.
-    pub(super) nodes: bool,
-}
-
-impl Setup {
-    fn new() -> Self {
-        let mut setup = Self {
-            site: SitePlan::new(&[], Path::new("")),
-            workers: 1,
-            settings: Vec::new(),
-            other_cluster: false,
-            may_run_twice: false,
-            nodes: true,
-        };
-        setup.set_servers(&["s1", "s2", "s3", "s4"].map(str::to_owned));
-        setup
-    }
-
-    /// Sets up the named servers, with Redfish BMCs and the lowest offline threshold that Incus allows.
-    ///
-    /// Volumes are not locked, so an instance could run on two servers at once.
-    pub(super) fn set_servers(&mut self, names: &[String]) {
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        self.site = SitePlan::new(&names, Path::new("")).with_bmc_kind(BmcKind::Redfish);
-        self.site.cluster.offline_threshold = Duration::from_secs(11);
-        self.site.cluster.boot_time = Duration::from_secs(10);
-        self.site.cluster.volume_locking = VolumeLocking::Shared;
-    }
-
-    /// The names that later lines of the scenario may refer to.
-    fn names(&self) -> Names {
-        Names {
-            servers: self.site.members.iter().map(|member| member.name.clone()).collect(),
-            instances: self.site.cluster.instances.iter().map(|instance| instance.name.clone()).collect(),
-        }
+impl<T> Line<T> {
+    /// Describes a failure of this line.
+    pub fn failure(&self, reason: &str) -> String {
+        format!("{} (line {}): {reason}", self.text, self.number)
     }
 }
 
 impl Case {
     /// Returns whether the scenario runs any `apelora` command, and whether it runs one as a tenant.
-    pub(super) fn commands(&self) -> (bool, bool) {
+    pub fn commands(&self) -> (bool, bool) {
         let steps = self.before.iter().map(|line| &line.parsed);
         let acts = self.actions.iter().map(|line| &line.parsed);
         let (mut all_steps, mut all_checks) = (Vec::new(), Vec::new());
@@ -102,7 +62,9 @@ impl Case {
         for act in acts {
             match act {
                 Action::After(_, step) => all_steps.push(step),
-                Action::Within(_, check) | Action::For(_, check) => all_checks.push(check),
+                Action::Within(_, check) | Action::Eventually(_, check) | Action::For(_, check) => {
+                    all_checks.push(check);
+                }
             }
         }
         all_checks.extend(self.never.iter().map(|line| &line.parsed));
@@ -119,21 +81,24 @@ impl Case {
     }
 
     /// The maximum duration of the scenario.
-    pub(super) fn longest(&self) -> Duration {
+    pub fn longest(&self) -> Duration {
         let time = |act: &Action| match act {
-            Action::After(time, _) | Action::Within(time, _) | Action::For(time, _) => *time,
+            Action::After(time, _)
+            | Action::Within(time, _)
+            | Action::Eventually(time, _)
+            | Action::For(time, _) => *time,
         };
         self.actions.iter().map(|line| time(&line.parsed)).sum()
     }
 
     /// Reads and parses a scenario file.
-    pub(super) fn read(path: &Path) -> Result<Self, String> {
+    pub fn read(path: &Path) -> Result<Self, String> {
         let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
         Self::parse(path, &text)
     }
 
     /// Parses a scenario. Errors name the file and the line.
-    pub(super) fn parse(path: &Path, text: &str) -> Result<Self, String> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self, String> {
         let mut reader = Reader::new(path);
         for (number, line) in (1..).zip(text.lines()) {
             reader.line(number, line).map_err(|error| format!("{}:{number}: {error}", path.display()))?;
@@ -199,6 +164,9 @@ impl Reader {
         } else if begins("within") {
             let (time, rest) = time(&words)?;
             Action::Within(time, self.check(rest)?)
+        } else if begins("eventually") {
+            let (time, rest) = expected_time(&words)?;
+            Action::Eventually(time, self.check(rest)?)
         } else if begins("for") {
             let (time, rest) = time(&words)?;
             Action::For(time, self.check(rest)?)
@@ -233,7 +201,7 @@ impl Reader {
         }
         let error = match find(GIVEN, words, &self.names) {
             Ok((change, phrase)) => {
-                if phrase == "N servers" && !self.case.setup.site.cluster.instances.is_empty() {
+                if phrase == "N servers" && !self.case.setup.instances.is_empty() {
                     return Err("say how many servers there are before anything about them".to_owned());
                 }
                 change(&mut self.case.setup);
@@ -263,8 +231,17 @@ fn time(words: &[Word]) -> Result<(Duration, &[Word]), String> {
     Ok((Duration::from_secs(number), &words[3..]))
 }
 
+/// Parses the `(N s)` of an `eventually` line. Returns the duration and the remaining words.
+fn expected_time(words: &[Word]) -> Result<(Duration, &[Word]), String> {
+    let number = words.get(1).and_then(|word| word.text.strip_prefix('(')?.parse().ok());
+    match (number, words.get(2)) {
+        (Some(number), Some(unit)) if unit.text == "s)" => Ok((Duration::from_secs(number), &words[3..])),
+        _ => Err("write `eventually (N s) ...` with the expected time as a whole number".to_owned()),
+    }
+}
+
 /// Finds the scenario files under a directory, recursively. If `path` is a file, returns just that file.
-pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
+pub fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
     if path.is_file() {
         return Ok(vec![path.to_owned()]);
     }

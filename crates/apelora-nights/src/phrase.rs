@@ -5,13 +5,13 @@ use std::time::Duration;
 
 /// A token of a scenario line. Quoted text counts as one token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Word {
-    pub(super) text: String,
+pub(crate) struct Word {
+    pub(crate) text: String,
     quoted: bool,
 }
 
 /// Splits a line at its spaces.
-pub(super) fn split(line: &str) -> Result<Vec<Word>, String> {
+pub(crate) fn split(line: &str) -> Result<Vec<Word>, String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() {
@@ -31,58 +31,71 @@ pub(super) fn split(line: &str) -> Result<Vec<Word>, String> {
 
 /// The names that a scenario may refer to.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names {
-    pub(super) servers: Vec<String>,
-    pub(super) instances: BTreeSet<String>,
+pub(crate) struct Names {
+    pub(crate) servers: Vec<String>,
+    pub(crate) instances: BTreeSet<String>,
 }
 
 /// The servers that a scenario line refers to: either one named server or all servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Servers {
-    pub(super) names: Vec<String>,
+pub struct Servers {
+    pub names: Vec<String>,
     /// If true, a check only needs to pass for one of the servers.
-    pub(super) any: bool,
+    pub any: bool,
 }
 
 impl Servers {
     /// Returns the server's name. Fails unless there is exactly one server.
-    pub(super) fn single(&self) -> Result<String, String> {
+    pub(crate) fn single(&self) -> Result<String, String> {
         match self.names.as_slice() {
             [one] => Ok(one.clone()),
             _ => Err("name one server here".to_owned()),
+        }
+    }
+
+    pub(crate) fn satisfy(&self, condition: impl Fn(&str) -> bool) -> bool {
+        if self.any {
+            self.names.iter().any(|name| condition(name))
+        } else {
+            self.names.iter().all(|name| condition(name))
         }
     }
 }
 
 /// The values captured by a phrase's upper-case placeholders, from left to right.
 #[derive(Debug, Default)]
-pub(super) struct Captures {
-    pub(super) servers: Vec<Servers>,
-    pub(super) workers: Vec<usize>,
-    pub(super) names: Vec<String>,
-    pub(super) numbers: Vec<u64>,
-    pub(super) texts: Vec<String>,
-    pub(super) command: Vec<String>,
+pub(crate) struct Captures {
+    pub(crate) servers: Vec<Servers>,
+    pub(crate) workers: Vec<usize>,
+    pub(crate) names: Vec<String>,
+    pub(crate) numbers: Vec<u64>,
+    pub(crate) texts: Vec<String>,
+    pub(crate) command: Vec<String>,
 }
 
 impl Captures {
+    /// The first captured text or value.
+    pub(crate) fn text(&self) -> String {
+        self.texts[0].clone()
+    }
+
     /// Interprets the first captured number as a duration in seconds.
-    pub(super) fn seconds(&self) -> Duration {
+    pub(crate) fn seconds(&self) -> Duration {
         Duration::from_secs(self.numbers[0])
     }
 
     /// Interprets the first captured number as an amount of memory in MiB.
-    pub(super) fn mebibytes(&self) -> Result<u32, String> {
+    pub(crate) fn mebibytes(&self) -> Result<u32, String> {
         u32::try_from(self.numbers[0]).map_err(|_| "too much memory".to_owned())
     }
 }
 
 /// A phrase pattern, and the function that converts its captured values.
-pub(super) type Phrase<T> = (&'static str, fn(&Captures) -> Result<T, String>);
+pub(crate) type Phrase<T> = (&'static str, fn(&Captures) -> Result<T, String>);
 
 /// Why a line could not be parsed as a phrase.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum PhraseError {
+pub(crate) enum PhraseError {
     /// No phrase matches.
     Unknown,
     /// A phrase matches, but one of its values is invalid.
@@ -90,7 +103,7 @@ pub(super) enum PhraseError {
 }
 
 /// Finds the phrase that matches `words`.
-pub(super) fn find<T>(
+pub(crate) fn find<T>(
     phrases: &[Phrase<T>],
     words: &[Word],
     names: &Names,
@@ -110,7 +123,7 @@ pub(super) fn find<T>(
 }
 
 /// Formats a parse error. If no phrase matched, lists the valid phrases.
-pub(super) fn explain(error: PhraseError, words: &[Word], phrases: &[&str]) -> String {
+pub(crate) fn explain(error: PhraseError, words: &[Word], phrases: &[&str]) -> String {
     match error {
         PhraseError::Invalid(error) => error,
         PhraseError::Unknown => {
@@ -121,7 +134,7 @@ pub(super) fn explain(error: PhraseError, words: &[Word], phrases: &[&str]) -> S
 }
 
 /// Returns the patterns of `phrases`.
-pub(super) fn list<T>(phrases: &[Phrase<T>]) -> Vec<&'static str> {
+pub(crate) fn list<T>(phrases: &[Phrase<T>]) -> Vec<&'static str> {
     phrases.iter().map(|(phrase, _)| *phrase).collect()
 }
 

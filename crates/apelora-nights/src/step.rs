@@ -1,0 +1,221 @@
+//! The steps of a scenario: failures and user actions.
+
+use std::time::Duration;
+
+use crate::phrase::{Captures, Phrase};
+
+/// One step of a scenario: a failure or a user action.
+#[derive(Debug, Clone)]
+pub enum Step {
+    /// Something happens to each of these servers.
+    Servers(Vec<String>, ServerEvent),
+    /// Something happens to the BMC of each of these servers.
+    Bmcs(Vec<String>, BmcEvent),
+    Instance(String, InstanceEvent),
+    Cluster(ClusterEvent),
+    /// Something happens to the worker with this index.
+    Worker(usize, WorkerEvent),
+    /// Blocks (`true`) or unblocks all writes to the database.
+    Lock(bool),
+    /// Postpones the expiry of the leader lease by the given number of hours.
+    Lease(u64),
+    /// Somebody runs `apelora`.
+    Command {
+        command: Command,
+        fails: bool,
+        says: Option<String>,
+    },
+}
+
+#[derive(Debug, Clone)]
+pub enum ServerEvent {
+    Crash,
+    Hang,
+    CutFromCluster,
+    CutFromEverything,
+    LoseMains,
+    RegainMains,
+    SwitchOn,
+    SwitchOff,
+    Repair,
+    KillDaemon,
+    Remove,
+    BootTime(Duration),
+    ReportUuid(String),
+    ReportUuidOf(String),
+    ReportSwappedUuid,
+    ReportUptime(Option<Duration>),
+    FastClock(Duration),
+    Mebibytes(u32),
+    FillPageCache,
+    JoinGroup(String),
+    ManualScheduling,
+    RefuseMoves,
+    /// The starts of the named instance fail, or those of all instances.
+    FailStarts(Option<String>),
+    AllowStarts,
+}
+
+#[derive(Debug, Clone)]
+pub enum BmcEvent {
+    Unreachable,
+    Slow(Duration),
+    ReadsOn,
+    ReadsOff,
+    ReadsOffFor(Duration),
+    ReadsOffEarly(Duration),
+    Reads(String),
+    /// It refuses power-offs, with this message if there is one.
+    Refuses(Option<String>),
+    RefusesWhenOff,
+    Ignores,
+    LosesAnswer,
+    Works,
+    SwitchTime(Duration),
+    SwitchesOnAfter(Duration),
+    WiredTo(String),
+}
+
+#[derive(Debug, Clone)]
+pub enum InstanceEvent {
+    MoveTo(String),
+    Start,
+    Stop,
+    CreateOn(String),
+    Delete,
+    Priority(u64),
+    StartDelay(Duration),
+    Configure { key: String, value: String },
+}
+
+#[derive(Debug, Clone)]
+pub enum ClusterEvent {
+    RestrictProject(String),
+    KeepApart(Vec<String>),
+    FalseOffline,
+    /// Sets Incus' healing threshold in seconds, or switches healing off.
+    Healing(Option<u64>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WorkerEvent {
+    Kill,
+    End,
+    Start,
+    Freeze,
+    Thaw,
+}
+
+/// An `apelora` command line, run by an operator or by a tenant.
+#[derive(Debug, Clone)]
+pub struct Command {
+    pub tenant: bool,
+    pub arguments: Vec<String>,
+}
+
+/// The phrases that describe steps in a scenario file, each with its parser.
+pub(crate) const STEPS: &[Phrase<Step>] = &[
+    ("SERVER crashes", |f| servers(f, ServerEvent::Crash)),
+    ("SERVER hangs", |f| servers(f, ServerEvent::Hang)),
+    ("SERVER is cut from the cluster", |f| servers(f, ServerEvent::CutFromCluster)),
+    ("SERVER is cut from everything", |f| servers(f, ServerEvent::CutFromEverything)),
+    ("SERVER loses mains power", |f| servers(f, ServerEvent::LoseMains)),
+    ("SERVER gets mains power back", |f| servers(f, ServerEvent::RegainMains)),
+    ("SERVER is switched on by hand", |f| servers(f, ServerEvent::SwitchOn)),
+    ("SERVER is switched off by hand", |f| servers(f, ServerEvent::SwitchOff)),
+    ("SERVER is repaired", |f| servers(f, ServerEvent::Repair)),
+    ("the daemon of SERVER dies", |f| servers(f, ServerEvent::KillDaemon)),
+    ("SERVER boots in N s", |f| servers(f, ServerEvent::BootTime(f.seconds()))),
+    ("SERVER reports the hardware UUID TEXT", |f| servers(f, ServerEvent::ReportUuid(f.text()))),
+    ("SERVER reports the hardware UUID of SERVER", |f| {
+        servers(f, ServerEvent::ReportUuidOf(f.servers[1].single()?))
+    }),
+    ("SERVER reports its hardware UUID in another byte order", |f| {
+        servers(f, ServerEvent::ReportSwappedUuid)
+    }),
+    ("the BMC of SERVER does not answer", |f| bmcs(f, BmcEvent::Unreachable)),
+    ("the BMC of SERVER answers after N s", |f| bmcs(f, BmcEvent::Slow(f.seconds()))),
+    ("the BMC of SERVER reads On", |f| bmcs(f, BmcEvent::ReadsOn)),
+    ("the BMC of SERVER reads Off", |f| bmcs(f, BmcEvent::ReadsOff)),
+    ("the BMC of SERVER reads Off for N s", |f| bmcs(f, BmcEvent::ReadsOffFor(f.seconds()))),
+    ("the BMC of SERVER reads Off N s too early", |f| bmcs(f, BmcEvent::ReadsOffEarly(f.seconds()))),
+    ("the BMC of SERVER reads TEXT", |f| bmcs(f, BmcEvent::Reads(f.text()))),
+    ("the BMC of SERVER refuses power-offs", |f| bmcs(f, BmcEvent::Refuses(None))),
+    ("the BMC of SERVER refuses power-offs and says TEXT", |f| bmcs(f, BmcEvent::Refuses(Some(f.text())))),
+    ("the BMC of SERVER refuses power-offs while the server is off", |f| bmcs(f, BmcEvent::RefusesWhenOff)),
+    ("the BMC of SERVER ignores power-offs", |f| bmcs(f, BmcEvent::Ignores)),
+    ("the BMC of SERVER does not answer power-offs", |f| bmcs(f, BmcEvent::LosesAnswer)),
+    ("the BMC of SERVER works again", |f| bmcs(f, BmcEvent::Works)),
+    ("the BMC of SERVER needs N s to switch off", |f| bmcs(f, BmcEvent::SwitchTime(f.seconds()))),
+    ("the BMC of SERVER switches it on again after N s", |f| bmcs(f, BmcEvent::SwitchesOnAfter(f.seconds()))),
+    ("the BMC of SERVER is wired to SERVER", |f| bmcs(f, BmcEvent::WiredTo(f.servers[1].single()?))),
+    ("INSTANCE moves to SERVER", |f| instance(f, InstanceEvent::MoveTo(f.servers[0].single()?))),
+    ("INSTANCE is started by hand", |f| instance(f, InstanceEvent::Start)),
+    ("INSTANCE is stopped by hand", |f| instance(f, InstanceEvent::Stop)),
+    ("NEW is made on SERVER", |f| instance(f, InstanceEvent::CreateOn(f.servers[0].single()?))),
+    ("INSTANCE is deleted", |f| instance(f, InstanceEvent::Delete)),
+    ("INSTANCE has the start priority N", |f| instance(f, InstanceEvent::Priority(f.numbers[0]))),
+    ("INSTANCE has a start delay of N s", |f| instance(f, InstanceEvent::StartDelay(f.seconds()))),
+    ("INSTANCE is bound to the cluster group VALUE", |f| {
+        instance(f, InstanceEvent::Configure { key: "volatile.cluster.group".to_owned(), value: f.text() })
+    }),
+    ("INSTANCE has TEXT set to TEXT", |f| {
+        instance(f, InstanceEvent::Configure { key: f.text(), value: f.texts[1].clone() })
+    }),
+    ("SERVER is in the cluster group VALUE", |f| servers(f, ServerEvent::JoinGroup(f.text()))),
+    ("the project is restricted to the cluster group VALUE", |f| {
+        Ok(Step::Cluster(ClusterEvent::RestrictProject(f.text())))
+    }),
+    ("SERVER has manual scheduling", |f| servers(f, ServerEvent::ManualScheduling)),
+    ("SERVER refuses moves", |f| servers(f, ServerEvent::RefuseMoves)),
+    ("the cluster keeps INSTANCE and INSTANCE apart", |f| {
+        Ok(Step::Cluster(ClusterEvent::KeepApart(f.names.clone())))
+    }),
+    ("SERVER fails every start", |f| servers(f, ServerEvent::FailStarts(None))),
+    ("SERVER fails to start INSTANCE", |f| servers(f, ServerEvent::FailStarts(Some(f.names[0].clone())))),
+    ("SERVER no longer fails starts", |f| servers(f, ServerEvent::AllowStarts)),
+    ("SERVER has N MiB of memory", |f| servers(f, ServerEvent::Mebibytes(f.mebibytes()?))),
+    ("the page cache of SERVER is full", |f| servers(f, ServerEvent::FillPageCache)),
+    ("SERVER reports no uptime", |f| servers(f, ServerEvent::ReportUptime(None))),
+    ("SERVER reports an uptime of N s", |f| servers(f, ServerEvent::ReportUptime(Some(f.seconds())))),
+    ("SERVER is removed from the cluster", |f| servers(f, ServerEvent::Remove)),
+    ("the clock of SERVER is N s fast", |f| servers(f, ServerEvent::FastClock(f.seconds()))),
+    ("the cluster lists healthy servers as Offline when its leader changes", |_| {
+        Ok(Step::Cluster(ClusterEvent::FalseOffline))
+    }),
+    ("the cluster heals itself after N s", |f| Ok(Step::Cluster(ClusterEvent::Healing(Some(f.numbers[0]))))),
+    ("the cluster no longer heals itself", |_| Ok(Step::Cluster(ClusterEvent::Healing(None)))),
+    ("WORKER is killed", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Kill))),
+    ("WORKER is stopped", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::End))),
+    ("WORKER is started", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Start))),
+    ("WORKER stands still", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Freeze))),
+    ("WORKER goes on", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Thaw))),
+    ("the database is locked", |_| Ok(Step::Lock(true))),
+    ("the database is free again", |_| Ok(Step::Lock(false))),
+    ("the lease of the leading worker ends in N h", |f| Ok(Step::Lease(f.numbers[0]))),
+    ("apelora COMMAND fails and says TEXT", |f| run(f, false, true)),
+    ("apelora COMMAND fails", |f| run(f, false, true)),
+    ("apelora COMMAND says TEXT", |f| run(f, false, false)),
+    ("apelora COMMAND", |f| run(f, false, false)),
+    ("as a tenant apelora COMMAND fails and says TEXT", |f| run(f, true, true)),
+    ("as a tenant apelora COMMAND fails", |f| run(f, true, true)),
+    ("as a tenant apelora COMMAND says TEXT", |f| run(f, true, false)),
+    ("as a tenant apelora COMMAND", |f| run(f, true, false)),
+];
+
+fn servers(captures: &Captures, event: ServerEvent) -> Result<Step, String> {
+    Ok(Step::Servers(captures.servers[0].names.clone(), event))
+}
+
+fn bmcs(captures: &Captures, event: BmcEvent) -> Result<Step, String> {
+    Ok(Step::Bmcs(captures.servers[0].names.clone(), event))
+}
+
+fn instance(captures: &Captures, event: InstanceEvent) -> Result<Step, String> {
+    Ok(Step::Instance(captures.names[0].clone(), event))
+}
+
+fn run(captures: &Captures, tenant: bool, fails: bool) -> Result<Step, String> {
+    let command = Command { tenant, arguments: captures.command.clone() };
+    Ok(Step::Command { command, fails, says: captures.texts.first().cloned() })
+}
