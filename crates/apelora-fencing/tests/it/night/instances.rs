@@ -83,10 +83,26 @@ pub(crate) enum Workload {
     Delayed,
 }
 
+/// The rules that limit where instances may go and start.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Placement {
+    /// The servers with `scheduler.instance=manual`. Incus moves an instance there all the same.
+    pub(crate) manual: Vec<usize>,
+    /// The servers to which a placement scriptlet refuses every move.
+    pub(crate) closed: Vec<usize>,
+    /// Groups of instances of which a placement scriptlet allows only one on a server.
+    pub(crate) apart: Vec<Vec<usize>>,
+    /// Whether a VM fails to start on a server that lacks the memory.
+    pub(crate) vms_need_room: bool,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Guests {
     pub(crate) all: Vec<Guest>,
     pub(crate) workload: Workload,
+    pub(crate) placement: Placement,
+    /// Each start: the instance and the time.
+    pub(crate) starts: Vec<(usize, u64)>,
     /// Whether the storage lets only one server at a time use a volume.
     has_locks: bool,
     /// The memory of each server, in the unit of the instances' limits.
@@ -132,7 +148,21 @@ impl Guests {
         }
         let memory = if workload == Workload::Hard && rng.once_in(3) { 12 } else { 100 };
         let has_locks = workload != Workload::Delayed && rng.once_in(3);
-        Self { all, workload, has_locks, memory, no_targets_until: 0, booted: vec![Some(0); servers] }
+        Self { workload, has_locks, ..Self::plain(site, all, memory) }
+    }
+
+    /// Puts the instances `all` on storage without locks, and gives each server `memory`.
+    pub(crate) fn plain(site: &Site, all: Vec<Guest>, memory: u64) -> Self {
+        Self {
+            all,
+            workload: Workload::Plain,
+            placement: Placement::default(),
+            starts: Vec::new(),
+            has_locks: false,
+            memory,
+            no_targets_until: 0,
+            booted: vec![Some(0); site.servers.len()],
+        }
     }
 
     pub(crate) fn index(&self, id: &InstanceId) -> usize {
@@ -178,6 +208,9 @@ impl Guests {
             .any(|other| other.location != here && other.settings.shares_volume_with(&guest.settings));
         let is_locked = !guest.runs_on.is_empty()
             || guest.lock.is_some_and(|(n, since)| n != here && now < since + LOCK_TIME);
+        let lacks_room = self.placement.vms_need_room
+            && guest.settings.is_vm
+            && guest.settings.memory.unwrap_or(0) > self.free_memory(here);
         let guest = &mut self.all[g];
         if guest.runs_at_its_location() {
             OperationResult::Failed("it is already running".into())
@@ -185,6 +218,8 @@ impl Guests {
             OperationResult::Failed("its volume is attached on another member".into())
         } else if self.has_locks && is_locked {
             OperationResult::Locked("locked by another host".into())
+        } else if lacks_room {
+            OperationResult::Failed("it cannot allocate its memory".into())
         } else if guest.fails_on == Some(here) {
             // Incus cleans up after a failed start as it does after a stop.
             guest.edit().was_running = false;
@@ -192,6 +227,7 @@ impl Guests {
         } else {
             guest.runs_on.push(here);
             (guest.is_wanted, guest.edit().was_running) = (true, true);
+            self.starts.push((g, now));
             OperationResult::Succeeded
         }
     }
@@ -200,8 +236,14 @@ impl Guests {
     pub(crate) fn refusal(&self, g: usize, to: usize, site: &Site, now: u64) -> Option<OperationResult> {
         let guest = &self.all[g];
         let is_source_offline = site.is_silent(guest.location, now);
+        let meets = |group: &Vec<usize>| {
+            group.contains(&g) && group.iter().any(|other| self.all[*other].location == to)
+        };
+        let is_forbidden = guest.refused_by == Some(to)
+            || self.placement.closed.contains(&to)
+            || self.placement.apart.iter().any(meets);
         let refusal = match () {
-            () if guest.refused_by == Some(to) => "the placement scriptlet failed",
+            () if is_forbidden => "the placement scriptlet failed",
             () if site.status(to, now) != ListedStatus::Online => "the target is not Online",
             () if is_source_offline => return None,
             () if !site.is_connected(guest.location) => {
@@ -228,20 +270,19 @@ impl Guests {
         ListedInstance { id: guest.id.clone(), member: guest.settings.member.clone(), state, settings }
     }
 
+    fn free_memory(&self, n: usize) -> u64 {
+        let running = self.all.iter().filter(|guest| guest.runs_on.contains(&n));
+        self.memory.saturating_sub(running.filter_map(|guest| guest.settings.memory).sum())
+    }
+
     pub(crate) fn capacity(&self, site: &Site, now: u64) -> Capacity {
-        let mut used = vec![0; site.servers.len()];
-        for guest in &self.all {
-            guest.runs_on.iter().for_each(|n| used[*n] += guest.settings.memory.unwrap_or(0));
-        }
         let members = site.servers.iter().enumerate().map(|(n, server)| MemberCapacity {
             member: server.name.clone(),
             in_maintenance: now < self.no_targets_until,
             architectures: vec!["x86_64".into()],
             groups: Vec::new(),
-            scheduler: Scheduler::All,
-            free: site
-                .is_connected(n)
-                .then(|| FreeMemory { ordinary: self.memory.saturating_sub(used[n]), hugepages: 0 }),
+            scheduler: if self.placement.manual.contains(&n) { Scheduler::Manual } else { Scheduler::All },
+            free: site.is_connected(n).then(|| FreeMemory { ordinary: self.free_memory(n), hugepages: 0 }),
         });
         Capacity { members: members.collect(), ..Capacity::default() }
     }

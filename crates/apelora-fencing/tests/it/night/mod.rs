@@ -10,10 +10,12 @@ mod instances;
 mod invariants;
 mod recovery_effects;
 mod rng;
+mod scenarios;
 mod script;
 mod server;
 mod site;
 mod stories;
+mod timing;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -29,6 +31,8 @@ use workers::{Action, Night};
 
 /// The length of a simulation run in milliseconds, enough for 200 passes.
 const END: u64 = 1_000_000;
+/// A time that no run reaches.
+const NEVER: u64 = u64::MAX / 2;
 /// How long a run may go on after [`END`] until every instance runs or a person is asked.
 ///
 /// It covers the longest boot time, during which a silent server is left alone, and the recovery after it.
@@ -75,8 +79,8 @@ fn night(seed: u64, verbose: bool) -> (Night, bool) {
     };
     let mut night = Night::new(rng, site, workload, own_hosts, clean, verbose);
     night.log(|| format!("{members} members, own hosts: {own_hosts}"));
-    let (capabilities, swapped) = (night.site.capabilities, night.site.swapped);
-    night.log(|| format!("{capabilities:?}, exchanged {swapped:?}"));
+    let (capabilities, rotated) = (night.site.capabilities, night.site.rotated.clone());
+    night.log(|| format!("{capabilities:?}, exchanged {rotated:?}"));
     play(&mut night, script);
     let store = night.store.clone();
     night.invariants.check_at_end(&store);
@@ -104,30 +108,34 @@ fn play(night: &mut Night, script: Vec<(u64, ScriptEvent)>) {
 
 fn play_until(night: &mut Night, end: u64) {
     while let Some(action) = night.step(end) {
-        match action {
-            Action::Operation(operation) => night.finish_operation(*operation),
-            Action::Script(event) => {
-                night.log(|| format!("*** {event:?}"));
-                for (at, follow_up) in apply_event(night, event) {
-                    night.schedule(at, Action::Script(follow_up));
-                }
+        perform(night, action);
+    }
+}
+
+fn perform(night: &mut Night, action: Action) {
+    match action {
+        Action::Operation(operation) => night.finish_operation(*operation),
+        Action::Script(event) => {
+            night.log(|| format!("*** {event:?}"));
+            for (at, follow_up) in apply_event(night, event) {
+                night.schedule(at, Action::Script(follow_up));
             }
-            Action::Lease(w) => {
-                if night.defer_if_away(w, Action::Lease(w)).is_some() {
-                    night.renew_or_campaign(w);
-                }
+        }
+        Action::Lease(w) => {
+            if night.defer_if_away(w, Action::Lease(w)).is_some() {
+                night.renew_or_campaign(w);
             }
-            Action::Wake(w, term, number) => {
-                if night.defer_if_away(w, Action::Wake(w, term, number)).is_some() {
-                    night.on_timer(w, term, number);
-                }
+        }
+        Action::Wake(w, term, number) => {
+            if night.defer_if_away(w, Action::Wake(w, term, number)).is_some() {
+                night.on_timer(w, term, number);
             }
-            Action::Answer(w, term, answer) => {
-                if let Some(Action::Answer(w, term, answer)) =
-                    night.defer_if_away(w, Action::Answer(w, term, answer))
-                {
-                    night.on_answer(w, term, answer);
-                }
+        }
+        Action::Answer(w, term, answer) => {
+            if let Some(Action::Answer(w, term, answer)) =
+                night.defer_if_away(w, Action::Answer(w, term, answer))
+            {
+                night.on_answer(w, term, answer);
             }
         }
     }

@@ -23,7 +23,7 @@ pub(super) const SLOWEST_LIST: u64 = 30_000;
 pub(crate) struct RecoveryTables {
     /// Each row, with the database's time of its latest write and of its move.
     pub(crate) restarts: BTreeMap<RestartKey, (RecoveryRow, u64, Option<u64>)>,
-    inventory: BTreeMap<MemberName, Vec<Instance>>,
+    pub(crate) inventory: BTreeMap<MemberName, Vec<Instance>>,
 }
 
 /// A move or a start that the cluster has accepted. It takes effect even if its worker dies.
@@ -76,8 +76,11 @@ impl Night {
     /// Answers are read at once and delivered later, so that the worker always acts on old knowledge.
     fn execute_for_recovery(&mut self, w: usize, effect: RecoveryEffect) {
         let now = self.now;
-        let mut after =
-            if self.random_fault(40) { self.rng.range(2_000..9_000) } else { self.rng.range(10..300) };
+        let mut after = if self.random_fault(40) {
+            self.rng.range(2_000..9_000)
+        } else {
+            self.rng.range(self.delays.request.clone())
+        };
         let readable = if self.site.is_readable(now) && !self.random_fault(100) {
             Ok(())
         } else {
@@ -167,7 +170,7 @@ impl Night {
                 self.tables.inventory.values().flatten().cloned().collect(),
             )
         };
-        self.db_is_up().then(tables).ok_or_else(|| "the database is away".to_owned())
+        self.db_is_readable().then(tables).ok_or_else(|| "the database is away".to_owned())
     }
 
     /// Applies a write of worker `w` if the database takes it. Returns whether the worker learns of a success.
@@ -198,7 +201,8 @@ impl Night {
                 (!self.site.is_connected(from)).then(|| OperationResult::Unknown("no answer".into()))
             }
         };
-        let (mut takes, mut requester) = (self.rng.range(100..2_000), Some((w, self.workers[w].term)));
+        let (mut takes, mut requester) =
+            (self.rng.range(self.delays.operation.clone()), Some((w, self.workers[w].term)));
         if let Some(result) = refusal {
             return self.answer_recovery(w, takes, RecoveryEvent::OperationEnded(key, result));
         }

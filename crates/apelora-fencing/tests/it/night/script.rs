@@ -3,11 +3,11 @@
 use apelora_fencing::Incarnation;
 use apelora_fencing::bmc_map::MapState;
 
-use super::END;
 use super::rng::Rng;
 use super::server::Partition;
 use super::stories::{self, InstanceFault};
 use super::workers::Night;
+use super::{END, NEVER};
 
 /// A fault of the site, the database or the workers.
 #[derive(Clone, Copy, Debug)]
@@ -238,7 +238,7 @@ fn cut_power(night: &mut Night, target: usize) {
 /// Stops any worker that runs on the failed server `target`. The worker starts again when that server does.
 fn stop_workers_on(night: &mut Night, target: usize) {
     let server = &night.site.servers[target];
-    let back = server.back_at.map_or(u64::MAX / 2, |back| back + server.boot_duration);
+    let back = server.back_at.map_or(NEVER, |back| back + server.boot_duration);
     for w in 0..2 {
         if night.workers[w].host.as_ref() == Some(&night.site.servers[target].name) {
             night.kill(w);

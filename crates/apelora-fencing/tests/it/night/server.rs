@@ -2,15 +2,12 @@
 
 use apelora_fencing::MemberName;
 use apelora_fencing::event::BmcError;
-use apelora_fencing::identity::{RawIdentity, SystemUuid};
+use apelora_fencing::identity::{OwnUuid, RawIdentity, SystemUuid};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::reason::ReasonCode;
 
 use super::rng::Rng;
 use crate::data::uuid;
-
-/// The time between two rounds of the cluster's heartbeats.
-const HEARTBEAT_ROUND: u64 = 10_000;
 
 /// The behaviour of a BMC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +17,8 @@ pub(crate) enum BmcBehaviour {
     /// The BMC declines the request (like HTTP 409), but switches the server off anyway after the given
     /// number of milliseconds.
     Declines(u64),
+    /// Like `Good`, but the BMC declines the request if the server is off already.
+    DeclinesWhenOff(u64),
     Silent(u64),
     /// The BMC reads Off as soon as it gets the request, but switches the server off only after the given
     /// number of milliseconds.
@@ -47,6 +46,8 @@ pub(crate) enum Partition {
 pub(crate) struct Server {
     pub(crate) name: MemberName,
     pub(crate) hardware: SystemUuid,
+    /// The hardware UUID that the server reports, if the site's capabilities do not decide that.
+    pub(crate) reported_hardware: Option<OwnUuid>,
     pub(crate) powered: bool,
     /// When the server's power last came on.
     pub(crate) on_at: u64,
@@ -73,6 +74,14 @@ pub(crate) struct Server {
     pub(crate) reads_off_until: u64,
     /// Whether the BMC falsely reads Off for longer than the gap between the two readings of a watch.
     pub(crate) reads_off_for_minutes: bool,
+    /// The power state that the BMC reports whatever the real one is.
+    pub(crate) reads: Option<PowerState>,
+    /// How many power-off requests have reached the BMC.
+    pub(crate) power_off_requests: usize,
+    /// How often the BMC has cut the server's power.
+    pub(crate) times_switched_off: usize,
+    /// How long after a power-off the BMC switches the server on again, if it does.
+    pub(crate) switches_on_after: Option<u64>,
     /// When an accepted power-off takes effect.
     pub(crate) off_at: Option<u64>,
     /// When the server's power will come back.
@@ -84,6 +93,7 @@ impl Server {
         Self {
             name: format!("s{i:02}").as_str().into(),
             hardware: uuid(i as u8),
+            reported_hardware: None,
             powered: true,
             on_at: 0,
             off_since: 0,
@@ -98,6 +108,10 @@ impl Server {
             bmc_away_until: 0,
             reads_off_until: 0,
             reads_off_for_minutes: false,
+            reads: None,
+            power_off_requests: 0,
+            times_switched_off: 0,
+            switches_on_after: None,
             off_at: None,
             back_at: None,
         }
@@ -109,7 +123,22 @@ impl Server {
         if self.powered {
             self.powered = false;
             self.off_since = now;
+            self.back_at = self.back_at.or(self.switches_on_after.map(|delay| now + delay));
         }
+    }
+
+    /// Begins a boot at `now`, whatever the server did before.
+    pub(crate) fn boot(&mut self, now: u64) {
+        self.back_at = None;
+        self.powered = true;
+        self.on_at = now;
+        self.started = false;
+        self.hung = false;
+    }
+
+    /// Ends the operating system and its instances. The power stays on.
+    pub(crate) fn crash(&mut self) {
+        (self.hung, self.started) = (true, false);
     }
 
     /// Whether the server's operating system has booted. A hung server also counts as up.
@@ -136,26 +165,23 @@ impl Server {
     }
 
     /// Simulates the server up to `now`, applying scheduled power changes and heartbeats.
-    pub(crate) fn advance_to(&mut self, now: u64) {
+    pub(crate) fn advance_to(&mut self, now: u64, heartbeat_round: u64) {
         let is_due = |at: Option<u64>| at.filter(|at| *at <= now);
         if let Some(back) = is_due(self.back_at) {
             // Somebody switches the hanging server off and on.
             let off = is_due(self.off_at).map_or(back, |off| off.min(back));
             self.power_off(off);
-            self.back_at = None;
-            self.powered = true;
-            self.on_at = back;
-            self.started = false;
-            self.hung = false;
+            self.boot(back);
             self.partition = None;
         }
         if let Some(off) = is_due(self.off_at) {
+            self.times_switched_off += 1;
             self.power_off(off);
         }
         let beats = self.is_up(now) && !self.hung && self.partition.is_none();
         self.started |= beats;
         self.beats_since = self.beats_since.filter(|_| beats).or_else(|| beats.then_some(now));
-        let round = now - now % HEARTBEAT_ROUND;
+        let round = now - now % heartbeat_round;
         if self.beats_since.is_some_and(|since| since <= round) {
             self.heartbeat = round;
         }
@@ -202,6 +228,7 @@ impl Server {
             true => PowerState::On,
             false => PowerState::Off,
         };
+        let power = self.reads.unwrap_or(power);
         let identity = RawIdentity::Text(owner.to_string());
         let is_true = self.powered == power.is_running();
         BmcAnswer { result: Ok(Reported { identity, power, detail: String::new() }), is_true }
@@ -212,8 +239,12 @@ impl Server {
         if now < self.bmc_away_until {
             return SendAnswer::NotSent(ReasonCode::BmcUnreachable);
         }
+        self.power_off_requests += 1;
         let (delay, answer) = match self.bmc {
-            BmcBehaviour::Good(delay) | BmcBehaviour::Early(delay) => (Some(delay), SendAnswer::Accepted),
+            BmcBehaviour::DeclinesWhenOff(_) if !self.powered => (None, SendAnswer::Declined),
+            BmcBehaviour::Good(delay) | BmcBehaviour::Early(delay) | BmcBehaviour::DeclinesWhenOff(delay) => {
+                (Some(delay), SendAnswer::Accepted)
+            }
             BmcBehaviour::Declines(delay) => (Some(delay), SendAnswer::Declined),
             BmcBehaviour::Silent(delay) => (Some(delay), SendAnswer::Unanswered),
             BmcBehaviour::Flickers => (Some(2_000), SendAnswer::Accepted),

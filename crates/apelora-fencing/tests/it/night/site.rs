@@ -8,15 +8,13 @@ use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
 };
 use apelora_fencing::event::MemberReport;
-use apelora_fencing::identity::OwnUuid;
+use apelora_fencing::identity::{OwnUuid, RawIdentity};
 use apelora_fencing::{BootTime, MemberName};
 
 use super::rng::Rng;
-use super::server::{BmcBehaviour, Server};
+use super::server::{BmcAnswer, BmcBehaviour, Server};
 use crate::data::redfish_map;
 
-/// The time without a heartbeat after which the cluster reports a member as Offline, in milliseconds.
-pub(crate) const OFFLINE_AFTER: u64 = 20_000;
 /// How long healthy members are wrongly listed as Offline after the Incus database leader changes.
 const FALSE_OFFLINE_FOR: u64 = 3_000;
 
@@ -35,8 +33,21 @@ pub(crate) struct Capabilities {
 pub(crate) struct Site {
     pub(crate) servers: Vec<Server>,
     pub(crate) capabilities: Capabilities,
-    /// Two members whose map entries are swapped.
-    pub(crate) swapped: Option<(usize, usize)>,
+    /// The time without a heartbeat after which the cluster reports a member as Offline.
+    ///
+    /// The heartbeats come twice as often.
+    pub(crate) offline_after: u64,
+    /// The age of a last heartbeat is reported as a multiple of this time.
+    pub(crate) heartbeat_precision: u64,
+    /// Whether healthy members are listed as Offline for a moment after the Incus database leader changes.
+    pub(crate) false_offline: bool,
+    pub(crate) healing: Healing,
+    /// Each of these members has the map entry of the next one, and the last has that of the first.
+    pub(crate) rotated: Vec<usize>,
+    /// For the BMC of a server, the other server that it reads and switches. It then has that one's faults.
+    pub(crate) wired_to: BTreeMap<usize, usize>,
+    /// A member whose clock is so fast that it always lists all other members as Offline.
+    pub(crate) fast_clock: Option<usize>,
     /// The time until which a member with a wrong clock may list all other members as Offline.
     pub(crate) skewed_until: u64,
     /// The time until which the cluster's API does not answer.
@@ -79,10 +90,22 @@ impl Site {
             reports_heartbeats: clean || !rng.once_in(8),
         };
         let swapped = (!clean && rng.once_in(8)).then(|| (rng.index(members), rng.index(members)));
+        let rotated = swapped.filter(|(a, b)| a != b).map_or_else(Vec::new, |(a, b)| vec![a, b]);
+        Self::of(servers, capabilities, rotated)
+    }
+
+    /// Creates a site with Incus' default settings.
+    pub(crate) fn of(servers: Vec<Server>, capabilities: Capabilities, rotated: Vec<usize>) -> Self {
         let mut site = Self {
             servers,
             capabilities,
-            swapped: swapped.filter(|(a, b)| a != b),
+            offline_after: 20_000,
+            heartbeat_precision: 1,
+            false_offline: true,
+            healing: Healing::Off,
+            rotated,
+            wired_to: BTreeMap::new(),
+            fast_clock: None,
             skewed_until: 0,
             mute_until: 0,
             single_view_until: 0,
@@ -96,27 +119,42 @@ impl Site {
         site
     }
 
+    /// Returns the index of the server that member `n`'s entry in the BMC map names.
+    fn mapped_server(&self, n: usize) -> usize {
+        let position = self.rotated.iter().position(|member| *member == n);
+        position.map_or(n, |position| self.rotated[(position + 1) % self.rotated.len()])
+    }
+
     /// Returns the index of the server that member `n`'s entry in the BMC map controls.
     ///
-    /// This is `n`, unless the test has swapped the entry with another one.
+    /// This is `n`, unless the entries are mixed up or the BMC is wired wrongly.
     pub(crate) fn controlled_server(&self, n: usize) -> usize {
-        match self.swapped {
-            Some((a, b)) if n == a => b,
-            Some((a, b)) if n == b => a,
-            _ => n,
+        let mapped = self.mapped_server(n);
+        self.wired_to.get(&mapped).copied().unwrap_or(mapped)
+    }
+
+    /// Reads the BMC of member `n`'s entry in the BMC map.
+    pub(crate) fn read_bmc(&self, n: usize, now: u64, rng: &mut Rng) -> BmcAnswer {
+        let (mapped, controlled) = (self.mapped_server(n), self.controlled_server(n));
+        let mut answer = self.servers[controlled].read(now, rng);
+        if let Ok(reported) = &mut answer.result
+            && mapped != controlled
+        {
+            reported.identity = RawIdentity::Text(self.servers[mapped].hardware.to_string());
         }
+        answer
     }
 
     /// Simulates an edit of the BMC map that changes only its version.
     pub(crate) fn edit_map(&mut self) {
         let names: Vec<_> = self.servers.iter().map(|server| server.name.clone()).collect();
-        let owners: Vec<_> = (0..names.len()).map(|n| self.controlled_server(n) as u8).collect();
+        let owners: Vec<_> = (0..names.len()).map(|n| self.mapped_server(n) as u8).collect();
         self.edits += 1;
         self.map = redfish_map(&names, &owners, self.edits);
     }
 
     pub(crate) fn advance_to(&mut self, now: u64) {
-        self.servers.iter_mut().for_each(|server| server.advance_to(now));
+        self.servers.iter_mut().for_each(|server| server.advance_to(now, self.offline_after / 2));
         if self.servers[self.leader.0].beats_since.is_none()
             && let Some(next) = self.servers.iter().position(|server| server.beats_since.is_some())
         {
@@ -131,7 +169,8 @@ impl Site {
     /// The status that the cluster reports for server `n`.
     pub(crate) fn status(&self, n: usize, now: u64) -> ListedStatus {
         let server = &self.servers[n];
-        let is_false = now < self.leader.1 + FALSE_OFFLINE_FOR && self.leader.1 > 0 && n % 2 == 1;
+        let is_false =
+            self.false_offline && now < self.leader.1 + FALSE_OFFLINE_FOR && self.leader.1 > 0 && n % 2 == 1;
         match server.evacuated {
             true => ListedStatus::from_name("Evacuated"),
             false if is_false || self.is_silent(n, now) => ListedStatus::Offline,
@@ -146,7 +185,7 @@ impl Site {
         ListedMember {
             heartbeat: is_reported.then(|| LastHeartbeat {
                 at: HeartbeatTime((heartbeat / 1_000) as i64),
-                age: ms(now - heartbeat),
+                age: ms((now - heartbeat) / self.heartbeat_precision * self.heartbeat_precision),
             }),
             ..ListedMember::new(self.servers[n].name.clone(), status)
         }
@@ -162,19 +201,20 @@ impl Site {
         let all = 0..self.servers.len();
         let healthy: Vec<_> = all.clone().filter(|n| self.is_healthy(*n)).collect();
         if !self.is_readable(now) {
-            return (Err(ViewError::Unreadable("no answer".into())), SecondView::Missing, Healing::Off);
+            return (Err(ViewError::Unreadable("no answer".into())), SecondView::Missing, self.healing);
         }
         let leader = self.servers[self.leader.0].name.clone();
         let first = healthy[rng.index(healthy.len())];
         let skewed = now < self.skewed_until;
         let list = |responder: usize, skewed: bool| {
+            let skewed = skewed || self.fast_clock == Some(responder);
             let listed = all.clone().map(|n| self.listed(n, now, skewed && n != responder)).collect();
             ClusterView::new(requested_at, self.servers[responder].name.clone(), Some(leader.clone()), listed)
         };
         let second = healthy.iter().find(|n| **n != first && now >= self.single_view_until);
         let second =
             second.and_then(|n| list(*n, false).ok()).map_or(SecondView::Missing, SecondView::Available);
-        (list(first, skewed), second, Healing::Off)
+        (list(first, skewed), second, self.healing)
     }
 
     /// Whether the cluster's API answers. It fails without a majority of its database.
@@ -190,7 +230,7 @@ impl Site {
 
     /// Whether the last heartbeat of server `n` is old enough for Incus to treat it as Offline.
     pub(crate) fn is_silent(&self, n: usize, now: u64) -> bool {
-        now > self.servers[n].heartbeat + OFFLINE_AFTER
+        now > self.servers[n].heartbeat + self.offline_after
     }
 
     fn is_healthy(&self, n: usize) -> bool {
@@ -201,11 +241,11 @@ impl Site {
     pub(crate) fn reports(&self, now: u64) -> BTreeMap<MemberName, MemberReport> {
         let report = |(n, server): (usize, &Server)| {
             let answers = server.answers(now);
-            let hardware =
-                answers && self.capabilities.reports_hardware && self.status(n, now) == ListedStatus::Online;
+            let known = self.capabilities.reports_hardware.then_some(OwnUuid::Known(server.hardware));
+            let is_asked = answers && self.status(n, now) == ListedStatus::Online;
             let report = MemberReport {
                 answers: self.capabilities.probes_members.then_some(answers),
-                hardware: if hardware { OwnUuid::Known(server.hardware) } else { OwnUuid::Unread },
+                hardware: server.reported_hardware.or(known).filter(|_| is_asked).unwrap_or(OwnUuid::Unread),
                 uptime: answers.then(|| ms(server.uptime(now))),
             };
             (server.name.clone(), report)

@@ -15,6 +15,7 @@ use apelora_fencing::{
 };
 use uuid::Uuid;
 
+use super::NEVER;
 use super::instance_rules::InstanceRules;
 use super::instances::{Guests, Workload};
 use super::invariants::Invariants;
@@ -23,6 +24,7 @@ use super::rng::Rng;
 use super::script::ScriptEvent;
 use super::server::BmcAnswer;
 use super::site::{Site, ms};
+use super::timing::Delays;
 
 /// A scheduled event of the simulation.
 #[derive(Debug)]
@@ -83,12 +85,15 @@ pub(crate) struct Night {
     pub(crate) site: Site,
     pub(crate) store: MemoryStore,
     pub(crate) limits: Limits,
+    pub(crate) delays: Delays,
     pub(crate) workers: Vec<Worker>,
     pub(crate) invariants: Invariants,
     queue: BinaryHeap<Reverse<(u64, u64, usize)>>,
     actions: Vec<Option<Action>>,
     /// The time until which the database does not answer.
     pub(crate) db_away_until: u64,
+    /// Whether the database can still be read while it is away, because it is only locked.
+    pub(crate) db_stays_readable: bool,
     /// How far the database's clock is ahead of the simulated time.
     pub(crate) db_offset: u64,
     ids: u128,
@@ -137,10 +142,12 @@ impl Night {
             store: MemoryStore::new(&limits),
             invariants: Invariants::default(),
             limits,
+            delays: Delays::HARDWARE,
             workers,
             queue: BinaryHeap::new(),
             actions: Vec::new(),
             db_away_until: 0,
+            db_stays_readable: false,
             db_offset: 0,
             ids: 100,
             passes: 0,
@@ -179,10 +186,15 @@ impl Night {
             return None;
         }
         self.queue.pop();
+        self.advance_to(time);
+        self.actions[index].take()
+    }
+
+    /// Advances the clock, the servers and their instances. No action may be due before `time`.
+    pub(crate) fn advance_to(&mut self, time: u64) {
         self.now = time;
         self.site.advance_to(time);
         self.follow_servers();
-        self.actions[index].take()
     }
 
     pub(super) fn clocks(&self) -> (u64, u64) {
@@ -206,6 +218,10 @@ impl Night {
         self.now >= self.db_away_until
     }
 
+    pub(super) fn db_is_readable(&self) -> bool {
+        self.db_is_up() || self.db_stays_readable
+    }
+
     /// Postpones `action` if worker `w` is down or suspended. Otherwise returns `action` for immediate
     /// handling.
     pub(crate) fn defer_if_away(&mut self, w: usize, action: Action) -> Option<Action> {
@@ -215,6 +231,15 @@ impl Night {
             return None;
         }
         Some(action)
+    }
+
+    /// Brings back worker `w`, which was away until [`NEVER`], with the actions that were postponed.
+    pub(crate) fn resume(&mut self, w: usize) {
+        self.workers[w].away_until = self.now;
+        let due = |Reverse((time, order, index))| {
+            Reverse((if time == NEVER { self.now } else { time }, order, index))
+        };
+        self.queue = std::mem::take(&mut self.queue).into_iter().map(due).collect();
     }
 
     pub(crate) fn kill(&mut self, w: usize) {
@@ -305,16 +330,18 @@ impl Night {
                 let after = if self.random_fault(40) {
                     self.rng.range(2_000..9_000)
                 } else {
-                    self.rng.range(20..800)
+                    self.rng.range(self.delays.pass.clone())
                 };
                 self.schedule_answer(w, after, Answer::Pass(ticket, boot));
             }
             Effect::Commit(ticket, write) => {
-                let after = if self.db_is_up() { self.rng.range(5..200) } else { 3_000 };
+                let after =
+                    if self.db_is_up() { self.rng.range(self.delays.database.clone()) } else { 3_000 };
                 self.schedule_answer(w, after, Answer::Commit(ticket, Box::new(write)));
             }
             Effect::Permit(ticket, request) => {
-                let after = if self.db_is_up() { self.rng.range(5..200) } else { 3_000 };
+                let after =
+                    if self.db_is_up() { self.rng.range(self.delays.database.clone()) } else { 3_000 };
                 self.schedule_answer(w, after, Answer::Commit(ticket, Box::new(Write::Permit(request))));
             }
             Effect::Open(ticket, target, _) => {
@@ -322,7 +349,7 @@ impl Night {
                 let after = if self.random_fault(20) {
                     self.rng.range(2_000..6_000)
                 } else {
-                    self.rng.range(50..1_000)
+                    self.rng.range(self.delays.bmc_open.clone())
                 };
                 self.schedule_answer(w, after, Answer::Opened(ticket));
             }
@@ -330,7 +357,7 @@ impl Night {
                 let after = if self.random_fault(30) {
                     self.rng.range(1_000..6_000)
                 } else {
-                    self.rng.range(20..600)
+                    self.rng.range(self.delays.bmc_read.clone())
                 };
                 self.schedule_answer(w, after, Answer::Read(ticket, boot));
             }
@@ -349,7 +376,11 @@ impl Night {
                     SendAnswer::NotSent(ReasonCode::PermitExpired)
                 };
                 self.log(|| format!("worker {w} sends off to {member}: {answer:?}"));
-                let after = if answer == SendAnswer::Unanswered { 8_000 } else { self.rng.range(20..1_500) };
+                let after = if answer == SendAnswer::Unanswered {
+                    8_000
+                } else {
+                    self.rng.range(self.delays.bmc_send.clone())
+                };
                 let report =
                     SendReport { began: boot, ended: boot + ms(after), answer, detail: String::new() };
                 self.schedule_answer(w, after, Answer::Sent(ticket, report));
@@ -358,7 +389,7 @@ impl Night {
                 self.workers[w].sessions.remove(&ticket);
             }
             Effect::Renew => {
-                let after = self.rng.range(5..200);
+                let after = self.rng.range(self.delays.database.clone());
                 self.schedule_answer(w, after, Answer::Renew);
             }
             Effect::Wake(at) => {
@@ -402,7 +433,7 @@ impl Night {
                     cluster: None,
                     reports: self.site.reports(self.now),
                     leases: Vec::new(),
-                    stored: self.db_is_up().then(|| self.store.read(self.db_now())),
+                    stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
                 };
@@ -436,8 +467,7 @@ impl Night {
             Answer::Read(ticket, began) => {
                 if let Some(member) = self.workers[w].sessions.get(&ticket).cloned() {
                     let n = self.site.index(&member);
-                    let controlled = self.site.controlled_server(n);
-                    let reading = self.site.servers[controlled].read(self.now, &mut self.rng);
+                    let reading = self.site.read_bmc(n, self.now, &mut self.rng);
                     self.invariants.read(w, n, self.now, &reading, &self.site);
                     let done = ReadDone { began, ended: boot, result: reading.result };
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Read(done)));
