@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -88,9 +89,11 @@ impl Peer {
     /// # Errors
     /// Returns [`HttpError::Tls`] if TLS verification fails, [`HttpError::NotSent`] if the peer cannot be
     /// reached, and [`HttpError::Deadline`] on timeout.
-    pub async fn connect(&self, deadline: Instant) -> Result<Connection, HttpError> {
-        let deadline = deadline.min(Instant::now() + self.limits.connect);
-        Connection::handshake(self.open(deadline).await?, &self.endpoint, &self.limits).await
+    pub fn connect(&self, deadline: Instant) -> BoxFuture<'_, Result<Connection, HttpError>> {
+        Box::pin(async move {
+            let deadline = deadline.min(Instant::now() + self.limits.connect);
+            Connection::handshake(self.open(deadline).await?, &self.endpoint, &self.limits).await
+        })
     }
 
     /// Opens a stream by `deadline`, including the TLS handshake for an HTTPS endpoint.
@@ -234,18 +237,20 @@ impl Connection {
     /// # Errors
     /// Fails if it cannot send the request or read the answer. [`HttpError::may_have_been_sent`] says whether
     /// the peer may have received the request.
-    pub async fn send(&mut self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
-        if self.abandoned {
-            return Err(HttpError::NotSent(Cause::Abandoned));
-        }
-        if !self.ready(deadline).await {
-            return Err(match self.closing_alert.clone() {
-                Some(refusal) => HttpError::NotSent(Cause::Tls(refusal)),
-                None if Instant::now() >= deadline => not_ready_in_time(),
-                None => HttpError::NotSent(Cause::Closed),
-            });
-        }
-        self.send_now(request, deadline).await
+    pub fn send(&mut self, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Answer, HttpError>> {
+        Box::pin(async move {
+            if self.abandoned {
+                return Err(HttpError::NotSent(Cause::Abandoned));
+            }
+            if !self.ready(deadline).await {
+                return Err(match self.closing_alert.clone() {
+                    Some(refusal) => HttpError::NotSent(Cause::Tls(refusal)),
+                    None if Instant::now() >= deadline => not_ready_in_time(),
+                    None => HttpError::NotSent(Cause::Closed),
+                });
+            }
+            self.send_now(request, deadline).await
+        })
     }
 
     /// Like [`send`](Self::send), but starts writing as soon as the future is polled.
@@ -256,31 +261,39 @@ impl Connection {
     /// # Errors
     /// Fails in the same cases as [`send`](Self::send). Also returns [`HttpError::NotSent`] if the connection
     /// is not ready.
-    pub async fn send_now(&mut self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
-        if self.abandoned {
-            return Err(HttpError::NotSent(Cause::Abandoned));
-        }
-        if Instant::now() >= deadline {
-            return Err(not_ready_in_time());
-        }
-        let body_limit = request.body_limit.map_or(self.limits.body, |limit| limit.min(self.limits.body));
-        let request = self.to_hyper_request(request)?;
-        self.meter.set_budget(self.limits.head.saturating_add(body_limit));
-        self.abandoned = true;
-        let answer = self.exchange(request, body_limit, deadline).await;
-        self.abandoned = !matches!(answer, Ok(_) | Err(HttpError::NotSent(_)));
-        answer
+    pub fn send_now(
+        &mut self,
+        request: Request,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Answer, HttpError>> {
+        Box::pin(async move {
+            if self.abandoned {
+                return Err(HttpError::NotSent(Cause::Abandoned));
+            }
+            if Instant::now() >= deadline {
+                return Err(not_ready_in_time());
+            }
+            let body_limit = request.body_limit.map_or(self.limits.body, |limit| limit.min(self.limits.body));
+            let request = self.to_hyper_request(request)?;
+            self.meter.set_budget(self.limits.head.saturating_add(body_limit));
+            self.abandoned = true;
+            let answer = self.exchange(request, body_limit, deadline).await;
+            self.abandoned = !matches!(answer, Ok(_) | Err(HttpError::NotSent(_)));
+            answer
+        })
     }
 
     /// Closes the connection gracefully, waiting for the peer until `deadline` at the latest.
-    pub async fn close(self, deadline: Instant) {
-        let Self { sender, driver, abandoned, .. } = self;
-        // Dropping the sender makes hyper shut the connection down: first TLS, then the socket.
-        drop(sender);
-        if !driver.ended && !abandoned {
-            // If this fails, dropping the connection still closes the socket.
-            drop(timeout_at(deadline, driver.future).await);
-        }
+    pub fn close(self, deadline: Instant) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Self { sender, driver, abandoned, .. } = self;
+            // Dropping the sender makes hyper shut the connection down: first TLS, then the socket.
+            drop(sender);
+            if !driver.ended && !abandoned {
+                // If this fails, dropping the connection still closes the socket.
+                drop(timeout_at(deadline, driver.future).await);
+            }
+        })
     }
 
     fn to_hyper_request(&self, request: Request) -> Result<hyper::Request<Full<Bytes>>, HttpError> {

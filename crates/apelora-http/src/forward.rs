@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{HOST, HeaderValue};
@@ -57,49 +58,55 @@ where
     /// # Errors
     /// Fails if it cannot send the request or read the answer. [`HttpError::may_have_been_sent`] says whether
     /// the peer may have received the request.
-    pub async fn send(
+    pub fn send(
         &self,
         mut request: hyper::Request<B>,
         deadline: Instant,
-    ) -> Result<hyper::Response<Incoming>, HttpError> {
-        if !request.headers().contains_key(HOST)
-            && let Ok(host) = HeaderValue::try_from(self.peer.endpoint.host_header())
-        {
-            request.headers_mut().insert(HOST, host);
-        }
-        loop {
-            let idle = self.take_ready();
-            let reused = idle.is_some();
-            let mut sender = match idle {
-                Some(sender) => sender,
-                None => self.connect(deadline).await?,
-            };
-            let answer = timeout_at(deadline, sender.try_send_request(request)).await;
-            let mut failure = match answer {
-                Ok(Ok(answer)) => {
-                    // Some servers close the connection after an error status without announcing it.
-                    if answer.status().as_u16() < 400 {
-                        self.return_to_pool(sender);
+    ) -> BoxFuture<'_, Result<hyper::Response<Incoming>, HttpError>> {
+        Box::pin(async move {
+            if !request.headers().contains_key(HOST)
+                && let Ok(host) = HeaderValue::try_from(self.peer.endpoint.host_header())
+            {
+                request.headers_mut().insert(HOST, host);
+            }
+            loop {
+                let idle = self.take_ready();
+                let reused = idle.is_some();
+                let mut sender = match idle {
+                    Some(sender) => sender,
+                    None => self.connect(deadline).await?,
+                };
+                let answer = timeout_at(deadline, sender.try_send_request(request)).await;
+                let mut failure = match answer {
+                    Ok(Ok(answer)) => {
+                        // Some servers close the connection after an error status without announcing it.
+                        if answer.status().as_u16() < 400 {
+                            self.return_to_pool(sender);
+                        }
+                        return Ok(answer);
                     }
-                    return Ok(answer);
-                }
-                Ok(Err(failure)) => failure,
-                Err(_) => {
-                    return Err(HttpError::Deadline { during: TimeoutPhase::Head, sent: true, status: None });
-                }
-            };
-            // hyper returns the request only if it has not started to write it.
-            match failure.take_message() {
-                Some(unsent) if reused => request = unsent,
-                Some(_) => return Err(HttpError::NotSent(classify_error(failure.error()))),
-                None => {
-                    return Err(HttpError::MaybeSent {
-                        cause: classify_error(failure.error()),
-                        status: None,
-                    });
+                    Ok(Err(failure)) => failure,
+                    Err(_) => {
+                        return Err(HttpError::Deadline {
+                            during: TimeoutPhase::Head,
+                            sent: true,
+                            status: None,
+                        });
+                    }
+                };
+                // hyper returns the request only if it has not started to write it.
+                match failure.take_message() {
+                    Some(unsent) if reused => request = unsent,
+                    Some(_) => return Err(HttpError::NotSent(classify_error(failure.error()))),
+                    None => {
+                        return Err(HttpError::MaybeSent {
+                            cause: classify_error(failure.error()),
+                            status: None,
+                        });
+                    }
                 }
             }
-        }
+        })
     }
 
     async fn connect(&self, deadline: Instant) -> Result<SendRequest<B>, HttpError> {

@@ -3,6 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::{Answer, Connection, HttpError, Peer, Request};
@@ -39,22 +40,24 @@ impl ConnectionPool {
     ///
     /// # Errors
     /// Returns an [`HttpError`] if no complete answer arrives.
-    pub async fn send(&self, request: Request, deadline: Instant) -> Result<Answer, HttpError> {
-        if let Some(mut reused) = self.take_ready(deadline).await {
-            match reused.send_now(request.clone(), deadline).await {
-                Ok(answer) => return Ok(self.return_to_pool(reused, answer)),
-                Err(error) => {
-                    // The other idle connections are probably broken too.
-                    self.idle().clear();
-                    if !error.allows_retry(&request) {
-                        return Err(error);
+    pub fn send(&self, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Answer, HttpError>> {
+        Box::pin(async move {
+            if let Some(mut reused) = self.take_ready(deadline).await {
+                match reused.send_now(request.clone(), deadline).await {
+                    Ok(answer) => return Ok(self.return_to_pool(reused, answer)),
+                    Err(error) => {
+                        // The other idle connections are probably broken too.
+                        self.idle().clear();
+                        if !error.allows_retry(&request) {
+                            return Err(error);
+                        }
                     }
                 }
             }
-        }
-        let mut fresh = self.peer.connect(deadline).await?;
-        let answer = fresh.send(request, deadline).await?;
-        Ok(self.return_to_pool(fresh, answer))
+            let mut fresh = self.peer.connect(deadline).await?;
+            let answer = fresh.send(request, deadline).await?;
+            Ok(self.return_to_pool(fresh, answer))
+        })
     }
 
     async fn take_ready(&self, deadline: Instant) -> Option<Connection> {

@@ -12,6 +12,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use futures_util::future::BoxFuture;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, SERVER};
 use tokio::sync::Mutex;
@@ -51,39 +52,44 @@ impl Server {
     /// # Errors
     /// Fails if the server cannot start with `config`. The message names the wrong setting and says what to
     /// do.
-    pub async fn bind(
+    pub fn bind(
         config: ServerConfig,
         store: Store,
         clock_and_ids: ClockAndIds,
-    ) -> Result<Self, StartError> {
-        config.check()?;
-        let authenticator = Authenticator::new(&config.auth, &clock_and_ids)?;
-        let policy = Policy::load(config.policy.clone(), authenticator.is_one_trust_domain())
-            .map_err(StartError::Policy)?;
-        for warning in policy.warnings() {
-            warn!(warning, "policy_file");
-        }
-        let listener = Listener::bind(config.listen, config.tls.as_ref()).await?;
-        let api = Arc::new(Api {
-            admission: Admission::new(&config.limits),
-            metrics: Metrics::new(store.clone()),
-            app: Arc::new(App::new(store, clock_and_ids, config.host.clone(), config.settings.clone())),
-            authenticator,
-            login_limit: LoginLimit::new(config.proxy_headers),
-            policy,
-            versions: Versions { max: config.max_microversion, typed_maintenance: config.typed_maintenance },
-            address: PublicAddress {
-                scheme: listener.scheme(),
-                local: listener.address,
-                public_endpoint: config.public_endpoint.clone(),
-                proxy_headers: config.proxy_headers,
-            },
-            simulation: config.simulation.clone(),
-            body_timeout: config.limits.body_timeout,
-            probe_lock: Mutex::new(()),
-            refusals: RefusalLog::default(),
-        });
-        Ok(Self { config, listener, api })
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            config.check()?;
+            let authenticator = Authenticator::new(&config.auth, &clock_and_ids)?;
+            let policy = Policy::load(config.policy.clone(), authenticator.is_one_trust_domain())
+                .map_err(StartError::Policy)?;
+            for warning in policy.warnings() {
+                warn!(warning, "policy_file");
+            }
+            let listener = Listener::bind(config.listen, config.tls.as_ref()).await?;
+            let api = Arc::new(Api {
+                admission: Admission::new(&config.limits),
+                metrics: Metrics::new(store.clone()),
+                app: Arc::new(App::new(store, clock_and_ids, config.host.clone(), config.settings.clone())),
+                authenticator,
+                login_limit: LoginLimit::new(config.proxy_headers),
+                policy,
+                versions: Versions {
+                    max: config.max_microversion,
+                    typed_maintenance: config.typed_maintenance,
+                },
+                address: PublicAddress {
+                    scheme: listener.scheme(),
+                    local: listener.address,
+                    public_endpoint: config.public_endpoint.clone(),
+                    proxy_headers: config.proxy_headers,
+                },
+                simulation: config.simulation.clone(),
+                body_timeout: config.limits.body_timeout,
+                probe_lock: Mutex::new(()),
+                refusals: RefusalLog::default(),
+            });
+            Ok(Self { config, listener, api })
+        })
     }
 
     /// Returns the address that the server listens on.
@@ -97,7 +103,16 @@ impl Server {
     }
 
     /// Serves requests until `shutdown` completes, then waits up to `stop_timeout` for those in progress.
-    pub async fn serve(self, shutdown: impl Future<Output = ()>) {
+    pub async fn serve(self, shutdown: impl Future<Output = ()> + Send) {
+        self.serve_boxed(Box::pin(shutdown)).await;
+    }
+
+    /// Has no type parameter and boxes its future, so that it is compiled here and not in the caller's crate.
+    fn serve_boxed(self, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(self.serve_until(shutdown))
+    }
+
+    async fn serve_until(self, shutdown: BoxFuture<'_, ()>) {
         let Self { config, listener, api } = self;
         let address = listener.address;
         info!(%address, host = config.host, max_microversion = %config.max_microversion, "serving");

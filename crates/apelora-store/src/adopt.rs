@@ -1,6 +1,7 @@
 //! Adds Apelora's tables to the database of a running Ironic, and removes them again.
 
 use apelora_maintenance::entry_types;
+use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, Query};
 use time::PrimitiveDateTime;
 
@@ -42,24 +43,28 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the database is not Ironic's, or if its tables lack a column that this program uses.
-    pub async fn inspect_ironic(config: &StoreConfig) -> Result<IronicDatabase, ConnectError> {
-        let database = config.url.to_string();
-        if config.url.file().is_some_and(|file| !file.exists()) {
-            return Err(not_ironic_error(&database));
-        }
-        let pools = open(config).await?;
-        pools.close_after(inspect(&pools, &database)).await
+    pub fn inspect_ironic(config: &StoreConfig) -> BoxFuture<'_, Result<IronicDatabase, ConnectError>> {
+        Box::pin(async move {
+            let database = config.url.to_string();
+            if config.url.file().is_some_and(|file| !file.exists()) {
+                return Err(not_ironic_error(&database));
+            }
+            let pools = open(config).await?;
+            pools.close_after(inspect(&pools, &database)).await
+        })
     }
 
     /// Records that the Ironic at `url` manages the nodes. Apelora then refuses to create nodes.
-    pub async fn set_ironic_url(&self, url: &str) -> Result<(), crate::StoreError> {
-        let update = Query::update()
-            .table("apelora_pin")
-            .value("ironic_url", url)
-            .and_where(Expr::col("id").eq(1))
-            .take();
-        self.pools().writer(None).await?.execute(&update).await?;
-        Ok(())
+    pub fn set_ironic_url<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<(), crate::StoreError>> {
+        Box::pin(async move {
+            let update = Query::update()
+                .table("apelora_pin")
+                .value("ironic_url", url)
+                .and_where(Expr::col("id").eq(1))
+                .take();
+            self.pools().writer(None).await?.execute(&update).await?;
+            Ok(())
+        })
     }
 
     /// Installs the flag guard.
@@ -69,20 +74,22 @@ impl Store {
     /// # Errors
     /// Returns `Ok(Err(message))` if the database account may not create triggers, and `Err` for any other
     /// failure.
-    pub async fn install_guard(config: &StoreConfig) -> Result<Result<(), String>, ConnectError> {
-        let pools = open_for_upgrade(config).await?;
-        let install = async {
-            let mut conn = pools.writer(None).await?;
-            for statement in guard_statements(conn.engine()) {
-                conn.run(statement).await?;
+    pub fn install_guard(config: &StoreConfig) -> BoxFuture<'_, Result<Result<(), String>, ConnectError>> {
+        Box::pin(async move {
+            let pools = open_for_upgrade(config).await?;
+            let install = async {
+                let mut conn = pools.writer(None).await?;
+                for statement in guard_statements(conn.engine()) {
+                    conn.run(statement).await?;
+                }
+                Ok::<_, DbError>(())
+            };
+            match pools.close_after(install).await {
+                Ok(()) => Ok(Ok(())),
+                Err(error) if error.class == ErrorClass::Forbidden => Ok(Err(error.cause().to_string())),
+                Err(error) => Err(error.into()),
             }
-            Ok::<_, DbError>(())
-        };
-        match pools.close_after(install).await {
-            Ok(()) => Ok(Ok(())),
-            Err(error) if error.class == ErrorClass::Forbidden => Ok(Err(error.cause().to_string())),
-            Err(error) => Err(error.into()),
-        }
+        })
     }
 
     /// Removes everything that Apelora added to Ironic's database. Safe to interrupt and run again.
@@ -95,24 +102,26 @@ impl Store {
     /// # Errors
     /// Fails if Ironic did not create this database, a worker still holds the leader lease, or a database
     /// error occurs.
-    pub async fn remove_from_ironic(config: &StoreConfig) -> Result<u64, ConnectError> {
-        let database = config.url.to_string();
-        let pools = open_for_upgrade(config).await?;
-        let removal = async {
-            let mut conn = pools.writer(None).await?;
-            if schema::revision(&mut conn).await?.is_none() {
-                return Err(not_ironic_error(&database));
-            }
-            let tables = schema::tables(&mut conn).await?;
-            if let Some(worker) = leader_host(&mut conn, &tables).await? {
-                return Err(ConnectError::Schema(format!(
-                    "the worker on {worker} still uses the database {database}. Stop all workers and servers of Apelora, \
-                     wait a minute, and run this again"
-                )));
-            }
-            drop_own_schema(conn, tables).await.map_err(ConnectError::from)
-        };
-        pools.close_after(removal).await
+    pub fn remove_from_ironic(config: &StoreConfig) -> BoxFuture<'_, Result<u64, ConnectError>> {
+        Box::pin(async move {
+            let database = config.url.to_string();
+            let pools = open_for_upgrade(config).await?;
+            let removal = async {
+                let mut conn = pools.writer(None).await?;
+                if schema::revision(&mut conn).await?.is_none() {
+                    return Err(not_ironic_error(&database));
+                }
+                let tables = schema::tables(&mut conn).await?;
+                if let Some(worker) = leader_host(&mut conn, &tables).await? {
+                    return Err(ConnectError::Schema(format!(
+                        "the worker on {worker} still uses the database {database}. Stop all workers and servers of Apelora, \
+                         wait a minute, and run this again"
+                    )));
+                }
+                drop_own_schema(conn, tables).await.map_err(ConnectError::from)
+            };
+            pools.close_after(removal).await
+        })
     }
 }
 

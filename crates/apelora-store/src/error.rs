@@ -73,6 +73,25 @@ pub enum ChangeError<E> {
     Unknown(#[source] DatabaseMessage),
 }
 
+impl ChangeError<()> {
+    /// Adds the reason of the callback's latest refusal.
+    pub(crate) fn with_refusal<E>(self, refusal: Option<E>) -> ChangeError<E> {
+        match self {
+            Self::Refused(()) => refusal.map_or_else(
+                || ChangeError::Failed(DatabaseMessage::new("a change was refused without a reason")),
+                ChangeError::Refused,
+            ),
+            Self::NotFound => ChangeError::NotFound,
+            Self::Conflict(conflict) => ChangeError::Conflict(conflict),
+            Self::Reserved { host } => ChangeError::Reserved { host },
+            Self::Unstorable(cause) => ChangeError::Unstorable(cause),
+            Self::Unavailable(cause) => ChangeError::Unavailable(cause),
+            Self::Failed(cause) => ChangeError::Failed(cause),
+            Self::Unknown(cause) => ChangeError::Unknown(cause),
+        }
+    }
+}
+
 /// Another node already has a value that must be unique.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a node with {column} {value} already exists")]

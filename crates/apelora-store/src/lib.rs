@@ -6,6 +6,9 @@
 //! * [`Store::confirm_off`] stores an operator's confirmation that a member is off.
 //!
 //! No type of a database library is part of the interface. No error text contains an SQL statement.
+//!
+//! Public methods return boxed futures. The body of an `async fn` is compiled in every crate that awaits it, and
+//! here that would include the drivers of three databases.
 
 mod adopt;
 mod backfill;

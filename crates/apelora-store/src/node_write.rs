@@ -25,22 +25,21 @@ impl<E> From<WriteError<ChangeError<E>>> for ChangeError<E> {
     }
 }
 
+/// Plans the change of a locked node. If it refuses, it keeps the reason itself.
+pub(crate) type Decide<'a> = &'a mut (dyn FnMut(&LockedRow) -> Result<NodeChange, ()> + Send);
+
 /// The transaction that locks and changes a node.
-pub(crate) struct ChangeNode<'a, F> {
+pub(crate) struct ChangeNode<'a> {
     pub(crate) key: &'a NodeKey,
     pub(crate) stamp: &'a Stamp,
     pub(crate) adopted: &'a AdoptedTables,
-    pub(crate) decide: F,
+    pub(crate) decide: Decide<'a>,
 }
 
-impl<E, F> RetryableWrite for ChangeNode<'_, F>
-where
-    E: Send,
-    F: FnMut(&LockedRow) -> Result<NodeChange, E> + Send,
-{
+impl RetryableWrite for ChangeNode<'_> {
     type Locked = Option<LockedRow>;
     type Output = ChangedNode;
-    type Refusal = ChangeError<E>;
+    type Refusal = ChangeError<()>;
 
     fn change_id(&self) -> Uuid {
         self.stamp.change
@@ -62,7 +61,7 @@ where
             return Err(Abort::Refused(ChangeError::Reserved { host: by.to_owned() }));
         }
         let NodeChange { fields, plan, remove_node } =
-            (self.decide)(&locked).map_err(|e| Abort::Refused(ChangeError::Refused(e)))?;
+            (self.decide)(&locked).map_err(|()| Abort::Refused(ChangeError::Refused(())))?;
         fields.check().map_err(|e| Abort::Refused(ChangeError::Unstorable(e)))?;
 
         let (stamp, fields, plan) = (self.stamp, &fields, plan.as_ref());

@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use time::PrimitiveDateTime;
 
 use crate::engine::{Conn, DbError, clock};
@@ -33,46 +34,48 @@ impl Store {
     ///
     /// # Errors
     /// Fails only on a database error. Rows deleted before the error stay deleted.
-    pub async fn prune_history(
-        &self,
-        retention: &Retention,
+    pub fn prune_history<'a>(
+        &'a self,
+        retention: &'a Retention,
         now: PrimitiveDateTime,
-    ) -> Result<u64, StoreError> {
-        let Retention { max_entries, min_days, batch } = *retention;
-        if max_entries == 0 || batch == 0 {
-            return Ok(0);
-        }
-        let before = now.saturating_sub(time::Duration::days(i64::from(min_days)));
-        let above_limit = history::above_limit(&mut self.reader().await?, max_entries).await?;
-        let mut deleted = 0;
-        for (node_id, mut surplus) in above_limit {
-            while surplus > 0 {
-                let limit = surplus.min(i64::from(batch));
-                let count = self.transact(&mut DeleteBatch::History { node_id, before, limit }).await?;
-                deleted += count;
-                if count == 0 {
-                    break;
-                }
-                surplus -= i64::try_from(count).unwrap_or(surplus);
+    ) -> BoxFuture<'a, Result<u64, StoreError>> {
+        Box::pin(async move {
+            let Retention { max_entries, min_days, batch } = *retention;
+            if max_entries == 0 || batch == 0 {
+                return Ok(0);
             }
-        }
-        Ok(deleted)
+            let before = now.saturating_sub(time::Duration::days(i64::from(min_days)));
+            let above_limit = history::above_limit(&mut self.reader().await?, max_entries).await?;
+            let mut deleted = 0;
+            for (node_id, mut surplus) in above_limit {
+                while surplus > 0 {
+                    let limit = surplus.min(i64::from(batch));
+                    let count = self.transact(&mut DeleteBatch::History { node_id, before, limit }).await?;
+                    deleted += count;
+                    if count == 0 {
+                        break;
+                    }
+                    surplus -= i64::try_from(count).unwrap_or(surplus);
+                }
+            }
+            Ok(deleted)
+        })
     }
 
     /// Deletes old rows of the change feed and returns their number.
     ///
     /// `before` should be at least 10 minutes ago, because the store uses the feed to find the outcome of a
     /// COMMIT whose response was lost.
-    pub async fn prune_changes(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
-        self.delete_all(DeleteBatch::Log { table: change_feed::TABLE, before }).await
+    pub fn prune_changes(&self, before: PrimitiveDateTime) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move { self.delete_all(DeleteBatch::Log { table: change_feed::TABLE, before }).await })
     }
 
     /// Deletes old rows of the audit trail and returns their number.
     ///
     /// # Errors
     /// Fails only on a database error. Rows deleted before the error stay deleted.
-    pub async fn prune_audit(&self, before: PrimitiveDateTime) -> Result<u64, StoreError> {
-        self.delete_all(DeleteBatch::Log { table: audit::TABLE, before }).await
+    pub fn prune_audit(&self, before: PrimitiveDateTime) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move { self.delete_all(DeleteBatch::Log { table: audit::TABLE, before }).await })
     }
 
     /// Deletes the rows of old instance restarts. Returns the number deleted.
@@ -86,8 +89,10 @@ impl Store {
     ///
     /// # Errors
     /// Fails only on a database error. Rows deleted before the error stay deleted.
-    pub async fn prune_recoveries(&self, max_age: Duration) -> Result<u64, StoreError> {
-        self.delete_all(DeleteBatch::Recoveries { max_age, clock_offset: self.clock_offset() }).await
+    pub fn prune_recoveries(&self, max_age: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            self.delete_all(DeleteBatch::Recoveries { max_age, clock_offset: self.clock_offset() }).await
+        })
     }
 
     /// Repeats `batch` until no matching row is left. Returns the number of deleted rows.

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{Authority, LockedNode, MaintenanceAction, Plan, Stamp};
+use futures_util::future::BoxFuture;
 
 use crate::backfill::UpdatePin;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
-use crate::node_write::{ChangeNode, InsertNode};
+use crate::node_write::{ChangeNode, Decide, InsertNode};
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
@@ -59,55 +60,59 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the database cannot be used. The error names the command or setting that fixes the problem.
-    pub async fn connect(config: &StoreConfig) -> Result<Self, ConnectError> {
-        let pools = open(config).await?;
-        let database = config.url.to_string();
-        if let Pools::Sqlite { .. } = pools {
-            schema::upgrade(&pools, None, &database).await?;
-        }
-        let limits = RetryLimits {
-            statement: config.statement_timeout + CLIENT_TIMEOUT_MARGIN,
-            total: config.acquire_timeout + config.statement_timeout,
-            commit_budget: config.commit_budget,
-        };
-        let mut conn = pools.reader(Some(limits.statement)).await?;
-        let status = schema::status(&mut conn).await?;
-        status.check(&database)?;
-        schema::check_columns(&mut conn, &database).await?;
-        let adopted = schema::adopted_tables(&mut conn).await?;
-        let ironic_url = schema::ironic_url(&mut conn).await?;
-        let version = server_version(&mut conn).await?;
-        drop(conn);
-        let last_known = pools.last_known(config.statement_timeout);
-        let store = |pools, last_known| Self {
-            inner: Arc::new(StoreInner {
-                pools,
-                limits,
-                counters: RetryCounters::default(),
-                repair_counts: RepairCounts::default(),
-                flags_raised: AtomicU64::new(0),
-                is_adopted: status.adopted,
-                ironic_url: ironic_url.clone(),
-                adopted: adopted.clone(),
-                version: version.clone(),
-                clock_offset: AtomicI64::new(0),
-                last_known,
-            }),
-        };
-        let last_known = last_known.map(|pools| store(pools, None));
-        Ok(store(pools, last_known))
+    pub fn connect(config: &StoreConfig) -> BoxFuture<'_, Result<Self, ConnectError>> {
+        Box::pin(async move {
+            let pools = open(config).await?;
+            let database = config.url.to_string();
+            if let Pools::Sqlite { .. } = pools {
+                schema::upgrade(&pools, None, &database).await?;
+            }
+            let limits = RetryLimits {
+                statement: config.statement_timeout + CLIENT_TIMEOUT_MARGIN,
+                total: config.acquire_timeout + config.statement_timeout,
+                commit_budget: config.commit_budget,
+            };
+            let mut conn = pools.reader(Some(limits.statement)).await?;
+            let status = schema::status(&mut conn).await?;
+            status.check(&database)?;
+            schema::check_columns(&mut conn, &database).await?;
+            let adopted = schema::adopted_tables(&mut conn).await?;
+            let ironic_url = schema::ironic_url(&mut conn).await?;
+            let version = server_version(&mut conn).await?;
+            drop(conn);
+            let last_known = pools.last_known(config.statement_timeout);
+            let store = |pools, last_known| Self {
+                inner: Arc::new(StoreInner {
+                    pools,
+                    limits,
+                    counters: RetryCounters::default(),
+                    repair_counts: RepairCounts::default(),
+                    flags_raised: AtomicU64::new(0),
+                    is_adopted: status.adopted,
+                    ironic_url: ironic_url.clone(),
+                    adopted: adopted.clone(),
+                    version: version.clone(),
+                    clock_offset: AtomicI64::new(0),
+                    last_known,
+                }),
+            };
+            let last_known = last_known.map(|pools| store(pools, None));
+            Ok(store(pools, last_known))
+        })
     }
 
     /// Returns a read-only store if the connected Galera server has lost quorum.
     ///
     /// Such a server refuses normal reads and all writes. The returned store reads its local data, which may
     /// be out of date.
-    pub async fn last_known(&self) -> Result<Option<Self>, StoreError> {
-        let Some(store) = &self.inner.last_known else { return Ok(None) };
-        let sql = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'");
-        let rows = store.reader().await?.fetch(sql, &[CellKind::Text, CellKind::Text]).await?;
-        let has_quorum = rows.iter().flatten().all(|cell| *cell != Cell::from("non-Primary"));
-        Ok((!has_quorum).then(|| store.clone()))
+    pub fn last_known(&self) -> BoxFuture<'_, Result<Option<Self>, StoreError>> {
+        Box::pin(async move {
+            let Some(store) = &self.inner.last_known else { return Ok(None) };
+            let sql = Sql::plain("SHOW GLOBAL STATUS LIKE 'wsrep_cluster_status'");
+            let rows = store.reader().await?.fetch(sql, &[CellKind::Text, CellKind::Text]).await?;
+            let has_quorum = rows.iter().flatten().all(|cell| *cell != Cell::from("non-Primary"));
+            Ok((!has_quorum).then(|| store.clone()))
+        })
     }
 
     /// Upgrades the schema. Does nothing if it is up to date.
@@ -116,46 +121,52 @@ impl Store {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::connect`].
-    pub async fn upgrade(config: &StoreConfig) -> Result<SchemaStatus, ConnectError> {
-        Self::upgrade_to(config, None).await
+    pub fn upgrade(config: &StoreConfig) -> BoxFuture<'_, Result<SchemaStatus, ConnectError>> {
+        Box::pin(async move { Self::upgrade_to(config, None).await })
     }
 
     /// Like [`Self::upgrade`], but only up to `version`.
     #[doc(hidden)]
-    pub async fn upgrade_to(
+    pub fn upgrade_to(
         config: &StoreConfig,
         version: Option<u32>,
-    ) -> Result<SchemaStatus, ConnectError> {
-        let pools = open_for_upgrade(config).await?;
-        let result = schema::upgrade(&pools, version, &config.url.to_string()).await;
-        let status = async { schema::status(&mut pools.reader(None).await?).await };
-        let status = pools.close_after(status).await.map_err(ConnectError::from);
-        result.and(status)
+    ) -> BoxFuture<'_, Result<SchemaStatus, ConnectError>> {
+        Box::pin(async move {
+            let pools = open_for_upgrade(config).await?;
+            let result = schema::upgrade(&pools, version, &config.url.to_string()).await;
+            let status = async { schema::status(&mut pools.reader(None).await?).await };
+            let status = pools.close_after(status).await.map_err(ConnectError::from);
+            result.and(status)
+        })
     }
 
     /// Reads the schema version without changing anything.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::connect`].
-    pub async fn status(config: &StoreConfig) -> Result<SchemaStatus, ConnectError> {
-        if config.url.engine() == Engine::Sqlite && !config.url.path().exists() {
-            return Ok(SchemaStatus::empty());
-        }
-        let pools = open(config).await?;
-        let limit = Some(config.statement_timeout + CLIENT_TIMEOUT_MARGIN);
-        let status = async { schema::status(&mut pools.reader(limit).await?).await };
-        pools.close_after(status).await.map_err(ConnectError::from)
+    pub fn status(config: &StoreConfig) -> BoxFuture<'_, Result<SchemaStatus, ConnectError>> {
+        Box::pin(async move {
+            if config.url.engine() == Engine::Sqlite && !config.url.path().exists() {
+                return Ok(SchemaStatus::empty());
+            }
+            let pools = open(config).await?;
+            let limit = Some(config.statement_timeout + CLIENT_TIMEOUT_MARGIN);
+            let status = async { schema::status(&mut pools.reader(limit).await?).await };
+            pools.close_after(status).await.map_err(ConnectError::from)
+        })
     }
 
     /// Finds the nodes whose maintenance flag contradicts their entries. The schema must be usable.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::connect`].
-    pub async fn contradictions(config: &StoreConfig) -> Result<Contradictions, ConnectError> {
-        let pools = open(config).await?;
-        let limit = Some(config.statement_timeout + CLIENT_TIMEOUT_MARGIN);
-        let contradictions = async { backfill::contradictions(&mut pools.reader(limit).await?).await };
-        pools.close_after(contradictions).await.map_err(ConnectError::from)
+    pub fn contradictions(config: &StoreConfig) -> BoxFuture<'_, Result<Contradictions, ConnectError>> {
+        Box::pin(async move {
+            let pools = open(config).await?;
+            let limit = Some(config.statement_timeout + CLIENT_TIMEOUT_MARGIN);
+            let contradictions = async { backfill::contradictions(&mut pools.reader(limit).await?).await };
+            pools.close_after(contradictions).await.map_err(ConnectError::from)
+        })
     }
 
     /// Whether Ironic created this database, and so may still use it.
@@ -169,20 +180,24 @@ impl Store {
     }
 
     /// Waits for running work, then closes the connections.
-    pub async fn close(&self) {
-        if let Some(store) = &self.inner.last_known {
-            store.inner.pools.close().await;
-        }
-        self.inner.pools.close().await;
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(store) = &self.inner.last_known {
+                store.inner.pools.close().await;
+            }
+            self.inner.pools.close().await;
+        })
     }
 
     /// Checks that the database answers.
     ///
     /// # Errors
     /// Fails if the database does not answer.
-    pub async fn ping(&self) -> Result<(), StoreError> {
-        self.reader().await?.fetch(Sql::plain("SELECT 1"), &[CellKind::Int]).await?;
-        Ok(())
+    pub fn ping(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.reader().await?.fetch(Sql::plain("SELECT 1"), &[CellKind::Int]).await?;
+            Ok(())
+        })
     }
 
     /// Returns connection and retry counts. Never fails and never waits for the database.
@@ -201,8 +216,12 @@ impl Store {
     }
 
     /// Reads some columns of a node.
-    pub async fn node(&self, key: &NodeKey, columns: &[NodeColumn]) -> Result<Option<NodeRow>, StoreError> {
-        Ok(node::read(&mut self.reader().await?, key, columns).await?)
+    pub fn node<'a>(
+        &'a self,
+        key: &'a NodeKey,
+        columns: &'a [NodeColumn],
+    ) -> BoxFuture<'a, Result<Option<NodeRow>, StoreError>> {
+        Box::pin(async move { Ok(node::read(&mut self.reader().await?, key, columns).await?) })
     }
 
     /// Reads a page of nodes.
@@ -210,15 +229,17 @@ impl Store {
     /// # Errors
     /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
     /// error.
-    pub async fn nodes(&self, query: &NodeQuery) -> Result<Vec<NodeRow>, StoreError> {
-        let page = node::list(&mut self.reader().await?, query).await?;
-        page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+    pub fn nodes<'a>(&'a self, query: &'a NodeQuery) -> BoxFuture<'a, Result<Vec<NodeRow>, StoreError>> {
+        Box::pin(async move {
+            let page = node::list(&mut self.reader().await?, query).await?;
+            page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+        })
     }
 
     /// Returns the query plan for a page of nodes.
     #[doc(hidden)]
-    pub async fn explain(&self, query: &NodeQuery) -> Result<String, StoreError> {
-        Ok(node::explain(&mut self.reader().await?, query).await?)
+    pub fn explain<'a>(&'a self, query: &'a NodeQuery) -> BoxFuture<'a, Result<String, StoreError>> {
+        Box::pin(async move { Ok(node::explain(&mut self.reader().await?, query).await?) })
     }
 
     /// Creates a node. `fields` must contain the uuid.
@@ -227,19 +248,21 @@ impl Store {
     ///
     /// # Errors
     /// Fails like [`Self::change_node`], but never with `NotFound`, `Reserved` or `Refused`.
-    pub async fn create_node(
-        &self,
-        stamp: &Stamp,
+    pub fn create_node<'a>(
+        &'a self,
+        stamp: &'a Stamp,
         fields: NodePatch,
         plan: Option<Plan>,
-    ) -> Result<ChangedNode, ChangeError<Infallible>> {
-        fields.check().map_err(ChangeError::Unstorable)?;
-        let Some(Cell::Text(uuid)) = fields.get(NodeColumn::Uuid) else {
-            return Err(ChangeError::Unstorable(Unstorable::Missing { column: NodeColumn::Uuid }));
-        };
-        let key = NodeKey::Uuid(uuid.clone());
-        let mut write = InsertNode { stamp, key, fields, plan };
-        self.transact(&mut write).await.map_err(Into::into)
+    ) -> BoxFuture<'a, Result<ChangedNode, ChangeError<Infallible>>> {
+        Box::pin(async move {
+            fields.check().map_err(ChangeError::Unstorable)?;
+            let Some(Cell::Text(uuid)) = fields.get(NodeColumn::Uuid) else {
+                return Err(ChangeError::Unstorable(Unstorable::Missing { column: NodeColumn::Uuid }));
+            };
+            let key = NodeKey::Uuid(uuid.clone());
+            let mut write = InsertNode { stamp, key, fields, plan };
+            self.transact(&mut write).await.map_err(Into::into)
+        })
     }
 
     /// Locks a node's row and changes the node in one transaction.
@@ -254,23 +277,40 @@ impl Store {
         &self,
         key: &NodeKey,
         stamp: &Stamp,
-        decide: impl FnMut(&LockedRow) -> Result<NodeChange, E> + Send,
+        mut decide: impl FnMut(&LockedRow) -> Result<NodeChange, E> + Send,
     ) -> Result<ChangedNode, ChangeError<E>> {
+        let mut refusal = None;
+        let mut decide = |locked: &LockedRow| decide(locked).map_err(|error| refusal = Some(error));
+        let result = self.change_node_dyn(key, stamp, &mut decide).await;
+        result.map_err(|error| error.with_refusal(refusal))
+    }
+
+    /// [`Self::change_node`] without type parameters, so that the transaction is compiled only once.
+    fn change_node_dyn<'a>(
+        &'a self,
+        key: &'a NodeKey,
+        stamp: &'a Stamp,
+        decide: Decide<'a>,
+    ) -> BoxFuture<'a, Result<ChangedNode, ChangeError<()>>> {
         let mut write = ChangeNode { key, stamp, adopted: &self.inner.adopted, decide };
-        self.transact(&mut write).await.map_err(Into::into)
+        Box::pin(async move { self.transact(&mut write).await.map_err(Into::into) })
     }
 
     /// Reads a node and its active entries from one database snapshot.
     ///
     /// Despite the return type's name, no row is locked. The entries are sorted by `(asserted_at, id)`.
-    pub async fn entries(&self, key: &NodeKey) -> Result<Option<LockedNode>, StoreError> {
-        let mut conn = self.snapshot().await?;
-        let node = match node::read(&mut conn, key, NodeColumn::ALL).await? {
-            None => None,
-            Some(row) => Some(entry::read_for_node(&mut conn, node::id(&row)).await?.into_locked_node(&row)),
-        };
-        conn.rollback().await;
-        Ok(node)
+    pub fn entries<'a>(&'a self, key: &'a NodeKey) -> BoxFuture<'a, Result<Option<LockedNode>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.snapshot().await?;
+            let node = match node::read(&mut conn, key, NodeColumn::ALL).await? {
+                None => None,
+                Some(row) => {
+                    Some(entry::read_for_node(&mut conn, node::id(&row)).await?.into_locked_node(&row))
+                }
+            };
+            conn.rollback().await;
+            Ok(node)
+        })
     }
 
     /// Reads a page of the active entries of all nodes, each with its node.
@@ -278,9 +318,14 @@ impl Store {
     /// # Errors
     /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
     /// error.
-    pub async fn entries_of_all_nodes(&self, query: &EntryQuery) -> Result<Vec<EntryWithNode>, StoreError> {
-        let page = entry::list(&mut self.reader().await?, query).await?;
-        page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+    pub fn entries_of_all_nodes<'a>(
+        &'a self,
+        query: &'a EntryQuery,
+    ) -> BoxFuture<'a, Result<Vec<EntryWithNode>, StoreError>> {
+        Box::pin(async move {
+            let page = entry::list(&mut self.reader().await?, query).await?;
+            page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+        })
     }
 
     /// Reads a page of a node's history; empty if the node does not exist.
@@ -288,51 +333,57 @@ impl Store {
     /// # Errors
     /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
     /// error.
-    pub async fn history(
-        &self,
-        node_uuid: &str,
-        query: &HistoryQuery,
-    ) -> Result<Vec<HistoryRecord>, StoreError> {
-        let mut conn = self.reader().await?;
-        let Some(id) = find_node_id(&mut conn, node_uuid).await? else { return Ok(Vec::new()) };
-        let page = history::list(&mut conn, id, query).await?;
-        page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+    pub fn history<'a>(
+        &'a self,
+        node_uuid: &'a str,
+        query: &'a HistoryQuery,
+    ) -> BoxFuture<'a, Result<Vec<HistoryRecord>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let Some(id) = find_node_id(&mut conn, node_uuid).await? else { return Ok(Vec::new()) };
+            let page = history::list(&mut conn, id, query).await?;
+            page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+        })
     }
 
     /// Reads one record of a node's history; `None` if it belongs to another node.
-    pub async fn history_record(
-        &self,
-        node_uuid: &str,
-        uuid: &str,
-    ) -> Result<Option<HistoryRecord>, StoreError> {
-        let mut conn = self.reader().await?;
-        let Some(id) = find_node_id(&mut conn, node_uuid).await? else { return Ok(None) };
-        Ok(history::read(&mut conn, id, uuid).await?)
+    pub fn history_record<'a>(
+        &'a self,
+        node_uuid: &'a str,
+        uuid: &'a str,
+    ) -> BoxFuture<'a, Result<Option<HistoryRecord>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let Some(id) = find_node_id(&mut conn, node_uuid).await? else { return Ok(None) };
+            Ok(history::read(&mut conn, id, uuid).await?)
+        })
     }
 
     /// Counts the active entries by type and scope.
-    pub async fn entry_counts(&self) -> Result<Vec<EntryCount>, StoreError> {
-        Ok(entry::counts(&mut self.reader().await?).await?)
+    pub fn entry_counts(&self) -> BoxFuture<'_, Result<Vec<EntryCount>, StoreError>> {
+        Box::pin(async move { Ok(entry::counts(&mut self.reader().await?).await?) })
     }
 
     /// Reads a page of the audit trail.
-    pub async fn audit(&self, query: &AuditQuery) -> Result<Vec<AuditRecord>, StoreError> {
-        Ok(audit::list(&mut self.reader().await?, query).await?)
+    pub fn audit<'a>(&'a self, query: &'a AuditQuery) -> BoxFuture<'a, Result<Vec<AuditRecord>, StoreError>> {
+        Box::pin(async move { Ok(audit::list(&mut self.reader().await?, query).await?) })
     }
 
     /// Returns the query plan for a page of the audit trail.
     #[doc(hidden)]
-    pub async fn explain_audit(&self, query: &AuditQuery) -> Result<String, StoreError> {
-        Ok(audit::explain(&mut self.reader().await?, query).await?)
+    pub fn explain_audit<'a>(&'a self, query: &'a AuditQuery) -> BoxFuture<'a, Result<String, StoreError>> {
+        Box::pin(async move { Ok(audit::explain(&mut self.reader().await?, query).await?) })
     }
 
     /// Records at server startup whether the API is pinned to an older microversion.
     ///
     /// Returns whether a backfill is due. That is never the case while the API is pinned. Without a pin, one
     /// backfill is needed if the database is new or was used with a pin.
-    pub async fn record_pin(&self, pinned: bool) -> Result<bool, StoreError> {
-        let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
-        Ok(!pinned && pin.is_due())
+    pub fn record_pin(&self, pinned: bool) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            let pin = self.transact(&mut UpdatePin::Start { pinned }).await?;
+            Ok(!pinned && pin.is_due())
+        })
     }
 
     /// Reconciles the maintenance flag and the entries of every node. One transaction handles at most `batch` nodes.
@@ -342,30 +393,35 @@ impl Store {
     ///
     /// # Errors
     /// Fails only on a database error. Committed batches stay, and a new run does the rest.
-    pub async fn backfill(
-        &self,
+    pub fn backfill<'a>(
+        &'a self,
         batch: u32,
-        next_stamp: &mut (dyn FnMut() -> Stamp + Send),
-        progress: &mut (dyn FnMut(BackfillProgress) + Send),
-    ) -> Result<BackfillReport, StoreError> {
-        let requested = self.transact(&mut UpdatePin::Read).await?.requested;
-        let total = backfill::count_candidates(&mut self.reader().await?).await?;
-        let mut report = BackfillReport::default();
-        let mut after = 0;
-        progress(BackfillProgress { done: 0, total });
-        loop {
-            let ids = backfill::next_batch(&mut self.reader().await?, after, batch.max(1)).await?;
-            let Some(last) = ids.last() else { break };
-            after = *last;
-            let nodes = ids.into_iter().map(|id| (id, next_stamp())).collect();
-            report.add(
-                &self.transact(&mut backfill::ReconcileBatch { nodes, repair_counts: None }).await?.report,
-            );
-            let done = report.examined;
-            progress(BackfillProgress { done, total: total.max(done) });
-        }
-        self.transact(&mut UpdatePin::Backfilled { requested }).await?;
-        Ok(report)
+        next_stamp: &'a mut (dyn FnMut() -> Stamp + Send),
+        progress: &'a mut (dyn FnMut(BackfillProgress) + Send),
+    ) -> BoxFuture<'a, Result<BackfillReport, StoreError>> {
+        Box::pin(async move {
+            let requested = self.transact(&mut UpdatePin::Read).await?.requested;
+            let total = backfill::count_candidates(&mut self.reader().await?).await?;
+            let mut report = BackfillReport::default();
+            let mut after = 0;
+            progress(BackfillProgress { done: 0, total });
+            loop {
+                let ids = backfill::next_batch(&mut self.reader().await?, after, batch.max(1)).await?;
+                let Some(last) = ids.last() else { break };
+                after = *last;
+                let nodes = ids.into_iter().map(|id| (id, next_stamp())).collect();
+                report.add(
+                    &self
+                        .transact(&mut backfill::ReconcileBatch { nodes, repair_counts: None })
+                        .await?
+                        .report,
+                );
+                let done = report.examined;
+                progress(BackfillProgress { done, total: total.max(done) });
+            }
+            self.transact(&mut UpdatePin::Backfilled { requested }).await?;
+            Ok(report)
+        })
     }
 
     /// Reconciles the nodes that another service has left inconsistent with their entries.
@@ -378,67 +434,78 @@ impl Store {
     ///
     /// # Errors
     /// Fails only on a database error. Repairs committed before the error are kept.
-    pub async fn repair(
-        &self,
-        next_stamp: &mut (dyn FnMut() -> Stamp + Send),
-    ) -> Result<BackfillReport, StoreError> {
-        let StoreInner { repair_counts, flags_raised, .. } = &*self.inner;
-        let mut report = BackfillReport::default();
-        let mut after = 0;
-        loop {
-            let ids = repair::next_batch(&mut self.reader().await?, after).await?;
-            let Some(last) = ids.last() else { break };
-            after = *last;
-            let is_last = ids.len() < repair::BATCH_SIZE;
-            let nodes = ids.into_iter().map(|id| (id, next_stamp())).collect();
-            let batch = self
-                .transact(&mut backfill::ReconcileBatch { nodes, repair_counts: Some(repair_counts) })
-                .await?;
-            for (repair, at) in batch.repairs {
-                repair_counts.count(repair, at);
+    pub fn repair<'a>(
+        &'a self,
+        next_stamp: &'a mut (dyn FnMut() -> Stamp + Send),
+    ) -> BoxFuture<'a, Result<BackfillReport, StoreError>> {
+        Box::pin(async move {
+            let StoreInner { repair_counts, flags_raised, .. } = &*self.inner;
+            let mut report = BackfillReport::default();
+            let mut after = 0;
+            loop {
+                let ids = repair::next_batch(&mut self.reader().await?, after).await?;
+                let Some(last) = ids.last() else { break };
+                after = *last;
+                let is_last = ids.len() < repair::BATCH_SIZE;
+                let nodes = ids.into_iter().map(|id| (id, next_stamp())).collect();
+                let batch = self
+                    .transact(&mut backfill::ReconcileBatch { nodes, repair_counts: Some(repair_counts) })
+                    .await?;
+                for (repair, at) in batch.repairs {
+                    repair_counts.count(repair, at);
+                }
+                flags_raised.fetch_add(batch.report.flags_raised, Ordering::Relaxed);
+                report.add(&batch.report);
+                if is_last {
+                    break;
+                }
             }
-            flags_raised.fetch_add(batch.report.flags_raised, Ordering::Relaxed);
-            report.add(&batch.report);
-            if is_last {
-                break;
-            }
-        }
-        Ok(report)
+            Ok(report)
+        })
     }
 
     /// Returns the query plan of the search in [`Self::repair`].
     #[doc(hidden)]
-    pub async fn explain_repair(&self) -> Result<String, StoreError> {
-        Ok(repair::explain(&mut self.reader().await?).await?)
+    pub fn explain_repair(&self) -> BoxFuture<'_, Result<String, StoreError>> {
+        Box::pin(async move { Ok(repair::explain(&mut self.reader().await?).await?) })
     }
 
     /// Counts the nodes that have an entry although their maintenance flag is cleared.
-    pub async fn count_holds_without_flag(&self) -> Result<u64, StoreError> {
-        Ok(backfill::holds_without_flag(&mut self.reader().await?).await?)
+    pub fn count_holds_without_flag(&self) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move { Ok(backfill::holds_without_flag(&mut self.reader().await?).await?) })
     }
 
     /// Writes an audit row about refused requests of a user listed in `machine_accounts`.
-    pub async fn audit_refusal(
-        &self,
-        stamp: &Stamp,
-        user: &str,
+    pub fn audit_refusal<'a>(
+        &'a self,
+        stamp: &'a Stamp,
+        user: &'a str,
         requests: u64,
-        reason: &str,
-    ) -> Result<(), StoreError> {
-        let actor = Authority { scope: None, user: user.to_owned(), project: String::new() };
-        let row = audit::NewAuditRow {
-            outcome: RecordOutcome::Refused,
-            summary: format!("{requests} requests of {user} were refused, the last one because: {reason}"),
-            evidence: format!("{{\"requests\": {requests}}}"),
-            ..audit::NewAuditRow::new(stamp.change, stamp.at, &actor, MaintenanceAction::Released.as_str())
-        };
-        let mut conn = self.inner.pools.writer(Some(self.inner.limits.statement)).await?;
-        Ok(audit::insert_rows(&mut conn, vec![row]).await?)
+        reason: &'a str,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move {
+            let actor = Authority { scope: None, user: user.to_owned(), project: String::new() };
+            let row = audit::NewAuditRow {
+                outcome: RecordOutcome::Refused,
+                summary: format!(
+                    "{requests} requests of {user} were refused, the last one because: {reason}"
+                ),
+                evidence: format!("{{\"requests\": {requests}}}"),
+                ..audit::NewAuditRow::new(
+                    stamp.change,
+                    stamp.at,
+                    &actor,
+                    MaintenanceAction::Released.as_str(),
+                )
+            };
+            let mut conn = self.inner.pools.writer(Some(self.inner.limits.statement)).await?;
+            Ok(audit::insert_rows(&mut conn, vec![row]).await?)
+        })
     }
 
     /// Returns the sequence number of the newest row in the change feed. The number grows with every change.
-    pub async fn newest_change(&self) -> Result<Option<i64>, StoreError> {
-        Ok(change_feed::newest(&mut self.reader().await?).await?)
+    pub fn newest_change(&self) -> BoxFuture<'_, Result<Option<i64>, StoreError>> {
+        Box::pin(async move { Ok(change_feed::newest(&mut self.reader().await?).await?) })
     }
 
     /// Shifts the database's clock for this store and its clones, for tests of fencing.

@@ -14,6 +14,7 @@ use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
 use apelora_maintenance::json::format_iso;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, PrimitiveDateTime};
@@ -238,46 +239,50 @@ pub struct NotMapped(pub Vec<String>);
 /// Checks the BMC of one member without changing the power state.
 ///
 /// Closing the session may take up to two seconds beyond `deadline`.
-pub async fn check_target(
-    providers: &Providers,
-    target: &Target,
+pub fn check_target<'a>(
+    providers: &'a Providers,
+    target: &'a Target,
     deadline: Instant,
     now: OffsetDateTime,
-) -> CheckRow {
-    let began = Instant::now();
-    let mut row = CheckRow::new(target);
-    let timed_out = |step| CheckFailure::new(ReasonCode::Deadline, format_args!("{step} took too long"));
-    // Any session id will do: the id is only checked before a power-off.
-    match timeout_at(deadline, providers.open(Ticket(0), target, deadline)).await {
-        Err(_) => row.failure = Some(timed_out("opening the session")),
-        Ok(Err(error)) => row.failure = Some(error.into()),
-        Ok(Ok(mut session)) => {
-            let read_began = Instant::now();
-            let read = timeout_at(deadline, session.read(deadline)).await;
-            let details = session.details();
-            row.round_trip_ms =
-                matches!(read, Ok(Ok(_))).then(|| millis(read_began.elapsed() / details.requests.max(1)));
-            match read {
-                Err(_) => row.failure = Some(timed_out("reading the BMC")),
-                Ok(Err(error)) => row.failure = Some(error.into()),
-                Ok(Ok(reported)) => evaluate_reading(&mut row, target, &reported, details.obstacle.clone()),
+) -> BoxFuture<'a, CheckRow> {
+    Box::pin(async move {
+        let began = Instant::now();
+        let mut row = CheckRow::new(target);
+        let timed_out = |step| CheckFailure::new(ReasonCode::Deadline, format_args!("{step} took too long"));
+        // Any session id will do: the id is only checked before a power-off.
+        match timeout_at(deadline, providers.open(Ticket(0), target, deadline)).await {
+            Err(_) => row.failure = Some(timed_out("opening the session")),
+            Ok(Err(error)) => row.failure = Some(error.into()),
+            Ok(Ok(mut session)) => {
+                let read_began = Instant::now();
+                let read = timeout_at(deadline, session.read(deadline)).await;
+                let details = session.details();
+                row.round_trip_ms =
+                    matches!(read, Ok(Ok(_))).then(|| millis(read_began.elapsed() / details.requests.max(1)));
+                match read {
+                    Err(_) => row.failure = Some(timed_out("reading the BMC")),
+                    Ok(Err(error)) => row.failure = Some(error.into()),
+                    Ok(Ok(reported)) => {
+                        evaluate_reading(&mut row, target, &reported, details.obstacle.clone())
+                    }
+                }
+                add_details(&mut row, target, details, now);
+                session.close().await;
             }
-            add_details(&mut row, target, details, now);
-            session.close().await;
         }
-    }
-    if let Some(failure) = &mut row.failure {
-        if let (Access::Maas { .. }, Some((sentence, remedy))) =
-            (&target.entry.access, explain_maas(failure.reason))
-        {
-            sentence.clone_into(&mut failure.sentence);
-            remedy.clone_into(&mut failure.remedy);
+        if let Some(failure) = &mut row.failure {
+            if let (Access::Maas { .. }, Some((sentence, remedy))) =
+                (&target.entry.access, explain_maas(failure.reason))
+            {
+                sentence.clone_into(&mut failure.sentence);
+                remedy.clone_into(&mut failure.remedy);
+            }
+            // Fill in the member's name, so that commands in the remedy can be copied and pasted.
+            failure.remedy = failure.remedy.replace("MEMBER", target.member.as_str());
         }
-        // Fill in the member's name, so that commands in the remedy can be copied and pasted.
-        failure.remedy = failure.remedy.replace("MEMBER", target.member.as_str());
-    }
-    row.took_ms = millis(began.elapsed());
-    row
+        row.took_ms = millis(began.elapsed());
+        row
+    })
 }
 
 /// Evaluates a reading. Checks the identity first, so that the wrong server's power state is never shown.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_incus::{Client, IncusError, OperationOutcome, RefusalKind};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::config::{IncusConfig, WorkerError};
@@ -80,22 +81,24 @@ pub enum EvacuationError {
 ///
 /// # Errors
 /// See [`EvacuationError`]. The cluster may still continue the operation after an error.
-pub async fn evacuate(
-    incus: &IncusConfig,
-    member: &MemberName,
+pub fn evacuate<'a>(
+    incus: &'a IncusConfig,
+    member: &'a MemberName,
     action: Evacuation,
     deadline: Instant,
-) -> Result<EvacuationOutcome, EvacuationError> {
-    let mut first_error = None;
-    for client in incus.access()?.into_clients() {
-        match member_status(&client, member, deadline).await {
-            Ok(status) => return apply(&client, member, action, &status, deadline).await,
-            // Another endpoint may answer.
-            Err(EvacuationError::Incus(err)) => first_error = first_error.or(Some(err)),
-            Err(other) => return Err(other),
+) -> BoxFuture<'a, Result<EvacuationOutcome, EvacuationError>> {
+    Box::pin(async move {
+        let mut first_error = None;
+        for client in incus.access()?.into_clients() {
+            match member_status(&client, member, deadline).await {
+                Ok(status) => return apply(&client, member, action, &status, deadline).await,
+                // Another endpoint may answer.
+                Err(EvacuationError::Incus(err)) => first_error = first_error.or(Some(err)),
+                Err(other) => return Err(other),
+            }
         }
-    }
-    first_error.map_or(Err(EvacuationError::Unknown), |err| Err(err.into()))
+        first_error.map_or(Err(EvacuationError::Unknown), |err| Err(err.into()))
+    })
 }
 
 /// Returns the member's status as the cluster reports it.

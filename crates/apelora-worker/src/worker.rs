@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use apelora_fencing::Clock;
 use apelora_store::{LeaderConfig, Store};
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tracing::info;
@@ -86,7 +87,16 @@ impl Worker {
     }
 
     /// Runs the worker until `stop` completes. Then closes its BMC sessions and releases the leader lease.
-    pub async fn serve(self, stop: impl Future<Output = ()>) {
+    pub async fn serve(self, stop: impl Future<Output = ()> + Send) {
+        self.serve_boxed(Box::pin(stop)).await;
+    }
+
+    /// Has no type parameter and boxes its future, so that it is compiled here and not in the caller's crate.
+    fn serve_boxed(self, stop: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(self.serve_until(stop))
+    }
+
+    async fn serve_until(self, stop: BoxFuture<'_, ()>) {
         let Self { listener, address, context } = self;
         let config = &context.config;
         info!(%address, host = config.host, dry_run = config.dry_run, "the worker started");

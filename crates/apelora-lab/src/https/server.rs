@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::future::BoxFuture;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -109,20 +110,22 @@ impl<S: Handler> HttpsServer<S> {
     ///
     /// # Errors
     /// Fails if the address is neither loopback nor in a test network, or cannot be used.
-    pub async fn listen(self: &Arc<Self>, address: SocketAddr) -> io::Result<ListenerHandle> {
-        require_test_address(address)?;
-        let listener = TcpListener::bind(address).await?;
-        let address = listener.local_addr()?;
-        let server = Arc::clone(self);
-        let task = tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                if server.handler.accepts() {
-                    let server = Arc::clone(&server);
-                    // Errors do not matter here: the client may disconnect or refuse the certificate.
-                    tokio::spawn(async move { drop(server.serve(stream).await) });
+    pub fn listen(self: &Arc<Self>, address: SocketAddr) -> BoxFuture<'_, io::Result<ListenerHandle>> {
+        Box::pin(async move {
+            require_test_address(address)?;
+            let listener = TcpListener::bind(address).await?;
+            let address = listener.local_addr()?;
+            let server = Arc::clone(self);
+            let task = tokio::spawn(async move {
+                while let Ok((stream, _)) = listener.accept().await {
+                    if server.handler.accepts() {
+                        let server = Arc::clone(&server);
+                        // Errors do not matter here: the client may disconnect or refuse the certificate.
+                        tokio::spawn(async move { drop(server.serve(stream).await) });
+                    }
                 }
-            }
-        });
-        Ok(ListenerHandle { address, task })
+            });
+            Ok(ListenerHandle { address, task })
+        })
     }
 }

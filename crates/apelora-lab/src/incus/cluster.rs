@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, io};
 
+use futures_util::future::BoxFuture;
 use rustls::ServerConfig;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -78,44 +79,48 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the plan is invalid, or a member cannot listen.
-    pub async fn start(plan: ClusterPlan) -> Result<Self, ClusterError> {
-        validate_plan(&plan)?;
-        // As in Incus, all members share one certificate, whose name matches none of their addresses.
-        let certificate = TlsIdentity::self_signed_p384(&CertificatePlan {
-            dns_names: vec!["vm0".to_owned()],
-            ..CertificatePlan::new("root@vm0")
-        })?;
-        let tls = certificate.server_with_client_auth(TlsVersion::V13)?;
-        let mut listeners = Vec::new();
-        let mut addresses = Vec::new();
-        for _ in &plan.members {
-            let address = SocketAddr::from((plan.address, 0));
-            let listen_error = |error| ClusterError::Listen { address: address.to_string(), error };
-            let listener = TcpListener::bind(address).await.map_err(listen_error)?;
-            addresses.push(listener.local_addr().map_err(listen_error)?.to_string());
-            listeners.push(listener);
-        }
-        let members = plan.members.clone();
-        let socket =
-            |name: &String| plan.sockets.as_ref().map(|folder| folder.join(format!("{name}.socket")));
-        let sockets: Vec<PathBuf> = members.iter().filter_map(socket).collect();
-        let state = ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), certificate.sha256()));
-        let shared = SharedState::new(state);
-        let endpoint = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
-        let mut listener_tasks = Vec::new();
-        for (member, listener) in listeners.into_iter().enumerate() {
-            listener_tasks.push(tokio::spawn(endpoint(member, false).listen(listener, Arc::clone(&tls))));
-        }
-        for (member, path) in sockets.iter().enumerate() {
-            let listen_error = |error| ClusterError::Listen { address: path.display().to_string(), error };
-            if path.exists() {
-                fs::remove_file(path).map_err(listen_error)?;
+    pub fn start(plan: ClusterPlan) -> BoxFuture<'static, Result<Self, ClusterError>> {
+        Box::pin(async move {
+            validate_plan(&plan)?;
+            // As in Incus, all members share one certificate, whose name matches none of their addresses.
+            let certificate = TlsIdentity::self_signed_p384(&CertificatePlan {
+                dns_names: vec!["vm0".to_owned()],
+                ..CertificatePlan::new("root@vm0")
+            })?;
+            let tls = certificate.server_with_client_auth(TlsVersion::V13)?;
+            let mut listeners = Vec::new();
+            let mut addresses = Vec::new();
+            for _ in &plan.members {
+                let address = SocketAddr::from((plan.address, 0));
+                let listen_error = |error| ClusterError::Listen { address: address.to_string(), error };
+                let listener = TcpListener::bind(address).await.map_err(listen_error)?;
+                addresses.push(listener.local_addr().map_err(listen_error)?.to_string());
+                listeners.push(listener);
             }
-            let listener = UnixListener::bind(path).map_err(listen_error)?;
-            listener_tasks.push(tokio::spawn(endpoint(member, true).listen_local(listener)));
-        }
-        let urls = addresses.iter().map(|address| format!("https://{address}")).collect();
-        Ok(Self { shared, certificate, tls, members, urls, sockets, listener_tasks })
+            let members = plan.members.clone();
+            let socket =
+                |name: &String| plan.sockets.as_ref().map(|folder| folder.join(format!("{name}.socket")));
+            let sockets: Vec<PathBuf> = members.iter().filter_map(socket).collect();
+            let state =
+                ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), certificate.sha256()));
+            let shared = SharedState::new(state);
+            let endpoint = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
+            let mut listener_tasks = Vec::new();
+            for (member, listener) in listeners.into_iter().enumerate() {
+                listener_tasks.push(tokio::spawn(endpoint(member, false).listen(listener, Arc::clone(&tls))));
+            }
+            for (member, path) in sockets.iter().enumerate() {
+                let listen_error =
+                    |error| ClusterError::Listen { address: path.display().to_string(), error };
+                if path.exists() {
+                    fs::remove_file(path).map_err(listen_error)?;
+                }
+                let listener = UnixListener::bind(path).map_err(listen_error)?;
+                listener_tasks.push(tokio::spawn(endpoint(member, true).listen_local(listener)));
+            }
+            let urls = addresses.iter().map(|address| format!("https://{address}")).collect();
+            Ok(Self { shared, certificate, tls, members, urls, sockets, listener_tasks })
+        })
     }
 
     /// The names of the members, in the order given in the [`ClusterPlan`].

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use futures_util::future::BoxFuture;
 use serde_json::{Map, Value, json};
 
 use crate::https::{CertificateAuthority, CertificatePlan, HttpsServer, PkiError, TlsIdentity, TlsVersion};
@@ -61,7 +62,11 @@ impl Site {
     ///
     /// # Errors
     /// Fails if the plan is invalid, a listener cannot be created, or a file cannot be written.
-    pub async fn start(mut plan: SitePlan) -> Result<Self, SiteError> {
+    pub fn start(plan: SitePlan) -> BoxFuture<'static, Result<Self, SiteError>> {
+        Box::pin(Self::build(plan))
+    }
+
+    async fn build(mut plan: SitePlan) -> Result<Self, SiteError> {
         let file_error = |path: &Path, error| SiteError::File { path: path.to_owned(), error };
         fs::create_dir_all(&plan.folder).map_err(|error| file_error(&plan.folder, error))?;
         // The BMC map must contain absolute paths.

@@ -20,6 +20,7 @@ use axum::extract::State;
 use axum::response::IntoResponse as _;
 use axum::routing::get;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, VIA};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use tokio::time::Instant;
@@ -91,32 +92,34 @@ impl Gateway {
     /// # Errors
     /// Fails if the gateway cannot start with `config`. The message names the wrong setting and says what to
     /// do.
-    pub async fn bind(config: GatewayConfig) -> Result<Self, StartError> {
-        let GatewayConfig { listen, tls, ironic, apelora, trust, limits } = config;
-        let listener = Listener::bind(listen, tls.as_ref()).await?;
-        let upstream = |service: ServiceAddress, response_timeout| {
-            let limits = ConnectionLimits { connect: CONNECT_TIMEOUT, head: 0, body: 0 };
-            let peer = Peer {
-                dial: Arc::new(Network),
-                endpoint: service.endpoint,
-                trust: trust.clone(),
-                identity: None,
-                limits,
+    pub fn bind(config: GatewayConfig) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let GatewayConfig { listen, tls, ironic, apelora, trust, limits } = config;
+            let listener = Listener::bind(listen, tls.as_ref()).await?;
+            let upstream = |service: ServiceAddress, response_timeout| {
+                let limits = ConnectionLimits { connect: CONNECT_TIMEOUT, head: 0, body: 0 };
+                let peer = Peer {
+                    dial: Arc::new(Network),
+                    endpoint: service.endpoint,
+                    trust: trust.clone(),
+                    identity: None,
+                    limits,
+                };
+                Upstream {
+                    forwarder: Forwarder::new(peer, MAX_IDLE_TIME),
+                    prefix: service.prefix,
+                    response_timeout,
+                }
             };
-            Upstream {
-                forwarder: Forwarder::new(peer, MAX_IDLE_TIME),
-                prefix: service.prefix,
-                response_timeout,
-            }
-        };
-        let services = Arc::new(Services {
-            ironic: upstream(ironic, IRONIC_TIMEOUT),
-            apelora: upstream(apelora, APELORA_TIMEOUT),
-            metrics: GatewayMetrics::new(),
-            scheme: HeaderValue::from_static(listener.scheme()),
-            body_timeout: limits.body_timeout,
-        });
-        Ok(Self { listener, limits, services })
+            let services = Arc::new(Services {
+                ironic: upstream(ironic, IRONIC_TIMEOUT),
+                apelora: upstream(apelora, APELORA_TIMEOUT),
+                metrics: GatewayMetrics::new(),
+                scheme: HeaderValue::from_static(listener.scheme()),
+                body_timeout: limits.body_timeout,
+            });
+            Ok(Self { listener, limits, services })
+        })
     }
 
     /// Returns the address that the gateway listens on.
@@ -125,7 +128,16 @@ impl Gateway {
     }
 
     /// Forwards requests until `shutdown` completes, then waits up to `stop_timeout` for those in progress.
-    pub async fn serve(self, shutdown: impl Future<Output = ()>) {
+    pub async fn serve(self, shutdown: impl Future<Output = ()> + Send) {
+        self.serve_boxed(Box::pin(shutdown)).await;
+    }
+
+    /// Has no type parameter and boxes its future, so that it is compiled here and not in the caller's crate.
+    fn serve_boxed(self, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, ()> {
+        Box::pin(self.serve_until(shutdown))
+    }
+
+    async fn serve_until(self, shutdown: BoxFuture<'_, ()>) {
         let Self { listener, limits, services } = self;
         let (address, ironic, apelora) = (listener.address, services.ironic.url(), services.apelora.url());
         info!(%address, ironic, apelora, "passing requests on");

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, Executor, MySql, Postgres, Sqlite};
 
-use super::{DbError, ErrorClass, IntoSql, values};
+use super::{DbError, ErrorClass, IntoSql, Sql, values};
 use crate::{Cell, CellKind, Engine, deadline};
 
 pub(super) enum DriverConn {
@@ -65,8 +66,11 @@ impl Conn {
     }
 
     /// Runs a statement and returns the number of rows that it matched.
-    pub(crate) async fn execute(&mut self, statement: impl IntoSql) -> Result<u64, DbError> {
-        let sql = statement.into_sql(self.engine());
+    pub(crate) fn execute(&mut self, statement: impl IntoSql) -> BoxFuture<'_, Result<u64, DbError>> {
+        Box::pin(self.execute_sql(statement.into_sql(self.engine())))
+    }
+
+    async fn execute_sql(&mut self, sql: Sql) -> Result<u64, DbError> {
         let was_idle = self.mark_busy();
         let result = with_timeout(self.timeout, async {
             with_driver!(&mut self.driver_conn, conn, driver => {
@@ -79,8 +83,11 @@ impl Conn {
     }
 
     /// Runs an unprepared statement that has no parameters, such as `BEGIN`, `SET` or a schema change.
-    pub(crate) async fn run(&mut self, text: impl Into<String>) -> Result<(), DbError> {
-        let text = text.into();
+    pub(crate) fn run(&mut self, text: impl Into<String>) -> BoxFuture<'_, Result<(), DbError>> {
+        Box::pin(self.run_text(text.into()))
+    }
+
+    async fn run_text(&mut self, text: String) -> Result<(), DbError> {
         let was_idle = self.mark_busy();
         let result = with_timeout(self.timeout, async {
             with_driver!(&mut self.driver_conn, conn => {
@@ -93,12 +100,15 @@ impl Conn {
     }
 
     /// Runs a query. `kinds` are the types of its columns.
-    pub(crate) async fn fetch(
-        &mut self,
+    pub(crate) fn fetch<'a>(
+        &'a mut self,
         statement: impl IntoSql,
-        kinds: &[CellKind],
-    ) -> Result<Vec<Vec<Cell>>, DbError> {
-        let sql = statement.into_sql(self.engine());
+        kinds: &'a [CellKind],
+    ) -> BoxFuture<'a, Result<Vec<Vec<Cell>>, DbError>> {
+        Box::pin(self.fetch_sql(statement.into_sql(self.engine()), kinds))
+    }
+
+    async fn fetch_sql(&mut self, sql: Sql, kinds: &[CellKind]) -> Result<Vec<Vec<Cell>>, DbError> {
         let was_idle = self.mark_busy();
         let result = with_timeout(self.timeout, async {
             with_driver!(&mut self.driver_conn, conn, driver => {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::pool::PoolOptions;
 use sqlx::postgres::PgConnectOptions;
@@ -85,8 +86,8 @@ impl Pools {
     }
 
     /// Takes a connection for reads.
-    pub(crate) async fn reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
-        acquire_before_deadline(self.acquire_reader(timeout)).await
+    pub(crate) fn reader(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Conn, DbError>> {
+        Box::pin(async move { acquire_before_deadline(self.acquire_reader(timeout)).await })
     }
 
     async fn acquire_reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
@@ -102,16 +103,18 @@ impl Pools {
     }
 
     /// Takes a connection for writes.
-    pub(crate) async fn writer(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
-        match self {
-            Self::Sqlite { writer, file, .. } => {
-                let conn = acquire_before_deadline(async { Ok(writer.acquire().await?) }).await?;
-                // Checked after the wait for the writer, which may be long.
-                file.check()?;
-                Ok(Conn::new(DriverConn::Sqlite(conn), timeout))
+    pub(crate) fn writer(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Conn, DbError>> {
+        Box::pin(async move {
+            match self {
+                Self::Sqlite { writer, file, .. } => {
+                    let conn = acquire_before_deadline(async { Ok(writer.acquire().await?) }).await?;
+                    // Checked after the wait for the writer, which may be long.
+                    file.check()?;
+                    Ok(Conn::new(DriverConn::Sqlite(conn), timeout))
+                }
+                Self::Postgres(_) | Self::MariaDb(_) => self.reader(timeout).await,
             }
-            Self::Postgres(_) | Self::MariaDb(_) => self.reader(timeout).await,
-        }
+        })
     }
 
     /// Creates a one-connection pool for renewing the leader lease.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::memory_store::StoredMember;
 use apelora_maintenance::{Entry, Scope};
+use futures_util::future::BoxFuture;
 
 use super::member::{self, MemberMap, MemberWithProof};
 use super::transaction::{FencingTx, LockLevel};
@@ -177,29 +178,36 @@ pub struct MemberNode {
 
 impl Store {
     /// Reads each member's node. Skips members that have neither a node uuid nor a hardware UUID.
-    pub async fn member_nodes(&self) -> Result<BTreeMap<MemberName, MemberNode>, StoreError> {
-        let mut conn = self.snapshot().await?;
-        let read = async {
-            let mut members = member::read_rows(&mut conn).await?;
-            members.retain(|_, member| key(&member.model).is_some());
-            let rows = read_nodes(&mut conn, members.values().map(|member| &member.model)).await?;
-            let nodes = with_entries(&mut conn, &rows).await?;
-            Ok(members.into_iter().map(|(name, member)| (name, member_node(&member.model, &nodes))).collect())
-        };
-        let result = read.await;
-        conn.rollback().await;
-        result
+    pub fn member_nodes(&self) -> BoxFuture<'_, Result<BTreeMap<MemberName, MemberNode>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.snapshot().await?;
+            let read = async {
+                let mut members = member::read_rows(&mut conn).await?;
+                members.retain(|_, member| key(&member.model).is_some());
+                let rows = read_nodes(&mut conn, members.values().map(|member| &member.model)).await?;
+                let nodes = with_entries(&mut conn, &rows).await?;
+                Ok(members
+                    .into_iter()
+                    .map(|(name, member)| (name, member_node(&member.model, &nodes)))
+                    .collect())
+            };
+            let result = read.await;
+            conn.rollback().await;
+            result
+        })
     }
 
     /// Returns those members whose nodes are out of service. A member without a node is in service.
-    pub async fn members_in_maintenance(
-        &self,
-        members: &BTreeSet<MemberName>,
-    ) -> Result<BTreeSet<MemberName>, StoreError> {
-        let nodes = self.member_nodes().await?;
-        let is_in_maintenance =
-            |member: &&MemberName| nodes.get(*member).is_some_and(|node| node.in_maintenance);
-        Ok(members.iter().filter(is_in_maintenance).cloned().collect())
+    pub fn members_in_maintenance<'a>(
+        &'a self,
+        members: &'a BTreeSet<MemberName>,
+    ) -> BoxFuture<'a, Result<BTreeSet<MemberName>, StoreError>> {
+        Box::pin(async move {
+            let nodes = self.member_nodes().await?;
+            let is_in_maintenance =
+                |member: &&MemberName| nodes.get(*member).is_some_and(|node| node.in_maintenance);
+            Ok(members.iter().filter(is_in_maintenance).cloned().collect())
+        })
     }
 }
 

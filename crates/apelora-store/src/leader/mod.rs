@@ -45,6 +45,7 @@ use apelora_fencing::recovery::RecoveryRow;
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::time::{BootTime, Clock};
 use apelora_fencing::write::{AuditRow, CommitError, Write};
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -113,26 +114,33 @@ impl LeaderHandle {
     ///
     /// Retries for a few seconds after a database error. If the response to the COMMIT is lost, returns
     /// [`CommitError::Unknown`] without a retry. Use [`Write::ReadBack`] to learn the result.
-    pub async fn commit(&self, write: Write) -> WriteResult {
-        let write =
-            fencing_write::FencingWrite { write: &write, identity: &self.identity, config: &self.config };
-        match self.run(self.write_timeout(), &write).await {
-            Ok(run_under_lease::CommittedWrite { output, recovered_audit }) => {
-                let audit = recovered_audit.into_iter().chain(output.audit).collect();
-                WriteResult { result: Ok(output.committed), audit, warnings: output.warnings }
+    pub fn commit(&self, write: Write) -> BoxFuture<'_, WriteResult> {
+        Box::pin(async move {
+            let write =
+                fencing_write::FencingWrite { write: &write, identity: &self.identity, config: &self.config };
+            match self.run(self.write_timeout(), &write).await {
+                Ok(run_under_lease::CommittedWrite { output, recovered_audit }) => {
+                    let audit = recovered_audit.into_iter().chain(output.audit).collect();
+                    WriteResult { result: Ok(output.committed), audit, warnings: output.warnings }
+                }
+                Err(error) => WriteResult { result: Err(error), audit: Vec::new(), warnings: Vec::new() },
             }
-            Err(error) => WriteResult { result: Err(error), audit: Vec::new(), warnings: Vec::new() },
-        }
+        })
     }
 
     /// Stores a permit request and returns the permit to send a power-off.
     ///
     /// This is the only way to get a permit. From then on the power-off counts as sent.
-    pub async fn permit(&self, request: PermitRequest) -> (Result<SendPermit, CommitError>, Vec<AuditRow>) {
-        let written = self.commit(Write::Permit(request.clone())).await;
-        #[expect(clippy::disallowed_methods, reason = "the commit was answered; this is the one place")]
-        let permit = written.result.map(|_| request.committed());
-        (permit, written.audit)
+    pub fn permit(
+        &self,
+        request: PermitRequest,
+    ) -> BoxFuture<'_, (Result<SendPermit, CommitError>, Vec<AuditRow>)> {
+        Box::pin(async move {
+            let written = self.commit(Write::Permit(request.clone())).await;
+            #[expect(clippy::disallowed_methods, reason = "the commit was answered; this is the one place")]
+            let permit = written.result.map(|_| request.committed());
+            (permit, written.audit)
+        })
     }
 
     /// Renews the leader lease and returns the new local deadline. An expired lease cannot be renewed.
@@ -142,32 +150,37 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// Returns `Deposed` if the lease is lost. After `Unavailable` or `Unknown`, the deadline is unchanged.
-    pub async fn renew(&self) -> Result<BootTime, CommitError> {
-        let limits = &self.config.limits;
-        let started_at = self.clock.boot();
-        let timeout = Instant::now() + limits.lease_statement;
-        let tx = match timeout_at(timeout, self.prepare_renewal()).await {
-            Ok(Ok(Some(tx))) => tx,
-            Ok(Ok(None)) => {
-                self.depose();
-                return Err(CommitError::Deposed);
+    pub fn renew(&self) -> BoxFuture<'_, Result<BootTime, CommitError>> {
+        Box::pin(async move {
+            let limits = &self.config.limits;
+            let started_at = self.clock.boot();
+            let timeout = Instant::now() + limits.lease_statement;
+            let tx = match timeout_at(timeout, self.prepare_renewal()).await {
+                Ok(Ok(Some(tx))) => tx,
+                Ok(Ok(None)) => {
+                    self.depose();
+                    return Err(CommitError::Deposed);
+                }
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, epoch = self.epoch().0, "the lease was not renewed");
+                    return Err(CommitError::Unavailable);
+                }
+                Err(_) => {
+                    tracing::warn!(
+                        epoch = self.epoch().0,
+                        "the lease was not renewed: the database timed out"
+                    );
+                    return Err(CommitError::Unavailable);
+                }
+            };
+            match timeout_at(timeout, tx.commit()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) if error.proves_rollback() => return Err(CommitError::Unavailable),
+                Ok(Err(_)) | Err(_) => return Err(CommitError::Unknown),
             }
-            Ok(Err(error)) => {
-                tracing::warn!(%error, epoch = self.epoch().0, "the lease was not renewed");
-                return Err(CommitError::Unavailable);
-            }
-            Err(_) => {
-                tracing::warn!(epoch = self.epoch().0, "the lease was not renewed: the database timed out");
-                return Err(CommitError::Unavailable);
-            }
-        };
-        match timeout_at(timeout, tx.commit()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) if error.proves_rollback() => return Err(CommitError::Unavailable),
-            Ok(Err(_)) | Err(_) => return Err(CommitError::Unknown),
-        }
-        self.deadline.fetch_max(deadline_nanos(started_at, limits), Ordering::AcqRel);
-        Ok(self.deadline())
+            self.deadline.fetch_max(deadline_nanos(started_at, limits), Ordering::AcqRel);
+            Ok(self.deadline())
+        })
     }
 
     /// Extends the leader lease and returns the still uncommitted transaction. Returns `None` if the lease is
@@ -211,22 +224,26 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
-    pub async fn publish(&self, status: &str) -> Result<Vec<Warning>, CommitError> {
-        let write = publish::PublishStatus { document: status, author: self.author() };
-        let pending = self.run(self.write_timeout(), &write).await?.output;
-        self.retry_fault_entries(pending).await
+    pub fn publish<'a>(&'a self, status: &'a str) -> BoxFuture<'a, Result<Vec<Warning>, CommitError>> {
+        Box::pin(async move {
+            let write = publish::PublishStatus { document: status, author: self.author() };
+            let pending = self.run(self.write_timeout(), &write).await?.output;
+            self.retry_fault_entries(pending).await
+        })
     }
 
     /// Replaces the stored instances of each of `members`, in one transaction.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
-    pub async fn store_inventory(
-        &self,
-        members: &BTreeMap<MemberName, Vec<Instance>>,
-    ) -> Result<(), CommitError> {
-        let write = inventory::StoreInventory(members);
-        self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
+    pub fn store_inventory<'a>(
+        &'a self,
+        members: &'a BTreeMap<MemberName, Vec<Instance>>,
+    ) -> BoxFuture<'a, Result<(), CommitError>> {
+        Box::pin(async move {
+            let write = inventory::StoreInventory(members);
+            self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
+        })
     }
 
     /// Stores the state of an instance's restart.
@@ -236,21 +253,25 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::commit`].
-    pub async fn store_recovery(&self, row: &RecoveryRow) -> Result<(), CommitError> {
-        let write = recovery::StoreRecovery { row, identity: &self.identity };
-        self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
+    pub fn store_recovery<'a>(&'a self, row: &'a RecoveryRow) -> BoxFuture<'a, Result<(), CommitError>> {
+        Box::pin(async move {
+            let write = recovery::StoreRecovery { row, identity: &self.identity };
+            self.run(self.write_timeout(), &write).await.map(|committed| committed.output)
+        })
     }
 
     /// Gives up the leader lease, so that another worker can take it at once.
     ///
     /// This worker stops being the leader even if the database is unreachable.
-    pub async fn resign(&self) {
-        self.depose();
-        if let Err(error) = self.run(self.config.limits.lease_statement, &lease::EndLease).await
-            && error != CommitError::Deposed
-        {
-            tracing::warn!(epoch = self.epoch().0, "the lease could not be released; it will expire");
-        }
+    pub fn resign(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.depose();
+            if let Err(error) = self.run(self.config.limits.lease_statement, &lease::EndLease).await
+                && error != CommitError::Deposed
+            {
+                tracing::warn!(epoch = self.epoch().0, "the lease could not be released; it will expire");
+            }
+        })
     }
 
     /// Time limit for one write, including retries but excluding the final `COMMIT`.
@@ -290,52 +311,60 @@ impl Store {
     /// # Errors
     /// Fails only on a database error. If the response to the COMMIT was lost, the lease may have been taken;
     /// it then expires by itself.
-    pub async fn campaign(
-        &self,
-        config: &LeaderConfig,
+    pub fn campaign<'a>(
+        &'a self,
+        config: &'a LeaderConfig,
         holder: HolderId,
         clock: Arc<dyn Clock>,
-    ) -> Result<Option<LeaderHandle>, StoreError> {
-        let limits = &config.limits;
-        let clock_offset = self.clock_offset();
-        let timeout = Some(limits.lease_statement);
-        // Read first, so that candidates do not lock the row that the leader has to renew.
-        let remaining = lease::read(&mut self.pools().reader(timeout).await?, clock_offset).await?.expires_in;
-        if let Some(remaining) = remaining {
-            if remaining > limits.lease_ttl {
-                lease::cap_expiry(&mut self.pools().writer(timeout).await?, limits.lease_ttl, clock_offset)
+    ) -> BoxFuture<'a, Result<Option<LeaderHandle>, StoreError>> {
+        Box::pin(async move {
+            let limits = &config.limits;
+            let clock_offset = self.clock_offset();
+            let timeout = Some(limits.lease_statement);
+            // Read first, so that candidates do not lock the row that the leader has to renew.
+            let remaining =
+                lease::read(&mut self.pools().reader(timeout).await?, clock_offset).await?.expires_in;
+            if let Some(remaining) = remaining {
+                if remaining > limits.lease_ttl {
+                    lease::cap_expiry(
+                        &mut self.pools().writer(timeout).await?,
+                        limits.lease_ttl,
+                        clock_offset,
+                    )
                     .await?;
-            }
-            return Ok(None);
-        }
-        let started_at = clock.boot();
-        let mut conn = self.pools().writer(timeout).await?;
-        conn.begin().await?;
-        let acquired = lease::acquire(&mut conn, holder, &config.host, limits.lease_ttl, clock_offset).await;
-        let epoch = match acquired {
-            Ok(Some(epoch)) => epoch,
-            Ok(None) => {
-                conn.rollback().await;
+                }
                 return Ok(None);
             }
-            Err(error) => {
-                conn.abandon(&error).await;
+            let started_at = clock.boot();
+            let mut conn = self.pools().writer(timeout).await?;
+            conn.begin().await?;
+            let acquired =
+                lease::acquire(&mut conn, holder, &config.host, limits.lease_ttl, clock_offset).await;
+            let epoch = match acquired {
+                Ok(Some(epoch)) => epoch,
+                Ok(None) => {
+                    conn.rollback().await;
+                    return Ok(None);
+                }
+                Err(error) => {
+                    conn.abandon(&error).await;
+                    return if error.is_conflict() { Ok(None) } else { Err(error.into()) };
+                }
+            };
+            if let Err(error) = conn.commit().await {
                 return if error.is_conflict() { Ok(None) } else { Err(error.into()) };
             }
-        };
-        if let Err(error) = conn.commit().await {
-            return if error.is_conflict() { Ok(None) } else { Err(error.into()) };
-        }
-        Ok(Some(LeaderHandle {
-            store: self.clone(),
-            identity: audit_rows::LeaderIdentity { epoch, holder, host: config.host.clone() },
-            renewal_pool: self.pools().renewal_pool(limits.lease_statement),
-            config: config.clone(),
-            clock,
-            deadline: AtomicU64::new(deadline_nanos(started_at, limits)),
-            deposed: AtomicBool::new(false),
-            change_count: AtomicU64::new(0),
-            unanswered: Mutex::new(Vec::new()),
-        }))
+            Ok(Some(LeaderHandle {
+                store: self.clone(),
+                identity: audit_rows::LeaderIdentity { epoch, holder, host: config.host.clone() },
+                renewal_pool: self.pools().renewal_pool(limits.lease_statement),
+                config: config.clone(),
+                clock,
+                deadline: AtomicU64::new(deadline_nanos(started_at, limits)),
+                deposed: AtomicBool::new(false),
+                change_count: AtomicU64::new(0),
+                unanswered: Mutex::new(Vec::new()),
+            }))
+        })
     }
 }

@@ -17,6 +17,7 @@ use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::stored_rows::{Boot, ProofKind};
 use apelora_fencing::write::{AuditAction, AuditRow, CheckFinding};
 use apelora_maintenance::{Authority, Scope, Stamp};
+use futures_util::future::BoxFuture;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -100,13 +101,15 @@ impl Store {
     ///
     /// * `seen_online`: the member was Online when a leader last checked.
     /// * `back_online`: `confirmation.incarnation` is not the member's current incarnation.
-    pub async fn confirm_off(
-        &self,
-        confirmation: &OffConfirmation,
-        stamp: &Stamp,
-    ) -> Result<ConfirmedOff, OperatorWriteError> {
-        let mut write = StoreConfirmation { confirmation, stamp, clock_offset: self.clock_offset() };
-        Ok(self.transact(&mut write).await?)
+    pub fn confirm_off<'a>(
+        &'a self,
+        confirmation: &'a OffConfirmation,
+        stamp: &'a Stamp,
+    ) -> BoxFuture<'a, Result<ConfirmedOff, OperatorWriteError>> {
+        Box::pin(async move {
+            let mut write = StoreConfirmation { confirmation, stamp, clock_offset: self.clock_offset() };
+            Ok(self.transact(&mut write).await?)
+        })
     }
 
     /// Marks a member's BMC as trusted again. Returns whether the BMC had been distrusted.
@@ -116,40 +119,48 @@ impl Store {
     /// # Errors
     /// Returns [`OperatorWriteError::Refused`] with `distrusted` if, at its latest stored check, the BMC read
     /// Off while the cluster saw the server running. All other errors come from the database.
-    pub async fn trust_bmc(
-        &self,
-        member: &MemberName,
-        actor: &Authority,
-        reason: &str,
-        stamp: &Stamp,
-    ) -> Result<bool, OperatorWriteError> {
-        let block = PowerOffBlock::Distrusted;
-        let mut write = ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
-        Ok(self.transact(&mut write).await?)
+    pub fn trust_bmc<'a>(
+        &'a self,
+        member: &'a MemberName,
+        actor: &'a Authority,
+        reason: &'a str,
+        stamp: &'a Stamp,
+    ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
+        Box::pin(async move {
+            let block = PowerOffBlock::Distrusted;
+            let mut write =
+                ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
+            Ok(self.transact(&mut write).await?)
+        })
     }
 
     /// Records that a member is hung rather than booting, so that it may be switched off.
     ///
     /// Returns whether the member had been marked as booting. Do not reuse `stamp` for another change.
-    pub async fn end_boot(
-        &self,
-        member: &MemberName,
-        actor: &Authority,
-        reason: &str,
-        stamp: &Stamp,
-    ) -> Result<bool, OperatorWriteError> {
-        let block = PowerOffBlock::Booting;
-        let mut write = ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
-        Ok(self.transact(&mut write).await?)
+    pub fn end_boot<'a>(
+        &'a self,
+        member: &'a MemberName,
+        actor: &'a Authority,
+        reason: &'a str,
+        stamp: &'a Stamp,
+    ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
+        Box::pin(async move {
+            let block = PowerOffBlock::Booting;
+            let mut write =
+                ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
+            Ok(self.transact(&mut write).await?)
+        })
     }
 
     /// Records that the database has just lost commits, or was restored.
     ///
     /// Records of power-offs may be missing. So the leader treats each member as recently powered off, until
     /// it is seen online or the waiting period between two power-offs has passed.
-    pub async fn record_history_gap(&self) -> Result<(), StoreError> {
-        let mut conn = self.pools().writer(None).await?;
-        Ok(status_tables::set_history_gap(&mut conn, self.clock_offset()).await?)
+    pub fn record_history_gap(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.pools().writer(None).await?;
+            Ok(status_tables::set_history_gap(&mut conn, self.clock_offset()).await?)
+        })
     }
 
     /// Makes a database safe to use after it was restored from a backup. Returns the number of members.
@@ -159,8 +170,10 @@ impl Store {
     ///
     /// * increments every member's incarnation, which invalidates all proofs;
     /// * starts a new epoch with no leader, so that a running worker can no longer write.
-    pub async fn record_restore(&self) -> Result<u64, StoreError> {
-        Ok(self.transact(&mut RecordRestore { clock_offset: self.clock_offset() }).await?)
+    pub fn record_restore(&self) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(
+            async move { Ok(self.transact(&mut RecordRestore { clock_offset: self.clock_offset() }).await?) },
+        )
     }
 }
 

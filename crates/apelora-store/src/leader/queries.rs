@@ -6,6 +6,7 @@ use apelora_fencing::ids::{MemberName, RecordId};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::stored_rows::StoredState;
 use apelora_maintenance::entry_types;
+use futures_util::future::BoxFuture;
 
 use super::fence_record::StoredRecord;
 use super::member::MemberMap;
@@ -20,109 +21,139 @@ use crate::{Store, StoreError};
 impl Store {
     /// Reads all data for one pass from a single database snapshot. Ages are measured by the database's
     /// clock.
-    pub async fn persisted(&self, config: &LeaderConfig) -> Result<StoredState, StoreError> {
-        let mut conn = self.snapshot().await?;
-        let read = async {
-            let now = clock::read(&mut conn, self.clock_offset()).await?;
-            let mut model = MemoryStore::new(&config.limits);
-            let members = read_members(&mut conn, &config.power_locking_types).await?;
-            model.members = members.into_iter().map(|(name, member)| (name, member.model)).collect();
-            let since = DbTime::from_duration(now.as_duration().saturating_sub(config.limits.loop_guard));
-            let sent = fence_record::sent_after(&mut conn, since).await?;
-            let open = fence_record::read_open(&mut conn).await?;
-            let unsent = open.iter().filter(|open| sent.iter().all(|sent| sent.row.id != open.row.id));
-            model.records = sent.iter().chain(unsent).map(StoredRecord::to_model).collect();
-            model.history_gap_at = status_tables::history_gap(&mut conn).await?.map(DbTime::as_duration);
-            model.cluster = lease::cluster(&mut conn).await?;
-            Ok(model.read(now.as_duration()))
-        };
-        let result = read.await;
-        conn.rollback().await;
-        result
+    pub fn persisted<'a>(
+        &'a self,
+        config: &'a LeaderConfig,
+    ) -> BoxFuture<'a, Result<StoredState, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.snapshot().await?;
+            let read = async {
+                let now = clock::read(&mut conn, self.clock_offset()).await?;
+                let mut model = MemoryStore::new(&config.limits);
+                let members = read_members(&mut conn, &config.power_locking_types).await?;
+                model.members = members.into_iter().map(|(name, member)| (name, member.model)).collect();
+                let since = DbTime::from_duration(now.as_duration().saturating_sub(config.limits.loop_guard));
+                let sent = fence_record::sent_after(&mut conn, since).await?;
+                let open = fence_record::read_open(&mut conn).await?;
+                let unsent = open.iter().filter(|open| sent.iter().all(|sent| sent.row.id != open.row.id));
+                model.records = sent.iter().chain(unsent).map(StoredRecord::to_model).collect();
+                model.history_gap_at = status_tables::history_gap(&mut conn).await?.map(DbTime::as_duration);
+                model.cluster = lease::cluster(&mut conn).await?;
+                Ok(model.read(now.as_duration()))
+            };
+            let result = read.await;
+            conn.rollback().await;
+            result
+        })
     }
 
     /// Reads the leader lease.
-    pub async fn lease(&self) -> Result<LeaseState, StoreError> {
-        Ok(lease::read(&mut self.reader().await?, self.clock_offset()).await?)
+    pub fn lease(&self) -> BoxFuture<'_, Result<LeaseState, StoreError>> {
+        Box::pin(async move { Ok(lease::read(&mut self.reader().await?, self.clock_offset()).await?) })
     }
 
     /// Reads the latest status document. Returns `None` if none has been published.
-    pub async fn leader_status(&self) -> Result<Option<StatusRow>, StoreError> {
-        Ok(status_tables::status(&mut self.reader().await?, self.clock_offset()).await?)
+    pub fn leader_status(&self) -> BoxFuture<'_, Result<Option<StatusRow>, StoreError>> {
+        Box::pin(
+            async move { Ok(status_tables::status(&mut self.reader().await?, self.clock_offset()).await?) },
+        )
     }
 
     /// Reads all stored members, sorted by name.
-    pub async fn stored_members(&self) -> Result<Vec<MemberDetails>, StoreError> {
-        let mut conn = self.snapshot().await?;
-        let read = async {
-            let now = clock::read(&mut conn, self.clock_offset()).await?;
-            let members = read_members(&mut conn, &entry_types::power_locking_names()).await?;
-            let mut checks = status_tables::checks(&mut conn, now).await?;
-            let stored = members.into_iter().map(|(name, m)| MemberDetails {
-                row: m.model.row(now.as_duration()),
-                proof: m.proof.map(|proof| proof.into_details(now)),
-                check: checks.remove(&name),
-                member: name,
-            });
-            Ok(stored.collect())
-        };
-        let result = read.await;
-        conn.rollback().await;
-        result
+    pub fn stored_members(&self) -> BoxFuture<'_, Result<Vec<MemberDetails>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.snapshot().await?;
+            let read = async {
+                let now = clock::read(&mut conn, self.clock_offset()).await?;
+                let members = read_members(&mut conn, &entry_types::power_locking_names()).await?;
+                let mut checks = status_tables::checks(&mut conn, now).await?;
+                let stored = members.into_iter().map(|(name, m)| MemberDetails {
+                    row: m.model.row(now.as_duration()),
+                    proof: m.proof.map(|proof| proof.into_details(now)),
+                    check: checks.remove(&name),
+                    member: name,
+                });
+                Ok(stored.collect())
+            };
+            let result = read.await;
+            conn.rollback().await;
+            result
+        })
     }
 
     /// Reads the recent states of one member or of all, oldest first. `within` is how far to look back.
-    pub async fn member_states(
-        &self,
-        member: Option<&MemberName>,
+    pub fn member_states<'a>(
+        &'a self,
+        member: Option<&'a MemberName>,
         within: Duration,
-    ) -> Result<Vec<PastState>, StoreError> {
-        let mut conn = self.reader().await?;
-        let now = clock::read(&mut conn, self.clock_offset()).await?;
-        Ok(member_states::list(&mut conn, member, within, now).await?)
+    ) -> BoxFuture<'a, Result<Vec<PastState>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let now = clock::read(&mut conn, self.clock_offset()).await?;
+            Ok(member_states::list(&mut conn, member, within, now).await?)
+        })
     }
 
     /// Reads a page of proofs, newest first.
-    pub async fn proofs(&self, query: &ProofQuery) -> Result<Vec<ProofDetails>, StoreError> {
-        let mut conn = self.reader().await?;
-        let now = clock::read(&mut conn, self.clock_offset()).await?;
-        let proofs = proof::list(&mut conn, query).await?;
-        Ok(proofs.into_iter().map(|proof| proof.into_details(now)).collect())
+    pub fn proofs<'a>(
+        &'a self,
+        query: &'a ProofQuery,
+    ) -> BoxFuture<'a, Result<Vec<ProofDetails>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let now = clock::read(&mut conn, self.clock_offset()).await?;
+            let proofs = proof::list(&mut conn, query).await?;
+            Ok(proofs.into_iter().map(|proof| proof.into_details(now)).collect())
+        })
     }
 
     /// Reads a page of fence records, newest first.
-    pub async fn fence_records(&self, query: &RecordQuery) -> Result<Vec<FenceRecord>, StoreError> {
-        let records = fence_record::list(&mut self.reader().await?, query).await?;
-        Ok(records.into_iter().map(|record| record.row).collect())
+    pub fn fence_records<'a>(
+        &'a self,
+        query: &'a RecordQuery,
+    ) -> BoxFuture<'a, Result<Vec<FenceRecord>, StoreError>> {
+        Box::pin(async move {
+            let records = fence_record::list(&mut self.reader().await?, query).await?;
+            Ok(records.into_iter().map(|record| record.row).collect())
+        })
     }
 
     /// Reads a fence record and its ordered list of evidence.
-    pub async fn fence_record(
+    pub fn fence_record(
         &self,
         id: RecordId,
-    ) -> Result<Option<(FenceRecord, Vec<EvidenceRow>)>, StoreError> {
-        let mut conn = self.snapshot().await?;
-        let read = async {
-            let Some(record) = fence_record::read(&mut conn, id).await? else { return Ok(None) };
-            Ok(Some((record.row, evidence::list(&mut conn, id).await?)))
-        };
-        let result = read.await;
-        conn.rollback().await;
-        result
+    ) -> BoxFuture<'_, Result<Option<(FenceRecord, Vec<EvidenceRow>)>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.snapshot().await?;
+            let read = async {
+                let Some(record) = fence_record::read(&mut conn, id).await? else { return Ok(None) };
+                Ok(Some((record.row, evidence::list(&mut conn, id).await?)))
+            };
+            let result = read.await;
+            conn.rollback().await;
+            result
+        })
     }
 
     /// Reads the instance restarts of `member`, oldest first. `None` selects all members.
-    pub async fn recoveries(&self, member: Option<&MemberName>) -> Result<Vec<StoredRecovery>, StoreError> {
-        let mut conn = self.reader().await?;
-        let now = clock::read(&mut conn, self.clock_offset()).await?;
-        Ok(recovery::list(&mut conn, member, now).await?)
+    pub fn recoveries<'a>(
+        &'a self,
+        member: Option<&'a MemberName>,
+    ) -> BoxFuture<'a, Result<Vec<StoredRecovery>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let now = clock::read(&mut conn, self.clock_offset()).await?;
+            Ok(recovery::list(&mut conn, member, now).await?)
+        })
     }
 
     /// Reads the inventory of all members, sorted by project and instance name.
-    pub async fn inventory(&self) -> Result<Vec<StoredInstance>, StoreError> {
-        let mut conn = self.reader().await?;
-        let now = clock::read(&mut conn, self.clock_offset()).await?;
-        Ok(inventory::list(&mut conn, None, now).await?)
+    pub fn inventory(&self) -> BoxFuture<'_, Result<Vec<StoredInstance>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let now = clock::read(&mut conn, self.clock_offset()).await?;
+            Ok(inventory::list(&mut conn, None, now).await?)
+        })
     }
 }
 

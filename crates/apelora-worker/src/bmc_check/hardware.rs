@@ -10,6 +10,7 @@ use apelora_fencing::bmc_map::BmcMap;
 use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::{MemberName, ReasonCode};
 use apelora_incus::Client;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
@@ -28,20 +29,22 @@ impl ReportedHardware {
     ///
     /// # Errors
     /// Fails if the member list cannot be read. The error is a human-readable sentence.
-    pub async fn read(incus: &IncusConfig) -> Result<Self, String> {
-        let access = incus.access().map_err(|err| err.to_string())?;
-        let clients = access.into_clients().map(|client| async move {
-            client.view(Instant::now() + REQUEST_TIMEOUT).await.map(|view| (client, view))
-        });
-        let mut responses = stream::iter(clients).buffer_unordered(CONCURRENT_CHECKS);
-        let mut problem = "there is no endpoint".to_owned();
-        while let Some(answer) = responses.next().await {
-            match answer {
-                Ok((client, view)) => return Ok(Self::query_members(&client, view.members).await),
-                Err(err) => problem = err.to_string(),
+    pub fn read(incus: &IncusConfig) -> BoxFuture<'_, Result<Self, String>> {
+        Box::pin(async move {
+            let access = incus.access().map_err(|err| err.to_string())?;
+            let clients = access.into_clients().map(|client| async move {
+                client.view(Instant::now() + REQUEST_TIMEOUT).await.map(|view| (client, view))
+            });
+            let mut responses = stream::iter(clients).buffer_unordered(CONCURRENT_CHECKS);
+            let mut problem = "there is no endpoint".to_owned();
+            while let Some(answer) = responses.next().await {
+                match answer {
+                    Ok((client, view)) => return Ok(Self::query_members(&client, view.members).await),
+                    Err(err) => problem = err.to_string(),
+                }
             }
-        }
-        Err(problem)
+            Err(problem)
+        })
     }
 
     async fn query_members(client: &Client, members: Vec<apelora_incus::Member>) -> Self {

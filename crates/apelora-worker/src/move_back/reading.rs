@@ -8,6 +8,7 @@ use apelora_fencing::move_back::{
 };
 use apelora_fencing::recovery::InstanceId;
 use apelora_incus::{IncusError, Instance, InstanceConfig, Pool, Project, RefusalKind};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{MoveBack, MoveBackError, read_deadline};
@@ -20,27 +21,32 @@ impl MoveBack {
     ///
     /// # Errors
     /// See [`MoveBackError`].
-    pub async fn plan(&mut self, history: &MoveBackHistory) -> Result<MoveBackPlan, MoveBackError> {
-        let history_read_at = Instant::now();
-        let members = self.members().await?;
-        let mut cluster = MoveBackCluster {
-            statuses: members.iter().map(|m| (m.name.as_str().into(), m.status.clone())).collect(),
-            ..MoveBackCluster::default()
-        };
-        // Without a working member the plan is a refusal, whatever the other answers are.
-        if let Some(member) =
-            members.into_iter().find(|m| m.name == self.member.as_str() && is_working(&m.status))
-        {
-            let elapsed = history_read_at.elapsed();
-            let state = self.client().member_state(&member.name, read_deadline()).await.ok();
-            // Incus reports whole seconds. Zero is no uptime of a server that already answers.
-            let seconds =
-                state.and_then(|state| u64::try_from(state.uptime).ok()).filter(|seconds| *seconds > 0);
-            cluster.uptime = seconds.map(|seconds| Duration::from_secs(seconds).saturating_sub(elapsed));
-            cluster.groups = member.groups;
-            cluster.instances = self.read_instances().await?;
-        }
-        Ok(move_back::plan(history, &cluster)?)
+    pub fn plan<'a>(
+        &'a mut self,
+        history: &'a MoveBackHistory,
+    ) -> BoxFuture<'a, Result<MoveBackPlan, MoveBackError>> {
+        Box::pin(async move {
+            let history_read_at = Instant::now();
+            let members = self.members().await?;
+            let mut cluster = MoveBackCluster {
+                statuses: members.iter().map(|m| (m.name.as_str().into(), m.status.clone())).collect(),
+                ..MoveBackCluster::default()
+            };
+            // Without a working member the plan is a refusal, whatever the other answers are.
+            if let Some(member) =
+                members.into_iter().find(|m| m.name == self.member.as_str() && is_working(&m.status))
+            {
+                let elapsed = history_read_at.elapsed();
+                let state = self.client().member_state(&member.name, read_deadline()).await.ok();
+                // Incus reports whole seconds. Zero is no uptime of a server that already answers.
+                let seconds =
+                    state.and_then(|state| u64::try_from(state.uptime).ok()).filter(|seconds| *seconds > 0);
+                cluster.uptime = seconds.map(|seconds| Duration::from_secs(seconds).saturating_sub(elapsed));
+                cluster.groups = member.groups;
+                cluster.instances = self.read_instances().await?;
+            }
+            Ok(move_back::plan(history, &cluster)?)
+        })
     }
 
     async fn read_instances(&self) -> Result<BTreeMap<InstanceId, CurrentInstance>, IncusError> {

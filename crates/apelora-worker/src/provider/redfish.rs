@@ -13,6 +13,7 @@ use apelora_redfish::{
     Conversation, Endpoint, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport, SystemChoice,
     SystemPath, Trust,
 };
+use futures_util::future::BoxFuture;
 use secrecy::SecretString;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -110,14 +111,19 @@ impl fmt::Debug for RedfishSession {
 /// # Errors
 /// Fails if the BMC cannot be reached or its certificate can never be trusted. The message says how to fix
 /// the problem.
-pub async fn fetch_certificate(entry: &MapEntry, timeout: Duration) -> Result<CertificateSummary, String> {
-    let Access::Redfish { address, .. } = &entry.access else {
-        return Err("only a Redfish BMC has a certificate".to_owned());
-    };
-    let endpoint = Endpoint::https(&address.to_string()).map_err(|err| err.to_string())?;
-    apelora_redfish::fetch_certificate(&endpoint, Instant::now() + timeout)
-        .await
-        .map_err(|err| err.to_string())
+pub fn fetch_certificate(
+    entry: &MapEntry,
+    timeout: Duration,
+) -> BoxFuture<'_, Result<CertificateSummary, String>> {
+    Box::pin(async move {
+        let Access::Redfish { address, .. } = &entry.access else {
+            return Err("only a Redfish BMC has a certificate".to_owned());
+        };
+        let endpoint = Endpoint::https(&address.to_string()).map_err(|err| err.to_string())?;
+        apelora_redfish::fetch_certificate(&endpoint, Instant::now() + timeout)
+            .await
+            .map_err(|err| err.to_string())
+    })
 }
 
 /// Builds the Redfish client's target from a BMC map entry. Also returns the BMC password.
