@@ -7,6 +7,8 @@ pub enum FailureCause {
     StorageLock,
     /// Incus does not move an instance that has backups.
     Backups,
+    /// Another operation on the instance is still running.
+    Busy,
     /// Any other cause.
     Other,
 }
@@ -31,6 +33,8 @@ impl FailureCause {
             && !DATABASE_LOCKS.iter().any(|database| text.contains(database))
         {
             Self::StorageLock
+        } else if text.contains("is busy running") {
+            Self::Busy
         } else {
             Self::Other
         }
@@ -39,7 +43,7 @@ impl FailureCause {
 
 #[cfg(test)]
 mod tests {
-    use super::FailureCause::{self, Backups, Other, StorageLock};
+    use super::FailureCause::{self, Backups, Busy, Other, StorageLock};
 
     #[test]
     fn locks_and_backups_are_recognised_by_whole_words() {
@@ -51,6 +55,7 @@ mod tests {
             ("(lvmlockd)", StorageLock),
             ("The lease is held by host 3.", StorageLock),
             ("Instances with backups cannot be moved", Backups),
+            (r#"Instance is busy running a "start" operation"#, Busy),
             ("Custom block volumes cannot have a path defined", Other),
             ("Failed to release the device: it is blocked by the clock", Other),
             (r#"Failed to start device "lock": Missing source path "/srv/lease""#, Other),

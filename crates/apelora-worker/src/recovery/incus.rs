@@ -25,8 +25,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for starting an instance. On timeout, Incus continues the start.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
-/// Part of Incus' error for an instance on which another operation is still running.
-const BUSY: &str = "is busy running";
 
 pub(super) const NO_ENDPOINT: &str = "there is no endpoint of the cluster";
 
@@ -112,7 +110,7 @@ fn failure(text: &str, message: String, otherwise: fn(String) -> OperationResult
     match FailureCause::from_text(text) {
         FailureCause::StorageLock => OperationResult::Locked(message),
         FailureCause::Backups => OperationResult::HasBackups,
-        FailureCause::Other if text.contains(BUSY) => OperationResult::Unknown(message),
+        FailureCause::Busy => OperationResult::Unknown(message),
         FailureCause::Other => otherwise(message),
     }
 }
