@@ -21,6 +21,7 @@ use crate::project::RawProject;
 use crate::request::{ApiRequest, MAX_BODY};
 use crate::resources::{RawMemory, RawResources};
 use crate::server::RawServer;
+use crate::storage_pool::RawVolume;
 use crate::strict_json::JsonObject;
 use crate::{
     Instance, InstanceList, Member, MemberMemory, MemberResources, OperationId, OperationOutcome, Pool,
@@ -187,6 +188,17 @@ impl Client {
     /// ([`RefusalKind::Restricted`]).
     pub async fn pools(&self, project: Option<&str>, deadline: Instant) -> Result<Vec<Pool>, IncusError> {
         self.get_usable_entries(ApiRequest::Pools { project }, deadline).await
+    }
+
+    /// Reads the names of the ISO volumes in `pool` that `project` may attach. An invalid entry is skipped.
+    pub async fn iso_volumes(
+        &self,
+        project: &str,
+        pool: &str,
+        deadline: Instant,
+    ) -> Result<BTreeSet<String>, IncusError> {
+        let volumes = self.get_usable_entries(ApiRequest::CustomVolumes { project, pool }, deadline).await?;
+        Ok(volumes.into_iter().filter_map(RawVolume::iso_name).collect())
     }
 
     /// Reads the names of the bridges that Incus manages. An invalid entry is skipped.

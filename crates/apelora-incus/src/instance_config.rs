@@ -146,10 +146,17 @@ impl InstanceConfig {
     /// The attached volumes that only the instances of one member may use, as pairs of pool and volume.
     ///
     /// `pool` looks a pool up by its name. An unknown pool is assumed to bind its filesystem volumes.
-    pub fn exclusive_volumes<'p>(&self, pool: impl Fn(&str) -> Option<&'p Pool>) -> Vec<(&str, &str)> {
+    /// `is_iso` tells whether a pool's volume is an ISO volume.
+    pub fn exclusive_volumes<'p>(
+        &self,
+        pool: impl Fn(&str) -> Option<&'p Pool>,
+        is_iso: impl Fn(&str, &str) -> bool,
+    ) -> Vec<(&str, &str)> {
         let (mut filesystems, mut blocks) = (self.filesystem_volumes(), self.block_volumes());
         filesystems.retain(|(name, _)| pool(name).is_none_or(Pool::binds_volumes_to_one_member));
-        blocks.retain(|(name, _)| pool(name).is_some_and(Pool::binds_block_volumes_to_one_member));
+        blocks.retain(|(name, volume)| {
+            pool(name).is_some_and(Pool::binds_block_volumes_to_one_member) && !is_iso(name, volume)
+        });
         [filesystems, blocks].concat()
     }
 

@@ -15,6 +15,7 @@
 //! | [`Client::instances`] | `GET /1.0/instances?recursion=1&all-projects=true` | 64 MiB |
 //! | [`Client::instance`] | `GET /1.0/instances/{name}?project={project}` | 1 MiB |
 //! | [`Client::pools`] | `GET /1.0/storage-pools?recursion=1&project={project}` | 8 MiB |
+//! | [`Client::iso_volumes`] | `GET /1.0/storage-pools/{pool}/volumes/custom?recursion=1&project={project}` | 8 MiB |
 //! | [`Client::managed_bridges`] | `GET /1.0/networks?recursion=1` | 8 MiB |
 //! | [`Client::projects`] | `GET /1.0/projects?recursion=1` | 8 MiB |
 //! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |

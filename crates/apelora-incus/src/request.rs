@@ -28,6 +28,7 @@ pub(crate) enum ApiRequest<'a> {
     Instances,
     Instance { project: &'a str, name: &'a str },
     Pools { project: Option<&'a str> },
+    CustomVolumes { project: &'a str, pool: &'a str },
     Networks,
     Projects,
     Move { project: &'a str, name: &'a str, target: &'a str, live: bool },
@@ -59,9 +60,12 @@ impl ApiRequest<'_> {
     fn max_answer_bytes(self) -> usize {
         match self {
             Self::Instances => MAX_BODY,
-            Self::Members | Self::Pools { .. } | Self::Networks | Self::Projects | Self::Hardware { .. } => {
-                8 * MIB
-            }
+            Self::Members
+            | Self::Pools { .. }
+            | Self::CustomVolumes { .. }
+            | Self::Networks
+            | Self::Projects
+            | Self::Hardware { .. } => 8 * MIB,
             _ => MIB,
         }
     }
@@ -106,6 +110,10 @@ impl ApiRequest<'_> {
             }
             Self::Hardware { member } => check_name(TARGET, member),
             Self::Pools { project: Some(project) } => check_name("project", project),
+            Self::CustomVolumes { project, pool } => {
+                check_name("project", project)?;
+                check_name("pool", pool)
+            }
             Self::Instance { project, name }
             | Self::Start { project, name, .. }
             | Self::Stop { project, name, .. } => {
@@ -136,6 +144,13 @@ impl ApiRequest<'_> {
             Self::Pools { project: None } => "/1.0/storage-pools?recursion=1".to_owned(),
             Self::Pools { project: Some(project) } => {
                 format!("/1.0/storage-pools?recursion=1&project={}", encode(project))
+            }
+            Self::CustomVolumes { project, pool } => {
+                format!(
+                    "/1.0/storage-pools/{}/volumes/custom?recursion=1&project={}",
+                    encode(pool),
+                    encode(project)
+                )
             }
             Self::Networks => "/1.0/networks?recursion=1".to_owned(),
             Self::Projects => "/1.0/projects?recursion=1".to_owned(),

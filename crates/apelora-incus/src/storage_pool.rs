@@ -46,6 +46,19 @@ impl Pool {
     }
 }
 
+/// A custom volume of a pool.
+#[derive(Deserialize)]
+pub(crate) struct RawVolume {
+    name: String,
+    content_type: String,
+}
+
+impl RawVolume {
+    pub(crate) fn iso_name(self) -> Option<String> {
+        (self.content_type == "iso").then_some(self.name)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,6 +11,7 @@ mod cluster_view;
 mod config;
 pub mod evacuation;
 mod health;
+mod iso_volumes;
 mod leadership;
 mod metrics;
 pub mod move_back;

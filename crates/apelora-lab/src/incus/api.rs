@@ -151,6 +151,11 @@ impl ClusterState {
                 self.require_database(request, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.pools_json(request.call.project())).into())
             }
+            ("GET", ["storage-pools", pool, "volumes", "custom"]) => {
+                require_project(projects.as_deref(), request.call.project())?;
+                self.require_database(request, QueryKind::Other, now)?;
+                Ok(Answer::sync(&self.volumes_json(request.call.project(), pool)).into())
+            }
             ("GET", ["projects"]) => {
                 self.require_database(request, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.projects_json(projects.as_deref(), request.call.recursion())).into())

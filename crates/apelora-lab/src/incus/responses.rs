@@ -1,5 +1,7 @@
 //! API answers about members, the server, pools and warnings.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::incus::clock::{SECOND, UnixNanos, go_duration, go_time, go_time_in_seconds, rfc3339};
@@ -187,6 +189,28 @@ impl ClusterState {
             })
         });
         pools.collect()
+    }
+
+    /// Lists the custom volumes of `pool` that the instances of `project` attach.
+    pub(super) fn volumes_json(&self, project: &str, pool: &str) -> Value {
+        let instances = self.instances.iter().filter(|instance| instance.plan.project == project);
+        let devices = instances.flat_map(|instance| instance.plan.devices.values());
+        let volumes = devices
+            .filter(|device| device.get("pool").is_some_and(|name| name == pool))
+            .filter_map(|device| {
+                let name = device.get("source")?.split('/').next()?;
+                let content_type = match device.get("path") {
+                    _ if name.ends_with(".iso") => "iso",
+                    Some(_) => "filesystem",
+                    None => "block",
+                };
+                Some((name, content_type))
+            });
+        let volumes: BTreeMap<_, _> = volumes.collect();
+        volumes
+            .into_iter()
+            .map(|(name, content_type)| json!({"name": name, "type": "custom", "content_type": content_type}))
+            .collect()
     }
 
     /// Builds the cluster's list of warnings, including one for each member that misses heartbeats.

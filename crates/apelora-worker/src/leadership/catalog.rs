@@ -9,6 +9,8 @@ use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_incus::{Client, IncusError, InstanceConfig, Pool, RefusalKind};
 use tokio::time::Instant;
 
+use crate::iso_volumes::IsoVolumes;
+
 /// How long the catalog is used before it is read again.
 const LIFETIME: Duration = Duration::from_secs(60);
 /// Time limit for reading the catalog.
@@ -21,10 +23,11 @@ const DEFAULT_VM_MEMORY: u64 = 1 << 30;
 pub(super) struct Catalog {
     /// When the catalog was last read without an error.
     read_at: Option<Instant>,
-    /// The projects, pools and bridges that the instances referred to at that time.
+    /// The projects, pools, volumes and bridges that the instances referred to at that time.
     covered: BTreeSet<String>,
     /// The pools that instances use. The value is `None` if the worker may not see the pool.
     pools: BTreeMap<String, Option<Pool>>,
+    iso_volumes: IsoVolumes,
     remote_drivers: Option<BTreeSet<String>>,
     managed_bridges: Option<BTreeSet<String>>,
     /// The projects that use the custom volumes of the project `default`.
@@ -57,6 +60,8 @@ impl Catalog {
         let (pools, failure) = pools;
         failure.into_iter().for_each(&mut note);
         self.pools.extend(pools);
+        let pools: Vec<_> = self.pools.values().flatten().collect();
+        self.iso_volumes.refresh(client, instances, &pools, deadline).await;
         if let Ok(bridges) = or_hidden(bridges).map_err(&mut note) {
             self.managed_bridges = Some(bridges);
         }
@@ -136,18 +141,20 @@ impl Catalog {
 
     /// Names the instance's volumes that only the instances of one member may use.
     fn exclusive_volumes(&self, project: &str, config: &InstanceConfig) -> Vec<String> {
+        let is_iso = |pool: &str, volume: &str| self.iso_volumes.contains(project, pool, volume);
+        let volumes = config.exclusive_volumes(|name| self.pools.get(name)?.as_ref(), is_iso);
         let project = if self.default_volume_projects.contains(project) { "default" } else { project };
-        let volumes = config.exclusive_volumes(|name| self.pools.get(name)?.as_ref());
         volumes.into_iter().map(|(pool, volume)| format!("{pool}/{project}/{volume}")).collect()
     }
 }
 
-/// Returns the names of the projects, pools and bridges that `instances` refer to.
+/// Returns the names of the projects, pools, block volumes and bridges that `instances` refer to.
 fn references(instances: &[apelora_incus::Instance]) -> impl Iterator<Item = &str> {
-    let devices =
-        instances.iter().filter_map(|instance| instance.config.as_ref()).flat_map(|config| &config.devices);
+    let configs = instances.iter().filter_map(|instance| instance.config.as_ref());
+    let volumes = configs.clone().flat_map(InstanceConfig::block_volumes).map(|(_, volume)| volume);
+    let devices = configs.flat_map(|config| &config.devices);
     let names = devices.flat_map(|device| [&device.pool, &device.bridge]).flatten();
-    names.chain(instances.iter().map(|instance| &instance.project)).map(String::as_str)
+    names.chain(instances.iter().map(|instance| &instance.project)).map(String::as_str).chain(volumes)
 }
 
 /// Reads the pools that `instances` use. A pool can be hidden from every project but the instance's own.

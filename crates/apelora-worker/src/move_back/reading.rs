@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{MoveBack, MoveBackError, read_deadline};
+use crate::iso_volumes::IsoVolumes;
 
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
 const INSTANCES_TIMEOUT: Duration = Duration::from_secs(45);
@@ -60,9 +61,12 @@ impl MoveBack {
         {
             pools.extend(empty_if_restricted(client.pools(Some(project), read_deadline()).await)?);
         }
+        let mut isos = IsoVolumes::default();
+        isos.refresh(client, &instances, &Vec::from_iter(&pools), read_deadline()).await;
         let convert = |instance: &Instance| {
             let project = projects.iter().find(|project| project.name == instance.project);
-            let settings = instance.config.as_ref().map(|config| settings(instance, config, project, &pools));
+            let settings =
+                instance.config.as_ref().map(|config| settings(instance, config, project, &pools, &isos));
             let current = CurrentInstance {
                 location: instance.location.as_str().into(),
                 running: is_running(instance),
@@ -99,8 +103,10 @@ fn settings(
     config: &InstanceConfig,
     project: Option<&Project>,
     pools: &[Pool],
+    isos: &IsoVolumes,
 ) -> MoveSettings {
-    let volumes = config.exclusive_volumes(|name| pools.iter().find(|pool| pool.name == name));
+    let is_iso = |pool: &str, volume: &str| isos.contains(&instance.project, pool, volume);
+    let volumes = config.exclusive_volumes(|name| pools.iter().find(|pool| pool.name == name), is_iso);
     let owner =
         project.filter(|project| !project.shares_default_volumes).map_or("default", |p| p.name.as_str());
     MoveSettings {

@@ -58,6 +58,26 @@ async fn a_shared_iso_or_cephfs_volume_does_not_tie_instances_together() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn on_linstor_a_block_volume_ties_instances_together_and_an_iso_does_not() {
+    let attach = |instance: InstancePlan, volume| {
+        instance.virtual_machine().with_device("d", &[("type", "disk"), ("pool", "drbd"), ("source", volume)])
+    };
+    let instances = [
+        attach(container("installs"), "setup.iso"),
+        attach(container("installs-too").with_local_device(), "setup.iso"),
+        attach(container("writes"), "raw"),
+        attach(container("writes-too").with_local_device(), "raw"),
+    ];
+    let lab =
+        RecoveryHarness::with_plan(&instances, |plan| plan.pools.push(PoolPlan::new("drbd", "linstor")))
+            .await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(20, "installs").await;
+    lab.wait_needs_person(20, "writes").await;
+    lab.assert_left_in_place("writes");
+}
+
+#[tokio::test(start_paused = true)]
 async fn if_one_instance_of_a_shared_volume_must_stay_all_stay() {
     let instances = [container("free"), container("tied").with_local_device()];
     let lab = RecoveryHarness::new(&instances.map(|instance| instance.with_volume("shared", "data"))).await;
