@@ -4,7 +4,7 @@ use apelora_fencing::BootTime;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
 use apelora_fencing::stored_rows::ProofKind;
-use apelora_fencing::supervisor::SupervisorSettings;
+use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{MemberName, ReasonCode};
 
@@ -462,6 +462,33 @@ fn a_dead_lease_proves_with_an_attested_watchdog_and_not_without() {
         assert_eq!(kind, watchdog.then_some(ProofKind::LeaseDead));
         // The BMC is neither read nor sent a power-off.
         assert!(rig.call_times("send").is_empty() && rig.call_times("read").is_empty());
+    }
+}
+
+#[test]
+fn restarts_after_a_power_off_wait_until_the_storage_lease_is_dead_or_for_200_seconds() {
+    let dies: fn(u64) -> Vec<LeaseReading> = leases;
+    let stays_live: fn(u64) -> Vec<LeaseReading> = |now| {
+        let mut readings = leases(now);
+        let hosts = &mut readings[0].hosts;
+        hosts[0] = HostRow { host_id: 1, owner_id: 1, owner_name: "host-1".into(), ..hosts[1].clone() };
+        readings
+    };
+    // The proof comes about 65 s after the start.
+    for (readings, waits_at, free_at) in [(dies, 155_000, 200_000), (stays_live, 255_000, 280_000)] {
+        let host = LeaseHost { host_ids: [("vg".into(), 1)].into(), watchdog: false };
+        let config = LeaseConfig { lockspaces: vec!["vg".into()], members: [("m000".into(), host)].into() };
+        let settings =
+            SupervisorSettings { leases: config, allow_lab: true, ..SupervisorSettings::default() };
+        let mut rig = Rig::with_settings(3, settings);
+        rig.leases = readings;
+        rig.run(30_000);
+        rig.set_status(0, "Offline");
+        rig.run(waits_at);
+        let obstacle = |rig: &Rig| rig.supervisor.recovery_obstacle(rig.boot(), &rig.names[0]);
+        assert_eq!(obstacle(&rig), Some(Obstacle::StorageLease), "at {waits_at}");
+        rig.run(free_at);
+        assert_eq!(obstacle(&rig), None, "at {free_at}");
     }
 }
 
