@@ -5,7 +5,7 @@ use super::context::RecoveryContext;
 use super::event::{InstanceId, InstanceState, RestartKey};
 use super::restart::Restart;
 use super::row::{RecoveryRow, RestartStep};
-use crate::restart_plan::{Instance, StayReason};
+use crate::restart_plan::StayReason;
 
 impl Recovery {
     /// Begins a restart for each instance of a proven-off member. Returns whether that needs a newer list.
@@ -93,7 +93,8 @@ impl Recovery {
     pub(super) fn review_failures(&mut self, cx: &mut RecoveryContext<'_>) {
         let unresolved = self.restarts.iter().filter(|(_, restart)| restart.row.is_unresolved());
         for key in unresolved.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            let (may_resume, is_partner_down) = (self.may_resume(cx, &key), self.is_partner_down(&key));
+            let (may_resume, is_partner_down) =
+                (self.may_resume(cx, &key), self.partners_down(&key).next().is_some());
             let Some(restart) = self.restarts.get_mut(&key).filter(|restart| restart.pending.is_none())
             else {
                 continue;
@@ -123,21 +124,21 @@ impl Recovery {
         }
     }
 
-    /// Whether an instance that was left behind and shares a volume with this one should run and is stopped.
+    /// Returns the instances that were left behind, share a volume with this one, should run and do not.
     ///
-    /// Its start fails if its server boots while the two are apart, and Incus does not try again.
-    pub(super) fn is_partner_down(&self, key: &RestartKey) -> bool {
-        let Some(own) = self.inventory.settings(&key.instance).filter(|own| !own.volumes.is_empty()) else {
-            return false;
-        };
-        self.restarts.iter().any(|(other, restart)| {
-            let id = &other.instance;
-            let is_wanted = |settings: &Instance| settings.shares_volume_with(own) && settings.should_run();
-            (&other.member, other.incarnation) == (&key.member, key.incarnation)
+    /// Their starts fail if their server boots while the instances are apart, and Incus does not try again.
+    pub(super) fn partners_down<'a>(&'a self, key: &'a RestartKey) -> impl Iterator<Item = &'a InstanceId> {
+        let down = self.restarts_on_volumes_of(key).filter(move |(other, restart, settings)| {
+            other.is_same_recovery(key)
+                && other.instance != key.instance
                 && !restart.row.moved
-                && self.inventory.settings(id).is_some_and(|settings| is_wanted(settings))
-                && self.inventory.sighting(id).is_some_and(|seen| seen.state == InstanceState::Stopped)
-        })
+                && settings.should_run()
+                && self
+                    .inventory
+                    .sighting(&other.instance)
+                    .is_some_and(|seen| seen.state != InstanceState::Running)
+        });
+        down.map(|(other, _, _)| &other.instance)
     }
 
     /// Whether an instance that was moved but never started may be started after all.

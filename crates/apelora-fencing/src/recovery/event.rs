@@ -43,6 +43,13 @@ pub struct RestartKey {
     pub incarnation: Incarnation,
 }
 
+impl RestartKey {
+    /// Whether both restarts follow the same failure of the same member.
+    pub(super) fn is_same_recovery(&self, other: &Self) -> bool {
+        self.member == other.member && self.incarnation == other.incarnation
+    }
+}
+
 impl From<&RecoveryRow> for RestartKey {
     fn from(row: &RecoveryRow) -> Self {
         let instance = InstanceId::new(&row.project, &row.instance);

@@ -163,16 +163,24 @@ impl Recovery {
 
     /// Returns the member on which a finished restart has left an instance that shares a volume with this one.
     pub(super) fn member_of_volume(&self, key: &RestartKey) -> Option<&MemberName> {
-        let instance = self.inventory.settings(&key.instance).filter(|own| !own.volumes.is_empty())?;
-        let is_finished = |(other, restart): &(&RestartKey, &Restart)| {
-            other.member == key.member && other.incarnation == key.incarnation && restart.row.step.is_final()
-        };
-        let mut finished = self
-            .restarts
-            .iter()
-            .filter(is_finished)
-            .filter_map(|(other, _)| self.inventory.settings(&other.instance));
-        finished.find(|other| other.shares_volume_with(instance)).map(|other| &other.member)
+        let mut restarts = self.restarts_on_volumes_of(key);
+        let finished =
+            restarts.find(|(other, restart, _)| other.is_same_recovery(key) && restart.row.step.is_final());
+        finished.map(|(_, _, settings)| &settings.member)
+    }
+
+    /// Returns the restarts whose instances use a volume of this one's instance, including its own.
+    pub(super) fn restarts_on_volumes_of<'a>(
+        &'a self,
+        key: &RestartKey,
+    ) -> impl Iterator<Item = (&'a RestartKey, &'a Restart, &'a Instance)> + use<'a> {
+        let own = self.inventory.settings(&key.instance).filter(|own| !own.volumes.is_empty());
+        own.into_iter().flat_map(move |own| {
+            self.restarts.iter().filter_map(move |(other, restart)| {
+                let settings = self.inventory.settings(&other.instance)?;
+                settings.shares_volume_with(own).then_some((other, restart, &**settings))
+            })
+        })
     }
 
     fn apply_plan(&mut self, cx: &mut RecoveryContext<'_>, key: &RestartKey, plan: RestartPlan) {

@@ -45,6 +45,20 @@ impl Recovery {
                 statuses.insert(&key.instance, restart_status(&restart.row, sentence, needs_person));
             }
         }
+        for (key, restart) in self.restarts.iter().filter(|(key, _)| key.member == *member) {
+            if !(restart.row.moved && restart.row.is_unresolved() && supervisor.is_up(member)) {
+                continue;
+            }
+            for partner in self.partners_down(key) {
+                if let Some(status) = statuses.get_mut(partner).filter(|status| !status.needs_person) {
+                    let moved = &key.instance.name;
+                    status.sentence = format!(
+                        "It does not run, and shares a volume with {moved}, which was moved away: move {moved} back to {member}, then start what should run."
+                    );
+                    status.needs_person = true;
+                }
+            }
+        }
         statuses.into_values().collect()
     }
 
@@ -114,7 +128,7 @@ impl Recovery {
             RestartStep::GaveUp | RestartStep::ProofLost => {
                 row.is_unresolved()
                     && (sighting.is_none_or(|seen| seen.state != InstanceState::Running)
-                        || self.is_partner_down(key))
+                        || self.partners_down(key).next().is_some())
                     && !self.inventory.lacks(&key.instance)
                     && self
                         .restarts_of(&key.instance)

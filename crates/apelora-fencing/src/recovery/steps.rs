@@ -73,10 +73,9 @@ impl Recovery {
             let old = &key.member;
             let detail = format!(
                 "it shares a volume with an instance that was not moved, so neither can start: once {old} is \
-                 back, move it there and start both"
+                 back, move it there and start what should run"
             );
-            // A stopped instance blocks the other one too, so a person is asked in any case.
-            restart.row.start = true;
+            // A stopped instance blocks the other one too, so this is a failure even if it need not run.
             restart.end(cx.now, RestartStep::GaveUp, detail);
         } else if restart.row.step == RestartStep::Moved && !restart.row.start && !is_volume_split {
             let detail = format!("is on {}, left stopped, as configured", sighting.member);
@@ -87,12 +86,9 @@ impl Recovery {
 
     /// Returns a restart that has yet to move an instance that shares a volume with this one.
     fn awaited_partner(&self, key: &RestartKey) -> Option<(&RestartKey, &Restart)> {
-        let own = self.inventory.settings(&key.instance).filter(|own| !own.volumes.is_empty())?;
-        self.restarts.iter().find(|(other, restart)| {
-            restart.row.step < RestartStep::Moved
-                && other.instance != key.instance
-                && self.inventory.settings(&other.instance).is_some_and(|other| other.shares_volume_with(own))
-        })
+        self.restarts_on_volumes_of(key)
+            .map(|(other, restart, _)| (other, restart))
+            .find(|(other, restart)| restart.row.step < RestartStep::Moved && other.instance != key.instance)
     }
 
     /// Sends the next request of each restart that may go on. Returns whether a restart needs a newer list.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::leadership::{ClusterSource, timed_read};
 
-/// Time limit for listing all instances. Incus waits 30 s for a member (tests/data/incus/README.md section 6).
+/// Time limit for listing all instances. Incus waits 30 s for a member (tests/data/incus/README.md section 1).
 const LIST_TIMEOUT: Duration = Duration::from_secs(35);
 /// How long a list may overrun [`LIST_TIMEOUT`] while pools and networks are read.
 const LIST_SLACK: Duration = Duration::from_secs(10);
@@ -19,7 +19,7 @@ const LIST_SLACK: Duration = Duration::from_secs(10);
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for asking a member for its uptime.
 const UPTIME_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for the cluster to accept a move or start request (tests/data/incus/README.md section 6).
+/// Time limit for the cluster to accept a move or start request. Incus may need 10 s to refuse one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for moving an instance. A move copies no data; it only updates Incus's database.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);

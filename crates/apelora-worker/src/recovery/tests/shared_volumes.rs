@@ -117,7 +117,7 @@ async fn a_person_is_asked_if_backups_hold_back_one_instance_of_a_shared_volume(
     wait_secs(120).await;
     let condition = lab.condition(FAILED);
     assert!(
-        condition.needs_person && condition.sentence.contains("move it there and start both"),
+        condition.needs_person && condition.sentence.contains("move it there and start what should run"),
         "{condition:?}"
     );
     lab.cluster.move_instance("default", "free", FAILED).await.unwrap();
