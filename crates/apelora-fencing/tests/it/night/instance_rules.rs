@@ -22,6 +22,9 @@ pub(crate) type Excuse = Option<&'static str>;
 /// How long a leader may need to store that a member has answered, in milliseconds.
 const TIME_TO_STORE: u64 = 15_000;
 
+/// How long a server may answer before every leader must have found out, in milliseconds.
+const TIME_TO_PROBE: u64 = 3_000;
+
 /// A probe that a proven-off member answered.
 #[derive(Clone, Copy, Debug)]
 struct SignOfLife {
@@ -37,8 +40,12 @@ struct SignOfLife {
 pub(crate) struct InstanceRules {
     /// For each instance that was moved while it ran, the excuse of that move.
     left_running: BTreeMap<usize, Excuse>,
-    /// The instances whose second copy was already judged.
-    judged: BTreeSet<usize>,
+    /// The second copies that were already judged and still run: instance and server.
+    judged: BTreeSet<(usize, usize)>,
+    /// Since when each server has answered probes.
+    answers_since: Vec<Option<u64>>,
+    /// The servers that a person confirmed off and that left a probe unanswered: server, proof and worker.
+    unanswered: BTreeSet<(usize, std::time::Duration, (usize, u64))>,
     /// The moves and starts whose worker waits for the answer: instance, worker and term.
     awaited: BTreeSet<(usize, usize, u64)>,
     signs_of_life: BTreeMap<usize, SignOfLife>,
@@ -60,11 +67,13 @@ impl Night {
             }
             RecoveryEvent::Probed(member, answers) => {
                 let n = self.site.index(member);
-                let Some(proof) =
-                    self.store.members[member].proof.filter(|proof| proof.kind != ProofKind::Person)
-                else {
+                let Some(proof) = self.store.members[member].proof else { return };
+                // A person's word outweighs answers that have never stopped.
+                if proof.kind == ProofKind::Person && !self.rules.unanswered.contains(&(n, proof.at, worker))
+                {
+                    self.rules.unanswered.extend((!answers).then_some((n, proof.at, worker)));
                     return;
-                };
+                }
                 let signs = &mut self.rules.signs_of_life;
                 match signs.get_mut(&n).filter(|sign| sign.proof == proof.at) {
                     Some(sign) => {
@@ -110,12 +119,16 @@ impl Night {
     /// Returns why worker `w` may believe that instance `g` does not run on server `n`, although it does.
     fn excuse(&mut self, w: usize, n: usize, g: usize) -> Excuse {
         // A copy that a known limit has caused stays, whatever happens to the other copy later.
-        if self.rules.judged.contains(&g) && self.guests.all[g].location != n {
+        if self.rules.judged.contains(&(g, n)) {
             return Some("limit: restarted again after it had run twice");
         }
         let proof = self.store.members[&self.site.servers[n].name].proof?;
         let sign = self.rules.signs_of_life.get(&n).filter(|sign| sign.proof == proof.at);
         if sign.is_some_and(|sign| sign.is_common_knowledge || sign.worker == (w, self.workers[w].term)) {
+            return None;
+        }
+        let answers = self.rules.answers_since[n].is_some_and(|since| self.now > since + TIME_TO_PROBE);
+        if answers && proof.kind != ProofKind::Person {
             return None;
         }
         self.invariants.excuse(w, self.now, n, &self.site, &self.store)
@@ -172,7 +185,14 @@ impl Night {
 
     /// Applies power changes to the instances, and checks those that Incus has started at a boot.
     pub(super) fn follow_servers(&mut self) {
-        for g in self.guests.follow_servers(&self.site, self.now) {
+        self.rules.answers_since.resize(self.site.servers.len(), None);
+        for (since, server) in self.rules.answers_since.iter_mut().zip(&self.site.servers) {
+            let answers = self.site.capabilities.probes_members && server.answers(self.now);
+            *since = answers.then(|| since.unwrap_or(self.now));
+        }
+        let started = self.guests.follow_servers(&self.site, self.now);
+        self.rules.judged.retain(|(g, n)| self.guests.all[*g].runs_on.contains(n));
+        for g in started {
             self.check_copies(g, self.rules.left_running.get(&g).copied().flatten());
         }
     }
@@ -180,11 +200,8 @@ impl Night {
     /// Checks that an instance that has just started runs only once. Every start comes through here.
     pub(super) fn check_copies(&mut self, g: usize, excuse: Excuse) {
         let guest = &self.guests.all[g];
-        if guest.runs_on.len() < 2 {
-            self.rules.judged.remove(&g);
-            return;
-        }
-        let is_known = !self.rules.judged.insert(g);
+        let others = guest.runs_on.iter().filter(|n| **n != guest.location);
+        let is_known = others.filter(|n| self.rules.judged.insert((g, **n))).count() == 0;
         let now = self.now;
         match excuse {
             _ if is_known => {}
@@ -228,6 +245,14 @@ impl Night {
             .find(|w| self.workers[*w].supervisor.is_some() && self.workers[*w].away_until <= self.now)
     }
 
+    /// Whether every worker is away, or runs on a server that has lost the cluster.
+    pub(super) fn has_no_worker(&self) -> bool {
+        let is_cut_off = |host| !self.site.is_connected(self.site.index(host));
+        self.workers
+            .iter()
+            .all(|worker| worker.away_until > self.now || worker.host.as_ref().is_some_and(is_cut_off))
+    }
+
     /// Checks that the status asks for nobody because of a member that is down.
     pub(super) fn check_nobody_is_asked(&mut self, w: usize) {
         for n in (0..self.site.servers.len()).filter(|n| !self.site.is_connected(*n)) {
@@ -246,7 +271,7 @@ impl Night {
             .collect()
     }
 
-    /// Describes each instance that is down while no member that needs a person lists it.
+    /// Describes each instance that is down while the status asks for no person because of it.
     ///
     /// Returns `None` if no worker leads.
     pub(super) fn instances_down_in_silence(&self) -> Option<Vec<String>> {
@@ -254,17 +279,30 @@ impl Night {
         if down.is_empty() {
             return Some(Vec::new());
         }
-        let statuses: Vec<_> = (0..self.site.servers.len()).filter_map(|n| self.status(w, n)).collect();
+        let statuses: Vec<_> =
+            (0..self.site.servers.len()).filter_map(|n| Some((n, self.status(w, n)?))).collect();
         let listings = |g: usize| {
             let name = &*self.guests.all[g].id.name;
-            statuses.iter().filter_map(move |(condition, all)| {
-                Some((condition, all.iter().find(|status| status.name == name)?))
+            statuses.iter().filter_map(move |(n, (condition, all))| {
+                Some((*n, condition, all.iter().find(|status| status.name == name)?))
             })
         };
-        down.retain(|g| !listings(*g).any(|(condition, _)| condition.needs_person));
+        let worker = &self.workers[w];
+        let supervisor = worker.supervisor.as_ref()?;
+        // While no restart can begin, the call for a person concerns all instances of the member.
+        let is_stuck = |n: usize| {
+            let name = &self.site.servers[n].name;
+            !self.site.is_connected(n)
+                && (!self.store.read(self.db_now()).members[name].is_proven_off()
+                    || worker.recovery.obstacle(self.boot(w), supervisor, name).is_some())
+        };
+        down.retain(|g| {
+            !listings(*g)
+                .any(|(n, condition, status)| condition.needs_person && (status.needs_person || is_stuck(n)))
+        });
         let describe = |g: usize| {
             let said: Vec<_> =
-                listings(g).map(|(condition, status)| (&condition.sentence, &status.sentence)).collect();
+                listings(g).map(|(_, condition, status)| (&condition.sentence, &status.sentence)).collect();
             format!("{} on s{:02}: {said:?}", self.guests.all[g].id, self.guests.all[g].location)
         };
         Some(down.into_iter().map(describe).collect())

@@ -19,6 +19,8 @@ use super::instance_rules::Excuse;
 use super::server::{BmcAnswer, BmcBehaviour};
 use super::site::Site;
 
+const MISLED: &str = "limit: started twice, because the BMC did not tell the truth";
+
 /// The last member list that a worker read successfully.
 #[derive(Clone, Debug, Default)]
 struct LastView {
@@ -54,8 +56,8 @@ pub(crate) struct Invariants {
     last_readings: BTreeMap<usize, LastReading>,
     /// When each member was last listed as Online.
     online: BTreeMap<usize, u64>,
-    /// Members that a person wrongly confirmed to be off.
-    pub(crate) wrongly_confirmed: Vec<MemberName>,
+    /// Members that a person wrongly confirmed to be off, each with the database's time of that word.
+    pub(crate) wrongly_confirmed: Vec<(MemberName, Duration)>,
     finals: BTreeMap<RecordId, usize>,
     /// When each power-off record was opened.
     opened_at: BTreeMap<RecordId, u64>,
@@ -123,6 +125,13 @@ impl Invariants {
     }
 
     /// Checks the invariants when a power-off request is sent for member `n`.
+    ///
+    /// `exhaustive/invariants.rs` explains the shared invariants. In addition:
+    ///
+    /// * PROOF-IDENTITY: no request goes to a BMC that reports another UUID than the mapped one.
+    /// * SEND-HARDWARE: if members report their hardware UUIDs, no request reaches another member's server.
+    /// * SEND-HEALTHY: no request goes to a server that has been sending heartbeats for more than 25 s.
+    /// * SEND-MAPPED also requires that the BMC is not distrusted.
     pub(crate) fn check_send(
         &mut self,
         now: u64,
@@ -286,7 +295,9 @@ impl Invariants {
     ) -> Excuse {
         let server = &site.servers[n];
         let proof = store.members[&server.name].proof?;
-        if proof.kind == ProofKind::Person && self.wrongly_confirmed.contains(&server.name) {
+        if proof.kind == ProofKind::Person
+            && self.wrongly_confirmed.contains(&(server.name.clone(), proof.at))
+        {
             return Some("limit: a person called a server off that ran");
         }
         let reading = self.last_readings.get(&n).copied().filter(|reading| now <= reading.at + 30_000);
@@ -295,14 +306,18 @@ impl Invariants {
             let answered = self.permits.get(&server.name).is_some_and(|permit| permit.answered);
             // A BMC that reads Off too early proves the member off before the other server is off.
             let other = &site.servers[site.controlled_server(n)];
+            let both_read_off =
+                store.members[&other.name].proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff);
+            // Both servers would be off if this server's own BMC told the truth.
+            if both_read_off && is_faulty {
+                return Some(MISLED);
+            }
             let requested_at = self.last_views.get(&w).map_or(0, |view| view.requested_at);
             let was_silent = !other.powered && other.off_since < requested_at;
             self.check("TWICE: although another member fell silent", !(answered && was_silent), || {
                 format!("{} at {now}", server.name)
             });
             let is_offline = self.last_views.get(&w).is_some_and(|view| view.offline.contains(&other.name));
-            let both_read_off =
-                store.members[&other.name].proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff);
             self.check(
                 "TWICE: by the Off of an Offline member",
                 !(was_silent && is_offline) || both_read_off,
@@ -311,7 +326,7 @@ impl Invariants {
             return Some("limit: exchanged entries, and nobody heard the other one fall silent");
         }
         let is_misled = is_faulty || reading.is_some_and(|reading| !reading.is_true);
-        is_misled.then_some("limit: started twice, because the BMC did not tell the truth")
+        is_misled.then_some(MISLED)
     }
 
     /// Whether the record `id` was opened before `time`.

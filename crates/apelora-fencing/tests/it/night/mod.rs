@@ -155,7 +155,10 @@ fn check_instances_at_end(night: &mut Night) {
         _ if night.is_single_fault => {
             night.invariants.check("DOWN", false, || format!("after one fault: {down:?}"));
         }
-        None => night.invariants.count("limit: instances are down and no worker is left"),
+        None if night.has_no_worker() => {
+            night.invariants.count("limit: instances are down and no worker is left")
+        }
+        None => night.invariants.check("DOWN", false, || "no worker leads, although one could".to_owned()),
         Some(silent) if silent.is_empty() => night.invariants.count("a person is asked at the end"),
         Some(silent) => night.invariants.check("DOWN", false, || silent.join("; ")),
     }
@@ -313,8 +316,10 @@ fn the_same_seed_gives_the_same_night() {
 /// Replays the seeds with which longer runs have found bugs.
 #[test]
 fn nights_that_once_broke_a_rule() {
-    for seed in [7_290, 12_778, 15_685, 16_738, 33_991, 1_262_499, 1_368_574, 1_380_563, 1_388_381, 1_678_904]
-    {
+    for seed in [
+        7_290, 12_778, 15_685, 16_738, 33_991, 46_193, 48_933, 1_262_499, 1_368_574, 1_380_563, 1_388_381,
+        1_678_904,
+    ] {
         assert_eq!(nights(seed..seed + 1).violations, []);
     }
 }

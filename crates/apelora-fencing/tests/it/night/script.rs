@@ -133,7 +133,7 @@ pub(super) fn apply_event(night: &mut Night, event: ScriptEvent) -> Vec<(u64, Sc
                 if night.store.confirm_off(at, &server.name, incarnation, false).is_ok() {
                     night.invariants.count("a person confirmed");
                     if server.powered {
-                        night.invariants.wrongly_confirmed.push(server.name);
+                        night.invariants.wrongly_confirmed.push((server.name, at));
                     }
                 }
             }

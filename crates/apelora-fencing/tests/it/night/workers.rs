@@ -227,7 +227,9 @@ impl Night {
     pub(crate) fn defer_if_away(&mut self, w: usize, action: Action) -> Option<Action> {
         let until = self.workers[w].away_until;
         if self.now < until {
-            self.schedule(until, action);
+            // A worker whose server is off for good returns after all if somebody switches the server on.
+            let looks_again = matches!(action, Action::Lease(_)) && until == NEVER;
+            self.schedule(if looks_again { self.now + 10_000 } else { until }, action);
             return None;
         }
         Some(action)
