@@ -1,7 +1,7 @@
 //! Checks that a BMC belongs to the server that the BMC map names.
 //!
 //! The BMC adapters return the identity unchecked ([`RawIdentity`]), and this module compares it with the map
-//! (tests/data/ipmi/README.md section 7, tests/data/redfish/README.md section 2).
+//! ("System GUID" in tests/data/ipmi/README.md, "UUID" in tests/data/redfish/README.md).
 
 use std::fmt;
 use std::str::FromStr;
