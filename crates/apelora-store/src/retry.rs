@@ -202,7 +202,7 @@ pub(crate) async fn transact<W: RetryableWrite>(
             Ok(output) => return Ok(output),
             Err(Abort::Refused(refusal)) => return Err(WriteError::Refused(refusal)),
             Err(Abort::Duplicate(refusal)) => {
-                match find_committed(pools, limits, write, &mut unanswered).await {
+                match find_committed(pools, limits, write.change_id(), &mut unanswered).await {
                     Ok(Some(output)) => return Ok(output),
                     Ok(None) => return Err(WriteError::Refused(refusal)),
                     Err(error) => (error, true),
@@ -237,18 +237,18 @@ pub(crate) async fn transact<W: RetryableWrite>(
 /// Checks whether a COMMIT whose reply was lost succeeded. If so, returns the transaction's output.
 ///
 /// Call this only after the database has finished processing that COMMIT.
-async fn find_committed<W: RetryableWrite>(
+async fn find_committed<T>(
     pools: &Pools,
     limits: RetryLimits,
-    write: &W,
-    unanswered: &mut Option<UnansweredCommit<W::Output>>,
-) -> Result<Option<W::Output>, DbError> {
+    change: Uuid,
+    unanswered: &mut Option<UnansweredCommit<T>>,
+) -> Result<Option<T>, DbError> {
     if unanswered.is_none() {
         return Ok(None);
     }
     let mut tx = pools.writer(Some(limits.statement)).await?;
     tx.begin().await?;
-    let is_committed = change_feed::exists(&mut tx, write.change_id()).await?;
+    let is_committed = change_feed::exists(&mut tx, change).await?;
     tx.rollback().await;
     Ok(if is_committed { unanswered.take().map(|commit| commit.output) } else { None })
 }

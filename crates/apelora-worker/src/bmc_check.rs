@@ -263,7 +263,7 @@ pub fn check_target<'a>(
                     Err(_) => row.failure = Some(timed_out("reading the BMC")),
                     Ok(Err(error)) => row.failure = Some(error.into()),
                     Ok(Ok(reported)) => {
-                        evaluate_reading(&mut row, target, &reported, details.obstacle.clone())
+                        evaluate_reading(&mut row, target, &reported, details.obstacle.clone());
                     }
                 }
                 add_details(&mut row, target, details, now);

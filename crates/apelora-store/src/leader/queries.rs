@@ -18,6 +18,8 @@ use super::{
 use crate::engine::{Conn, DbError, DbTime, clock};
 use crate::{Store, StoreError};
 
+type RecordWithEvidence = (FenceRecord, Vec<EvidenceRow>);
+
 impl Store {
     /// Reads all data for one pass from a single database snapshot. Ages are measured by the database's
     /// clock.
@@ -122,7 +124,7 @@ impl Store {
     pub fn fence_record(
         &self,
         id: RecordId,
-    ) -> BoxFuture<'_, Result<Option<(FenceRecord, Vec<EvidenceRow>)>, StoreError>> {
+    ) -> BoxFuture<'_, Result<Option<RecordWithEvidence>, StoreError>> {
         Box::pin(async move {
             let mut conn = self.snapshot().await?;
             let read = async {

@@ -156,7 +156,7 @@ fn check_instances_at_end(night: &mut Night) {
             night.invariants.check("DOWN", false, || format!("after one fault: {down:?}"));
         }
         None if night.has_no_worker() => {
-            night.invariants.count("limit: instances are down and no worker is left")
+            night.invariants.count("limit: instances are down and no worker is left");
         }
         None => night.invariants.check("DOWN", false, || "no worker leads, although one could".to_owned()),
         Some(silent) if silent.is_empty() => night.invariants.count("a person is asked at the end"),
