@@ -22,6 +22,8 @@ fn every_case_can_be_read_and_promises_no_exact_limit_in_real_time() {
     assert!(files.len() > 20, "{files:?}");
     for file in files {
         let case = Case::read(&file).unwrap_or_else(|error| panic!("{error}"));
+        let expects = case.actions.iter().any(|line| !matches!(line.parsed, Action::After(..)));
+        assert!(expects || !case.never.is_empty(), "{} expects nothing", case.name);
         for line in case.actions.iter().filter(|_| case.setup.real_processes) {
             let is_exact = matches!(line.parsed, Action::Within(..));
             assert!(!is_exact, "{}: {}", case.name, line.failure("with real processes, write `eventually`"));

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_incus::{Client, Instance, InstanceConfig, Pool};
+use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool};
 use tokio::time::Instant;
+
+use crate::restricted::or_hidden;
 
 /// The names of the ISO volumes, by project and pool.
 #[derive(Clone, Debug, Default)]
@@ -20,7 +22,7 @@ impl IsoVolumes {
         instances: &[Instance],
         pools: &[&Pool],
         deadline: Instant,
-    ) {
+    ) -> Result<(), IncusError> {
         let binds = |name: &str| {
             pools.iter().any(|pool| pool.name == name && pool.binds_block_volumes_to_one_member())
         };
@@ -31,12 +33,14 @@ impl IsoVolumes {
                 volumes.filter(|(pool, _)| binds(pool)).map(|(pool, _)| (instance.project.as_str(), pool)),
             );
         }
+        let mut result = Ok(());
         for (project, pool) in wanted {
-            match client.iso_volumes(project, pool, deadline).await {
+            match or_hidden(client.iso_volumes(project, pool, deadline).await) {
                 Ok(names) => drop(self.0.insert((project.to_owned(), pool.to_owned()), names)),
-                Err(error) => tracing::debug!(%error, project, pool, "cannot read the volumes of a pool"),
+                Err(error) => result = Err(error),
             }
         }
+        result
     }
 
     pub(crate) fn contains(&self, project: &str, pool: &str, volume: &str) -> bool {

@@ -18,6 +18,7 @@ pub mod move_back;
 mod notice;
 mod provider;
 mod recovery;
+mod restricted;
 pub mod secret;
 mod shared_state;
 mod status;

@@ -53,7 +53,7 @@ impl Recovery {
                 if let Some(status) = statuses.get_mut(partner).filter(|status| !status.needs_person) {
                     let moved = &key.instance.name;
                     status.sentence = format!(
-                        "It does not run, and shares a volume with {moved}, which was moved away: move {moved} back to {member}, then start what should run."
+                        "It cannot start, because it shares a volume with {moved}, which was moved away: move {moved} back to {member}, then start what should run."
                     );
                     status.needs_person = true;
                 }
@@ -161,7 +161,9 @@ impl Recovery {
         match row.step {
             RestartStep::Done => format!("It {detail}."),
             RestartStep::Stays => row.detail.clone(),
-            RestartStep::GaveUp | RestartStep::ProofLost if row.is_unresolved() && row.moved => {
+            RestartStep::GaveUp | RestartStep::ProofLost
+                if row.is_unresolved() && row.moved && self.partners_down(key).next().is_none() =>
+            {
                 format!("Given up: {detail}. If it is to stay stopped, set its boot.autostart to false.")
             }
             RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {detail}."),

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance};
 use apelora_fencing::restart_plan::{Evacuate, Instance};
-use apelora_incus::{Client, IncusError, InstanceConfig, Pool, RefusalKind};
+use apelora_incus::{Client, IncusError, InstanceConfig, Pool};
 use tokio::time::Instant;
 
 use crate::iso_volumes::IsoVolumes;
+use crate::restricted::or_hidden;
 
 /// How long the catalog is used before it is read again.
 const LIFETIME: Duration = Duration::from_secs(60);
@@ -61,7 +62,7 @@ impl Catalog {
         failure.into_iter().for_each(&mut note);
         self.pools.extend(pools);
         let pools: Vec<_> = self.pools.values().flatten().collect();
-        self.iso_volumes.refresh(client, instances, &pools, deadline).await;
+        self.iso_volumes.refresh(client, instances, &pools, deadline).await.unwrap_or_else(&mut note);
         if let Ok(bridges) = or_hidden(bridges).map_err(&mut note) {
             self.managed_bridges = Some(bridges);
         }
@@ -182,19 +183,6 @@ async fn read_pools(
     }
     pools.retain(|_, pool| pool.is_some() || failure.is_none());
     (pools, failure)
-}
-
-/// Treats a list that the worker's certificate may not see as empty.
-fn or_hidden<T: Default>(result: Result<T, IncusError>) -> Result<T, IncusError> {
-    match result {
-        Err(err)
-            if err.code() == Some(403)
-                || matches!(err.refusal(), Some(RefusalKind::Restricted | RefusalKind::NotFound)) =>
-        {
-            Ok(T::default())
-        }
-        result => result,
-    }
 }
 
 #[cfg(test)]

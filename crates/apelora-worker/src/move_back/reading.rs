@@ -7,12 +7,13 @@ use apelora_fencing::move_back::{
     self, CurrentInstance, MoveBackCluster, MoveBackHistory, MoveBackPlan, MoveSettings, is_working,
 };
 use apelora_fencing::recovery::InstanceId;
-use apelora_incus::{IncusError, Instance, InstanceConfig, Pool, Project, RefusalKind};
+use apelora_incus::{IncusError, Instance, InstanceConfig, Pool, Project};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{MoveBack, MoveBackError, read_deadline};
 use crate::iso_volumes::IsoVolumes;
+use crate::restricted::or_hidden;
 
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
 const INSTANCES_TIMEOUT: Duration = Duration::from_secs(45);
@@ -53,16 +54,16 @@ impl MoveBack {
     async fn read_instances(&self) -> Result<BTreeMap<InstanceId, CurrentInstance>, IncusError> {
         let client = self.client();
         let instances = client.instances(Instant::now() + INSTANCES_TIMEOUT).await?.instances;
-        let projects = empty_if_restricted(client.projects(read_deadline()).await)?;
+        let projects = or_hidden(client.projects(read_deadline()).await)?;
         let mut pools = Vec::new();
         // A project sees only the pools that it may use.
         for project in
             instances.iter().filter(|i| has_volumes(i)).map(|i| &i.project).collect::<BTreeSet<_>>()
         {
-            pools.extend(empty_if_restricted(client.pools(Some(project), read_deadline()).await)?);
+            pools.extend(or_hidden(client.pools(Some(project), read_deadline()).await)?);
         }
         let mut isos = IsoVolumes::default();
-        isos.refresh(client, &instances, &Vec::from_iter(&pools), read_deadline()).await;
+        isos.refresh(client, &instances, &Vec::from_iter(&pools), read_deadline()).await?;
         let convert = |instance: &Instance| {
             let project = projects.iter().find(|project| project.name == instance.project);
             let settings =
@@ -85,11 +86,6 @@ pub(super) fn is_running(instance: &Instance) -> Option<bool> {
         "Stopped" => Some(false),
         _ => None,
     }
-}
-
-fn empty_if_restricted<T>(answer: Result<Vec<T>, IncusError>) -> Result<Vec<T>, IncusError> {
-    answer
-        .or_else(|err| if err.refusal() == Some(RefusalKind::Restricted) { Ok(Vec::new()) } else { Err(err) })
 }
 
 fn has_volumes(instance: &Instance) -> bool {
