@@ -74,9 +74,11 @@ impl Recovery {
     ) -> Vec<RecoveryEffect> {
         let last_ticket = self.last_ticket;
         let mut cx = RecoveryContext { now, supervisor, effects: Vec::new(), wake_at: None, last_ticket };
+        // An answer counts even while the leader lease has run out: a renewal may still arrive, and the request
+        // would be awaited for ever.
+        self.update_old_servers(&cx);
+        self.record(&mut cx, event);
         if supervisor.is_leading(now) {
-            self.update_old_servers(&cx);
-            self.record(&mut cx, event);
             self.run_due_actions(&mut cx);
         }
         (self.last_ticket, self.wake_at) = (cx.last_ticket, cx.wake_at);

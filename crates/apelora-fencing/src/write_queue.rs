@@ -135,7 +135,9 @@ impl WriteQueue {
 
     /// Whether an uncommitted write will invalidate the proof of `member`.
     pub(crate) fn invalidates_proof_of(&self, member: &MemberName) -> bool {
-        self.pending.withdrawals.iter().any(|w| w.member == *member) || self.has_unstored_return(member)
+        self.pending.withdrawals.iter().any(|w| w.member == *member)
+            || matches!(&self.in_flight, Some((_, Write::Withdraw(w))) if w.member == *member)
+            || self.has_unstored_return(member)
     }
 
     /// Takes the next write that may be committed now.

@@ -105,7 +105,7 @@ impl Recovery {
             };
             if sighting.member == key.member && !restart.row.moved {
                 let is_back = sighting.state != InstanceState::Unknown;
-                restart.row.settled = is_back && cx.now >= restart.move_pending_until;
+                restart.row.settled = is_back && sighting.requested_at >= restart.move_pending_until;
                 continue;
             }
             restart.confirm_move(cx.now);

@@ -35,6 +35,7 @@ pub(super) struct Sighting {
     pub(super) problem: Option<(Arc<str>, BootTime)>,
     /// The request that this answers.
     pub(super) ticket: Ticket,
+    pub(super) requested_at: BootTime,
     /// Until when a move or a start may rely on this answer.
     pub(super) valid_until: BootTime,
 }
@@ -227,7 +228,7 @@ impl Inventory {
             self.unsaved.insert(member.clone());
         }
         let valid_until = now + now.since(requested_at) + SIGHTING_LIFETIME;
-        entry.sighting = Some(Sighting { member, state, problem, ticket, valid_until });
+        entry.sighting = Some(Sighting { member, state, problem, ticket, requested_at, valid_until });
     }
 
     /// Stores the members whose instances have changed.

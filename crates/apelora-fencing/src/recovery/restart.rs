@@ -385,9 +385,11 @@ impl Restart {
     }
 
     /// Ends the restart because the old server is back or its proof was withdrawn.
-    pub(super) fn end_without_proof(&mut self, now: BootTime) {
+    ///
+    /// `seen_at` is when the cluster was last asked where the instance is. A lost move may take effect after that.
+    pub(super) fn end_without_proof(&mut self, now: BootTime, seen_at: BootTime) {
         let RecoveryRow { member, moved, tried, .. } = &self.row;
-        let target = tried.last().filter(|_| *moved || now < self.move_pending_until);
+        let target = tried.last().filter(|_| *moved || seen_at < self.move_pending_until);
         let detail = match target {
             None => {
                 format!("{member} is not proven off any more; it was not moved and starts there by itself")

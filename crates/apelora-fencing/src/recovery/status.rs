@@ -46,7 +46,7 @@ impl Recovery {
             }
         }
         for (key, restart) in self.restarts.iter().filter(|(key, _)| key.member == *member) {
-            if !(restart.row.moved && restart.row.is_unresolved() && supervisor.is_up(member)) {
+            if !(restart.row.moved && restart.row.may_run_on_old_server() && supervisor.is_up(member)) {
                 continue;
             }
             for partner in self.partners_down(key) {
@@ -99,11 +99,15 @@ impl Recovery {
                     format!("{} The cluster does not show its settings: {problem}.", status.sentence);
                 status.needs_person = entry.settings.is_none() && now.since(*since) >= UNREADABLE_LIMIT;
             } else if let Some((_, since)) = problem.filter(|_| is_evacuated && !is_proven_off)
-                && entry.settings.as_ref().is_some_and(|settings| settings.is_running)
+                && entry
+                    .settings
+                    .as_ref()
+                    .map_or_else(|| self.restarts_of(id).next().is_some(), |settings| settings.is_running)
                 && now.since(*since) >= UNREADABLE_LIMIT
             {
+                let ran = if entry.settings.is_some() { "still ran" } else { "may have run" };
                 status.sentence = format!(
-                    "It still ran when {member} stopped answering. If {member} is off: `apelora member confirm-off {member}`."
+                    "It {ran} when {member} stopped answering. If {member} is off: `apelora member confirm-off {member}`."
                 );
                 status.needs_person = true;
             }

@@ -41,7 +41,8 @@ impl Recovery {
             };
             // Whether the latest move took effect decides what a person is told.
             if is_lost && (is_current || restart.row.moved || restart.row.tried.is_empty()) {
-                restart.end_without_proof(cx.now);
+                let seen_at = self.inventory.sighting(&key.instance).map(|sighting| sighting.requested_at);
+                restart.end_without_proof(cx.now, seen_at.unwrap_or_default());
             }
         }
     }

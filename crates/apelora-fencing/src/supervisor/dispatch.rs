@@ -132,6 +132,12 @@ impl Supervisor {
                 }
             }
         }
+        // A pass may have read the proof again while its withdrawal was queued.
+        if let (Write::Withdraw(withdrawal), Ok(_), Some(latest)) = (&write, &result, &mut self.latest)
+            && let Some(row) = Arc::make_mut(latest).stored.members.get_mut(&withdrawal.member)
+        {
+            row.proof = None;
+        }
         if let (Write::Checked(checks), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);
             for check in checks.iter().filter(|c| c.finding == CheckFinding::Contradiction) {

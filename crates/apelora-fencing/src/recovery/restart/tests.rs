@@ -53,6 +53,7 @@ impl Rig {
             state,
             problem: None,
             ticket: Ticket(1),
+            requested_at: BootTime::default(),
             valid_until: BootTime::default(),
         };
         self.act(|restart, cx| restart.observe(cx, &sighting));
@@ -164,7 +165,7 @@ fn a_lost_proof_leaves_a_doubt_only_if_a_move_may_have_happened() {
         [(RestartStep::Planned, false), (RestartStep::Moving, true), (RestartStep::Starting, true)]
     {
         let mut rig = Rig::new(step);
-        rig.act(|restart, cx| restart.end_without_proof(cx.now));
+        rig.act(|restart, cx| restart.end_without_proof(cx.now, cx.now));
         let row = &rig.restart.row;
         assert_eq!((row.step, row.may_run_on_old_server()), (RestartStep::ProofLost, is_doubtful));
         assert_eq!(row.detail.contains("may still run on s1"), is_doubtful, "{}", row.detail);
