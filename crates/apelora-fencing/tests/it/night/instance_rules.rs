@@ -247,7 +247,11 @@ impl Night {
 
     /// Whether every worker is away, or runs on a server that has lost the cluster.
     pub(super) fn has_no_worker(&self) -> bool {
-        let is_cut_off = |host| !self.site.is_connected(self.site.index(host));
+        // A worker that stepped down waits until its server is Online, which an evacuated server never is.
+        let is_cut_off = |host| {
+            let n = self.site.index(host);
+            !self.site.is_connected(n) || self.site.servers[n].evacuated
+        };
         self.workers
             .iter()
             .all(|worker| worker.away_until > self.now || worker.host.as_ref().is_some_and(is_cut_off))
@@ -271,11 +275,33 @@ impl Night {
             .collect()
     }
 
+    /// Returns the known limit that makes instance `g` look as if its owner had stopped it.
+    pub(super) fn looks_stopped(&self, g: usize) -> Excuse {
+        let guest = &self.guests.all[g];
+        let rows: Vec<_> = self
+            .tables
+            .restarts
+            .iter()
+            .filter(|(key, _)| key.instance == guest.id)
+            .map(|(_, (row, _, _))| row)
+            .collect();
+        if self.is_single_fault || rows.is_empty() || rows.iter().any(|row| row.start) {
+            return None;
+        }
+        if !guest.settings.was_running {
+            return Some("limit: somebody else's start failed before the move was seen");
+        }
+        let is_unseen = rows.iter().all(|row| row.step == RestartStep::Stays)
+            && self.tables.stored_settings(&guest.id).is_some_and(|stored| !stored.was_running);
+        is_unseen.then_some("limit: started after the last stored list, and cannot move")
+    }
+
     /// Describes each instance that is down while the status asks for no person because of it.
     ///
     /// Returns `None` if no worker leads.
     pub(super) fn instances_down_in_silence(&self) -> Option<Vec<String>> {
         let (mut down, w) = (self.instances_down(), self.leader()?);
+        down.retain(|g| self.looks_stopped(*g).is_none());
         if down.is_empty() {
             return Some(Vec::new());
         }
@@ -292,9 +318,10 @@ impl Night {
         // While no restart can begin, the call for a person concerns all instances of the member.
         let is_stuck = |n: usize| {
             let name = &self.site.servers[n].name;
-            !self.site.is_connected(n)
-                && (!self.store.read(self.db_now()).members[name].is_proven_off()
-                    || worker.recovery.obstacle(self.boot(w), supervisor, name).is_some())
+            !self.site.is_readable(self.now)
+                || !self.site.is_connected(n)
+                    && (!self.store.read(self.db_now()).members[name].is_proven_off()
+                        || worker.recovery.obstacle(self.boot(w), supervisor, name).is_some())
         };
         down.retain(|g| {
             !listings(*g)

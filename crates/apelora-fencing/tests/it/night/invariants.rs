@@ -300,7 +300,10 @@ impl Invariants {
         {
             return Some("limit: a person called a server off that ran");
         }
-        let reading = self.last_readings.get(&n).copied().filter(|reading| now <= reading.at + 30_000);
+        // No BMC can be read while the map is invalid.
+        let is_latest_possible =
+            |reading: &LastReading| now <= reading.at.max(site.map_invalid_until) + 30_000;
+        let reading = self.last_readings.get(&n).copied().filter(is_latest_possible);
         let is_faulty = now < server.bmc_away_until.max(server.reads_off_until);
         if site.controlled_server(n) != n {
             let answered = self.permits.get(&server.name).is_some_and(|permit| permit.answered);

@@ -150,6 +150,9 @@ fn check_instances_at_end(night: &mut Night) {
         play_until(night, end);
     }
     let down = night.instances_down();
+    for limit in down.iter().filter_map(|g| night.looks_stopped(*g)).collect::<Vec<_>>() {
+        night.invariants.count(limit);
+    }
     match night.instances_down_in_silence() {
         _ if down.is_empty() => night.invariants.count("every instance runs at the end"),
         _ if night.is_single_fault => {
@@ -317,8 +320,8 @@ fn the_same_seed_gives_the_same_night() {
 #[test]
 fn nights_that_once_broke_a_rule() {
     for seed in [
-        7_290, 12_778, 15_685, 16_738, 33_991, 46_193, 48_933, 1_262_499, 1_368_574, 1_380_563, 1_388_381,
-        1_678_904,
+        7_290, 12_778, 15_685, 16_738, 33_991, 46_193, 47_897, 48_933, 61_586, 73_737, 76_659, 88_750,
+        144_753, 158_998, 1_262_499, 1_368_574, 1_380_563, 1_388_381, 1_678_904,
     ] {
         assert_eq!(nights(seed..seed + 1).violations, []);
     }

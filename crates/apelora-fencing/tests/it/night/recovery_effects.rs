@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::{
-    Listing, OperationResult, RecoveryEffect, RecoveryEvent, RecoveryRow, RestartKey, StoredRestart,
+    InstanceId, Listing, OperationResult, RecoveryEffect, RecoveryEvent, RecoveryRow, RestartKey,
+    StoredRestart,
 };
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{CommitError, Write};
@@ -24,6 +25,12 @@ pub(crate) struct RecoveryTables {
     /// Each row, with the database's time of its latest write and of its move.
     pub(crate) restarts: BTreeMap<RestartKey, (RecoveryRow, u64, Option<u64>)>,
     pub(crate) inventory: BTreeMap<MemberName, Vec<Instance>>,
+}
+
+impl RecoveryTables {
+    pub(super) fn stored_settings(&self, id: &InstanceId) -> Option<&Instance> {
+        self.inventory.values().flatten().find(|instance| *instance.name == *id.name)
+    }
 }
 
 /// A move or a start that the cluster has accepted. It takes effect even if its worker dies.

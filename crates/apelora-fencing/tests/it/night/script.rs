@@ -200,7 +200,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
             night.workers[w].away_until = now + 5_000;
         }
         Fault::InvalidMap(duration) => {
-            night.site.map = MapState::Invalid;
+            (night.site.map, night.site.map_invalid_until) = (MapState::Invalid, now + duration);
             follow_ups.push((now + duration, ScriptEvent::MapBack));
         }
         Fault::EditedMap => night.site.edit_map(),

@@ -61,6 +61,7 @@ pub(crate) struct Site {
     /// The index of the Incus database leader, and the time when it took over.
     leader: (usize, u64),
     pub(crate) map: MapState,
+    pub(crate) map_invalid_until: u64,
     edits: usize,
 }
 
@@ -113,6 +114,7 @@ impl Site {
             outage_at: None,
             leader: (0, 0),
             map: MapState::Invalid,
+            map_invalid_until: 0,
             edits: 0,
         };
         site.edit_map();
