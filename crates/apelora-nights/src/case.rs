@@ -1,6 +1,7 @@
 //! Parses a test case: a failure scenario ("night") in a text file. `tests/nights/README.md` describes the
 //! format.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -93,14 +94,17 @@ impl Case {
 
     /// Reads and parses a scenario file.
     pub fn read(path: &Path) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let text = std::fs::read_to_string(path).map_err(|error| match error.kind() {
+            ErrorKind::InvalidData => format!("{}: save this file as UTF-8", path.display()),
+            _ => format!("{}: {error}", path.display()),
+        })?;
         Self::parse(path, &text)
     }
 
     /// Parses a scenario. Errors name the file and the line.
     pub fn parse(path: &Path, text: &str) -> Result<Self, String> {
         let mut reader = Reader::new(path);
-        for (number, line) in (1..).zip(text.lines()) {
+        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
             reader.line(number, line).map_err(|error| format!("{}:{number}: {error}", path.display()))?;
         }
         if reader.case.title.is_empty() {
@@ -251,7 +255,7 @@ pub fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
         let entry = entry.map_err(failed)?.path();
         if entry.is_dir() {
             found.extend(files(&entry)?);
-        } else if entry.extension().is_some_and(|ending| ending == "txt") {
+        } else if entry.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("txt")) {
             found.push(entry);
         }
     }

@@ -38,7 +38,11 @@ pub(crate) const CHECKS: &[Phrase<Check>] = &[
     ("INSTANCE started at least N s before INSTANCE", |f| started_before(f, f.seconds())),
     ("all starts happened within N s", |f| site(Condition::StartedTogether(f.seconds()))),
     ("the cluster lists SERVER as VALUE", |f| {
-        site(Condition::Listed { servers: f.servers[0].clone(), status: f.text() })
+        let status = f.text();
+        if !STATUSES.contains(&status.as_str()) {
+            return Err(format!("`{status}` is no status of Incus; write one of: {}", STATUSES.join(", ")));
+        }
+        site(Condition::Listed { servers: f.servers[0].clone(), status })
     }),
     ("WORKER says TEXT", |f| Ok(Check::Says { worker: Some(f.workers[0]), text: f.text() })),
     ("a worker says TEXT", |f| Ok(Check::Says { worker: None, text: f.text() })),
@@ -67,3 +71,6 @@ fn command_check(captures: &Captures, tenant: bool, says: bool) -> Result<Check,
     let command = Command { tenant, arguments: captures.command.clone() };
     Ok(Check::Command { command, says, text: captures.text() })
 }
+
+/// The statuses that Incus gives its members. With any other word, a `never` line could not fail.
+const STATUSES: [&str; 6] = ["Online", "Offline", "Blocked", "Evacuated", "Evacuating", "Restoring"];

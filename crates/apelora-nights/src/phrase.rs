@@ -15,6 +15,9 @@ pub(crate) fn split(line: &str) -> Result<Vec<Word>, String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() {
+        if rest.starts_with(['“', '„', '‘']) {
+            return Err("write straight quotes, as in \"text\"".to_owned());
+        }
         let quote = rest.chars().next().filter(|first| ['"', '\''].contains(first));
         let (text, quoted, after) = if let Some(quote) = quote {
             let (text, after) = rest[1..].split_once(quote).ok_or("a quote has no end")?;

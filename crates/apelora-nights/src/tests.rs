@@ -24,6 +24,7 @@ fn every_case_can_be_read_and_promises_no_exact_limit_in_real_time() {
         let case = Case::read(&file).unwrap_or_else(|error| panic!("{error}"));
         let expects = case.actions.iter().any(|line| !matches!(line.parsed, Action::After(..)));
         assert!(expects || !case.never.is_empty(), "{} expects nothing", case.name);
+        assert!(!case.longest().is_zero(), "{} ends before anything can happen: add a `for` line", case.name);
         for line in case.actions.iter().filter(|_| case.setup.real_processes) {
             let is_exact = matches!(line.parsed, Action::Within(..));
             assert!(!is_exact, "{}: {}", case.name, line.failure("with real processes, write `eventually`"));
@@ -85,4 +86,16 @@ fn a_mistake_names_the_file_the_line_and_the_words_that_exist() {
     assert!(parse("then s3 crashes\n").is_err());
     assert!(parse("# Title\ngiven web1 runs on s3\n").is_err());
     assert!(parse("# Title\nthen s3 crashes\ngiven web1 runs on s3\n").is_err());
+}
+
+#[test]
+fn a_byte_order_mark_is_ignored_and_slips_of_the_pen_are_named() {
+    assert_eq!(parse("\u{feff}# Title\r\nthen s3 crashes").unwrap().title, "Title");
+    for (line, remedy) in [
+        ("never the worker says “DANGER”", "write straight quotes"),
+        ("never the cluster lists s3 as offline", "write one of: Online, Offline"),
+    ] {
+        let error = parse(&format!("# Title\nthen s3 crashes\n{line}")).err().unwrap();
+        assert!(error.contains(remedy), "{error}");
+    }
 }

@@ -482,6 +482,10 @@ fn restarts_after_a_power_off_wait_until_the_storage_lease_is_dead_or_for_200_se
             SupervisorSettings { leases: config, allow_lab: true, ..SupervisorSettings::default() };
         let mut rig = Rig::with_settings(3, settings);
         rig.leases = readings;
+        rig.answers = Some(Box::new(|rig, member, _| {
+            let is_on = rig.call_times("send").is_empty();
+            (0, power(member, if is_on { PowerState::On } else { PowerState::Off }))
+        }));
         rig.run(30_000);
         rig.set_status(0, "Offline");
         rig.run(waits_at);

@@ -73,7 +73,8 @@ async fn on_linstor_a_block_volume_ties_instances_together_and_an_iso_does_not()
             .await;
     let _worker = lab.start_and_fence().await;
     lab.wait_running(20, "installs").await;
-    lab.wait_needs_person(20, "writes").await;
+    let stays = lab.instance_status(FAILED, "default", "writes");
+    assert!(stays.needs_person && stays.sentence.contains("shares a volume"), "{stays:?}");
     lab.assert_left_in_place("writes");
 }
 

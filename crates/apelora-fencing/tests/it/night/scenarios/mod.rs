@@ -28,8 +28,10 @@ fn events(case: &Case, seed: u64) -> Vec<String> {
 #[test]
 fn the_scenarios_of_the_project() {
     let seeds = setting("APELORA_SCENARIO_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
-    let cases =
-        files(&root().join("tests/nights")).unwrap().into_iter().map(|file| Case::read(&file).unwrap());
+    let cases = files(&root().join("tests/nights"))
+        .unwrap()
+        .into_iter()
+        .map(|file| Case::read(&file).unwrap_or_else(|error| panic!("{error}")));
     let cases: Vec<_> = cases.filter(|case| !case.setup.real_processes).collect();
     assert!(cases.len() > 20, "only {} scenarios", cases.len());
     let mut failures = Vec::new();

@@ -45,7 +45,9 @@ struct PowerSupply {
 
 /// Refuses a part of the format that the simulation has no model of.
 pub(super) fn unknown<T>(what: &str) -> Result<T, String> {
-    Err(format!("the simulation does not know {what}; teach it, or write `given real processes`"))
+    Err(format!(
+        "the simulation does not know {what}; write `given real processes`, or add it to scenarios/stage.rs"
+    ))
 }
 
 pub(super) fn millis(time: Duration) -> u64 {
