@@ -187,7 +187,10 @@ class Cluster:
     def is_reached_by_all(self, member: str) -> bool:
         """For some seconds after a member has started, the others refuse to pass requests on to it."""
         path = f'/1.0/cluster/members/{member}/state'
-        return all(self.raw('GET', path, None, asked, 10)['type'] == 'sync' for asked in MEMBERS)
+        try:
+            return all(self.raw('GET', path, None, asked, 10)['type'] == 'sync' for asked in MEMBERS)
+        except Refused:  # Incus holds a forwarded request until it has connected to the member.
+            return False
 
     def lease(self, seconds):
         """How long the storage keeps the lease of a host that is off, from now on; None: until it boots."""
