@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 const SYSTEMS: &str = "/redfish/v1/Systems";
 
-/// A kind of BMC, named after a vendor whose firmware has its peculiarities.
+/// A made-up BMC that imitates the quirks of one vendor's firmware.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Personality {
     /// Has dots in the system's id, and refuses to switch off a server that is off.

@@ -44,7 +44,9 @@ pub(crate) struct InstanceRules {
     judged: BTreeSet<(usize, usize)>,
     /// Since when each server has answered probes.
     answers_since: Vec<Option<u64>>,
-    /// The servers that a person confirmed off and that left a probe unanswered: server, proof and worker.
+    /// Probes that went unanswered after a person confirmed the server off.
+    ///
+    /// Each is the server, the time of the confirmation, and the worker with its term.
     unanswered: BTreeSet<(usize, std::time::Duration, (usize, u64))>,
     /// The moves and starts whose worker waits for the answer: instance, worker and term.
     awaited: BTreeSet<(usize, usize, u64)>,

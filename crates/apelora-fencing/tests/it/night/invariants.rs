@@ -126,12 +126,12 @@ impl Invariants {
 
     /// Checks the invariants when a power-off request is sent for member `n`.
     ///
-    /// `exhaustive/invariants.rs` explains the shared invariants. In addition:
+    /// Most of them are explained in `exhaustive/invariants.rs`. Only the simulation checks these:
     ///
     /// * PROOF-IDENTITY: no request goes to a BMC that reports another UUID than the mapped one.
     /// * SEND-HARDWARE: if members report their hardware UUIDs, no request reaches another member's server.
     /// * SEND-HEALTHY: no request goes to a server that has been sending heartbeats for more than 25 s.
-    /// * SEND-MAPPED also requires that the BMC is not distrusted.
+    /// * SEND-MAPPED, in addition to its usual meaning: no request goes to a distrusted BMC.
     pub(crate) fn check_send(
         &mut self,
         now: u64,

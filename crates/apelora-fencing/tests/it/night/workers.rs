@@ -235,7 +235,7 @@ impl Night {
         Some(action)
     }
 
-    /// Brings back worker `w`, which was away until [`NEVER`], with the actions that were postponed.
+    /// Lets a stopped or frozen worker run again. Actions that were postponed until [`NEVER`] become due now.
     pub(crate) fn resume(&mut self, w: usize) {
         self.workers[w].away_until = self.now;
         let due = |Reverse((time, order, index))| {
