@@ -36,6 +36,7 @@ fn world(members: usize) -> World {
         failure_domain_rule: true,
         single_view: false,
         verified_only: false,
+        shutdown_timeout: None,
         members: (0..members).map(member).collect(),
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::bmc_map::BmcMap;
+use crate::bmc_map::{BmcMap, Provider};
 use crate::ids::MemberName;
 use crate::limits::Limits;
 use crate::proof::{PowerState, Reading};
@@ -36,6 +36,8 @@ impl Drill {
     ///   that the BMC contradicts the cluster.
     /// * A member that fell silent since its BMC was last read.
     /// * The member whose BMC was read least recently.
+    ///
+    /// Each query makes MAAS run a workflow, so a machine that passed its check is left out for half a round.
     pub(crate) fn next_member(
         &self,
         now: BootTime,
@@ -55,7 +57,18 @@ impl Drill {
                 away_since(member).is_some_and(|since| state.read_at.is_none_or(|at| at < since));
             (!needs_second_reading, !fell_silent, state.read_at)
         };
-        map.iter().map(|(member, _)| member).filter(|m| is_available(m)).min_by_key(|m| key(m)).cloned()
+        let may_rest = |member: &MemberName| {
+            let (is_settled, is_unchanged, read_at) = key(member);
+            let is_good =
+                self.members.get(member).is_some_and(|state| state.finding == Some(CheckFinding::Good));
+            is_settled
+                && is_unchanged
+                && is_good
+                && read_at.is_some_and(|at| now.since(at) < limits.drill_round / 2)
+        };
+        let due =
+            map.iter().filter(|(member, entry)| entry.provider() != Provider::Maas || !may_rest(member));
+        due.map(|(member, _)| member).filter(|m| is_available(m)).min_by_key(|m| key(m)).cloned()
     }
 
     /// The pause between two BMC readings, short enough to read every BMC within `Limits::drill_round`.
@@ -96,7 +109,7 @@ impl Drill {
             (Ok(reading), _) if reading.power() == PowerState::Unknown => {
                 CheckFinding::Bad(ReasonCode::PowerStateUnknown)
             }
-            (Ok(_), _) => CheckFinding::Good,
+            (Ok(_), _) => context.obstacle.map_or(CheckFinding::Good, CheckFinding::Bad),
         };
         // Report the contradiction again if a person has marked the BMC as trusted since the last report.
         let is_trusted_again = finding == CheckFinding::Contradiction && !context.distrusted;
@@ -111,6 +124,8 @@ pub(crate) struct DrillContext {
     pub(crate) cluster: ClusterStatus,
     /// Whether the member's BMC was distrusted when the database was last read.
     pub(crate) distrusted: bool,
+    /// Why the BMC would not switch the server off, although it can be read.
+    pub(crate) obstacle: Option<ReasonCode>,
 }
 
 /// A member's status in the cluster, reduced to what the drill needs.

@@ -168,7 +168,8 @@ pub struct MapEntry {
     pub identity: MappedIdentity,
     /// The member's node in the Bare Metal API.
     pub node: Option<Uuid>,
-    /// A fallback provider for the same server, used when the first one does not answer.
+    /// A fallback provider for the same server, used when the first one does not answer, is too slow or
+    /// keeps refusing.
     pub second: Option<Arc<Self>>,
 }
 
@@ -191,6 +192,18 @@ impl MapEntry {
     /// The names of all secrets that the entry needs.
     pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
         self.access.secrets().chain(self.second.iter().flat_map(|second| second.access.secrets()))
+    }
+
+    /// Identifies the account that this entry logs in with. Servers in one chassis can share it.
+    pub(crate) fn account(&self) -> String {
+        match &self.access {
+            Access::Redfish { address, user, secret, .. } | Access::Ipmi { address, user, secret, .. } => {
+                format!("{user}@{address} {}", secret.as_str())
+            }
+            // MAAS grants rights for each machine.
+            Access::Maas { secret, .. } => format!("{} {}", self.target(), secret.as_str()),
+            Access::Lima { vm } => vm.clone(),
+        }
     }
 
     /// The BMC's address without the user name, as stored in records and audit rows.

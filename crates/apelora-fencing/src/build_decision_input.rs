@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::bmc_backoff::LoginBackoff;
 use crate::bmc_map::{MapEntry, MapState};
-use crate::cluster_view::{ClusterView, ListedMember, SecondView};
-use crate::decision_input::{BmcPause, HardwareMatch, LeaseFacts, MemberFacts, ViewFacts, World};
+use crate::cluster_view::{ClusterView, ListedMember, ListedStatus, SecondView};
+use crate::decision_input::{
+    BmcPause, HardwareMatch, LastSignOfLife, LeaseFacts, MemberFacts, ViewFacts, World,
+};
 use crate::event::Pass;
 use crate::identity::SystemUuid;
 use crate::ids::MemberName;
@@ -22,6 +25,7 @@ pub(crate) struct WorldInputs<'a> {
     pub(crate) boot_time: Duration,
     pub(crate) settings: &'a SupervisorSettings,
     pub(crate) tracker: &'a MemberTracker,
+    pub(crate) logins: &'a LoginBackoff,
     pub(crate) lease_left: Duration,
     /// The member whose power-off record is open, according to the database or to this leader's memory.
     pub(crate) open: Option<MemberName>,
@@ -77,6 +81,7 @@ pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInput
         // The setting applies only if there is no second view. If there is one, it must agree with the first.
         single_view: inputs.settings.single_view && pass.second == SecondView::Missing,
         verified_only: inputs.settings.verified_only,
+        shutdown_timeout: pass.shutdown_timeout,
         members: members.collect(),
     }
 }
@@ -90,7 +95,13 @@ fn member_facts(
 ) -> MemberFacts {
     let tracked = inputs.tracker.members.get(name);
     let offline_for = tracked.and_then(|t| t.offline_since).zip(inputs.tracker.series_view_at);
-    let pause = tracked.and_then(|t| t.bmc_pause).filter(|(_, until)| inputs.now < *until);
+    let age =
+        |at: BootTime| inputs.tracker.series_view_at.map_or(Duration::ZERO, |view_at| view_at.since(at));
+    let has_tried_login = tracked.is_some_and(|t| t.attempts.has_tried_login);
+    let login_pause =
+        entry.filter(|_| has_tried_login).and_then(|entry| inputs.logins.pause(entry, inputs.now));
+    let pause = login_pause.or_else(|| tracked?.bmc_pause.filter(|(_, until)| inputs.now < *until));
+    let is_evacuated = listed.is_some_and(|l| matches!(l.status, ListedStatus::Moved(_)));
     MemberFacts {
         failure_domain: listed.and_then(|l| l.failure_domain.clone()),
         offline_for: offline_for.map(|(since, view_at)| view_at.since(since)),
@@ -99,7 +110,10 @@ fn member_facts(
         own_host: inputs.settings.own_host.as_ref() == Some(name),
         ever_online: row.is_some_and(|r| r.incarnation.0 > 0),
         proof: row.and_then(MemberRow::valid_proof).map(|p| p.kind),
-        power_locked: row.is_some_and(|r| r.power_locked),
+        power_locked: row.is_some_and(MemberRow::is_locked),
+        disable_power_off: row.is_some_and(|r| r.disable_power_off),
+        life: tracked.and_then(|t| t.life).map(|(sign, at)| LastSignOfLife { sign, age: age(at) }),
+        silent_for: is_evacuated.then(|| inputs.tracker.silent_since(name)).flatten().map(age),
         distrusted: row.is_some_and(|r| r.distrusted),
         boot_left: row.and_then(|r| r.boot.time_left(inputs.boot_time)),
         bmc_pause: pause.map(|(reason, until)| BmcPause { reason, left: until.since(inputs.now) }),
@@ -121,6 +135,16 @@ fn reported_hardware<'a>(
 fn shared_hardware(reported: &[(&MemberName, SystemUuid)]) -> BTreeSet<SystemUuid> {
     let mut seen = BTreeSet::new();
     reported.iter().map(|(_, uuid)| *uuid).filter(|uuid| !seen.insert(*uuid)).collect()
+}
+
+/// Returns the hardware UUID that `member` reports, if another member reports it too.
+pub(crate) fn cloned_uuid(
+    view: &ClusterView,
+    stored: &StoredState,
+    member: &MemberName,
+) -> Option<SystemUuid> {
+    let own = stored.members.get(member)?.hardware?;
+    shared_hardware(&reported_hardware(Some(view), stored)).contains(&own).then_some(own)
 }
 
 /// Compares a member's self-reported hardware UUID to the one in the BMC map.
@@ -150,7 +174,7 @@ impl MemberFacts {
             stored.sends.iter().filter(|s| s.member == self.name || (uuid.is_some() && s.uuid == uuid));
         // Skip the power-off in progress. It counts as sent once its permit is committed, so the loop guard
         // would otherwise cancel it.
-        self.last_send = sends.filter(|s| !s.open).map(|s| s.age).min();
+        self.last_send = sends.filter(|s| !s.open && !s.is_refused).map(|s| s.age).min();
         let online = row.and_then(|r| r.last_online);
         let since = |age: Option<Duration>| age.zip(online).is_some_and(|(age, online)| online < age);
         self.online_since_send = since(self.last_send);

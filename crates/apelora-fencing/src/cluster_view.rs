@@ -18,7 +18,7 @@ pub enum ListedStatus {
     Online,
     /// `Offline`: the cluster receives no heartbeats from the member.
     Offline,
-    /// `Blocked`: alive, but waiting until all members have the same version.
+    /// `Blocked`: another member has a newer version. The member works like one that is Online.
     Blocked,
     /// `Evacuated`, `Evacuating` or `Restoring`. These statuses do not show whether the member is alive.
     Moved(EvacuationStatus),
@@ -206,14 +206,19 @@ impl ClusterView {
         self.listed(member).map(|listed| &listed.status)
     }
 
-    /// Whether the member that answered lists itself as Online.
+    /// Whether the member that answered lists itself as alive.
     pub fn responder_is_alive(&self) -> bool {
-        self.status(&self.responder) == Some(&ListedStatus::Online)
+        self.is_alive(&self.responder)
     }
 
-    /// Whether the leader of the cluster's database is listed as Online.
+    /// Whether the leader of the cluster's database is listed as alive.
     pub fn leader_is_alive(&self) -> bool {
-        self.leader.as_ref().and_then(|l| self.status(l)) == Some(&ListedStatus::Online)
+        self.leader.as_ref().is_some_and(|leader| self.is_alive(leader))
+    }
+
+    /// Whether `member` is listed as Online or Blocked.
+    pub fn is_alive(&self, member: &MemberName) -> bool {
+        self.status(member).is_some_and(ListedStatus::is_alive)
     }
 }
 
@@ -229,13 +234,13 @@ pub enum SecondView {
 impl SecondView {
     /// Returns the second member list if it is suitable for cross-checking `first`.
     ///
-    /// The second list must come from a different member, and both lists must show that member as Online.
+    /// The second list must come from a different member, and both lists must show that member as alive.
     /// Both lists must also contain the same members; otherwise they may come from different clusters.
     pub fn witness(&self, first: &ClusterView) -> Option<&ClusterView> {
         let Self::Available(second) = self else { return None };
         let is_witness = second.responder != first.responder
             && second.responder_is_alive()
-            && first.status(&second.responder) == Some(&ListedStatus::Online)
+            && first.is_alive(&second.responder)
             && second.members.len() == first.members.len()
             && second.members.iter().zip(&first.members).all(|(a, b)| a.name == b.name);
         is_witness.then_some(second)
@@ -245,7 +250,7 @@ impl SecondView {
 /// Whether the cluster itself restarts the instances of failed members.
 ///
 /// Incus calls this healing, and does it without proof that the member is off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Healing {
     /// Incus reports that healing is off.
@@ -255,7 +260,13 @@ pub enum Healing {
     /// Incus reports that healing is on. This overrides an operator's attestation that it is off.
     On,
     /// Incus' healing setting cannot be read, and no operator has declared that healing is off.
+    #[default]
     Unknown,
+}
+
+/// Whether `offline` of `total` members are fewer than half.
+pub(crate) const fn is_minority(offline: usize, total: usize) -> bool {
+    2 * offline < total
 }
 
 /// Returns the failure domains whose members all count as Offline.

@@ -12,9 +12,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
+use crate::bmc_backoff::Retries;
 use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
 use crate::decide::Verdict;
-use crate::decision_input::{HardwareMatch, MemberFacts, World};
+use crate::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
+use crate::event::SignOfLife;
+use crate::guard::MeasuredValue;
 use crate::reason::ReasonCode;
 use crate::restart_plan::PlanKind;
 use crate::status::{CheckStatus, InstanceStatus};
@@ -24,6 +27,9 @@ use crate::time::format_duration;
 
 use reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
 use restarts::{RestartSummary, describe_instances_in_need};
+
+/// How long a member must leave probes unanswered before people are told. A busy member can miss one.
+const PROBE_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// The state of a member. The variants are ordered by urgency, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -179,6 +185,8 @@ pub struct Situation<'a> {
     pub power_off: Option<RecordStatus>,
     /// Why the member's latest power-off ended without a proof.
     pub last_failure: Option<ReasonCode>,
+    /// Whether that power-off is repeated, and with what prospects.
+    pub retries: Retries,
     /// Why the member's instances may not be restarted elsewhere now.
     pub obstacle: Option<&'a Obstacle>,
     /// The member's instances.
@@ -276,14 +284,28 @@ impl Situation<'_> {
             );
             return unprotected(reason, cause);
         }
+        if self.facts.disable_power_off {
+            let cause = "if it fails, it is not switched off: its node has disable_power_off set".to_owned();
+            return unprotected(ReasonCode::PowerOffDisabled, cause).with_needs_person(false);
+        }
         let sentence = match status {
-            ListedStatus::Blocked => "running; the cluster waits until all members have the same version",
+            ListedStatus::Blocked => "healthy; another member has a newer version of Incus",
             _ => "healthy",
         };
         Condition::new(MemberState::Healthy, sentence.to_owned())
     }
 
     fn describe_evacuated(&self, moved: EvacuationStatus) -> Condition {
+        if let Some(silent_for) = self.facts.silent_for.filter(|time| *time >= PROBE_TOLERANCE) {
+            let sentence = format!(
+                "silent for {} while the cluster lists it as {}; it is not switched off, and counts as off once its \
+                 BMC has read Off for a minute",
+                format_duration(silent_for + self.age),
+                ListedStatus::Moved(moved).as_str(),
+            );
+            return Condition::new(MemberState::Silent, sentence)
+                .with_reason(ReasonCode::NotOffline.as_str());
+        }
         let mut sentence = match moved {
             EvacuationStatus::Evacuated => "evacuated: its instances were moved away on purpose",
             EvacuationStatus::Evacuating => "being evacuated: its instances are moved away on purpose",
@@ -304,10 +326,18 @@ impl Situation<'_> {
         let name = &self.facts.name;
         if self.facts.power_locked {
             let locked = Condition::new(MemberState::Locked, format!("{silent}; {}", self.lock_clause()));
-            return locked.with_needs_person(left.is_zero()).with_reason(ReasonCode::PowerLocked.as_str());
+            let needs_person = left.is_zero() && self.row.is_none_or(|row| row.power_locked);
+            return locked.with_needs_person(needs_person).with_reason(ReasonCode::PowerLocked.as_str());
         }
         if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {
             return self.describe_booting(boot_left, heartbeat.max(offline_for));
+        }
+        let still_runs =
+            self.verdict.findings.iter().find(|finding| finding.refusal == Some(ReasonCode::StillRuns));
+        if let Some((life, &MeasuredValue::Time { limit, .. })) =
+            self.facts.life.zip(still_runs.map(|f| &f.measured))
+        {
+            return self.describe_still_running(life, offline_for, limit);
         }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.
@@ -323,7 +353,14 @@ impl Situation<'_> {
             // `PoweredOffRecently`.
             .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.last_failure.is_none())
             .chain(self.last_failure)
-            .find_map(|reason| Some((reason, persistent_reason_text(reason)?)));
+            .filter(|reason| self.retries != Retries::Hopeful || !reason.is_refused_request())
+            .find_map(|reason| match (reason, self.retries) {
+                (ReasonCode::PermitExpired, Retries::Failing) => Some((
+                    reason,
+                    "the power-off keeps missing its time limit, because something answers too slowly",
+                )),
+                _ => Some((reason, persistent_reason_text(reason)?)),
+            });
         if !left.is_zero() {
             return match blocker {
                 None => {
@@ -358,6 +395,39 @@ impl Situation<'_> {
         }
     }
 
+    fn describe_still_running(
+        &self,
+        life: LastSignOfLife,
+        offline_for: Duration,
+        limit: Duration,
+    ) -> Condition {
+        let sign = match life.sign {
+            SignOfLife::ReachesDatabase => {
+                "it still reaches the cluster's database, as Incus does while it stops"
+            }
+            SignOfLife::DaemonAway => "its kernel answers and only its Incus daemon is away",
+        };
+        let outlook = if life.age < PROBE_TOLERANCE {
+            let (name, left) = (&self.facts.name, format_duration(limit.saturating_sub(offline_for)));
+            format!(
+                "but {sign}; it is left on for {left} more. Look at Incus on {name}; for longer work: \
+                 `apelora member work start {name}`"
+            )
+        } else {
+            let (ago, left) =
+                (life.age + self.age, self.world.fence_after.saturating_sub(life.age + self.age));
+            format!(
+                "and it stopped answering {} ago; it is left on for {} more",
+                format_duration(ago),
+                format_duration(left)
+            )
+        };
+        let sentence = format!("Offline for {}, {outlook}", format_duration(offline_for));
+        Condition::new(MemberState::Silent, sentence)
+            .with_needs_person(true)
+            .with_reason(ReasonCode::StillRuns.as_str())
+    }
+
     fn describe_booting(&self, boot_left: Duration, silent_for: Duration) -> Condition {
         let left = boot_left.saturating_sub(self.age);
         let left_text = format_duration(left);
@@ -375,26 +445,26 @@ impl Situation<'_> {
             // The event that started the boot is not stored yet.
             _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
         };
-        // The wait has no end if the BMC cannot be read, or if it keeps changing between Off and On.
-        let boot_time = match self.row.map(|row| row.boot) {
-            Some(Boot::Since(ago) | Boot::Paused(ago)) => boot_left + ago,
-            _ => boot_left,
-        };
-        let is_overdue =
-            silent_for > boot_time && self.instances.iter().any(|instance| instance.plan != PlanKind::Move);
-        let overdue = if is_overdue {
+        let has_waiting = self.instances.iter().any(|instance| instance.plan != PlanKind::Move);
+        let waiting = if has_waiting {
             format!(". Its instances have been down for {}", format_duration(silent_for))
         } else {
             String::new()
         };
         let sentence =
-            format!("{summary}{overdue}. If it hangs: `apelora member end-boot {}`", self.facts.name);
-        let condition = Condition::new(MemberState::Booting, sentence).with_needs_person(is_overdue);
+            format!("{summary}{waiting}. If it hangs: `apelora member end-boot {}`", self.facts.name);
+        let condition = Condition::new(MemberState::Booting, sentence).with_needs_person(has_waiting);
         condition.with_reason(ReasonCode::Booting.as_str())
     }
 
     /// Returns the part of the summary sentence that says who set the power lock, why and when.
     fn lock_clause(&self) -> String {
+        if let Some(age) = self.row.filter(|row| !row.power_locked).and_then(|row| row.shutdown_lock) {
+            let ago = format_duration(age + self.age);
+            return format!(
+                "it began a clean shutdown {ago} ago, and is not switched off until it has had time to boot"
+            );
+        }
         let Some(PowerLock { set_by: by, reason, since }) = self.lock else {
             return "it stays on: its node has a power lock".to_owned();
         };

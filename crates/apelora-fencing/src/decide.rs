@@ -130,11 +130,15 @@ fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
         | ReasonCode::PoweredOffRecently
         | ReasonCode::HistoryLost
         | ReasonCode::PowerLocked
+        | ReasonCode::PowerOffDisabled
         | ReasonCode::Booting
         | ReasonCode::FailureDomain
-        // The BMC answers but cannot switch the power. Its readings still count.
+        // The BMC answers but does not switch the power. Its readings still count.
+        | ReasonCode::ResetRejected
         | ReasonCode::ResetNotOffered
         | ReasonCode::TargetForeign => true,
+        // The cluster never lists an evacuated member as Offline, so its silence has to do.
+        ReasonCode::NotOffline => input.member.silent_for.is_some(),
         // In a cluster of two, no third member can confirm the failure.
         ReasonCode::ViewDisagrees => input.counts.is_pair() && input.world.view.responder_online,
         _ => false,

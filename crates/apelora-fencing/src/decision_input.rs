@@ -7,12 +7,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster_view::{Healing, ListedStatus};
+use crate::event::SignOfLife;
 use crate::ids::MemberName;
 use crate::reason::ReasonCode;
 use crate::stored_rows::ProofKind;
 
-/// The input of one decision.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// The input of one decision. The default is a cluster of which nothing is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct World {
     /// The configured grace period (`APELORA_BMC_FENCE_AFTER_SECS`).
@@ -39,6 +40,14 @@ pub struct World {
     /// Whether a member may be switched off only if its reported hardware UUID matches the BMC map.
     #[serde(default)]
     pub verified_only: bool,
+    /// The cluster's `core.shutdown_timeout`; `None` if it is not set or cannot be read.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        rename = "shutdown_timeout_ms",
+        with = "ms::option"
+    )]
+    pub shutdown_timeout: Option<Duration>,
     /// All members in the cluster's member list or the BMC map, sorted by name.
     ///
     /// If the member list is unreadable, the members stored in the database take its place.
@@ -46,7 +55,7 @@ pub struct World {
 }
 
 /// Facts about the member list as a whole.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ViewFacts {
     /// Whether the member list can be used.
@@ -60,7 +69,7 @@ pub struct ViewFacts {
 }
 
 /// The leader lease of this worker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseFacts {
     /// Whether this worker holds the lease.
@@ -117,6 +126,26 @@ pub struct MemberFacts {
     /// How much longer the member counts as booting.
     #[serde(default, rename = "boot_left_ms", with = "ms::option")]
     pub boot_left: Option<Duration>,
+    /// Whether the member's node has `disable_power_off` set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disable_power_off: bool,
+    /// The member's latest sign of life since it was last listed as alive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<LastSignOfLife>,
+    /// How long an evacuated member has not answered; `None` if it answers or is not evacuated.
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "silent_for_ms", with = "ms::option")]
+    pub silent_for: Option<Duration>,
+}
+
+/// A sign of life, and its age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LastSignOfLife {
+    /// What the member showed.
+    pub sign: SignOfLife,
+    /// How long ago it showed that.
+    #[serde(rename = "age_ms", with = "ms")]
+    pub age: Duration,
 }
 
 /// The result of comparing the hardware UUID that a member reports with the UUID in the BMC map.
@@ -169,6 +198,9 @@ impl MemberFacts {
             bmc_pause: None,
             hardware: HardwareMatch::Unverified,
             boot_left: None,
+            disable_power_off: false,
+            life: None,
+            silent_for: None,
         }
     }
 }

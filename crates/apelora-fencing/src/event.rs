@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::bmc_map::{MapEntry, MapSha, MapState};
 use crate::cluster_view::{ClusterView, Healing, SecondView, ViewError};
 use crate::identity::OwnUuid;
@@ -45,6 +47,8 @@ pub struct Pass {
     pub second: SecondView,
     /// Whether the cluster restarts instances itself.
     pub healing: Healing,
+    /// The cluster's `core.shutdown_timeout`; `None` if it is not set or cannot be read.
+    pub shutdown_timeout: Option<Duration>,
     /// The id of the cluster that answered, if known.
     pub cluster: Option<ClusterId>,
     /// What members report about themselves. A member is missing if nothing is known about it.
@@ -63,11 +67,27 @@ pub struct Pass {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct MemberReport {
     /// Whether the member answered a request sent directly to its address; `None` if no request was sent.
+    ///
+    /// A connection that the member's kernel refuses counts as an answer.
     pub answers: Option<bool>,
+    /// What that answer shows, if the member is neither dead nor cut from the cluster.
+    pub life: Option<SignOfLife>,
     /// The hardware UUID that the member has reported since it last came Online.
     pub hardware: OwnUuid,
     /// How long the member's operating system has been running.
     pub uptime: Option<Duration>,
+}
+
+/// Why a member that the cluster does not list as alive is known to work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SignOfLife {
+    /// The member returned the member list, so it reaches the cluster's database.
+    ///
+    /// A daemon that shuts down does so while it waits for open operations, and rejects heartbeats.
+    ReachesDatabase,
+    /// The member's kernel refused the connection, or its Incus daemon said that it is starting or stopping.
+    DaemonAway,
 }
 
 /// The result of an effect.
@@ -116,6 +136,20 @@ pub struct Target {
     pub entry: Arc<MapEntry>,
     /// The SHA digest that identifies the version of the BMC map.
     pub map: MapSha,
+    /// What the session must do differently.
+    pub mode: SessionMode,
+}
+
+/// How a BMC session is opened and read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum SessionMode {
+    /// The first provider is asked first, and only for identity and power state.
+    #[default]
+    Normal,
+    /// The second provider is asked first, because the first has failed to switch the server off.
+    SecondFirst,
+    /// A regular check: the session also finds out whether a power-off would be allowed.
+    Check,
 }
 
 /// An action that the worker must carry out for the supervisor.

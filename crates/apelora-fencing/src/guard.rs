@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use crate::cluster_view::{Healing, ListedStatus, dead_domains};
+use crate::cluster_view::{Healing, ListedStatus, dead_domains, is_minority};
 use crate::decision_input::{HardwareMatch, MemberFacts, World};
 use crate::limits::Limits;
 use crate::reason::ReasonCode;
@@ -24,7 +24,9 @@ pub enum Guard {
     View,
     /// The cluster lists the member.
     Member,
-    /// The member has been Offline for the whole grace period.
+    /// The member has been Offline for the whole grace period, and has shown no sign of life in it.
+    ///
+    /// Signs of life stop counting once the member has been Offline for `Limits::patience`.
     Offline,
     /// Fewer than half of the members are Offline. Members that are proven off also count as Offline.
     Minority,
@@ -44,7 +46,7 @@ pub enum Guard {
     OwnHost,
     /// The member is not yet proven off.
     Proof,
-    /// The member's node has no power lock.
+    /// The member's node has no power lock, and no `disable_power_off`.
     #[serde(rename = "held")]
     #[strum(serialize = "held")]
     PowerLock,
@@ -199,7 +201,7 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::Lab, |input| flag(input.member.lab_refused, ReasonCode::LabNotAllowed)),
     (Guard::OwnHost, |input| flag(input.member.own_host, ReasonCode::OwnHost)),
     (Guard::Proof, proof),
-    (Guard::PowerLock, |input| flag(input.member.power_locked, ReasonCode::PowerLocked)),
+    (Guard::PowerLock, power_lock),
     (Guard::EverOnline, |input| flag(!input.member.ever_online, ReasonCode::NeverOnline)),
     (Guard::SecondView, second_view),
     (Guard::Healing, |input| flag(input.world.view.healing != Healing::Off, ReasonCode::IncusHealingOn)),
@@ -235,6 +237,13 @@ fn offline(input: &GuardInput<'_>) -> GuardResult {
         None => None,
         Some(ListedStatus::Offline) => {
             let limit = input.world.fence_after;
+            let patience = input.limits.patience_for(input.world.shutdown_timeout);
+            if input.member.life.is_some_and(|life| life.age < limit)
+                && input.member.offline_for < Some(patience)
+            {
+                let measured = MeasuredValue::Time { value: input.member.offline_for, limit: patience };
+                return (Some(ReasonCode::StillRuns), measured);
+            }
             let too_short = input.member.offline_for.is_none_or(|value| value < limit);
             return (
                 too_short.then_some(ReasonCode::OfflineTooShort),
@@ -248,7 +257,7 @@ fn offline(input: &GuardInput<'_>) -> GuardResult {
 
 fn minority(input: &GuardInput<'_>) -> GuardResult {
     let MemberCounts { offline, total, .. } = *input.counts;
-    let holds = 2 * offline < total || !input.world.view.readable;
+    let holds = is_minority(offline, total) || !input.world.view.readable;
     ((!holds).then_some(ReasonCode::NotMinority), MeasuredValue::Offline { offline, total })
 }
 
@@ -303,6 +312,13 @@ fn proof(input: &GuardInput<'_>) -> GuardResult {
         ProofKind::PowerOff | ProofKind::LeaseDead => ReasonCode::AlreadyFenced,
     });
     (refusal, MeasuredValue::Flag)
+}
+
+fn power_lock(input: &GuardInput<'_>) -> GuardResult {
+    match input.member.power_locked {
+        true => flag(true, ReasonCode::PowerLocked),
+        false => flag(input.member.disable_power_off, ReasonCode::PowerOffDisabled),
+    }
 }
 
 fn second_view(input: &GuardInput<'_>) -> GuardResult {

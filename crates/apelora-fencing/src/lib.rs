@@ -16,6 +16,7 @@
 //! * **Watch**: repeated readings of a BMC while no power-off is allowed.
 //! * **Drill**: regular readings of all BMCs, to find wrong entries in the BMC map early.
 
+pub mod bmc_backoff;
 mod bmc_drill;
 pub mod bmc_map;
 mod bmc_watch;

@@ -36,7 +36,9 @@ pub struct Limits {
     pub lease_margin: Duration,
     /// Maximum age of the member list when a power-off request starts.
     pub permit_valid: Duration,
-    /// Timeout of one power-off request.
+    /// Timeout of one power-off request. The leader lease must last this long.
+    ///
+    /// A slow BMC gets longer to answer the request: see [`Limits::answer_deadline`].
     pub send_deadline: Duration,
     /// Timeout for opening a BMC session.
     pub open_deadline: Duration,
@@ -48,6 +50,8 @@ pub struct Limits {
     /// Time between readings directly after a power-off request.
     pub readback_fast: Duration,
     /// How long the `readback_fast` interval applies after a power-off request.
+    ///
+    /// A refused request counts as no power-off if the BMC has read only On for this long.
     pub readback_fast_for: Duration,
     /// Time between readings once `readback_fast_for` has passed.
     pub readback_slow: Duration,
@@ -61,9 +65,19 @@ pub struct Limits {
     pub off_gap_sent: Duration,
     /// Minimum time between the two Off readings of a proof, if this leader sent no power-off request.
     pub off_gap_watched: Duration,
-    /// How long to back off after a BMC refused a request or did not answer.
+    /// How long after the first Off reading of a power-off the BMC is polled before an instance may start.
+    ///
+    /// Some BMCs read Off for a moment after the request, although the server still runs.
+    pub off_hold: Duration,
+    /// How long a member that still runs may be Offline before it is switched off.
+    pub patience: Duration,
+    /// How long an Incus daemon may need to start. It is added to the cluster's `core.shutdown_timeout`.
+    pub daemon_start: Duration,
+    /// How long to back off after the first refused power-off request. Each further refusal doubles it.
+    pub pause_retry: Duration,
+    /// How long to back off after a BMC gave an invalid answer or none.
     pub pause_refused: Duration,
-    /// How long to back off after a BMC rejected the credentials.
+    /// How long to back off after the first refused login. Further refusals make the pause longer.
     pub pause_credential: Duration,
     /// Minimum time between two power-offs of a member, unless it was Online in between.
     pub loop_guard: Duration,
@@ -89,7 +103,7 @@ pub struct Limits {
     pub recheck_interval: Duration,
     /// How long a server may take to boot before it counts as hanging (`APELORA_BMC_BOOT_SECS`).
     pub boot_time: Duration,
-    /// If no member list can be read for this long, the whole cluster is assumed to have been down.
+    /// If no member list can be read for this long, one unplanned reboot shows that the cluster was down.
     pub cluster_away_after: Duration,
     /// If another member falls silent within this time after a power-off, the wrong server may have been
     /// switched off.
@@ -166,8 +180,8 @@ impl Limits {
         lease_margin: secs(5),
         permit_valid: secs(5),
         send_deadline: secs(10),
-        open_deadline: secs(20),
-        read_deadline: secs(10),
+        open_deadline: secs(110),
+        read_deadline: secs(35),
         max_sends_per_permit: 2,
         readback_fast: Duration::from_millis(250),
         readback_fast_for: secs(2),
@@ -175,6 +189,10 @@ impl Limits {
         readback_deadline: secs(60),
         off_gap_sent: secs(1),
         off_gap_watched: secs(60),
+        off_hold: secs(5),
+        patience: secs(600),
+        daemon_start: secs(300),
+        pause_retry: secs(5),
         pause_refused: secs(30),
         pause_credential: secs(60),
         loop_guard: secs(600),
@@ -228,6 +246,24 @@ impl Limits {
     /// The minimum time that must remain on the leader lease when a power-off request starts.
     pub const fn lease_for_send(&self) -> Duration {
         self.send_deadline.saturating_add(self.lease_margin)
+    }
+
+    /// How long to wait for the answer to a power-off request, if the reading before it took `reading`.
+    pub fn answer_deadline(&self, reading: Duration) -> Duration {
+        reading.saturating_mul(2).min(self.read_deadline).max(self.send_deadline)
+    }
+
+    /// How long after its end a reading of identity and power state may justify a request.
+    ///
+    /// A pass and the permit lie between the two.
+    pub const fn reading_valid(&self) -> Duration {
+        self.pass_deadline.saturating_add(self.permit_valid)
+    }
+
+    /// How long a member that still runs is left on, given the cluster's `core.shutdown_timeout`.
+    pub fn patience_for(&self, shutdown_timeout: Option<Duration>) -> Duration {
+        shutdown_timeout
+            .map_or(self.patience, |timeout| timeout.saturating_add(self.daemon_start).max(self.patience))
     }
 
     /// Returns the first consistency rule that these limits violate, or `None` if they are consistent.

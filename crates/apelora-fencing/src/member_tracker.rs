@@ -4,12 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bmc_backoff::Attempts;
 use crate::bmc_watch::Watch;
-use crate::cluster_view::{ClusterView, ListedStatus};
-use crate::event::MemberReport;
+use crate::cluster_view::{ClusterView, ListedStatus, is_minority};
+use crate::event::{MemberReport, SignOfLife};
 use crate::ids::MemberName;
 use crate::limits::Limits;
-use crate::proof::PowerState;
+use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
 
@@ -22,14 +23,31 @@ pub(crate) struct TrackedMember {
     pub(crate) online_since: Option<BootTime>,
     /// The time since which no pass has seen the member listed as alive.
     pub(crate) away_since: Option<BootTime>,
-    /// The BMC error that caused a back-off, and the time at which the back-off ends.
+    /// When the latest member list that showed the member as alive was requested.
+    pub(crate) alive_at: Option<BootTime>,
+    /// The member's latest sign of life since it was last listed as alive, and when it was asked.
+    pub(crate) life: Option<(SignOfLife, BootTime)>,
+    /// The start and end of a long time without a readable member list, after which the member was not back.
+    pub(crate) blackout: Option<(BootTime, BootTime)>,
+    /// The first and the last pass that saw the member's latest power lock.
+    pub(crate) locked: Option<(BootTime, BootTime)>,
+    /// Why no power-off may begin, and until when.
     pub(crate) bmc_pause: Option<(ReasonCode, BootTime)>,
+    pub(crate) attempts: Attempts,
     /// The reasons and time of the last refused power-off that was written to the audit trail.
     pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime)>,
     /// The watch that reads the member's BMC.
     pub(crate) watch: Option<Watch>,
     /// When the member's BMC last read Off. The field is cleared when the BMC reports a running system.
     pub(crate) off_at: Option<BootTime>,
+    /// When the BMC first read Off since it last reported a running system.
+    pub(crate) off_since: Option<BootTime>,
+    /// The state of a running system that the BMC has reported since it last read Off, if any.
+    pub(crate) running: Option<PowerState>,
+    /// When the latest reading of exactly On began.
+    pub(crate) on_at: Option<BootTime>,
+    /// When the latest reading ended, whether or not it succeeded.
+    pub(crate) read_at: Option<BootTime>,
     /// When the BMC's reading changed from Off to On. A later pass uses this to detect the boot.
     ///
     /// The time is recorded here only if the database does not list the member as down yet.
@@ -76,15 +94,21 @@ impl TrackedMember {
         self.reachability == Reachability::Answers
     }
 
-    /// Stores a power state that the member's BMC reported.
-    pub(crate) fn record_power(&mut self, power: PowerState, now: BootTime) {
-        match power {
+    /// Stores a reading of the member's BMC.
+    pub(crate) fn record_power(&mut self, reading: &Reading, now: BootTime) {
+        self.read_at = Some(now);
+        match reading.power() {
             PowerState::Off => {
-                self.off_at = Some(now);
-                self.swap_suspect = None;
+                (self.off_at, self.running, self.swap_suspect) = (Some(now), None, None);
+                self.off_since.get_or_insert(now);
             }
-            power if power.is_running() => self.off_at = None,
-            _ => {}
+            PowerState::Unknown => {}
+            power => {
+                (self.off_at, self.off_since, self.running) = (None, None, Some(power));
+                if power == PowerState::On {
+                    self.on_at = Some(reading.began());
+                }
+            }
         }
     }
 }
@@ -108,21 +132,14 @@ pub(crate) struct MemberTracker {
     pub(crate) members: BTreeMap<MemberName, TrackedMember>,
     /// When the latest member list was requested. Reset to `None` when observation is interrupted.
     pub(crate) series_view_at: Option<BootTime>,
-    /// When the latest readable member list was requested. Unlike `series_view_at`, this field is not reset
-    /// after a gap between passes.
-    pub(crate) latest_view_at: Option<BootTime>,
+    /// When the latest readable member list was requested, or when this leader was elected.
+    ///
+    /// Unlike `series_view_at`, this field is not reset after a gap between passes.
+    pub(crate) latest_view_at: BootTime,
+    /// Whether half of the members or more counted as Offline in the latest member list.
+    pub(crate) lacks_majority: bool,
     /// The member that leads the Incus cluster's database, according to the latest member list.
     pub(crate) database_leader: Option<MemberName>,
-}
-
-/// Says whether too much time passed between two consecutive member lists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ViewGap {
-    /// Whether observation was interrupted. If so, the timers for how long each member has had its status are
-    /// reset.
-    pub(crate) series_broken: bool,
-    /// Whether the gap between two member lists suggests that the whole cluster was down.
-    pub(crate) cluster_away: bool,
 }
 
 impl MemberTracker {
@@ -138,7 +155,9 @@ impl MemberTracker {
     }
 
     /// Updates the tracked members from a member list that arrived at `now`.
-    pub(crate) fn update(&mut self, view: &ClusterView, now: BootTime, limits: &Limits) -> ViewGap {
+    ///
+    /// Returns whether observation was interrupted. If so, the timers of the members' statuses were reset.
+    pub(crate) fn update(&mut self, view: &ClusterView, now: BootTime, limits: &Limits) -> bool {
         let series_broken = match self.series_view_at {
             // After a change of the database leader, healthy members may be reported as Offline.
             Some(before) => {
@@ -147,22 +166,34 @@ impl MemberTracker {
             }
             None => true,
         };
-        let silence = self.latest_view_at.map(|before| view.requested_at().since(before));
-        let cluster_away = silence.is_some_and(|silence| silence >= limits.cluster_away_after);
+        let before = std::mem::replace(&mut self.latest_view_at, view.requested_at());
+        let blackout =
+            (view.requested_at().since(before) >= limits.cluster_away_after).then_some((before, now));
+        let offline = view.members().iter().filter(|listed| listed.status.counts_offline()).count();
+        let has_majority = is_minority(offline, view.members().len());
+        // The members of a healing network return one by one, so the last ones get a new grace period.
+        let has_regained_majority =
+            std::mem::replace(&mut self.lacks_majority, !has_majority) && has_majority;
         if series_broken {
             self.reset();
         }
         self.series_view_at = Some(view.requested_at());
-        self.latest_view_at = self.series_view_at;
         self.database_leader = view.leader().cloned();
         for listed in view.members() {
             let tracked = self.members.entry(listed.name.clone()).or_default();
             // Count from the arrival of the answer, not from the request, so that the duration is never
             // overestimated.
             let series = |continues: bool, since: Option<BootTime>| continues.then(|| since.unwrap_or(now));
-            tracked.offline_since = series(listed.status == ListedStatus::Offline, tracked.offline_since);
+            let offline_since = tracked.offline_since.filter(|_| !has_regained_majority);
+            tracked.offline_since = series(listed.status == ListedStatus::Offline, offline_since);
             tracked.online_since = series(listed.status.is_alive(), tracked.online_since);
             tracked.away_since = series(!listed.status.is_alive(), tracked.away_since);
+            if listed.status.is_alive() {
+                tracked.alive_at = Some(view.requested_at());
+                (tracked.life, tracked.blackout, tracked.attempts) = (None, None, Attempts::default());
+            } else {
+                tracked.blackout = blackout.or(tracked.blackout);
+            }
         }
         // Every listed member is tracked by now, so any extra entries are members that left the cluster.
         let has_removed_members = self.members.len() > view.members().len();
@@ -171,7 +202,7 @@ impl MemberTracker {
                 tracked.end_series();
             }
         }
-        ViewGap { series_broken, cluster_away }
+        series_broken
     }
 
     /// Records which members answered the direct probes sent at `probed_at`.
@@ -187,28 +218,49 @@ impl MemberTracker {
         }
         for (member, tracked) in &mut self.members {
             tracked.reachability.update(reports.get(member), probed_at);
+            if let Some(sign) = reports.get(member).and_then(|report| report.life)
+                && tracked.away_since.is_some()
+            {
+                tracked.life = Some((sign, probed_at));
+            }
             if let (Reachability::Answers, Some(watch)) = (tracked.reachability, &mut tracked.watch) {
                 watch.streak.interrupt();
             }
         }
     }
 
-    /// Finds another member that stopped answering right after `switched_off` was sent a power-off.
+    /// Since when a member that is not listed as alive has left probes unanswered.
     ///
-    /// The BMC may have switched off that other member by mistake. `sent` is the time of the power-off
+    /// Returns `None` if the silence may only mean that this worker cannot probe any member.
+    pub(crate) fn silent_since(&self, member: &MemberName) -> Option<BootTime> {
+        let tracked = self.members.get(member)?;
+        let since = match tracked.reachability {
+            Reachability::Answers => return None,
+            Reachability::Silent { since, answered: true } => since,
+            Reachability::Silent { since, .. } if self.members.values().any(TrackedMember::answers) => since,
+            Reachability::Silent { .. } | Reachability::Unknown => tracked.off_since?,
+        };
+        // The pass that first finds a member away has not probed it, so what is known is old.
+        let away_since = tracked.away_since.filter(|at| Some(*at) < self.series_view_at)?;
+        Some(since.max(away_since))
+    }
+
+    /// Finds the other members that stopped answering right after `switched_off` was sent a power-off.
+    ///
+    /// The BMC may have switched off one of them by mistake. `sent` is the time of the power-off
     /// request. A member is no longer suspected if it stopped answering more than `Limits::silent_after_send`
     /// ago and Incus still lists it as alive.
-    pub(crate) fn fell_silent_after(
-        &self,
-        switched_off: &MemberName,
+    pub(crate) fn fell_silent_after<'a>(
+        &'a self,
+        switched_off: &'a MemberName,
         sent: BootTime,
-        view: &ClusterView,
+        view: &'a ClusterView,
         now: BootTime,
-        limits: &Limits,
-    ) -> Option<&MemberName> {
-        let is_soon_after_send = |at: BootTime| at >= sent && at.since(sent) <= limits.silent_after_send;
-        let mut suspects = view.members().iter().filter(|listed| listed.name != *switched_off);
-        let suspect = suspects.find(|listed| {
+        limits: &'a Limits,
+    ) -> impl Iterator<Item = &'a MemberName> {
+        let is_soon_after_send = move |at: BootTime| at >= sent && at.since(sent) <= limits.silent_after_send;
+        let others = view.members().iter().filter(move |listed| listed.name != *switched_off);
+        let suspects = others.filter(move |listed| {
             let reachability =
                 self.members.get(&listed.name).map(|tracked| tracked.reachability).unwrap_or_default();
             match reachability {
@@ -228,8 +280,8 @@ impl MemberTracker {
                         && !(listed.status.is_alive() && now.since(since) > limits.silent_after_send)
                 }
             }
-        })?;
-        self.members.get_key_value(&suspect.name).map(|(name, _)| name)
+        });
+        suspects.map(|listed| &listed.name)
     }
 
     /// Returns the members whose BMCs are being watched, each with the state of its watch.

@@ -110,6 +110,7 @@ impl MemoryStore {
                 uuid: r.uuid,
                 age,
                 open: r.status.is_open(),
+                is_refused: r.is_refused,
             })
         });
         StoredState {
@@ -206,6 +207,12 @@ impl MemoryStore {
             Write::Observed(observations) => self.store_observations(now, observations, &mut audit_rows),
             Write::BootSigns(signs) => self.store_boot_signs(now, signs),
             Write::NodeBindings(nodes) => self.bind_nodes(nodes),
+            Write::EndShutdownLock { member, age } => {
+                if let Some(row) = self.members.get_mut(member) {
+                    row.shutdown_lock.take_if(|at| now.saturating_sub(*at) >= *age);
+                }
+                Ok(Committed::Done)
+            }
             Write::Cluster(id) => {
                 self.cluster = Some(id.clone());
                 Ok(Committed::Done)
@@ -347,7 +354,7 @@ impl MemoryStore {
                     let hardware = details.hardware.or_stored(row.hardware);
                     // A firmware update can change the hardware UUID. Keep the member bound to the node that
                     // has its power lock.
-                    if row.power_locked && hardware != row.hardware {
+                    if row.is_locked() && hardware != row.hardware {
                         row.node = row.node.or(row.hardware.map(SystemUuid::to_uuid));
                     }
                     row.hardware = hardware;
@@ -370,6 +377,7 @@ impl MemoryStore {
         }
         if let (Some(reported), Some(mapped)) = (row.hardware, intent.uuid)
             && !reported.could_be(mapped)
+            && intent.cloned_uuid != Some(reported)
         {
             return refused(ReasonCode::HardwareMismatch);
         }
@@ -378,7 +386,8 @@ impl MemoryStore {
         };
         let is_same_server =
             |r: &&RecordRow| r.member == intent.member || (r.uuid.is_some() && r.uuid == intent.uuid);
-        if self.records.iter().filter(is_same_server).filter_map(|r| r.send_at).any(blocks_power_off) {
+        let power_offs = self.records.iter().filter(is_same_server).filter(|r| !r.is_refused);
+        if power_offs.filter_map(|r| r.send_at).any(blocks_power_off) {
             return refused(ReasonCode::PoweredOffRecently);
         }
         if self.history_gap_at.is_some_and(blocks_power_off) {
@@ -394,6 +403,7 @@ impl MemoryStore {
             epoch,
             holder,
             send_at: None,
+            is_refused: false,
         });
         Ok(Committed::Done)
     }
@@ -455,6 +465,7 @@ impl MemoryStore {
                 (RecordOutcome::Refused, ReasonCode::PersonConfirmed) => RecordStatus::Superseded,
                 (RecordOutcome::Refused, _) => RecordStatus::Refused,
             };
+            row.is_refused = reason.is_refused_request();
             if !closing.sent {
                 row.send_at = None;
             }

@@ -9,14 +9,16 @@ pub(crate) mod dialogue;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::dialogue::{AfterReading, Dialogue, DialogueStep, RequestState};
+use self::dialogue::{AfterReading, Dialogue, DialogueStep, RequestState, permit_is_valid};
+use crate::bmc_backoff::PowerOffEnd;
 use crate::bmc_map::{MapEntry, MapSha};
-use crate::event::{BmcError, Effect, ReadDone, Target};
+use crate::event::{BmcError, Effect, ReadDone, SessionMode, Target};
 use crate::identity::IdentityError;
 use crate::ids::{Incarnation, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
 use crate::proof::{PermitRequest, PowerOffProof, PowerState, Reading, SendAnswer, SendReport};
-use crate::reason::{ReasonCode, ReasonKind};
+use crate::read_session::ReadSessions;
+use crate::reason::ReasonCode;
 use crate::stored_rows::{OpenRecord, RecordStatus};
 use crate::time::BootTime;
 use crate::write::{CommitError, Committed, Evidence, EvidenceKind, FinalRecord, RecordOutcome, Write};
@@ -82,10 +84,11 @@ pub(crate) enum Phase {
     OpeningSession(PowerOffPlan, Ticket),
     /// Waits for a new pass, so that the permit is based on fresh data.
     ///
-    /// Only a pass with a ticket (request id) greater than `after` counts as new.
-    AwaitingPass { plan: PowerOffPlan, session: Ticket, after: Ticket },
+    /// The BMC has given `reading`, so only the request has to start within the permit. Only a pass with a
+    /// ticket (request id) greater than `after` counts as new.
+    AwaitingPass { plan: PowerOffPlan, reading: Reading, after: Ticket },
     /// Waits for the commit of the permit.
-    CommittingPermit { plan: PowerOffPlan, session: Ticket, permit: Permit },
+    CommittingPermit { plan: PowerOffPlan, reading: Reading, permit: Permit },
     /// Waits for the commit that takes over an earlier leader's power-off record.
     ///
     /// The value is the member's BMC map entry. It is `None` if there is no usable entry, or if the map has
@@ -121,6 +124,9 @@ pub(crate) struct PowerOff {
     pub(crate) member: MemberName,
     pub(crate) incarnation: Incarnation,
     pub(crate) map: MapSha,
+    pub(crate) mode: SessionMode,
+    /// The time from the `Retry-After` with which the BMC refused the request.
+    pub(crate) retry_after: Option<Duration>,
     pub(crate) started_at: BootTime,
     /// Whether the member was seen alive since this power-off began. If so, this power-off yields no proof.
     pub(crate) seen_alive: bool,
@@ -138,12 +144,14 @@ impl PowerOff {
         was_off: bool,
         now: BootTime,
     ) -> Self {
-        let Target { member, entry, map } = target;
+        let Target { member, entry, map, mode } = target;
         Self {
             record,
             member,
             incarnation,
             map,
+            mode,
+            retry_after: None,
             started_at: now,
             seen_alive: false,
             evidence: Vec::new(),
@@ -159,6 +167,8 @@ impl PowerOff {
             member: open.member.clone(),
             incarnation: open.incarnation,
             map: open.map,
+            mode: SessionMode::Normal,
+            retry_after: None,
             started_at: cx.now,
             seen_alive: false,
             evidence: Vec::new(),
@@ -182,9 +192,10 @@ impl PowerOff {
     /// The open BMC session.
     pub(crate) fn session(&self) -> Option<Ticket> {
         match &self.phase {
-            Phase::OpeningSession(_, session)
-            | Phase::AwaitingPass { session, .. }
-            | Phase::CommittingPermit { session, .. } => Some(*session),
+            Phase::OpeningSession(_, session) => Some(*session),
+            Phase::AwaitingPass { reading, .. } | Phase::CommittingPermit { reading, .. } => {
+                Some(reading.session())
+            }
             Phase::InDialogue(dialogue) => dialogue.step.session(),
             Phase::CommittingIntent(_)
             | Phase::CommittingAdoption(_)
@@ -205,7 +216,12 @@ impl PowerOff {
     }
 
     fn open_session(&self, cx: &mut EventContext<'_>, entry: &Arc<MapEntry>) -> Ticket {
-        cx.open_session(Target { member: self.member.clone(), entry: entry.clone(), map: self.map })
+        cx.open_session(Target {
+            member: self.member.clone(),
+            entry: entry.clone(),
+            map: self.map,
+            mode: self.mode,
+        })
     }
 
     fn close_session(&self, cx: &mut EventContext<'_>) {
@@ -257,15 +273,17 @@ impl PowerOff {
                     self.close_record(cx, ReasonCode::BackOnline, None);
                 }
             }
-            (Phase::OpeningSession(..) | Phase::AwaitingPass { .. }, Err(reason)) => {
-                self.close_record(cx, reason, None);
-            }
-            (Phase::AwaitingPass { plan, session, after }, Ok(until)) if pass > *after => {
+            (_, Err(reason)) if self.awaits_permit() => self.close_record(cx, reason, None),
+            (Phase::AwaitingPass { plan, reading, after }, Ok(until)) if pass > *after => {
                 if plan.dry_run {
                     return self.close_record(cx, ReasonCode::DryRun, None);
                 }
-                let (plan, session) = (plan.clone(), *session);
-                self.phase = Phase::CommittingPermit { plan, session, permit: Ok(until) };
+                let until = until.min(reading.ended() + cx.limits.reading_valid());
+                self.phase = Phase::CommittingPermit {
+                    plan: plan.clone(),
+                    reading: reading.clone(),
+                    permit: Ok(until),
+                };
                 let request = PermitRequest::new(self.record, self.map, until);
                 cx.writes.queue_record_write(Write::Permit(request));
             }
@@ -341,10 +359,13 @@ impl PowerOff {
                 let session = self.open_session(cx, &plan.entry);
                 self.phase = Phase::OpeningSession(plan, session);
             }
-            (Phase::CommittingPermit { plan, session, permit }, Ok(_)) => {
-                cx.read_bmc(*session);
-                let request = RequestState::Permitted { permit: *permit, was_off: plan.was_off };
-                let dialogue = Dialogue::new(plan.entry.clone(), DialogueStep::Reading(*session), request);
+            (Phase::CommittingPermit { plan, reading, permit }, Ok(_)) => {
+                if !permit_is_valid(*permit, cx.now) {
+                    self.close_record(cx, permit.err().unwrap_or(ReasonCode::PermitExpired), None);
+                    return false;
+                }
+                let step = send(cx, reading.clone());
+                let dialogue = Dialogue::new(plan.entry.clone(), step, RequestState::Permitted(*permit));
                 self.phase = Phase::InDialogue(dialogue);
             }
             (Phase::CommittingPermit { .. }, Err(CommitError::Refused(reason))) => {
@@ -407,8 +428,16 @@ impl PowerOff {
         }
         match (&mut self.phase, result) {
             (Phase::OpeningSession(plan, session), Ok(())) => {
-                let (plan, session) = (plan.clone(), *session);
-                self.phase = Phase::AwaitingPass { plan, session, after: Ticket(*cx.tickets) };
+                cx.read_bmc(*session);
+                let request = RequestState::Preparing {
+                    plan: plan.clone(),
+                    retry_until: cx.now + cx.limits.permit_valid,
+                };
+                self.phase = Phase::InDialogue(Dialogue::new(
+                    plan.entry.clone(),
+                    DialogueStep::Reading(*session),
+                    request,
+                ));
             }
             (Phase::OpeningSession(..), Err(error)) => self.commit_final(cx, false, error.reason, None),
             (Phase::InDialogue(_), Ok(())) => self.start_reading(cx),
@@ -436,14 +465,17 @@ impl PowerOff {
         }
     }
 
-    /// Handles the result of a BMC reading. Returns the power state if the reading succeeded and came from
-    /// the expected server.
+    /// Handles the result of a BMC reading. Returns the reading if it succeeded and came from the expected
+    /// server.
+    ///
+    /// After a proof, the session goes to `sessions` until Off has held for `Limits::off_hold`.
     pub(crate) fn on_read(
         &mut self,
         cx: &mut EventContext<'_>,
+        sessions: &mut ReadSessions,
         session: Ticket,
         done: ReadDone,
-    ) -> Option<PowerState> {
+    ) -> Option<Reading> {
         let Phase::InDialogue(dialogue) = &mut self.phase else { return None };
         let reported = match done.result {
             Ok(reported) => reported,
@@ -457,20 +489,31 @@ impl PowerOff {
         match Reading::verify(&reported, &dialogue.entry.identity, session, (done.began, done.ended)) {
             Ok(reading) => {
                 let next = dialogue.on_power(cx.now, &reading, self.seen_alive, cx.limits);
+                let entry = dialogue.entry.clone();
                 self.add_evidence(cx.now, EvidenceKind::Power(reading.power()), &reported.detail);
                 match next {
                     AfterReading::Wait => self.schedule_reading(cx, Some(session)),
-                    AfterReading::End(reason, proof) => self.close_record(cx, reason, proof),
-                    AfterReading::Send => {
-                        self.set_step(DialogueStep::Sending {
-                            session,
-                            reads_off: reading.power() == PowerState::Off,
-                        });
-                        let deadline = cx.now + cx.limits.send_deadline;
-                        cx.effects.push(Effect::SendOff(session, reading, deadline));
+                    AfterReading::AskPermit(plan) => {
+                        self.phase = Phase::AwaitingPass {
+                            plan,
+                            reading: reading.clone(),
+                            after: Ticket(*cx.tickets),
+                        };
+                    }
+                    AfterReading::SendAgain => {
+                        let step = send(cx, reading.clone());
+                        self.set_step(step);
+                    }
+                    AfterReading::End(reason, proof) => {
+                        let held_at = proof.as_ref().map(|proof| proof.readings().0 + cx.limits.off_hold);
+                        if let Some(until) = held_at.filter(|at| reading.ended() < *at) {
+                            sessions.hold(cx, session, self.member.clone(), entry, until);
+                            self.set_step(DialogueStep::Waiting(None, cx.now));
+                        }
+                        self.close_record(cx, reason, proof);
                     }
                 }
-                Some(reported.power)
+                Some(reading)
             }
             Err(error) => {
                 self.on_wrong_server(cx, &error);
@@ -492,14 +535,16 @@ impl PowerOff {
 
     /// Handles the result of a power-off request.
     pub(crate) fn on_sent(&mut self, cx: &mut EventContext<'_>, report: SendReport) {
-        let answer = report.answer;
+        let (answer, is_first) = (report.answer, !self.may_have_sent());
+        self.retry_after = report.retry_after;
         self.add_evidence(cx.now, EvidenceKind::Sent(answer), &report.detail);
         if let Phase::InDialogue(dialogue) = &mut self.phase {
             dialogue.on_sent(report, cx.limits);
         }
         match answer {
-            SendAnswer::NotSent(reason) if !self.may_have_sent() => self.close_record(cx, reason, None),
-            SendAnswer::Rejected(reason) => self.close_record(cx, reason, None),
+            SendAnswer::NotSent(reason) | SendAnswer::Rejected(reason) if is_first => {
+                self.close_record(cx, reason, None);
+            }
             _ => self.start_reading(cx),
         }
     }
@@ -546,7 +591,10 @@ impl PowerOff {
     pub(crate) const fn awaits_permit(&self) -> bool {
         matches!(
             self.phase,
-            Phase::CommittingIntent(_) | Phase::OpeningSession(..) | Phase::AwaitingPass { .. }
+            Phase::CommittingIntent(_)
+                | Phase::OpeningSession(..)
+                | Phase::InDialogue(Dialogue { request: RequestState::Preparing { .. }, .. })
+                | Phase::AwaitingPass { .. }
         )
     }
 
@@ -558,28 +606,25 @@ impl PowerOff {
         }
     }
 
-    /// The reason with which the power-off record is being closed; `None` while the outcome is still open.
-    pub(crate) const fn end_reason(&self) -> Option<ReasonCode> {
-        match &self.phase {
-            Phase::CommittingFinal(closing) | Phase::ReadingBack(LostCommit::Final(closing)) => {
-                Some(closing.reason)
-            }
-            _ => None,
-        }
+    /// How the power-off ends; `None` while the outcome is still open.
+    pub(crate) fn end(&self) -> Option<PowerOffEnd> {
+        let (Phase::CommittingFinal(closing) | Phase::ReadingBack(LostCommit::Final(closing))) = &self.phase
+        else {
+            return None;
+        };
+        Some(PowerOffEnd {
+            reason: closing.reason,
+            is_refused: closing.sent && closing.reason.is_refused_request(),
+            retry_after: self.retry_after,
+            used_second: self.mode == SessionMode::SecondFirst,
+        })
     }
+}
 
-    /// How long to leave the member's BMC alone after a power-off has ended with `reason`.
-    pub(crate) fn pause_after(reason: ReasonCode, limits: &Limits) -> Option<Duration> {
-        match (reason, reason.kind()) {
-            (ReasonCode::Credential | ReasonCode::IpmiAuth | ReasonCode::IpmiPrivilege, _) => {
-                Some(limits.pause_credential)
-            }
-            // A retry would fail again. Meanwhile the member is watched, and two readings of Off prove it
-            // off.
-            (ReasonCode::ResetNotOffered | ReasonCode::TargetForeign, _) => Some(limits.loop_guard),
-            (_, ReasonKind::Bmc) | (ReasonCode::PermitExpired, _) => Some(limits.pause_refused),
-            (ReasonCode::DryRun, _) => Some(limits.audit_repeat_interval),
-            _ => None,
-        }
-    }
+/// Asks the worker to send the power-off request in the session of `reading`.
+fn send(cx: &mut EventContext<'_>, reading: Reading) -> DialogueStep {
+    let (session, reads_off) = (reading.session(), reading.power() == PowerState::Off);
+    let deadline = cx.now + cx.limits.answer_deadline(reading.ended().since(reading.began()));
+    cx.effects.push(Effect::SendOff(session, reading, deadline));
+    DialogueStep::Sending { session, reads_off }
 }

@@ -62,6 +62,8 @@ pub struct Reported {
     pub identity: RawIdentity,
     /// The power state.
     pub power: PowerState,
+    /// Why the BMC would not switch the server off, as far as the session knows.
+    pub obstacle: Option<ReasonCode>,
     /// Details such as status code, cipher suite or certificate digest.
     ///
     /// The text is limited in length, and never contains a secret or the BMC's complete response.
@@ -112,6 +114,11 @@ impl Reading {
         &self.matched
     }
 
+    /// When the reading started.
+    pub const fn began(&self) -> BootTime {
+        self.began
+    }
+
     /// When the reading ended.
     pub const fn ended(&self) -> BootTime {
         self.ended
@@ -127,8 +134,8 @@ pub enum SendAnswer {
     ///
     /// The subsequent readings determine the outcome.
     Declined,
-    /// The BMC denied access (HTTP 401 or 403, IPMI D4) or answered with a redirect (3xx). The leader does
-    /// not repeat the request.
+    /// The BMC denied access (HTTP 401 or 403, IPMI D4) or answered with a redirect (3xx). It has not
+    /// carried out the request.
     Rejected(ReasonCode),
     /// No answer arrived, but the request may have reached the BMC.
     Unanswered,
@@ -145,6 +152,8 @@ pub struct SendReport {
     pub ended: BootTime,
     /// The outcome of the power-off request.
     pub answer: SendAnswer,
+    /// How long the BMC asks to be left alone (`Retry-After`).
+    pub retry_after: Option<Duration>,
     /// The BMC's status and message, limited in length and without secrets.
     pub detail: String,
 }
@@ -355,8 +364,12 @@ mod tests {
 
     fn reading(power: PowerState, began: u64, ended: u64) -> Reading {
         let mapped = MappedIdentity::LabName("apelora-a".into());
-        let reported =
-            Reported { identity: RawIdentity::LabName("apelora-a".into()), power, detail: String::new() };
+        let reported = Reported {
+            identity: RawIdentity::LabName("apelora-a".into()),
+            power,
+            obstacle: None,
+            detail: String::new(),
+        };
         Reading::verify(&reported, &mapped, Ticket(1), (at(began), at(ended))).unwrap()
     }
 
@@ -366,6 +379,7 @@ mod tests {
         let reported = Reported {
             identity: RawIdentity::LabName("apelora-b".into()),
             power: PowerState::Off,
+            obstacle: None,
             detail: String::new(),
         };
         assert!(Reading::verify(&reported, &mapped, Ticket(1), (at(0), at(1))).is_err());

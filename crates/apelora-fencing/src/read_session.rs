@@ -12,6 +12,7 @@ use crate::ids::{MemberName, Ticket};
 use crate::power_off::EventContext;
 use crate::proof::Reading;
 use crate::reason::ReasonCode;
+use crate::time::BootTime;
 
 /// Why a member's BMC is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,13 +25,23 @@ pub(crate) enum ReadPurpose {
     Drill,
 }
 
-/// A BMC session for one reading: open, read, close.
+/// A BMC session that only reads. Unless it has a [`Hold`], it is closed after one reading.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadSession {
     pub(crate) member: MemberName,
     pub(crate) purpose: ReadPurpose,
     pub(crate) entry: Arc<MapEntry>,
     pub(crate) is_open: bool,
+    pub(crate) hold: Option<Hold>,
+}
+
+/// The polling of a BMC after a power-off has proven its member off. No instance starts until it is over.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    /// The first reading that ends at or after this time is the last one.
+    pub(crate) until: BootTime,
+    /// When the next reading is due; `None` while one is in flight.
+    pub(crate) next_read_at: Option<BootTime>,
 }
 
 /// The open read sessions, by ticket.
@@ -39,11 +50,13 @@ pub(crate) struct ReadSessions {
     pub(crate) by_ticket: BTreeMap<Ticket, ReadSession>,
 }
 
-/// A read session that ended, with its result.
+/// A reading that has ended, with its session.
 pub(crate) struct FinishedRead {
     pub(crate) session: ReadSession,
     /// The verified reading, or the reason why the reading failed.
     pub(crate) result: Result<Reading, ReasonCode>,
+    /// Why the BMC would not switch the server off, although it can be read.
+    pub(crate) obstacle: Option<ReasonCode>,
 }
 
 impl ReadSessions {
@@ -64,8 +77,47 @@ impl ReadSessions {
             purpose,
             entry: target.entry.clone(),
             is_open: false,
+            hold: None,
         };
         self.by_ticket.insert(cx.open_session(target), session);
+    }
+
+    /// Takes over the session of a power-off that has just proven its member off, and polls until `until`.
+    pub(crate) fn hold(
+        &mut self,
+        cx: &EventContext<'_>,
+        ticket: Ticket,
+        member: MemberName,
+        entry: Arc<MapEntry>,
+        until: BootTime,
+    ) {
+        let hold = Some(Hold { until, next_read_at: Some(until.min(cx.now + cx.limits.readback_slow)) });
+        self.by_ticket.insert(
+            ticket,
+            ReadSession { member, purpose: ReadPurpose::Recheck, entry, is_open: true, hold },
+        );
+    }
+
+    /// Whether it is still being checked that the BMC of `member` keeps reading Off.
+    pub(crate) fn is_holding(&self, member: &MemberName) -> bool {
+        self.by_ticket.values().any(|session| session.member == *member && session.hold.is_some())
+    }
+
+    /// When the next reading of a hold is due.
+    pub(crate) fn wake_at(&self) -> Option<BootTime> {
+        self.by_ticket.values().filter_map(|session| session.hold?.next_read_at).min()
+    }
+
+    /// Starts the due readings of holds.
+    pub(crate) fn start_due_readings(&mut self, cx: &mut EventContext<'_>) {
+        for (ticket, session) in &mut self.by_ticket {
+            if let Some(hold) = &mut session.hold
+                && hold.next_read_at.take_if(|at| cx.now >= *at).is_some()
+            {
+                // Starts wait for this reading, so a BMC that has fallen silent gets little time.
+                cx.effects.push(Effect::Read(*ticket, hold.until.max(cx.now) + cx.limits.off_hold));
+            }
+        }
     }
 
     /// Closes all read sessions to the BMC of `member`, to free that BMC for a power-off.
@@ -94,7 +146,7 @@ impl ReadSessions {
             }
             Err(error) => {
                 let session = self.by_ticket.remove(&ticket)?;
-                Some(FinishedRead { session, result: Err(error.reason) })
+                Some(FinishedRead { session, result: Err(error.reason), obstacle: None })
             }
         }
     }
@@ -106,11 +158,19 @@ impl ReadSessions {
         done: ReadDone,
     ) -> Option<FinishedRead> {
         let session = self.by_ticket.remove(&ticket)?;
-        cx.effects.push(Effect::Close(ticket));
+        let obstacle = done.result.as_ref().ok().and_then(|reported| reported.obstacle);
+        let is_transient = done.result.as_ref().is_err_and(|error| error.transient);
         let result = done.result.map_err(|e| e.reason).and_then(|reported| {
             Reading::verify(&reported, &session.entry.identity, ticket, (done.began, done.ended))
                 .map_err(|e| e.reason())
         });
-        Some(FinishedRead { session, result })
+        let may_go_on = is_transient || result.as_ref().is_ok_and(|reading| !reading.power().is_running());
+        match session.hold.filter(|hold| may_go_on && done.ended < hold.until) {
+            Some(hold) => {
+                self.hold(cx, ticket, session.member.clone(), Arc::clone(&session.entry), hold.until)
+            }
+            None => cx.effects.push(Effect::Close(ticket)),
+        }
+        Some(FinishedRead { session, result, obstacle })
     }
 }

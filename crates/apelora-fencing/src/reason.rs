@@ -68,10 +68,13 @@ reasons! {
         "If the server was removed from the cluster, remove it from the BMC map too.";
     NotOffline, "not_offline", Guard,
         "The cluster does not report this member as Offline.",
-        "Nothing to do. An evacuated member is never reported Offline: if it is dead, confirm it by hand.";
+        "Nothing to do. An evacuated member is never reported Offline or switched off: if it is dead and its BMC does not read Off, confirm it by hand.";
     OfflineTooShort, "offline_too_short", Guard,
         "The member has not been Offline for long enough without interruption.",
         "Wait: the grace period starts when this leader first sees it Offline; any other answer resets it.";
+    StillRuns, "still_runs", Guard,
+        "The member is Offline but still runs: it reaches the cluster's database, or only its Incus daemon is away.",
+        "Look at Incus on the member. It is switched off when the limit has passed; for longer work: `apelora member work start MEMBER`.";
     NotMinority, "not_minority", Guard,
         "Half or more of the members are Offline, so this side may be the one that is cut off.",
         "Look at the network and the power first. Members whose BMC reads Off are still proven off; others need a person's confirmation.";
@@ -126,6 +129,9 @@ reasons! {
     PowerLocked, "held", Guard,
         "This member's node has a power lock (a maintenance entry that prevents a power-off).",
         "Release the entry if the server may be switched off.";
+    PowerOffDisabled, "disable_power_off", Guard,
+        "This member's node has disable_power_off set.",
+        "Clear the field if the server may be switched off; otherwise confirm it by hand once it is off.";
     NeverOnline, "never_online", Guard,
         "This installation has never seen the member Online.",
         "If it is off, confirm it by hand.";
@@ -156,7 +162,7 @@ reasons! {
         "Nothing to do: the next leader takes the record over.";
     PermitExpired, "permit_expired", Protocol,
         "The power-off was not sent because its permit had expired.",
-        "Nothing to do. If it repeats, the BMC or the database answers too slowly.";
+        "It is tried again. If it repeats, the cluster or the database answers too slowly, or the BMC accepts connections too slowly.";
     CommitUnknown, "commit_unknown", Protocol,
         "The database did not confirm a commit, so nothing was sent.",
         "Nothing to do: it is decided again.";
@@ -274,7 +280,7 @@ reasons! {
         "Run `limactl list` on the worker's host.";
     ResetRejected, "reset_rejected", Bmc,
         "The BMC rejected the power-off, and the member did not read Off.",
-        "Look at the server; confirm it by hand if it is off.";
+        "It is tried again, with growing pauses. If the BMC keeps refusing, switch the server off by hand.";
     NeverOff, "never_off", Bmc,
         "The power-off was sent, but the member never read Off.",
         "Look at the server; confirm it by hand if it is off.";
@@ -291,6 +297,18 @@ reasons! {
     AlreadyOff, "already_off", Success,
         "The member read Off already; the power-off was sent anyway, and it still reads Off.",
         "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+}
+
+impl ReasonCode {
+    /// Whether the BMC refused the account. Too many such refusals can lock the account.
+    pub const fn is_refused_login(self) -> bool {
+        matches!(self, Self::Credential | Self::IpmiAuth | Self::IpmiPrivilege)
+    }
+
+    /// Whether a power-off that sent a request and ended with this reason has left the server on.
+    pub const fn is_refused_request(self) -> bool {
+        self.is_refused_login() || matches!(self, Self::ResetRejected | Self::Redirect)
+    }
 }
 
 impl From<ReasonCode> for &'static str {

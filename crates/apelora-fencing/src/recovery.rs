@@ -92,7 +92,11 @@ impl Recovery {
 
     /// Why the instances of `member` may not be restarted elsewhere now; `None` if they may.
     pub fn obstacle(&self, now: BootTime, supervisor: &Supervisor, member: &MemberName) -> Option<Obstacle> {
-        supervisor.recovery_obstacle(now, member).or_else(|| self.old_servers.get(member)?.sign_of_life())
+        let obstacle = supervisor.recovery_obstacle(now, member);
+        match self.old_servers.get(member) {
+            Some(server) => server.with_sign_of_life(obstacle),
+            None => obstacle,
+        }
     }
 
     fn update_old_servers(&mut self, cx: &RecoveryContext<'_>) {
@@ -164,6 +168,7 @@ impl Recovery {
         let mut needs_list = false;
         // A dry run shows the plan, and restarts nothing.
         if !cx.supervisor.settings.dry_run {
+            self.old_servers.iter_mut().for_each(|(member, server)| server.check_storage_leases(cx, member));
             self.review_failures(cx);
             needs_list |= self.begin_restarts(cx);
             self.observe_instances(cx);

@@ -187,6 +187,7 @@ impl CaseInput {
             failure_domain_rule: false,
             verified_only: false,
             single_view: false,
+            shutdown_timeout: None,
             members,
         };
         let limits = Limits {

@@ -205,6 +205,8 @@ pub enum StayReason {
     SharedVolume,
     /// The instance's settings were never read.
     UnknownSettings,
+    /// An evacuation has stopped the instance and left it on its member.
+    Evacuated,
     /// Every other member is either not Online or in maintenance.
     NoTarget,
     /// No member supports the instance's CPU architecture.
@@ -239,6 +241,9 @@ impl StayReason {
             Self::Backups => "It has backups, which the cluster refuses to move; delete or export them.",
             Self::SharedVolume => {
                 "It shares a volume with an instance that cannot move; it starts again when its server returns."
+            }
+            Self::Evacuated => {
+                "It is stopped on an evacuated server, and stays there until that is restored."
             }
             Self::UnknownSettings => {
                 "Its settings could not be read, so it is unknown whether it may run elsewhere; move and start it \

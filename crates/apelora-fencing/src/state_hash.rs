@@ -9,6 +9,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use crate::bmc_backoff::{Attempts, pause_after};
 use crate::bmc_watch::Watch;
 use crate::cluster_view::{ClusterView, ListedStatus};
 use crate::ids::{MemberName, RecordId};
@@ -16,7 +17,7 @@ use crate::limits::Limits;
 use crate::member_tracker::{MemberTracker, Reachability, TrackedMember};
 use crate::power_off::dialogue::{AfterRequest, Dialogue, DialogueStep, LastReading, RequestState};
 use crate::power_off::{LostCommit, Permit, Phase, PowerOff, PowerOffPlan};
-use crate::proof::{OffStreak, SendReport};
+use crate::proof::{OffStreak, Reading, SendReport};
 use crate::read_session::{ReadSession, ReadSessions};
 use crate::reason::ReasonCode;
 use crate::stored_rows::MemberRow;
@@ -75,6 +76,7 @@ impl Supervisor {
             next_pass_at,
             stale_passes,
             tracker,
+            logins: _,
             lease_watch: _,
             writes,
             power_off,
@@ -104,8 +106,14 @@ impl Supervisor {
             hash_power_off(power_off, awaited_pass.map(|(ticket, _)| ticket), now, limits, sink);
         }
         let ReadSessions { by_ticket } = sessions;
-        for ReadSession { member, purpose, entry: _, is_open } in by_ticket.values() {
-            sink.add_for(member, ("session", purpose, is_open));
+        for ReadSession { member, purpose, entry: _, is_open, hold } in by_ticket.values() {
+            let hold = hold.map(|hold| {
+                (
+                    now.remaining(hold.until, limits.off_hold),
+                    now.optional_remaining(hold.next_read_at, limits.off_hold),
+                )
+            });
+            sink.add_for(member, ("session", purpose, is_open, hold));
         }
         if let Some(latest) = latest {
             hash_latest(latest, sink);
@@ -114,24 +122,35 @@ impl Supervisor {
 
     fn hash_tracker(
         &self,
-        MemberTracker { members, series_view_at, latest_view_at: _, database_leader: _ }: &MemberTracker,
+        MemberTracker { members, series_view_at, latest_view_at: _, lacks_majority, database_leader: _ }: &MemberTracker,
         now: RelativeClock,
         sink: &mut impl StateSink,
     ) {
         let limits = &self.limits;
         sink.add(series_view_at.map(|at| now.age(at, limits.pass_gap() + limits.permit_valid)));
+        sink.add(lacks_majority);
         // Offline durations are compared with the grace period. Once they exceed it, only their order
         // matters.
         let length = |tracked: &TrackedMember| Some(series_view_at.as_ref()?.since(tracked.offline_since?));
         let past_grace: Vec<_> =
             members.values().filter_map(length).filter(|l| *l >= limits.fence_after).collect();
         for (member, tracked) in members {
-            // `last_audited` is left out: it only controls when a refusal is audited again.
+            // `last_audited` is left out: it only controls when a refusal is audited again. So are the fields
+            // that matter only with hardware UUIDs, evacuations or planned reboots, which the search lacks.
             let TrackedMember {
                 offline_since,
                 online_since: _,
                 away_since,
+                alive_at,
+                life,
+                blackout,
+                locked: _,
                 bmc_pause,
+                attempts: Attempts { refused, expired: _, retries: _, use_second: _, has_tried_login },
+                off_since: _,
+                running,
+                on_at: _,
+                read_at: _,
                 last_audited: _,
                 watch,
                 off_at,
@@ -141,6 +160,10 @@ impl Supervisor {
                 unlocked_at,
                 swap_suspect,
             } = tracked;
+            let life = life.map(|(sign, at)| (sign, now.age(at, limits.fence_after)));
+            // A reading of a running server matters only for a proof that is not yet stored, or not yet read.
+            let is_running = running.is_some() && away_since.is_some();
+            sink.add_for(member, (life, blackout.is_some(), refused, has_tried_login, is_running));
             if swap_suspect.is_some() {
                 sink.add_for(member, "may be swapped");
             }
@@ -166,7 +189,7 @@ impl Supervisor {
             if let Some(at) = power_back_at {
                 sink.add_for(member, ("power back", now.age(*at, limits.recheck_interval)));
             }
-            let off_since = (away_since.is_some(), off_at.is_some(), off_at > away_since);
+            let off_since = (away_since.is_some(), off_at.is_some(), off_at > alive_at);
             sink.add_for(member, (off_since, read, reachability));
             if let Some(Watch { streak, next_read_at, entry: _ }) = watch {
                 let next_read = now.remaining(*next_read_at, limits.slow_recheck_interval);
@@ -193,7 +216,7 @@ fn streak_key(streak: &OffStreak, now: RelativeClock, limits: &Limits) -> u64 {
 /// The first value is how long the BMC must not be used. The second is whether a person's confirmation ended
 /// the power-off.
 fn reason_effects(reason: ReasonCode) -> (Option<Duration>, bool) {
-    (PowerOff::pause_after(reason, &Limits::PRODUCTION), reason == ReasonCode::PersonConfirmed)
+    (pause_after(reason, &Limits::PRODUCTION), reason == ReasonCode::PersonConfirmed)
 }
 
 fn hash_write(write: &Write, sink: &mut impl StateSink) {
@@ -208,6 +231,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
             signs.iter().for_each(|(member, sign)| sink.add_for(member, ("boots", sign)));
         }
         Write::Cluster(_) | Write::NodeBindings(_) => {}
+        Write::EndShutdownLock { member, age: _ } => sink.add_for(member, "end shutdown"),
         Write::Intent(intent) => sink.add_for(&intent.member, ("intent", sink.record(intent.record))),
         Write::Permit(request) => sink.add(sink.record(request.record())),
         Write::Adopt(record) | Write::ReadBack(record) => sink.add(sink.record(*record)),
@@ -240,6 +264,7 @@ fn hash_write_queue(
         observed,
         boots,
         bound: _,
+        shutdown_ends,
         cluster,
         proofs,
         withdrawals,
@@ -255,6 +280,7 @@ fn hash_write_queue(
         .iter()
         .for_each(|(member, state)| sink.add_for(member, ("to observe", std::mem::discriminant(state))));
     boots.iter().for_each(|(member, sign)| sink.add_for(member, ("to boot", sign)));
+    shutdown_ends.keys().for_each(|member| sink.add_for(member, "to end shutdown"));
     proofs.iter().for_each(|(member, new)| sink.add_for(member, ("to prove", new.incarnation)));
     withdrawals.iter().for_each(|w| sink.add_for(&w.member, ("to withdraw", w.incarnation)));
     refusals.iter().for_each(|r| sink.add_for(&r.member, "to refuse"));
@@ -270,19 +296,33 @@ fn hash_power_off(
     limits: &Limits,
     sink: &mut impl StateSink,
 ) {
-    let PowerOff { record, member, incarnation, map, started_at, seen_alive, evidence: _, phase } = power_off;
+    let PowerOff {
+        record,
+        member,
+        incarnation,
+        map,
+        mode: _,
+        retry_after,
+        started_at,
+        seen_alive,
+        evidence: _,
+        phase,
+    } = power_off;
     sink.add_for(member, ("power_off", sink.record(*record), incarnation));
-    sink.add((map.as_bytes(), seen_alive, std::mem::discriminant(phase)));
+    sink.add((map.as_bytes(), retry_after, seen_alive, std::mem::discriminant(phase)));
     // For a record adopted from an earlier leader, the BMC is polled only for a limited time.
     let adopted_for = now.age(*started_at, limits.readback_deadline);
+    let reading_key = |reading: &Reading| (reading.power(), now.age(reading.ended(), limits.reading_valid()));
     match phase {
         Phase::CommittingIntent(plan) | Phase::OpeningSession(plan, _) => hash_plan(plan, sink),
-        Phase::AwaitingPass { plan, session: _, after } => {
+        Phase::AwaitingPass { plan, reading, after } => {
             hash_plan(plan, sink);
+            sink.add(reading_key(reading));
             sink.add(awaited_pass.is_some_and(|ticket| ticket > *after));
         }
-        Phase::CommittingPermit { plan, session: _, permit } => {
+        Phase::CommittingPermit { plan, reading, permit } => {
             hash_plan(plan, sink);
+            sink.add(reading.power());
             sink.add(permit_key(permit, now, limits));
         }
         Phase::CommittingAdoption(entry) => sink.add((entry.is_some(), adopted_for)),
@@ -322,11 +362,15 @@ fn hash_dialogue(dialogue: &Dialogue, now: RelativeClock, limits: &Limits, sink:
     sink.add((std::mem::discriminant(step), step.session().is_some(), step_state, last));
     sink.add(std::mem::discriminant(request));
     match request {
-        RequestState::Permitted { permit, was_off } => sink.add((permit_key(permit, now, limits), was_off)),
-        RequestState::Sent { permit, attempts, last, was_off, after: _ } => {
-            let SendReport { began: _, ended, answer, detail: _ } = last;
+        RequestState::Preparing { plan, retry_until } => {
+            hash_plan(plan, sink);
+            sink.add(now.remaining(*retry_until, limits.permit_valid));
+        }
+        RequestState::Permitted(permit) => sink.add(permit_key(permit, now, limits)),
+        RequestState::Sent { permit, attempts, last, was_off, is_refused, after: _ } => {
+            let SendReport { began: _, ended, answer, retry_after: _, detail: _ } = last;
             let ended = now.age(*ended, limits.readback_fast_for);
-            sink.add((permit_key(permit, now, limits), attempts, was_off, answer, ended));
+            sink.add((permit_key(permit, now, limits), attempts, was_off, is_refused, answer, ended));
         }
         RequestState::Adopted(_) => {}
     }

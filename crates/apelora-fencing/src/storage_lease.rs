@@ -372,6 +372,27 @@ impl LeaseWatch {
         })
     }
 
+    /// Returns the timestamps of the member's storage leases that cannot predate a power-off at `off_at`.
+    ///
+    /// The observer sees a renewal late, so a reading counts only if it is trusted and was taken more than two
+    /// renewal intervals after `off_at`.
+    pub fn timestamps_after<'a>(
+        &'a self,
+        config: &'a LeaseConfig,
+        member: &MemberName,
+        off_at: BootTime,
+    ) -> impl Iterator<Item = (&'a String, u64)> {
+        let ids = config.members.get(member).into_iter().flat_map(|host| &host.host_ids);
+        ids.filter_map(move |(lockspace, id)| {
+            let reading =
+                self.latest.get(lockspace).filter(|reading| reading.distrust_reasons(*id).is_empty())?;
+            let row = reading.host(*id)?;
+            let renewal = row.renewal_s().max(reading.observer.io_timeout.saturating_mul(RENEWAL_TIMEOUTS));
+            let is_late = reading.read_at.since(off_at) > Duration::from_secs(renewal.saturating_mul(2));
+            is_late.then_some((lockspace, row.timestamp))
+        })
+    }
+
     /// Returns a proof if the storage lease of `member` is dead in every configured lockspace.
     ///
     /// `recorded` contains the storage leases that the member held while it was Online.

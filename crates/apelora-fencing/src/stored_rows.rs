@@ -263,8 +263,12 @@ pub struct MemberColumns<P> {
     pub last_online: Option<Duration>,
     /// The latest proof that was not withdrawn. It may belong to an earlier incarnation.
     pub proof: P,
-    /// Whether the member's node has a power lock.
+    /// Whether the member's node has a power lock other than its shutdown lock.
     pub power_locked: bool,
+    /// When the member took a power lock because it was shutting down; `None` if it has no such lock.
+    pub shutdown_lock: Option<Duration>,
+    /// Whether the member's node has `disable_power_off` set.
+    pub disable_power_off: bool,
     /// Whether the member's entry in the BMC map is distrusted.
     pub distrusted: bool,
     /// The storage leases that the member held while it was Online.
@@ -280,6 +284,13 @@ pub struct MemberColumns<P> {
     ///
     /// While the member has a power lock, it keeps its current node even if the map names a different one.
     pub node: Option<Uuid>,
+}
+
+impl<P> MemberColumns<P> {
+    /// Whether the member's node has a power lock of any kind.
+    pub const fn is_locked(&self) -> bool {
+        self.power_locked || self.shutdown_lock.is_some()
+    }
 }
 
 impl MemberRow {
@@ -305,6 +316,8 @@ pub struct SendRow {
     pub age: Duration,
     /// Whether this power-off is still in progress, that is, its record is open.
     pub open: bool,
+    /// Whether the BMC refused the request and left the server on.
+    pub is_refused: bool,
 }
 
 impl StoredState {

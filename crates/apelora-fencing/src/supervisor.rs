@@ -2,17 +2,20 @@
 
 mod boot;
 mod dispatch;
+mod outage;
 mod pass;
 mod pass_timing;
 mod readings;
 mod recovery_obstacle;
+mod shutdown;
 mod wrong_server;
 
 use std::sync::Arc;
 
+use crate::bmc_backoff::{LoginBackoff, Retries};
 use crate::bmc_drill::Drill;
 use crate::bmc_map::{MapEntry, MapState, Provider};
-use crate::cluster_view::{ClusterView, Healing};
+use crate::cluster_view::{ClusterView, Healing, ListedStatus};
 use crate::decide::Decision;
 use crate::decision_input::World;
 use crate::ids::{Epoch, HolderId, MemberName, RecordId, Ticket};
@@ -99,6 +102,7 @@ pub struct Supervisor {
     /// have read outdated rows.
     pub(crate) stale_passes: Ticket,
     pub(crate) tracker: MemberTracker,
+    pub(crate) logins: LoginBackoff,
     pub(crate) lease_watch: LeaseWatch,
     pub(crate) writes: WriteQueue,
     pub(crate) power_off: Option<PowerOff>,
@@ -129,7 +133,8 @@ impl Supervisor {
             awaited_pass: None,
             next_pass_at: now,
             stale_passes: Ticket(0),
-            tracker: MemberTracker::default(),
+            tracker: MemberTracker { latest_view_at: now, ..MemberTracker::default() },
+            logins: LoginBackoff::default(),
             lease_watch: LeaseWatch::default(),
             writes: WriteQueue::default(),
             power_off: None,
@@ -172,19 +177,28 @@ impl Supervisor {
         self.tracker.members.get(member).is_some_and(TrackedMember::answers)
     }
 
+    /// Whether the power-off of `member` is being repeated, and with what prospects.
+    pub fn retries(&self, member: &MemberName) -> Retries {
+        self.tracker.members.get(member).map(|tracked| tracked.attempts.retries).unwrap_or_default()
+    }
+
     /// Whether the next pass should probe each member directly, at its own address.
     ///
-    /// Probing is needed while a member is down, unless it was proven off more than `Limits::loop_guard` ago.
+    /// Probing is needed while a member is not listed as alive, unless it is Offline and was proven off
+    /// more than `Limits::loop_guard` ago.
     pub fn should_probe_members(&self) -> bool {
         // A permit needs a fresh member list, and waiting for the probes would delay the pass too long.
-        if self.power_off.as_ref().is_some_and(PowerOff::awaits_permit) || self.is_pass_at_end_of_grace() {
+        if self.power_off.as_ref().and_then(PowerOff::awaited_pass_after).is_some()
+            || self.is_pass_at_end_of_grace()
+        {
             return false;
         }
         let Some(latest) = &self.latest else { return true };
         let Some(view) = &latest.view else { return true };
         let is_settled = |member: &MemberName| {
             let proof = latest.stored.members.get(member).and_then(MemberRow::valid_proof);
-            proof.is_some_and(|proof| proof.age > self.limits.loop_guard)
+            view.status(member) == Some(&ListedStatus::Offline)
+                && proof.is_some_and(|proof| proof.age > self.limits.loop_guard)
         };
         view.members().iter().any(|listed| !listed.status.is_alive() && !is_settled(&listed.name))
     }

@@ -7,6 +7,7 @@
 //! then runs the same code on them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,7 @@ use uuid::Uuid;
 
 use crate::bmc_map::{MapSha, Provider};
 use crate::cluster_view::{HeartbeatTime, LastHeartbeat};
+use crate::decision_input::World;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Incarnation, MemberName, RecordId};
 use crate::proof::{PermitRequest, PowerOffProof, PowerState, SendAnswer};
@@ -42,6 +44,13 @@ pub enum Write {
     ///
     /// Members that are not in the database are skipped.
     NodeBindings(Vec<(MemberName, Option<Uuid>)>),
+    /// Releases the power lock that a member took when it shut down. Other power locks stay.
+    EndShutdownLock {
+        /// The member.
+        member: MemberName,
+        /// The lock's age when the leader decided to end it. A younger lock belongs to a new shutdown and stays.
+        age: Duration,
+    },
     /// Stores which cluster the database belongs to.
     Cluster(ClusterId),
     /// Writes an audit row for each refused power-off (`cluster.member.power_off`, outcome `refused`).
@@ -53,10 +62,10 @@ pub enum Write {
     /// * No other record is open.
     /// * The intent's incarnation equals the member's stored incarnation, and is not 0.
     /// * The member is not stored as Online and has no valid proof.
-    /// * It is not power-locked, distrusted or booting.
-    /// * It has not reported a hardware UUID that differs from the BMC map.
+    /// * It is not power-locked, distrusted or booting, and its node has no `disable_power_off`.
+    /// * It has not reported a hardware UUID that differs from the BMC map, unless that UUID is cloned.
     /// * `Limits::loop_guard` allows another power-off. Earlier power-offs are matched by member name and by
-    ///   hardware UUID, and their age is measured by the database's clock.
+    ///   hardware UUID, and their age is measured by the database's clock. Refused requests do not count.
     Intent(Intent),
     /// Stores the permit and its time, and changes the record from `Intent` to `Sent`.
     ///
@@ -65,7 +74,7 @@ pub enum Write {
     /// * The record belongs to another epoch or to another version of the BMC map.
     /// * The member's incarnation has changed.
     /// * The member is stored as Online, or already has a valid proof.
-    /// * The member is power-locked or booting, or its BMC is distrusted.
+    /// * The member is power-locked or booting, its BMC is distrusted, or its node has `disable_power_off`.
     Permit(PermitRequest),
     /// Takes over an earlier leader's open power-off record. The new leader reads the BMC, but never sends it
     /// a power-off for this record.
@@ -204,6 +213,8 @@ pub struct Intent {
     pub incarnation: Incarnation,
     /// The hardware UUID in the BMC map; `None` for a lab VM.
     pub uuid: Option<SystemUuid>,
+    /// The hardware UUID that the member reports, if another member reports it too. It identifies nothing.
+    pub cloned_uuid: Option<SystemUuid>,
     /// The protocol used to reach the BMC.
     pub provider: Provider,
     /// The BMC's address, without the user name.
@@ -214,6 +225,8 @@ pub struct Intent {
     pub guard_values: GuardValues,
     /// The member that supplied the member list, and the member asked as a cross-check.
     pub witnesses: (MemberName, Option<MemberName>),
+    /// The complete input of the decision, kept with the record so that the decision can be replayed.
+    pub world: Arc<World>,
 }
 
 /// The outcome of a power-off.

@@ -4,6 +4,7 @@
 //! until a pass has reread the database; see [`WriteQueue::must_read_again`].
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use uuid::Uuid;
 
@@ -31,6 +32,8 @@ pub(crate) struct PendingWrites {
     pub(crate) proofs: BTreeMap<MemberName, NewProof>,
     /// Members that the BMC map now assigns to a different node, each with the new node.
     pub(crate) bound: BTreeMap<MemberName, Option<Uuid>>,
+    /// The members whose shutdown locks have ended, each with the age of its lock.
+    pub(crate) shutdown_ends: BTreeMap<MemberName, Duration>,
     /// The id of the cluster to bind the database to, if that write is pending.
     pub(crate) cluster: Option<ClusterId>,
     /// The proofs to withdraw, because later observations contradict them.
@@ -81,8 +84,8 @@ impl WriteQueue {
 
     /// Puts a failed write back into the queue, unless it is retried elsewhere.
     ///
-    /// The next pass retries refusals, intents, node and cluster bindings, and `Away` observations. The
-    /// `PowerOff` state machine retries the writes to its fence record.
+    /// The next pass retries refusals, intents, bindings, ends of shutdown locks and `Away` observations.
+    /// The `PowerOff` state machine retries the writes to its fence record.
     fn requeue(&mut self, write: &Write) {
         match write {
             Write::Observed(observations) => {
@@ -133,13 +136,6 @@ impl WriteQueue {
         is_queued || is_in_flight
     }
 
-    /// Whether an uncommitted write will invalidate the proof of `member`.
-    pub(crate) fn invalidates_proof_of(&self, member: &MemberName) -> bool {
-        self.pending.withdrawals.iter().any(|w| w.member == *member)
-            || matches!(&self.in_flight, Some((_, Write::Withdraw(w))) if w.member == *member)
-            || self.has_unstored_return(member)
-    }
-
     /// Takes the next write that may be committed now.
     pub(crate) fn next(&mut self, now: BootTime, ticket: Ticket) -> Option<Effect> {
         if self.in_flight.is_some() {
@@ -187,6 +183,9 @@ impl PendingWrites {
         }
         if let Some((intent, _)) = self.intent.take().filter(|(_, until)| now < *until) {
             return Some(Write::Intent(intent));
+        }
+        if let Some((member, age)) = self.shutdown_ends.pop_first() {
+            return Some(Write::EndShutdownLock { member, age });
         }
         if !self.checks.is_empty() {
             return Some(Write::Checked(std::mem::take(&mut self.checks)));

@@ -25,6 +25,7 @@ pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'stati
         R::OwnHost => "the leading worker runs on it and never switches off its own host",
         R::HardwareMismatch | R::UuidMismatch | R::UuidChanged => "its BMC belongs to another server",
         R::HardwareUnverified => "its hardware could not be compared with the BMC map",
+        R::PowerOffDisabled => "its node has disable_power_off set",
         R::NeverOnline => "it was never seen running",
         R::ViewDisagrees => "no second member confirms that it is silent",
         R::FailureDomain => "its whole failure domain is silent",
@@ -62,6 +63,7 @@ pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'stati
         R::ReadbackTimeout => "the power-off was sent, and its BMC has been unreachable since",
         R::NotOffline
         | R::OfflineTooShort
+        | R::StillRuns
         | R::AnotherInProgress
         | R::AlreadyInProgress
         | R::HistoryLost
@@ -99,6 +101,7 @@ pub(super) const fn transient_reason_text(reason: ReasonCode) -> Option<&'static
         ReasonCode::HistoryLost => {
             "the database was restored recently, so nothing is switched off for ten minutes"
         }
+        ReasonCode::ResetRejected => "its BMC refused the power-off, which is tried again shortly",
         ReasonCode::NotLeader
         | ReasonCode::LeaseTooShort
         | ReasonCode::LeaseLost

@@ -21,6 +21,7 @@ struct MemberCase {
     row: MemberRow,
     age: Duration,
     heartbeat: Option<Duration>,
+    retries: Retries,
     power_off: Option<RecordStatus>,
     failed: Option<ReasonCode>,
     /// Overrides the result of the first guard.
@@ -54,6 +55,7 @@ impl MemberCase {
             failure_domain_rule: false,
             single_view: false,
             verified_only: false,
+            shutdown_timeout: None,
             members: vec![
                 facts("s1", "Online"),
                 facts("s2", "Online"),
@@ -68,6 +70,7 @@ impl MemberCase {
             heartbeat: None,
             power_off: None,
             failed: None,
+            retries: Retries::None,
             refusal: None,
             obstacle: None,
             instances: Vec::new(),
@@ -126,6 +129,7 @@ impl MemberCase {
             heartbeat: self.heartbeat,
             power_off: self.power_off,
             last_failure: self.failed,
+            retries: self.retries,
             obstacle: self.obstacle.as_ref(),
             instances: &self.instances,
             check: self.check.as_ref(),

@@ -44,6 +44,10 @@ pub struct RecordRow {
     pub holder: HolderId,
     /// When the permit was committed. `None` if no power-off request can have reached the BMC.
     pub send_at: Option<DbTime>,
+    /// Whether the record was closed with a reason for which [`ReasonCode::is_refused_request`] holds.
+    ///
+    /// Such a request is no power-off, so it does not delay the next one by `Limits::loop_guard`.
+    pub is_refused: bool,
 }
 
 /// A stored proof.
@@ -79,6 +83,8 @@ impl StoredMember {
                 seen_alive: p.seen_alive,
             }),
             power_locked: self.power_locked,
+            shutdown_lock: self.shutdown_lock.map(|at| now.saturating_sub(at)),
+            disable_power_off: self.disable_power_off,
             distrusted: self.distrusted,
             leases: self.leases.clone(),
             hardware: self.hardware,
@@ -120,7 +126,8 @@ impl StoredMember {
         }
         let flags = [
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
-            (self.power_locked, ReasonCode::PowerLocked),
+            (self.is_locked(), ReasonCode::PowerLocked),
+            (self.disable_power_off, ReasonCode::PowerOffDisabled),
             (self.distrusted, ReasonCode::Distrusted),
             (self.boot.map(|at| now.saturating_sub(at)).time_left(boot_time).is_some(), ReasonCode::Booting),
         ];

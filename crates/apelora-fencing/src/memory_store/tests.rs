@@ -26,6 +26,8 @@ fn intent() -> Write {
         map: MapSha::from_bytes([1; 32]),
         guard_values: GuardValues::default(),
         witnesses: ("b".into(), None),
+        cloned_uuid: None,
+        world: std::sync::Arc::default(),
     })
 }
 

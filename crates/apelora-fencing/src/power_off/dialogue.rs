@@ -7,7 +7,7 @@ use crate::bmc_map::MapEntry;
 use crate::event::BmcError;
 use crate::ids::Ticket;
 use crate::limits::Limits;
-use crate::power_off::Permit;
+use crate::power_off::{Permit, PowerOffPlan};
 use crate::proof::{OffOrigin, OffStreak, PowerOffProof, PowerState, Reading, SendAnswer, SendReport};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
@@ -50,12 +50,14 @@ impl DialogueStep {
 /// Whether a power-off request was sent, and by whom.
 #[derive(Clone, Debug)]
 pub(crate) enum RequestState {
-    /// The power-off is permitted, but no request has been sent yet.
-    Permitted {
-        permit: Permit,
-        /// Whether the BMC read Off before this record was opened.
-        was_off: bool,
+    /// The server's identity and power state are read before the permit is requested.
+    Preparing {
+        plan: PowerOffPlan,
+        /// Until when a failed or inconclusive reading is repeated.
+        retry_until: BootTime,
     },
+    /// The first request is being sent.
+    Permitted(Permit),
     /// This leader sent a request, or may have.
     Sent {
         permit: Permit,
@@ -65,6 +67,8 @@ pub(crate) enum RequestState {
         last: SendReport,
         /// Whether the BMC read Off before the first power-off request.
         was_off: bool,
+        /// Whether the BMC declined the only request, and has read nothing but On since.
+        is_refused: bool,
         after: AfterRequest,
     },
     /// An earlier leader may have sent a power-off request. This leader only reads the BMC.
@@ -94,8 +98,10 @@ pub(crate) enum LastReading {
 pub(crate) enum AfterReading {
     /// Read again later.
     Wait,
-    /// Send a power-off request.
-    Send,
+    /// The BMC is the expected one and ready: request the permit.
+    AskPermit(PowerOffPlan),
+    /// Repeat the power-off request under the same permit.
+    SendAgain,
     /// Close the record.
     End(ReasonCode, Option<PowerOffProof>),
 }
@@ -113,13 +119,13 @@ impl RequestState {
     /// Returns the polling state, which exists once a power-off request may have been sent.
     pub(crate) const fn after(&self) -> Option<&AfterRequest> {
         match self {
-            Self::Permitted { .. } => None,
+            Self::Preparing { .. } | Self::Permitted(_) => None,
             Self::Sent { after, .. } | Self::Adopted(after) => Some(after),
         }
     }
 }
 
-fn permit_is_valid(permit: Permit, now: BootTime) -> bool {
+pub(super) fn permit_is_valid(permit: Permit, now: BootTime) -> bool {
     permit.is_ok_and(|until| now < until)
 }
 
@@ -137,9 +143,8 @@ impl Dialogue {
     /// outcome.
     pub(crate) const fn must_be_read_back(&self) -> bool {
         match self.request {
-            RequestState::Permitted { .. } => matches!(self.step, DialogueStep::Sending { .. }),
-            RequestState::Sent { .. } => true,
-            RequestState::Adopted(_) => false,
+            RequestState::Permitted(_) | RequestState::Sent { .. } => true,
+            RequestState::Preparing { .. } | RequestState::Adopted(_) => false,
         }
     }
 
@@ -154,8 +159,8 @@ impl Dialogue {
 
     pub(crate) const fn permit_mut(&mut self) -> Option<&mut Permit> {
         match &mut self.request {
-            RequestState::Permitted { permit, .. } | RequestState::Sent { permit, .. } => Some(permit),
-            RequestState::Adopted(_) => None,
+            RequestState::Permitted(permit) | RequestState::Sent { permit, .. } => Some(permit),
+            RequestState::Preparing { .. } | RequestState::Adopted(_) => None,
         }
     }
 
@@ -169,15 +174,22 @@ impl Dialogue {
     ) -> AfterReading {
         let power = reading.power();
         self.last_reading = LastReading::Power(power);
-        let reason = match &self.request {
-            RequestState::Permitted { permit, was_off } => {
-                return before_request(power, *permit, *was_off, now);
+        if let RequestState::Sent { is_refused, last, .. } = &mut self.request {
+            *is_refused &= power == PowerState::On;
+            if *is_refused && reading.began() >= last.ended + limits.readback_fast_for {
+                return AfterReading::End(ReasonCode::ResetRejected, None);
             }
+        }
+        let reason = match &self.request {
+            RequestState::Preparing { plan, retry_until } => {
+                return before_request(power, plan, now < *retry_until);
+            }
+            RequestState::Permitted(_) => return AfterReading::Wait,
             RequestState::Sent { was_off: true, .. } => ReasonCode::AlreadyOff,
             RequestState::Sent { .. } | RequestState::Adopted(_) => ReasonCode::PoweredOff,
         };
         if self.may_send_again(now, power, limits) {
-            return AfterReading::Send;
+            return AfterReading::SendAgain;
         }
         let is_adopted = matches!(self.request, RequestState::Adopted(_));
         let (RequestState::Sent { after, .. } | RequestState::Adopted(after)) = &mut self.request else {
@@ -217,15 +229,22 @@ impl Dialogue {
     pub(crate) fn on_sent(&mut self, report: SendReport, limits: &Limits) {
         let is_sent = report.may_have_been_sent();
         match &mut self.request {
-            RequestState::Permitted { permit, .. } if is_sent => {
+            RequestState::Permitted(permit) if is_sent => {
                 let after = AfterRequest {
                     streak: OffStreak::new(OffOrigin::Sent(report.ended)),
                     read_off: false,
-                    read_until: report.began + limits.readback_deadline,
+                    read_until: report.ended + limits.readback_deadline,
                 };
                 let was_off = matches!(self.step, DialogueStep::Sending { reads_off: true, .. });
-                self.request =
-                    RequestState::Sent { permit: *permit, attempts: 1, last: report, was_off, after };
+                let is_refused = report.answer == SendAnswer::Declined;
+                self.request = RequestState::Sent {
+                    permit: *permit,
+                    attempts: 1,
+                    last: report,
+                    was_off,
+                    is_refused,
+                    after,
+                };
             }
             RequestState::Sent { attempts, last, after, .. } => {
                 *attempts += 1;
@@ -234,7 +253,7 @@ impl Dialogue {
                     *last = report;
                 }
             }
-            RequestState::Permitted { .. } | RequestState::Adopted(_) => {}
+            RequestState::Preparing { .. } | RequestState::Permitted(_) | RequestState::Adopted(_) => {}
         }
     }
 
@@ -242,7 +261,8 @@ impl Dialogue {
     pub(crate) fn on_failure(&mut self, now: BootTime, error: &BmcError) -> bool {
         self.last_reading = LastReading::Failed(error.reason);
         match &mut self.request {
-            RequestState::Permitted { permit, .. } => error.transient && permit_is_valid(*permit, now),
+            RequestState::Preparing { retry_until, .. } => error.transient && now < *retry_until,
+            RequestState::Permitted(_) => false,
             RequestState::Sent { after, .. } | RequestState::Adopted(after) => {
                 after.streak.interrupt();
                 true
@@ -253,6 +273,10 @@ impl Dialogue {
     /// The time of the next reading; `None` if the deadline for readings has passed.
     pub(crate) fn next_reading(&self, now: BootTime, limits: &Limits) -> Option<BootTime> {
         let interval: Duration = match &self.request {
+            // Quick attempts would lock the account.
+            _ if matches!(self.last_reading, LastReading::Failed(reason) if reason.is_refused_login()) => {
+                limits.pause_refused
+            }
             RequestState::Sent { last, .. } if now.since(last.ended) < limits.readback_fast_for => {
                 limits.readback_fast
             }
@@ -263,7 +287,9 @@ impl Dialogue {
         let Some(after) = self.request.after() else { return Some(now + interval) };
         let second = after.streak.second_reading_from(limits).filter(|second| *second > now);
         let at = second.map_or(now + interval, |second| second.min(now + interval));
-        (at < after.read_until).then_some(at)
+        // A slow BMC may give its first Off only when the time is nearly up. The second reading is still made.
+        let is_first_off = after.streak.first().is_some_and(|first| first.began() < after.read_until);
+        (at < after.read_until || is_first_off).then_some(at)
     }
 
     /// Why the member could not be proven off in time.
@@ -274,24 +300,22 @@ impl Dialogue {
             _ if !power.is_running() => ReasonCode::ReadbackTimeout,
             request if request.after().is_some_and(|after| after.read_off) => ReasonCode::CameBackOn,
             RequestState::Adopted(_) => ReasonCode::LeaderChanged,
-            RequestState::Sent { last, .. } if last.answer == SendAnswer::Declined => {
-                ReasonCode::ResetRejected
+            RequestState::Sent { .. } | RequestState::Preparing { .. } | RequestState::Permitted(_) => {
+                ReasonCode::NeverOff
             }
-            RequestState::Sent { .. } | RequestState::Permitted { .. } => ReasonCode::NeverOff,
         }
     }
 }
 
-/// Decides whether to send the first power-off request.
+/// Decides whether to request the permit for the first power-off request.
 ///
 /// The request is sent even if the BMC reads Off, because a freshly restarted BMC can report Off for a
 /// running server. Only Off readings taken after the request count towards a proof.
-fn before_request(power: PowerState, permit: Permit, was_off: bool, now: BootTime) -> AfterReading {
+fn before_request(power: PowerState, plan: &PowerOffPlan, may_retry: bool) -> AfterReading {
     match power {
-        PowerState::Unknown if permit_is_valid(permit, now) => AfterReading::Wait,
+        PowerState::Unknown if may_retry => AfterReading::Wait,
         PowerState::Unknown => AfterReading::End(ReasonCode::PowerStateUnknown, None),
-        power if was_off && power.is_running() => AfterReading::End(ReasonCode::Booting, None),
-        _ if permit_is_valid(permit, now) => AfterReading::Send,
-        _ => AfterReading::End(permit.err().unwrap_or(ReasonCode::PermitExpired), None),
+        power if plan.was_off && power.is_running() => AfterReading::End(ReasonCode::Booting, None),
+        _ => AfterReading::AskPermit(plan.clone()),
     }
 }

@@ -5,7 +5,11 @@ use super::context::RecoveryContext;
 use super::event::{InstanceId, InstanceState, RestartKey};
 use super::restart::Restart;
 use super::row::{RecoveryRow, RestartStep};
+use crate::cluster_view::{EvacuationStatus, ListedStatus};
+use crate::ids::MemberName;
 use crate::restart_plan::StayReason;
+use crate::stored_rows::ProofKind;
+use crate::supervisor::Supervisor;
 
 impl Recovery {
     /// Begins a restart for each instance of a proven-off member. Returns whether that needs a newer list.
@@ -30,8 +34,29 @@ impl Recovery {
                 keys.extend(self.inventory.on_member(member).map(|(id, _)| key(id)));
             }
         }
+        keys.retain(|key| !self.is_parked(cx.supervisor, &key.member, &key.instance));
         keys.into_iter().for_each(|key| self.begin(cx, key));
         needs_list
+    }
+
+    /// Whether an evacuation has left the instance stopped on `member`, to be started when that is restored.
+    ///
+    /// Evacuated servers are often switched off on purpose, so such an instance is not restarted unless a
+    /// person confirms that the member is off. It does follow a running instance that shares a volume with it.
+    pub(super) fn is_parked(&self, supervisor: &Supervisor, member: &MemberName, id: &InstanceId) -> bool {
+        if supervisor.listed_status(member) != Some(&ListedStatus::Moved(EvacuationStatus::Evacuated)) {
+            return false;
+        }
+        let proof = supervisor.stored_row(member).and_then(|row| row.valid_proof());
+        let Some(own) = self.inventory.settings(id) else { return false };
+        let mut neighbours =
+            self.inventory.on_member(member).filter_map(|(_, entry)| entry.settings.as_deref());
+        proof.is_none_or(|proof| proof.kind != ProofKind::Person)
+            && !own.is_running
+            && !neighbours.any(|other| other.is_running && other.shares_volume_with(own))
+            && self
+                .restarts_of(id)
+                .all(|(_, restart)| restart.row.step == RestartStep::Done || restart.row.settled)
     }
 
     fn begin(&mut self, cx: &RecoveryContext<'_>, key: RestartKey) {

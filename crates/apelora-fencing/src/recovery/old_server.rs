@@ -3,6 +3,7 @@
 //! It cannot if that server is proven off and shows no sign of life. It also cannot if the server began to
 //! boot after the move, because Incus starts only the instances that its database assigns to a server.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
@@ -29,12 +30,6 @@ const FIRST_PROBE_WINDOW: Duration = Duration::from_secs(60);
 const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
 /// Two proofs of the same kind whose times differ by at most this much are the same proof.
 const PROOF_TIME_TOLERANCE: Duration = Duration::from_secs(2);
-/// How long after a `power-off` proof no instance starts. The proof's first Off reading is a second older.
-///
-/// Some BMCs read Off for a moment after the request, although the server still runs.
-const OFF_HOLD_TIME: Duration = Duration::from_secs(4);
-/// How long after a `power-off` proof starts wait for the next reading of the BMC.
-const RECHECK_TIME: Duration = Duration::from_secs(8);
 /// How long a move may rely on a reading of the BMC. No server boots this fast.
 const READING_LIFETIME: Duration = Duration::from_secs(25);
 /// How often the uptime may be unreadable before a person is asked.
@@ -83,6 +78,8 @@ pub(super) struct Proof {
     ignores_answers: bool,
     /// Whether the database knows that the member was seen alive.
     is_life_stored: bool,
+    /// For each lockspace, the first timestamp of the member's storage lease that must not change any more.
+    lease_timestamps: BTreeMap<String, u64>,
 }
 
 /// A reading of a member's uptime.
@@ -139,6 +136,7 @@ impl OldServer {
             probed: None,
             ignores_answers: stored.kind == ProofKind::Person && !stored.seen_alive,
             is_life_stored: false,
+            lease_timestamps: BTreeMap::new(),
         });
         let proof = self.proof.insert(proof);
         proof.row.recovery_started |= stored.recovery_started;
@@ -150,6 +148,14 @@ impl OldServer {
     /// Returns the proof if the supervisor allows restarts on its basis.
     pub(super) fn usable_proof(&self) -> Option<&Proof> {
         self.proof.as_ref().filter(|proof| proof.obstacle.is_none())
+    }
+
+    /// Returns the supervisor's `obstacle`, or a sign of life that matters more.
+    pub(super) fn with_sign_of_life(&self, obstacle: Option<Obstacle>) -> Option<Obstacle> {
+        match obstacle {
+            None | Some(Obstacle::StorageLease) => self.sign_of_life().or(obstacle),
+            obstacle => obstacle,
+        }
     }
 
     /// Returns the sign of life that contradicts the proof, if any.
@@ -184,25 +190,35 @@ impl OldServer {
             let is_coming_back = moved_at.is_some() && self.is_coming_back(supervisor, member);
             return if is_coming_back { Clearance::AwaitsBoot } else { Clearance::Lost };
         };
-        if let Some(obstacle) = proof.obstacle.clone().or_else(|| self.sign_of_life()) {
+        if let Some(obstacle) = self.with_sign_of_life(proof.obstacle.clone()) {
             return Clearance::Blocked(obstacle);
         }
         // A booting member answers before it starts its instances. So if a probe that began after the move
         // goes unanswered, the member has not started this instance, and will not.
         let is_fresh = |began: BootTime| now.since(began) <= PROBE_LIFETIME && Some(began) >= moved_at;
         let is_silent = proof.probed.is_some_and(|(began, _)| is_fresh(began));
-        let is_checked = is_silent && (moved_at.is_some() || !is_recheck_due(now, supervisor, member));
+        let awaits_bmc = match moved_at {
+            Some(_) => supervisor.sessions.is_holding(member),
+            None => is_recheck_due(now, supervisor, member),
+        };
+        let is_checked = is_silent && !awaits_bmc;
         if is_checked && proof.row.recovery_started { Clearance::Clear } else { Clearance::Checking }
     }
 
-    /// Whether a new `power-off` proof has lasted long enough for instances to start.
-    pub(super) fn is_off_long_enough(&self, cx: &mut RecoveryContext<'_>, member: &MemberName) -> bool {
-        let Some(proof) = self.proof.as_ref().filter(|proof| proof.row.kind == ProofKind::PowerOff) else {
-            return true;
+    /// Looks for a renewal of the member's storage lease after its proof. Only a running kernel renews a lease.
+    ///
+    /// A person's confirmation overrules this sign of life.
+    pub(super) fn check_storage_leases(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
+        let Some(proof) = self.proof.as_mut().filter(|proof| proof.row.kind != ProofKind::Person) else {
+            return;
         };
-        let tracked = cx.supervisor.tracker.members.get(member);
-        let is_rechecked = tracked.is_some_and(|tracked| tracked.rechecked_at.is_some());
-        cx.has_reached(proof.proven_at + if is_rechecked { OFF_HOLD_TIME } else { RECHECK_TIME })
+        let Supervisor { lease_watch, settings, .. } = cx.supervisor;
+        let mut timestamps = lease_watch.timestamps_after(&settings.leases, member, proof.proven_at);
+        if timestamps.any(|(lockspace, timestamp)| {
+            *proof.lease_timestamps.entry(lockspace.clone()).or_insert(timestamp) != timestamp
+        }) {
+            self.on_seen_alive(cx, member);
+        }
     }
 
     /// Whether the member is booting, or is back and has not told its uptime yet.
@@ -266,7 +282,7 @@ impl OldServer {
         self.store_sign_of_life(cx, member);
     }
 
-    /// Records that one of the member's instances was seen running on it.
+    /// Records that the member runs: it renews a storage lease, or one of its instances was seen running.
     pub(super) fn on_seen_alive(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
         self.alive_at = Some(cx.now);
         self.store_sign_of_life(cx, member);

@@ -70,6 +70,8 @@ impl Recovery {
         member: &'a MemberName,
     ) -> BTreeMap<&'a InstanceId, InstanceStatus> {
         let entries: Vec<_> = self.inventory.on_member(member).collect();
+        let (parked, entries): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|(id, _)| self.is_parked(supervisor, member, id));
         let requests: Vec<_> =
             entries.iter().filter_map(|(_, entry)| entry.settings.as_deref()).map(Request::from).collect();
         let plans = self.targets(supervisor, Some(member), &[]).map(|targets| targets.plan(&requests));
@@ -99,13 +101,17 @@ impl Recovery {
                     format!("{} The cluster does not show its settings: {problem}.", status.sentence);
                 status.needs_person = entry.settings.is_none() && now.since(*since) >= UNREADABLE_LIMIT;
             } else if let Some((_, since)) = problem.filter(|_| is_evacuated && !is_proven_off)
-                && entry
-                    .settings
-                    .as_ref()
-                    .map_or_else(|| self.restarts_of(id).next().is_some(), |settings| settings.is_running)
+                && entry.settings.as_ref().map_or_else(
+                    || self.restarts_of(id).next().is_some(),
+                    |settings| settings.is_running || settings.should_run(),
+                )
                 && now.since(*since) >= UNREADABLE_LIMIT
             {
-                let ran = if entry.settings.is_some() { "still ran" } else { "may have run" };
+                let ran = if entry.settings.as_ref().is_some_and(|settings| settings.is_running) {
+                    "still ran"
+                } else {
+                    "may have run"
+                };
                 status.sentence = format!(
                     "It {ran} when {member} stopped answering. If {member} is off: `apelora member confirm-off {member}`."
                 );
@@ -113,7 +119,9 @@ impl Recovery {
             }
             (id, status)
         };
-        entries.into_iter().map(status).collect()
+        let stays =
+            |(id, entry)| (id, plan_status(id, entry, Some(RestartPlan::Stay(StayReason::Evacuated))));
+        entries.into_iter().map(status).chain(parked.into_iter().map(stays)).collect()
     }
 
     /// Whether the instance should run, does not, and stays down unless a person acts.

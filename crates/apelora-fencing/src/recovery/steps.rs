@@ -190,10 +190,6 @@ impl Recovery {
             let may_start = restart.row.start
                 && queue.is_turn(&key.member, settings)
                 && self.delays.get(&key.member).is_none_or(|until| cx.has_reached(*until))
-                && self
-                    .old_servers
-                    .get(&key.member)
-                    .is_none_or(|server| server.is_off_long_enough(cx, &key.member))
                 && slots.may_start();
             may_start.then_some(Next::Start)
         };

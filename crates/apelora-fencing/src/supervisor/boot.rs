@@ -1,17 +1,16 @@
 //! Detects members that may be booting.
 //!
-//! The leader expects a member to boot in two cases: its BMC read Off although Apelora sent no power-off, or
-//! the whole cluster was down.
+//! The leader expects a member to boot in three cases: its BMC read Off and then On, its power lock ended just
+//! before it fell silent, or the whole cluster was down.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster_view::{ClusterView, ListedMember, ListedStatus};
-use crate::event::{MemberReport, Pass};
+use crate::event::Pass;
 use crate::ids::MemberName;
 use crate::member_tracker::TrackedMember;
-use crate::proof::PowerState;
+use crate::proof::{PowerState, Reading};
 use crate::stored_rows::{Boot, BootSign, MemberRow, ProofKind, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
@@ -19,13 +18,7 @@ use crate::write::{Contradiction, Withdrawal};
 
 impl Supervisor {
     /// Looks for signs that members are booting, and queues a database write for each new sign.
-    pub(crate) fn detect_boots(
-        &mut self,
-        pass: &Pass,
-        view: &ClusterView,
-        stored: &mut StoredState,
-        cluster_away: bool,
-    ) {
+    pub(crate) fn detect_boots(&mut self, pass: &Pass, view: &ClusterView, stored: &mut StoredState) {
         for (member, sign) in &self.writes.pending.boots {
             if let Some(row) = stored.members.get_mut(member) {
                 row.boot = row.boot.after(*sign, Duration::ZERO);
@@ -42,7 +35,8 @@ impl Supervisor {
             let Some(row) = stored.members.get_mut(&listed.name).filter(|row| !row.is_proven_off()) else {
                 continue;
             };
-            let sign = if cluster_away || self.went_down_with_cluster(pass, view, listed, row) {
+            let sign = if self.went_down_with_cluster(pass, view, listed, row) {
+                self.tracker.member_mut(&listed.name).blackout = None;
                 BootSign::ClusterWasAway
             } else if self.has_read_off(view, listed, row) {
                 BootSign::ReadsOff
@@ -59,35 +53,6 @@ impl Supervisor {
                 row.boot = boot;
                 self.writes.pending.boots.insert(listed.name.clone(), sign);
             }
-        }
-    }
-
-    /// Whether the member went down because the whole cluster restarted. This is inferred from the other
-    /// members' uptimes.
-    fn went_down_with_cluster(
-        &self,
-        pass: &Pass,
-        view: &ClusterView,
-        listed: &ListedMember,
-        row: &MemberRow,
-    ) -> bool {
-        if listed.status != ListedStatus::Offline {
-            return false;
-        }
-        match row.boot {
-            Boot::No | Boot::WasOff => {
-                // If the last heartbeat is unknown, assume that the member has been silent for one boot time.
-                let silent_for = listed.heartbeat.map_or(self.limits.boot_time, |heartbeat| heartbeat.age);
-                let (started, total) = started_within(silent_for, view, &pass.reports);
-                started > 0 && 2 * started >= total
-            }
-            // The member is booting already. Some members may start late after the same outage, so assume a
-            // new outage only if all running members started after this boot began.
-            Boot::Since(age) | Boot::Paused(age) => {
-                let (started, total) = started_within(age, view, &pass.reports);
-                started > 0 && started == total
-            }
-            Boot::Awaited | Boot::Over => false,
         }
     }
 
@@ -117,20 +82,42 @@ impl Supervisor {
         read_at: impl Fn(&TrackedMember) -> Option<BootTime>,
     ) -> bool {
         let Some(tracked) = self.tracker.members.get(&listed.name) else { return false };
-        // If the last heartbeat is unknown, use the time at which this leader first saw the member down.
+        // If the last heartbeat is unknown, use the time at which this leader last saw the member alive.
         let heartbeat = listed.heartbeat.map(|heartbeat| view.requested_at().earlier(heartbeat.age));
-        let last = heartbeat.or(tracked.away_since);
-        read_at(tracked).is_some_and(|read_at| last.is_some_and(|last| read_at > last))
+        let last = heartbeat.or(tracked.alive_at);
+        read_at(tracked) > last
+    }
+
+    /// Removes from `stored` the proofs that a reading of a running server has contradicted.
+    ///
+    /// The reading may have arrived before a pass could read the proof, or its withdrawal may still be queued.
+    pub(super) fn withdraw_proofs_of_running_servers(&mut self, stored: &mut StoredState) {
+        let withdrawals = &mut self.writes.pending.withdrawals;
+        for (member, row) in &mut stored.members {
+            let Some(proof) = row.valid_proof() else { continue };
+            let running = self.tracker.members.get(member).and_then(|tracked| tracked.running);
+            if withdrawals.iter().any(|withdrawal| withdrawal.member == *member) {
+                row.proof = None;
+            } else if let Some(power) = running.filter(|_| proof.kind == ProofKind::PowerOff) {
+                let contradiction = Contradiction::Reads(power);
+                withdrawals.push(Withdrawal {
+                    member: member.clone(),
+                    incarnation: row.incarnation,
+                    contradiction,
+                });
+                (row.proof, row.boot) = (None, Boot::Since(Duration::ZERO));
+            }
+        }
     }
 
     /// Handles a power state that the BMC of a member reported.
     ///
     /// If the member is down and its BMC changes from Off to On, the leader withdraws the member's proof and
     /// the member counts as booting.
-    pub(crate) fn handle_power_state(&mut self, now: BootTime, member: &MemberName, power: PowerState) {
-        let tracked = self.tracker.member_mut(member);
+    pub(crate) fn handle_power_state(&mut self, now: BootTime, member: &MemberName, reading: &Reading) {
+        let (tracked, power) = (self.tracker.member_mut(member), reading.power());
         let read_off = tracked.off_at.is_some();
-        tracked.record_power(power, now);
+        tracked.record_power(reading, now);
         let is_away = |latest: &LatestPass| latest.stored.members.get(member).is_some_and(|row| !row.online);
         let latest = self.latest.as_mut().filter(|latest| is_away(latest)).map(Arc::make_mut);
         let Some(row) = latest.and_then(|latest| latest.stored.members.get_mut(member)) else {
@@ -171,17 +158,4 @@ impl Supervisor {
         }
         row.boot = boot;
     }
-}
-
-/// Counts the running members that booted less than `time` ago.
-///
-/// Returns that count, and the number of running members whose uptime is known.
-fn started_within(
-    time: Duration,
-    view: &ClusterView,
-    reports: &BTreeMap<MemberName, MemberReport>,
-) -> (usize, usize) {
-    let alive = view.members().iter().filter(|listed| listed.status.is_alive());
-    let uptimes: Vec<_> = alive.filter_map(|listed| reports.get(&listed.name)?.uptime).collect();
-    (uptimes.iter().filter(|up| **up < time).count(), uptimes.len())
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use crate::bmc_map::MapState;
-use crate::event::{Effect, EffectOutcome, Event, StepDownCause, Target};
+use crate::event::{Effect, EffectOutcome, Event, SessionMode, StepDownCause, Target};
 use crate::ids::Ticket;
 use crate::power_off::{EventContext, PowerOff};
 use crate::proof::PowerState;
 use crate::read_session::ReadPurpose;
+use crate::reason::ReasonCode;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 use crate::write::{CheckFinding, CommitError, Committed, Intent, Observation, ObservedMember, Write};
@@ -64,6 +65,9 @@ impl Supervisor {
     ) -> bool {
         let is_power_off_session =
             self.power_off.as_ref().is_some_and(|power_off| power_off.session() == Some(ticket));
+        if is_power_off_session {
+            self.record_power_off_login(now, &outcome);
+        }
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         let mut power_reading = None;
         let finished_read = match (outcome, &mut self.power_off) {
@@ -76,8 +80,8 @@ impl Supervisor {
                 None
             }
             (EffectOutcome::Read(done), Some(power_off)) if is_power_off_session => {
-                power_reading =
-                    power_off.on_read(&mut cx, ticket, done).map(|power| (power_off.member.clone(), power));
+                let reading = power_off.on_read(&mut cx, &mut self.sessions, ticket, done);
+                power_reading = reading.map(|reading| (power_off.member.clone(), reading));
                 None
             }
             (EffectOutcome::Sent(report), Some(power_off)) if is_power_off_session => {
@@ -90,16 +94,32 @@ impl Supervisor {
         };
         match power_reading {
             // The Off is stored later: with the proof if there is one, otherwise by the next pass.
-            Some((member, PowerState::Off)) => {
-                self.tracker.member_mut(&member).record_power(PowerState::Off, now);
+            Some((member, reading)) if reading.power() == PowerState::Off => {
+                self.tracker.member_mut(&member).record_power(&reading, now);
             }
-            Some((member, power)) => self.handle_power_state(now, &member, power),
+            Some((member, reading)) => self.handle_power_state(now, &member, &reading),
             None => {}
         }
         if let Some(finished_read) = finished_read {
             self.on_read_finished(now, finished_read);
         }
         false
+    }
+
+    /// Records whether the BMC of the power-off in progress accepted the account.
+    fn record_power_off_login(&mut self, now: BootTime, outcome: &EffectOutcome) {
+        let failure = match outcome {
+            EffectOutcome::Opened(Err(error)) => Some(error.reason),
+            EffectOutcome::Read(done) => done.result.as_ref().err().map(|error| error.reason),
+            _ => return,
+        };
+        let target = self
+            .power_off
+            .as_ref()
+            .and_then(|power_off| Some((power_off.member.clone(), power_off.entry()?.clone())));
+        if let Some((member, entry)) = target {
+            self.record_login(now, (&member, &entry), failure, true);
+        }
     }
 
     /// Handles the result of a write. Returns whether the leadership has ended.
@@ -132,12 +152,6 @@ impl Supervisor {
                 }
             }
         }
-        // A pass may have read the proof again while its withdrawal was queued.
-        if let (Write::Withdraw(withdrawal), Ok(_), Some(latest)) = (&write, &result, &mut self.latest)
-            && let Some(row) = Arc::make_mut(latest).stored.members.get_mut(&withdrawal.member)
-        {
-            row.proof = None;
-        }
         if let (Write::Checked(checks), Ok(_), Some(latest)) = (&write, &result, &mut self.latest) {
             let latest = Arc::make_mut(latest);
             for check in checks.iter().filter(|c| c.finding == CheckFinding::Contradiction) {
@@ -151,14 +165,27 @@ impl Supervisor {
                 self.tracker.member_mut(&refusal.member).last_audited = Some((refusal.reasons.clone(), now));
             }
         }
+        // The next pass reads what a person or the member has changed, and the guards then refuse too. Any other
+        // refusal would be repeated unseen.
+        if let (Write::Intent(intent), Err(CommitError::Refused(reason))) = (&write, &result) {
+            use ReasonCode::{AlreadyFenced, BackOnline, PersonConfirmed, PowerLocked, PowerOffDisabled};
+            if !matches!(
+                reason,
+                AlreadyFenced | BackOnline | PersonConfirmed | PowerLocked | PowerOffDisabled
+            ) {
+                self.tracker.member_mut(&intent.member).bmc_pause =
+                    Some((*reason, now + self.limits.pause_refused));
+            }
+        }
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         if let Some(power_off) =
             self.power_off.as_mut().filter(|power_off| write.record() == Some(power_off.record))
             && power_off.on_committed(&mut cx, &write, &result)
         {
-            if let Some(reason) = power_off.end_reason() {
-                let pause = PowerOff::pause_after(reason, &self.limits);
-                self.tracker.member_mut(&power_off.member).bmc_pause = pause.map(|p| (reason, now + p));
+            if let Some(end) = power_off.end() {
+                let tracked = self.tracker.member_mut(&power_off.member);
+                let pause = tracked.attempts.on_end(end, &self.limits);
+                tracked.bmc_pause = pause.map(|(reason, pause)| (reason, now + pause));
             }
             self.power_off = None;
         }
@@ -179,6 +206,7 @@ impl Supervisor {
         if let Some(power_off) = &mut self.power_off {
             power_off.start_due_reading(&mut cx);
         }
+        self.sessions.start_due_readings(&mut cx);
         self.start_due_readings(now, effects);
         self.request_renewal(now, effects);
         self.request_pass(now, effects);
@@ -197,7 +225,10 @@ impl Supervisor {
             return;
         };
         let was_off = self.stored_row(&intent.member).is_some_and(|row| row.boot.was_off());
-        let target = Target { member: intent.member, entry, map: intent.map };
+        let use_second =
+            entry.second.is_some() && self.tracker.member_mut(&intent.member).attempts.use_second;
+        let mode = if use_second { SessionMode::SecondFirst } else { SessionMode::Normal };
+        let target = Target { member: intent.member, entry, map: intent.map, mode };
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         self.sessions.close(&mut cx, &target.member);
         self.tracker.member_mut(&target.member).watch = None;
@@ -261,7 +292,7 @@ impl Supervisor {
         let has_map = matches!(self.latest.as_ref().map(|l| &l.map), Some(MapState::Valid(_)));
         let may_drill = has_map && self.sessions.count(ReadPurpose::Drill) == 0;
         let drill = may_drill.then(|| self.drill.next_read_at.max(self.active_from));
-        [power_off, watch, drill, Some(self.leadership.deadline)]
+        [power_off, watch, drill, self.sessions.wake_at(), Some(self.leadership.deadline)]
             .into_iter()
             .flatten()
             .fold(next_pass, BootTime::min)

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bmc_map::MapState;
-use crate::build_decision_input::{WorldInputs, build_world};
+use crate::build_decision_input::{WorldInputs, build_world, cloned_uuid};
 use crate::cluster_view::{ClusterView, ListedMember, ListedStatus, ViewError};
 use crate::decide::{Action, Decision, decide};
 use crate::decision_input::World;
-use crate::event::{Effect, Pass, StepDownCause};
+use crate::event::{Effect, Pass, SignOfLife, StepDownCause};
 use crate::guard::MemberCounts;
 use crate::ids::MemberName;
 use crate::power_off::{EventContext, PowerOff};
 use crate::reason::ReasonCode;
-use crate::stored_rows::{Boot, MemberRow, StoredState};
+use crate::stored_rows::{Boot, MemberRow, ProofRow, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::write::{
@@ -36,12 +36,9 @@ impl Supervisor {
             return Some(StepDownCause::OtherCluster);
         }
         let leases = std::mem::take(&mut pass.leases);
-        let mut cluster_away = false;
         if let Ok(view) = &pass.view {
-            let gap = self.tracker.update(view, now, &self.limits);
-            cluster_away = gap.cluster_away;
             // After a gap in observation, discard all storage lease readings, including this pass's.
-            if gap.series_broken {
+            if self.tracker.update(view, now, &self.limits) {
                 self.lease_watch.reset();
             } else {
                 self.lease_watch.observe(leases);
@@ -64,13 +61,12 @@ impl Supervisor {
         // Skip the decision if one of this leader's writes may have changed the rows after the pass read
         // them.
         if ticket <= self.stale_passes || self.writes.is_busy() {
-            self.repeat_pass_for_recheck(now);
             return None;
         }
         match pass.stored.take() {
             Some(stored) => {
                 self.writes.must_read_again = false;
-                self.evaluate_pass(now, pass, stored, cluster_away, effects);
+                self.evaluate_pass(now, pass, stored, effects);
             }
             // The database is unreadable: start nothing, and cancel a power-off that is being prepared.
             None => {
@@ -131,7 +127,19 @@ impl Supervisor {
         row: &MemberRow,
     ) -> Option<ObservedMember> {
         let heartbeat = listed.heartbeat.map(|heartbeat| heartbeat.at);
+        // The cluster does not show that an evacuated member is back. Only the member itself can.
+        let is_back = |proof: &ProofRow| {
+            let life = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.life);
+            life.is_some_and(|(sign, at)| {
+                sign == SignOfLife::ReachesDatabase && at > read_at.earlier(proof.age)
+            })
+        };
         match (row.heartbeat, heartbeat) {
+            _ if matches!(listed.status, ListedStatus::Moved(_))
+                && row.valid_proof().is_some_and(is_back) =>
+            {
+                Some(ObservedMember::WasBack(None))
+            }
             (Some(before), Some(after)) if before != after => Some(ObservedMember::WasBack(listed.heartbeat)),
             (Some(_), Some(_)) => None,
             // The member may have been up unnoticed: its heartbeats cannot be compared, and this leader has
@@ -166,12 +174,13 @@ impl Supervisor {
         now: BootTime,
         pass: Pass,
         mut stored: StoredState,
-        cluster_away: bool,
         effects: &mut Vec<Effect>,
     ) {
+        self.remember_locks(now, &stored);
+        self.withdraw_proofs_of_running_servers(&mut stored);
         if let Ok(view) = &pass.view {
-            self.detect_boots(&pass, view, &mut stored, cluster_away);
-            self.withdraw_contradicted_proofs(now, view, &mut stored);
+            self.detect_boots(&pass, view, &mut stored);
+            self.withdraw_contradicted_proofs(now, view, &pass.map, &mut stored);
         }
         let member_in_progress = self.power_off.as_ref().map(|e| e.member.clone());
         let inputs = WorldInputs {
@@ -180,25 +189,28 @@ impl Supervisor {
             boot_time: self.limits.boot_time,
             settings: &self.settings,
             tracker: &self.tracker,
+            logins: &self.logins,
             lease_left: self.leadership.deadline.since(now),
             open: member_in_progress.or_else(|| stored.open.as_ref().map(|o| o.member.clone())),
         };
-        let world = build_world(&pass, &stored, &inputs);
+        let world = Arc::new(build_world(&pass, &stored, &inputs));
         let decision = decide(&world, &self.limits);
         self.queue_node_bindings(&pass, &stored);
         self.queue_observations(&pass, &stored);
         self.queue_lease_proofs(&pass, &stored);
+        self.queue_shutdown_ends(&pass, &stored);
         self.queue_refusals(now, &world, &decision);
         self.update_power_off(now, &pass, &stored, &decision, effects);
         self.adopt_open_record(now, &pass, &stored, effects);
         self.queue_intent(&pass, &stored, &world, &decision);
         self.update_watches(now, &pass, &stored, &decision, effects);
+        self.read_suspects(now, &pass, &stored, effects);
         let latest = LatestPass {
             view: pass.view.ok(),
             healing: pass.healing,
             stored,
             map: pass.map,
-            world: Arc::new(world),
+            world,
             decision: Arc::new(decision),
             decided_at: now,
         };
@@ -214,7 +226,7 @@ impl Supervisor {
         if pass.map == MapState::Invalid {
             return;
         }
-        for (member, row) in stored.members.iter().filter(|(_, row)| !row.power_locked) {
+        for (member, row) in stored.members.iter().filter(|(_, row)| !row.is_locked()) {
             let node = pass.map.entry(member).and_then(|entry| entry.node);
             if node != row.node {
                 self.writes.pending.bound.insert(member.clone(), node);
@@ -397,7 +409,7 @@ impl Supervisor {
     }
 
     /// Queues the intent that opens a power-off record for the member chosen by `decision`.
-    fn queue_intent(&mut self, pass: &Pass, stored: &StoredState, world: &World, decision: &Decision) {
+    fn queue_intent(&mut self, pass: &Pass, stored: &StoredState, world: &Arc<World>, decision: &Decision) {
         self.writes.pending.intent = None;
         let Some(index) = decision.chosen.filter(|_| self.power_off.is_none() && stored.open.is_none())
         else {
@@ -415,11 +427,13 @@ impl Supervisor {
             member: facts.name.clone(),
             incarnation: row.incarnation,
             uuid: entry.identity.uuid(),
+            cloned_uuid: cloned_uuid(view, stored, &facts.name),
             provider: entry.provider(),
             target: entry.target(),
             map,
             guard_values: guard_values(world, facts.offline_for),
             witnesses: (view.responder().clone(), second),
+            world: Arc::clone(world),
         };
         self.writes.pending.intent = Some((intent, view.requested_at() + self.limits.permit_valid));
     }

@@ -1,11 +1,9 @@
-//! Brings passes forward, so that a power-off or a start does not wait for the next regular one.
+//! Brings passes forward, so that a power-off does not wait for the next regular one.
 
 use std::time::Duration;
 
 use crate::cluster_view::ClusterView;
-use crate::stored_rows::{MemberRow, ProofKind};
 use crate::supervisor::Supervisor;
-use crate::supervisor::readings::FIRST_RECHECK;
 use crate::time::BootTime;
 
 /// How long before the end of a grace period the members are probed for the last time.
@@ -32,17 +30,6 @@ impl Supervisor {
         let times = [end.earlier(PROBE_LEAD), end];
         let next = times.into_iter().find(|at| view_at < *at).unwrap_or(view_at + REPEAT_PAUSE);
         self.next_pass_at = self.next_pass_at.min(next);
-    }
-
-    /// Repeats a skipped pass if it was to begin the first recheck of a proof. Starts wait for that recheck.
-    pub(super) fn repeat_pass_for_recheck(&mut self, now: BootTime) {
-        let is_new = |row: &MemberRow| {
-            row.valid_proof()
-                .is_some_and(|proof| proof.kind == ProofKind::PowerOff && proof.age < FIRST_RECHECK)
-        };
-        if self.latest.as_ref().is_some_and(|latest| latest.stored.members.values().any(is_new)) {
-            self.next_pass_at = self.next_pass_at.min(now + REPEAT_PAUSE);
-        }
     }
 
     /// Whether the awaited pass is the first after a grace period, and the members were probed just before.

@@ -3,23 +3,19 @@
 use std::time::Duration;
 
 use crate::bmc_drill::{ClusterStatus, Drill, DrillContext};
-use crate::bmc_map::MapState;
+use crate::bmc_map::{MapEntry, MapState};
 use crate::bmc_watch::Watch;
-use crate::cluster_view::ListedStatus;
 use crate::decide::{Action, Decision};
 use crate::decision_input::HardwareMatch;
-use crate::event::{Effect, Pass, Target};
+use crate::event::{Effect, Pass, SessionMode, Target};
 use crate::ids::MemberName;
 use crate::power_off::EventContext;
 use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
-use crate::stored_rows::{ProofKind, StoredState};
+use crate::stored_rows::{MemberRow, StoredState};
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 use crate::write::{NewProof, ProofSource};
-
-/// How long after a `power-off` proof the BMC is first read again. Starts wait for that reading.
-pub(super) const FIRST_RECHECK: Duration = Duration::from_secs(3);
 
 impl Supervisor {
     /// Starts and stops BMC watches as `decision` requires.
@@ -43,7 +39,6 @@ impl Supervisor {
                 (slot, None) => *slot = None,
             }
         }
-        let Some(sha) = pass.map.sha().filter(|_| now >= self.active_from) else { return };
         for (member, row) in &stored.members {
             let Some(proof) = row.valid_proof() else {
                 if let Some(tracked) = self.tracker.members.get_mut(member) {
@@ -60,52 +55,97 @@ impl Supervisor {
             // restarts would have to wait.
             let lead_time =
                 if tracked.rechecked_at.is_none() { self.limits.pass_interval } else { Duration::ZERO };
-            let mut is_due = tracked
-                .rechecked_at
-                .max(tracked.off_at)
-                .is_none_or(|last| now.since(last) + lead_time >= pause);
-            if proof.kind == ProofKind::PowerOff && tracked.rechecked_at.is_none() {
-                match FIRST_RECHECK.checked_sub(proof.age).filter(|left| !left.is_zero()) {
-                    Some(left) => self.next_pass_at = self.next_pass_at.min(now + left),
-                    None => is_due = true,
-                }
+            let last = tracked.rechecked_at.max(tracked.off_at);
+            if last.is_none_or(|last| now.since(last) + lead_time >= pause)
+                && !self.recheck(now, member, &pass.map, effects)
+            {
+                self.tracker.member_mut(member).rechecked_at = Some(now);
             }
-            let busy = self.sessions.is_reading(member)
-                || self.sessions.count(ReadPurpose::Recheck) >= self.limits.max_concurrent_reads;
-            let Some(entry) = self.allowed_entry(&pass.map, member).filter(|_| is_due && !busy) else {
-                continue;
-            };
-            let target = Target { member: member.clone(), entry: entry.clone(), map: sha };
+        }
+    }
+
+    /// Starts one reading of the member's BMC, if there is room for it.
+    ///
+    /// Returns `false` if the BMC has refused a login lately. It then counts as read, without an answer.
+    pub(super) fn recheck(
+        &mut self,
+        now: BootTime,
+        member: &MemberName,
+        map: &MapState,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let Some((entry, sha)) = self.allowed_entry(map, member).zip(map.sha()) else { return true };
+        if self.logins.pause(entry, now).is_some() {
+            self.tracker.member_mut(member).read_at = Some(now);
+            return false;
+        }
+        let is_busy = now < self.active_from
+            || self.sessions.is_reading(member)
+            || self.in_progress().is_some_and(|(target, _)| target == member && !self.is_proven_off(member))
+            || self.sessions.count(ReadPurpose::Recheck) >= self.limits.max_concurrent_reads;
+        if !is_busy {
+            let target =
+                Target { member: member.clone(), entry: entry.clone(), map: sha, mode: SessionMode::Normal };
             let mut cx =
                 EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
             self.sessions.start(&mut cx, target, ReadPurpose::Recheck);
         }
+        true
+    }
+
+    fn is_proven_off(&self, member: &MemberName) -> bool {
+        self.stored_row(member).is_some_and(MemberRow::is_proven_off)
+    }
+
+    /// Records whether a BMC accepted the account. `failure` is `None` after a successful reading.
+    ///
+    /// `is_for_failure` says that the session belongs to a power-off or a watch.
+    pub(super) fn record_login(
+        &mut self,
+        now: BootTime,
+        (member, entry): (&MemberName, &MapEntry),
+        failure: Option<ReasonCode>,
+        is_for_failure: bool,
+    ) {
+        match failure {
+            None => self.logins.on_accepted(entry),
+            Some(reason) if reason.is_refused_login() => {
+                self.logins.on_refused(entry, reason, now, &self.limits);
+                let tracked = self.tracker.member_mut(member);
+                tracked.attempts.has_tried_login |= is_for_failure;
+                tracked.watch = None;
+            }
+            Some(_) => {}
+        }
     }
 
     /// Handles the result of a BMC reading that is not part of a power-off.
-    pub(crate) fn on_read_finished(&mut self, now: BootTime, FinishedRead { session, result }: FinishedRead) {
+    pub(crate) fn on_read_finished(&mut self, now: BootTime, finished: FinishedRead) {
+        let FinishedRead { session, result, obstacle } = finished;
         let member = &session.member;
+        let failure = result.as_ref().err().copied();
+        self.record_login(now, (member, &session.entry), failure, session.purpose == ReadPurpose::Watch);
         let facts = self.latest.as_ref().and_then(|l| l.world.members.iter().find(|m| m.name == *member));
         let is_wrong_server = facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different);
         if let (Ok(reading), false) = (&result, is_wrong_server) {
-            self.handle_power_state(now, member, reading.power());
+            self.handle_power_state(now, member, reading);
         }
         let row = self.stored_row(member);
         let incarnation = row.map(|r| r.incarnation);
         let distrusted = row.is_some_and(|r| r.distrusted);
+        let is_proven_off = self.is_proven_off(member);
         let tracked = self.tracker.member_mut(member);
+        tracked.read_at = Some(now);
         match session.purpose {
-            ReadPurpose::Recheck => tracked.rechecked_at = Some(now),
+            ReadPurpose::Recheck => tracked.rechecked_at = is_proven_off.then_some(now),
             ReadPurpose::Drill => {
                 let view = self.latest.as_ref().and_then(|l| l.view.as_ref());
                 let cluster = match (tracked.online_since, view) {
                     (Some(since), _) => ClusterStatus::Online { since },
-                    (None, Some(view)) if !view.status(member).is_some_and(ListedStatus::is_alive) => {
-                        ClusterStatus::Away
-                    }
+                    (None, Some(view)) if !view.is_alive(member) => ClusterStatus::Away,
                     (None, _) => ClusterStatus::Unknown,
                 };
-                let context = DrillContext { cluster, distrusted };
+                let context = DrillContext { cluster, distrusted, obstacle };
                 let result =
                     if is_wrong_server { result.and(Err(ReasonCode::HardwareMismatch)) } else { result };
                 if let Some(check) = self.drill.on_result(member, &result, &context, now, &self.limits) {
@@ -142,7 +182,12 @@ impl Supervisor {
         for (member, watch) in due {
             let full = self.sessions.count(ReadPurpose::Watch) >= self.limits.max_concurrent_reads;
             if !full && member_in_progress != Some(member) && !self.sessions.is_reading(member) {
-                let target = Target { member: member.clone(), entry: watch.entry.clone(), map: map.sha() };
+                let target = Target {
+                    member: member.clone(),
+                    entry: watch.entry.clone(),
+                    map: map.sha(),
+                    mode: SessionMode::Normal,
+                };
                 self.sessions.start(&mut cx, target, ReadPurpose::Watch);
             }
         }
@@ -151,7 +196,8 @@ impl Supervisor {
         }
         let is_available = |member: &MemberName| {
             let tracked = self.tracker.members.get(member);
-            let paused = tracked.and_then(|t| t.bmc_pause).is_some_and(|(_, until)| now < until);
+            let paused = tracked.and_then(|t| t.bmc_pause).is_some_and(|(_, until)| now < until)
+                || map.get(member).is_some_and(|entry| self.logins.pause(entry, now).is_some());
             let watched = tracked.is_some_and(|t| t.watch.is_some());
             member_in_progress != Some(member)
                 && !paused
@@ -168,7 +214,7 @@ impl Supervisor {
         if let Some(member) = due
             && let Some(entry) = map.get(&member)
         {
-            let target = Target { member, entry: entry.clone(), map: map.sha() };
+            let target = Target { member, entry: entry.clone(), map: map.sha(), mode: SessionMode::Check };
             self.sessions.start(&mut cx, target, ReadPurpose::Drill);
         }
     }

@@ -9,6 +9,7 @@ use crate::cluster_view::{Healing, ListedStatus};
 use crate::ids::MemberName;
 use crate::stored_rows::ProofKind;
 use crate::supervisor::Supervisor;
+use crate::supervisor::wrong_server::Suspicion;
 use crate::time::BootTime;
 
 /// Why instances of a member may not be restarted elsewhere now.
@@ -31,7 +32,7 @@ pub enum Obstacle {
     NotWatched,
     /// The cluster's own automatic healing is enabled, or is not known to be disabled.
     Healing(Healing),
-    /// The member's BMC must be read again to confirm the proof.
+    /// A BMC must be read again to confirm the proof: the member's, or that of another silent member.
     NotReadAgain,
     /// The member's BMC must be read again to confirm the proof, but the BMC map is invalid.
     InvalidMap,
@@ -77,7 +78,7 @@ impl fmt::Display for Obstacle {
             Self::Healing(_) => f.write_str(
                 "the cluster's healing setting cannot be read; if healing is off, set APELORA_INCUS_HEALING_OFF=1",
             ),
-            Self::NotReadAgain => f.write_str("its BMC is being read once more"),
+            Self::NotReadAgain => f.write_str("its proof is being checked once more"),
             Self::InvalidMap => f.write_str(
                 "its BMC must be read once more, but the BMC map is invalid; correct the map",
             ),
@@ -114,13 +115,13 @@ impl Supervisor {
     ///
     /// * A valid proof exists, and the member has not come back since the proof was stored.
     /// * The latest pass is at most two pass intervals old.
-    /// * That pass lists the member as Offline. Evacuated also counts if a person confirmed that it is off.
+    /// * That pass lists the member as Offline or as evacuated.
     /// * The cluster does not restart instances itself.
     /// * If the proof may be stale, the leader has tried to read the BMC again.
     ///
     /// A `power-off` proof has three more conditions:
     ///
-    /// * No other member fell silent right after the power-off.
+    /// * No other member fell silent right after the power-off, unless its own BMC shows that it is on.
     /// * The member's BMC is not suspected of being swapped with another silent member's.
     /// * The member's storage lease is released or dead, or `Limits::lease_delay` has passed.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
@@ -133,13 +134,10 @@ impl Supervisor {
         }
         let Some(view) = &latest.view else { return Some(Obstacle::Unreadable) };
         let Some(listed) = view.listed(member) else { return Some(Obstacle::NotListed) };
-        match &listed.status {
-            ListedStatus::Offline => {}
-            // An evacuated member may be dead or alive, so only a person's confirmation counts.
-            ListedStatus::Moved(_) if proof.kind == ProofKind::Person => {}
-            status => return Some(Obstacle::Listed(status.clone())),
+        if !matches!(listed.status, ListedStatus::Offline | ListedStatus::Moved(_)) {
+            return Some(Obstacle::Listed(listed.status.clone()));
         }
-        if self.writes.invalidates_proof_of(member) {
+        if self.writes.has_unstored_return(member) {
             return Some(Obstacle::NotProven);
         }
         let is_away_since_proof = self.is_away_since_proof(view.requested_at(), member, row);
@@ -147,8 +145,14 @@ impl Supervisor {
             (Some(before), Some(heartbeat)) => before == heartbeat.at,
             _ => is_away_since_proof,
         };
-        if !stayed_away {
-            return Some(Obstacle::NotWatched);
+        let tracked = self.tracker.members.get(member);
+        // An evacuated member has no heartbeat to compare, so a new leader repeats the readings of a watch.
+        let off = tracked.and_then(|tracked| tracked.off_since.zip(tracked.off_at));
+        match off.filter(|_| listed.status != ListedStatus::Offline) {
+            _ if stayed_away => {}
+            Some((first, last)) if last.since(first) >= self.limits.off_gap_watched => {}
+            Some(_) => return Some(Obstacle::NotReadAgain),
+            None => return Some(Obstacle::NotWatched),
         }
         if latest.healing != Healing::Off {
             return Some(Obstacle::Healing(latest.healing));
@@ -158,7 +162,7 @@ impl Supervisor {
         // it boots.
         let is_power = proof.kind == ProofKind::PowerOff;
         let is_confirmed = proof.kind == ProofKind::Person && row.boot.was_off();
-        let is_rechecked = self.tracker.members.get(member).is_some_and(|tracked| {
+        let is_rechecked = tracked.is_some_and(|tracked| {
             let off = tracked.off_at.is_some_and(|at| now.since(at) <= self.limits.recheck_interval);
             off || tracked.rechecked_at.is_some()
         });
@@ -174,10 +178,14 @@ impl Supervisor {
         if !is_power {
             return None;
         }
-        if let Some(other) = self.silenced_by_power_off_of(latest.decided_at, member, view, &latest.stored) {
-            return Some(Obstacle::FellSilent(other.clone()));
+        let suspects =
+            self.silenced_by_power_off_of(latest.decided_at, member, view, &latest.map, &latest.stored);
+        match suspects.iter().find(|(_, suspicion)| *suspicion != Suspicion::Unread) {
+            Some((other, _)) => return Some(Obstacle::FellSilent((*other).clone())),
+            None if !suspects.is_empty() => return Some(Obstacle::NotReadAgain),
+            None => {}
         }
-        let earlier_suspect = || self.tracker.members.get(member)?.swap_suspect.as_ref();
+        let earlier_suspect = || tracked?.swap_suspect.as_ref();
         if let Some(other) = self.possibly_swapped_with(member, latest).or_else(earlier_suspect) {
             return Some(Obstacle::MayBeSwapped(other.clone()));
         }

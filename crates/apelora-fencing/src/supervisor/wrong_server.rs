@@ -2,14 +2,28 @@
 
 use std::time::Duration;
 
+use crate::bmc_map::{MapState, Provider};
+use crate::build_decision_input::cloned_uuid;
 use crate::cluster_view::{ClusterView, ListedStatus};
 use crate::decision_input::HardwareMatch;
+use crate::event::{Effect, Pass};
 use crate::ids::MemberName;
 use crate::member_tracker::{Reachability, TrackedMember};
 use crate::stored_rows::{ProofKind, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::write::{Contradiction, Withdrawal};
+
+/// What is known about a member that fell silent right after another one's power-off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Suspicion {
+    /// The member's own BMC can show that the power-off did not hit it, and has not been read yet.
+    Unread,
+    /// The member's own BMC has not read On so far.
+    NotOn,
+    /// The member's own BMC cannot rule out that the power-off hit it.
+    Unverifiable,
+}
 
 impl Supervisor {
     /// Withdraws a member's proof if its power-off may have hit the wrong server.
@@ -19,12 +33,16 @@ impl Supervisor {
         &mut self,
         now: BootTime,
         view: &ClusterView,
+        map: &MapState,
         stored: &mut StoredState,
     ) {
         let mut contradicted = Vec::new();
         for (member, _) in stored.members.iter().filter(|(_, row)| row.is_proven_off()) {
-            let Some(other) = self.silenced_by_power_off_of(now, member, view, stored) else { continue };
-            if self.stays_down(now, other, view) {
+            let mut suspects = self.silenced_by_power_off_of(now, member, view, map, stored).into_iter();
+            let is_hit = |(other, suspicion): &(&MemberName, Suspicion)| {
+                *suspicion != Suspicion::Unread && self.stays_down(now, other, view)
+            };
+            if let Some((other, _)) = suspects.find(is_hit) {
                 contradicted.push((member.clone(), other.clone()));
             }
         }
@@ -44,19 +62,64 @@ impl Supervisor {
         }
     }
 
-    /// Finds another member that fell silent right after `member` was switched off.
-    pub(crate) fn silenced_by_power_off_of(
-        &self,
+    /// Finds the other members that fell silent right after `member` was switched off, and may have been hit.
+    ///
+    /// A member was not hit if its own BMC has read On since, provided that both BMCs report the UUIDs of
+    /// their members themselves.
+    pub(super) fn silenced_by_power_off_of<'a>(
+        &'a self,
         now: BootTime,
-        member: &MemberName,
-        view: &ClusterView,
+        member: &'a MemberName,
+        view: &'a ClusterView,
+        map: &MapState,
         stored: &StoredState,
-    ) -> Option<&MemberName> {
-        let proof = stored.members.get(member)?.valid_proof()?;
-        let sends = stored.sends.iter().filter(|send| send.member == *member);
-        let sent = now.earlier(sends.map(|send| send.age).min()?);
-        (proof.kind == ProofKind::PowerOff)
-            .then(|| self.tracker.fell_silent_after(member, sent, view, now, &self.limits))?
+    ) -> Vec<(&'a MemberName, Suspicion)> {
+        let last_send = |member: &MemberName| {
+            stored.sends.iter().filter(|send| send.member == *member).map(|send| send.age).min()
+        };
+        let proof = stored.members.get(member).and_then(|row| row.valid_proof());
+        let Some((proof, sent)) =
+            proof.filter(|proof| proof.kind == ProofKind::PowerOff).zip(last_send(member))
+        else {
+            return Vec::new();
+        };
+        let judge = |other: &MemberName| {
+            if ![member, other].iter().all(|member| bmc_proves_identity(member, view, map, stored)) {
+                return Some(Suspicion::Unverifiable);
+            }
+            let tracked = self.tracker.members.get(other)?;
+            let silent_since = match tracked.reachability {
+                Reachability::Silent { since, .. } => Some(since),
+                Reachability::Answers | Reachability::Unknown => tracked.alive_at,
+            };
+            // No leader permits a power-off of a member that it still suspects.
+            let was_cleared = last_send(other).is_some_and(|age| age < proof.age);
+            if was_cleared || tracked.on_at > silent_since {
+                return None;
+            }
+            Some(if tracked.read_at > silent_since { Suspicion::NotOn } else { Suspicion::Unread })
+        };
+        let silent = self.tracker.fell_silent_after(member, now.earlier(sent), view, now, &self.limits);
+        silent.filter_map(|other| Some((other, judge(other)?))).collect()
+    }
+
+    /// Reads the BMCs that can show that a power-off did not hit their member.
+    pub(super) fn read_suspects(
+        &mut self,
+        now: BootTime,
+        pass: &Pass,
+        stored: &StoredState,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Ok(view) = &pass.view else { return };
+        let suspects = stored
+            .members
+            .keys()
+            .flat_map(|member| self.silenced_by_power_off_of(now, member, view, &pass.map, stored));
+        let readable = suspects.filter(|(_, suspicion)| *suspicion != Suspicion::Unverifiable);
+        for member in readable.map(|(member, _)| member.clone()).collect::<Vec<_>>() {
+            self.recheck(now, &member, &pass.map, effects);
+        }
     }
 
     /// Whether `member` has been down long enough to rule out a brief glitch.
@@ -125,4 +188,20 @@ impl Supervisor {
             |tracked: &TrackedMember| tracked.answers() || (is_noticed && tracked.online_since.is_some());
         !self.tracker.members.get(member).is_some_and(is_running)
     }
+}
+
+/// Whether the member's BMC itself reports a hardware UUID that this member reports, and no other.
+///
+/// MAAS reports the UUID from its own database, whichever BMC its power settings lead to.
+fn bmc_proves_identity(
+    member: &MemberName,
+    view: &ClusterView,
+    map: &MapState,
+    stored: &StoredState,
+) -> bool {
+    let own = stored.members.get(member).and_then(|row| row.hardware);
+    let Some((entry, own)) = map.entry(member).zip(own) else { return false };
+    entry.with_fallback().all(|entry| matches!(entry.provider(), Provider::Redfish | Provider::Ipmi))
+        && entry.identity.uuid().is_some_and(|mapped| own.could_be(mapped))
+        && cloned_uuid(view, stored, member).is_none()
 }

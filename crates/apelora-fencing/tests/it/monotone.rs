@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::decide::{Action, decide};
-use apelora_fencing::decision_input::{BmcPause, LeaseFacts, MemberFacts, ViewFacts, World};
+use apelora_fencing::decision_input::{BmcPause, LastSignOfLife, LeaseFacts, MemberFacts, ViewFacts, World};
+use apelora_fencing::event::SignOfLife;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::{Limits, MemberName};
@@ -74,6 +75,7 @@ fn world() -> impl Strategy<Value = World> {
             failure_domain_rule: true,
             single_view: false,
             verified_only: false,
+            shutdown_timeout: None,
             members,
         },
     )
@@ -82,7 +84,7 @@ fn world() -> impl Strategy<Value = World> {
 /// Changes that make it less safe to switch off the member at the given index.
 ///
 /// A change may affect other members only by altering the number of Offline members.
-const LESS_SAFE_CHANGES: [fn(&mut World, usize); 21] = [
+const LESS_SAFE_CHANGES: [fn(&mut World, usize); 23] = [
     |w, i| w.members[i].offline_for = w.members[i].offline_for.map(|d| d / 2),
     |w, i| w.members[i].offline_for = None,
     |w, i| w.members[i].second_view_agrees = false,
@@ -92,6 +94,8 @@ const LESS_SAFE_CHANGES: [fn(&mut World, usize); 21] = [
     |w, i| w.members[i].ever_online = false,
     |w, i| w.members[i].power_locked = true,
     |w, i| w.members[i].distrusted = true,
+    |w, i| w.members[i].disable_power_off = true,
+    |w, i| w.members[i].life = Some(LastSignOfLife { sign: SignOfLife::DaemonAway, age: Duration::ZERO }),
     |w, i| w.members[i].proof = Some(ProofKind::PowerOff),
     |w, i| w.members[i].last_send = Some(w.members[i].last_send.unwrap_or(Duration::MAX) / 2),
     |w, i| w.members[i].online_since_send = false,

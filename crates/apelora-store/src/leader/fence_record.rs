@@ -8,6 +8,7 @@ use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::RecordRow;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::write::Intent;
+use apelora_fencing::{OpenEnum, ReasonCode};
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 
 use super::transaction::{LeaderTx, LockLevel, insert_row, to_i64, update};
@@ -88,6 +89,12 @@ impl StoredRecord {
             epoch,
             holder,
             send_at: self.times.send.map(DbTime::as_duration),
+            is_refused: self
+                .row
+                .reason
+                .as_ref()
+                .and_then(OpenEnum::known)
+                .is_some_and(ReasonCode::is_refused_request),
         }
     }
 }
@@ -244,8 +251,18 @@ pub(super) async fn insert(
     last_online: Option<DbTime>,
     last_power_off: Option<DbTime>,
 ) -> Result<(), DbError> {
-    let Intent { record, member, incarnation, uuid, provider, target, map, guard_values: numbers, witnesses } =
-        intent;
+    let Intent {
+        record,
+        member,
+        incarnation,
+        uuid,
+        provider,
+        target,
+        map,
+        guard_values: numbers,
+        witnesses,
+        ..
+    } = intent;
     let millis = |d: Duration| micros(d) / 1_000;
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
     let cells = [

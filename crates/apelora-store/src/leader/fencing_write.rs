@@ -54,9 +54,9 @@ impl LeaderWrite for FencingWrite<'_> {
             Write::Proof(new) => store_proof(steps, new).await,
             Write::Withdraw(withdrawal) => withdraw_proof(steps, withdrawal).await,
             Write::Checked(checks) => store_checks(steps, checks).await,
-            Write::RecoveryStarted { member, .. } | Write::SeenAlive { member, .. } => {
-                change_members(steps, [member]).await
-            }
+            Write::EndShutdownLock { member, .. }
+            | Write::RecoveryStarted { member, .. }
+            | Write::SeenAlive { member, .. } => change_members(steps, [member]).await,
         }
     }
 

@@ -173,6 +173,7 @@ impl Exploration {
             cluster: None,
             reports: reports.collect(),
             leases: Vec::new(),
+            shutdown_timeout: None,
             stored: s.database.then(|| s.store.read(s.db())),
             map: self.maps[s.map].clone(),
             fresh_id: RecordId(Uuid::from_u128(s.ids)),
@@ -234,7 +235,8 @@ impl Exploration {
                 SendAnswer::Accepted
             }
         };
-        let report = SendReport { began: s.now, ended: s.now, answer, detail: String::new() };
+        let report =
+            SendReport { began: s.now, ended: s.now, answer, retry_after: None, detail: String::new() };
         if s.workers[w].hung {
             s.workers[w].begin(Operation::Report(ticket, m, report));
         } else {
@@ -325,7 +327,7 @@ impl Exploration {
                 // An On reading does not cancel a person's confirmation that the worker has not seen yet.
                 server.was_off &= !(server.has_unseen_confirmation && power == PowerState::On);
                 server.read_false_off = server.power != Power::Off && power == PowerState::Off;
-                Ok(Reported { identity, power, detail: String::new() })
+                Ok(Reported { identity, power, obstacle: None, detail: String::new() })
             }
         };
         let done = ReadDone { began: s.now, ended: s.now, result };

@@ -232,6 +232,7 @@ impl Night {
             power_off: is_in_progress
                 .then(|| stored.open.as_ref().map_or(RecordStatus::Intent, |open| open.status)),
             last_failure: worker.failures.get(member).copied(),
+            retries: supervisor.retries(member),
             obstacle: obstacle.as_ref(),
             instances: &instances,
             check: None,

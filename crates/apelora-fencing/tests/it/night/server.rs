@@ -231,7 +231,7 @@ impl Server {
         let power = self.reads.unwrap_or(power);
         let identity = RawIdentity::Text(owner.to_string());
         let is_true = self.powered == power.is_running();
-        BmcAnswer { result: Ok(Reported { identity, power, detail: String::new() }), is_true }
+        BmcAnswer { result: Ok(Reported { identity, power, obstacle: None, detail: String::new() }), is_true }
     }
 
     /// Handles a power-off request.

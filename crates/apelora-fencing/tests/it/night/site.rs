@@ -247,6 +247,7 @@ impl Site {
             let is_asked = answers && self.status(n, now) == ListedStatus::Online;
             let report = MemberReport {
                 answers: self.capabilities.probes_members.then_some(answers),
+                life: None,
                 hardware: server.reported_hardware.or(known).filter(|_| is_asked).unwrap_or(OwnUuid::Unread),
                 uptime: answers.then(|| ms(server.uptime(now))),
             };

@@ -383,8 +383,13 @@ impl Night {
                 } else {
                     self.rng.range(self.delays.bmc_send.clone())
                 };
-                let report =
-                    SendReport { began: boot, ended: boot + ms(after), answer, detail: String::new() };
+                let report = SendReport {
+                    began: boot,
+                    ended: boot + ms(after),
+                    answer,
+                    retry_after: None,
+                    detail: String::new(),
+                };
                 self.schedule_answer(w, after, Answer::Sent(ticket, report));
             }
             Effect::Close(ticket) => {
@@ -435,6 +440,7 @@ impl Night {
                     cluster: None,
                     reports: self.site.reports(self.now),
                     leases: Vec::new(),
+                    shutdown_timeout: None,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),

@@ -213,7 +213,12 @@ fn another_server_is_refused_and_left_alone() {
         rig.answers = Some(Box::new(move |_, _, _| {
             let stranger = RawIdentity::LabName("apelora-other".into());
             let result = if reason == ReasonCode::UuidMismatch {
-                Ok(Reported { identity: stranger, power: PowerState::Off, detail: String::new() })
+                Ok(Reported {
+                    identity: stranger,
+                    power: PowerState::Off,
+                    obstacle: None,
+                    detail: String::new(),
+                })
             } else {
                 bmc_error(reason, false)
             };
@@ -235,7 +240,15 @@ fn another_server_after_the_send_is_an_alarm() {
         let changed = !rig.call_times("send").is_empty();
         let name = if changed { "apelora-other".into() } else { format!("apelora-{member}") };
         let power = if changed { PowerState::Off } else { PowerState::On };
-        (0, Ok(Reported { identity: RawIdentity::LabName(name), power, detail: String::new() }))
+        (
+            0,
+            Ok(Reported {
+                identity: RawIdentity::LabName(name),
+                power,
+                obstacle: None,
+                detail: String::new(),
+            }),
+        )
     }));
     rig.run(60_000);
     assert_eq!(rig.closed_records(), [("failed", ReasonCode::UuidChanged, true)]);

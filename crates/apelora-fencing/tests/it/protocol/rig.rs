@@ -95,7 +95,12 @@ enum Queued {
 pub(super) const START: u64 = 1_000_000;
 
 pub(crate) fn power(member: &str, power: PowerState) -> Result<Reported, BmcError> {
-    Ok(Reported { identity: RawIdentity::LabName(format!("apelora-{member}")), power, detail: String::new() })
+    Ok(Reported {
+        identity: RawIdentity::LabName(format!("apelora-{member}")),
+        power,
+        obstacle: None,
+        detail: String::new(),
+    })
 }
 
 pub(crate) fn bmc_error(reason: ReasonCode, transient: bool) -> Result<Reported, BmcError> {
@@ -107,6 +112,7 @@ fn kind(write: &Write) -> &'static str {
         Write::Observed(_) => "observed",
         Write::BootSigns(_) => "boots",
         Write::NodeBindings(_) => "bound",
+        Write::EndShutdownLock { .. } => "end shutdown",
         Write::Cluster(_) => "cluster",
         Write::Refused(_) => "refused",
         Write::Intent(_) => "intent",
@@ -361,7 +367,8 @@ impl Rig {
                 );
                 let began = self.boot();
                 let ended = began + Duration::from_millis(self.send_delay);
-                let report = SendReport { began, ended, answer: self.send, detail: String::new() };
+                let report =
+                    SendReport { began, ended, answer: self.send, retry_after: None, detail: String::new() };
                 self.answer(self.send_delay, Event::Done(ticket, EffectOutcome::Sent(report)));
             }
             Effect::Close(ticket) => self.sessions.retain(|(t, _)| *t != ticket),
@@ -413,6 +420,7 @@ impl Rig {
             second: second.map_or(SecondView::Missing, |responder| SecondView::Available(list(responder))),
             healing: Healing::Off,
             leases: self.lease_readings(),
+            shutdown_timeout: None,
             stored: self.database.then(|| self.store.read(self.db())),
             map: self.map.clone(),
             fresh_id: RecordId(Uuid::from_u128(self.ids)),

@@ -158,6 +158,8 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
             map: MapSha::from_bytes([0; 32]),
             guard_values: GuardValues::default(),
             witnesses: ("m001".into(), None),
+            cloned_uuid: None,
+            world: std::sync::Arc::default(),
         })
     };
     let now = rig.db();

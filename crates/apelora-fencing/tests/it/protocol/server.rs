@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{HeartbeatTime, LastHeartbeat, ListedStatus};
-use apelora_fencing::event::MemberReport;
+use apelora_fencing::event::{MemberReport, SignOfLife};
 use apelora_fencing::identity::OwnUuid;
 
 use super::rig::START;
@@ -21,6 +21,7 @@ pub(crate) struct Server {
     pub(crate) answers: Option<bool>,
     /// If true, the member is never probed at its own address.
     pub(crate) is_unprobed: bool,
+    pub(crate) life: Option<SignOfLife>,
     pub(crate) hardware: OwnUuid,
     /// When the server's operating system started. `None` simulates an uptime of ten days.
     pub(crate) started: Option<u64>,
@@ -37,6 +38,7 @@ impl Server {
         let is_alive = status.is_alive();
         MemberReport {
             answers: (!self.is_unprobed).then(|| self.answers.unwrap_or(is_alive)),
+            life: self.life,
             hardware: if is_alive { self.hardware } else { OwnUuid::Unread },
             uptime: is_alive.then(|| {
                 self.started.map_or(TEN_DAYS, |started| Duration::from_millis(START + now - started))
