@@ -19,6 +19,9 @@ const MISSING_RIGHTS: [&str; 5] = [
     TARGET_BLOCKED,
 ];
 
+/// Parts of the 503 errors of a daemon that is starting or stopping. Other 503 errors concern the database.
+const DAEMON_AWAY: [&str; 2] = ["is starting up", "is shutting down"];
+
 /// A failed Incus API call. Do not infer from it that a member is Offline or that a background operation
 /// failed.
 #[derive(Debug, thiserror::Error)]
@@ -202,6 +205,20 @@ impl IncusError {
             Problem::Http(error) => error.may_have_been_sent(),
             Problem::Name { .. } => false,
             _ => true,
+        }
+    }
+
+    /// Whether the connection was refused, or the daemon said that it is starting or stopping.
+    ///
+    /// A firewall or a proxy can refuse a connection too.
+    #[must_use]
+    pub fn is_daemon_away(&self) -> bool {
+        match &self.problem {
+            Problem::Http(HttpError::NotSent(Cause::Connect { error, .. })) => {
+                error.kind() == ErrorKind::ConnectionRefused
+            }
+            Problem::Refused { code: 503, text, .. } => DAEMON_AWAY.iter().any(|part| text.contains(part)),
+            _ => false,
         }
     }
 

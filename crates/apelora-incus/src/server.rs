@@ -1,6 +1,7 @@
 //! Information about the Incus server that answers a request, and its view of the cluster's members.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -32,6 +33,9 @@ pub struct ServerInfo {
     /// `cluster.offline_threshold` in seconds. The value is `None` if the default (20) applies or this client
     /// may not read the setting.
     pub offline_threshold: Option<u64>,
+    /// `core.shutdown_timeout`: how long a stopping daemon waits for open operations. The value is `None` if
+    /// the default (5 minutes) applies or the setting is unreadable.
+    pub shutdown_timeout: Option<Duration>,
     /// The storage drivers whose volumes every member can use; `None` if the daemon lists no drivers.
     ///
     /// A daemon lists only the drivers whose tools it found. A driver that it omits is in this set if it is
@@ -112,9 +116,11 @@ impl TryFrom<RawServer> for ServerInfo {
             return Err(invalid_answer("metadata.environment.server_name", "it is empty"));
         }
         let mut config = raw.config.unwrap_or_default();
+        // Every member has this key. A client that may not read the settings still gets the keys `user.ui.*`.
+        let is_readable = config.take("cluster.https_address").is_some();
         let healing = match config.take("cluster.healing_threshold").as_deref() {
-            _ if config.is_empty() => HealingSetting::Hidden,
-            None | Some("" | "0") => HealingSetting::Off,
+            None | Some("" | "0") if is_readable => HealingSetting::Off,
+            None | Some("" | "0") => HealingSetting::Hidden,
             Some(threshold) => HealingSetting::On(threshold.to_owned()),
         };
         let offline_threshold = match config.take("cluster.offline_threshold") {
@@ -123,6 +129,7 @@ impl TryFrom<RawServer> for ServerInfo {
             })?),
             _ => None,
         };
+        let minutes = config.take("core.shutdown_timeout").and_then(|text| text.parse::<u32>().ok());
         Ok(Self {
             name: environment.server_name,
             version: environment.server_version,
@@ -131,6 +138,7 @@ impl TryFrom<RawServer> for ServerInfo {
             certificate_fingerprint: environment.certificate_fingerprint,
             healing,
             offline_threshold,
+            shutdown_timeout: minutes.map(|minutes| Duration::from_secs(60 * u64::from(minutes))),
             remote_drivers: environment.storage_supported_drivers.as_deref().and_then(remote_drivers),
         })
     }

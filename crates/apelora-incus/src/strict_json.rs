@@ -55,21 +55,20 @@ pub(crate) fn is_true(value: Option<&str>) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct ConfigSubset {
     values: BTreeMap<&'static str, String>,
-    had_keys: bool,
 }
 
 /// The keys of the server's configuration that this crate needs.
-const NEEDED_KEYS: [&str; 2] = ["cluster.healing_threshold", "cluster.offline_threshold"];
+const NEEDED_KEYS: [&str; 4] = [
+    "cluster.healing_threshold",
+    "cluster.https_address",
+    "cluster.offline_threshold",
+    "core.shutdown_timeout",
+];
 
 impl ConfigSubset {
     /// Removes and returns the value of `key`, which should be one of `NEEDED_KEYS`.
     pub(crate) fn take(&mut self, key: &str) -> Option<String> {
         self.values.remove(key)
-    }
-
-    /// Whether the original map was empty.
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.had_keys
     }
 }
 
@@ -86,7 +85,6 @@ impl<'de> Deserialize<'de> for ConfigSubset {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ConfigSubset, A::Error> {
                 let mut subset = ConfigSubset::default();
                 while let Some(key) = map.next_key::<std::borrow::Cow<'de, str>>()? {
-                    subset.had_keys = true;
                     let Some(known) = NEEDED_KEYS.into_iter().find(|known| *known == key) else {
                         map.next_value::<IgnoredAny>()?;
                         continue;

@@ -139,11 +139,38 @@ async fn another_instance_than_the_asked_one_is_refused() {
 }
 
 #[tokio::test]
+async fn the_shutdown_timeout_is_in_minutes() {
+    for (text, secs) in [("30", Some(1800)), ("0", Some(0)), ("", None), ("-1", None), ("soon", None)] {
+        let peer = Peer::new(move |_| sync(&server(true, &json!({"core.shutdown_timeout": text}))));
+        let timeout = pipe_client(&peer).server(far_deadline()).await.unwrap().shutdown_timeout;
+        assert_eq!(timeout.map(|timeout| timeout.as_secs()), secs, "{text}");
+    }
+}
+
+#[test]
+fn a_daemon_without_its_database_is_not_away() {
+    for (code, text, is_away) in [
+        (503, "Daemon is starting up", true),
+        (503, "Incus is shutting down", true),
+        (503, "Failed to begin transaction: no available cowsql leader server found", false),
+        (500, "Incus is shutting down", false),
+    ] {
+        let problem = Problem::Refused { kind: RefusalKind::Failed, code, text: text.to_owned() };
+        let error = IncusError { endpoint: String::new(), request: String::new(), problem };
+        assert_eq!(error.is_daemon_away(), is_away, "{code} {text}");
+    }
+}
+
+#[tokio::test]
 async fn the_server_says_who_it_is_and_what_it_shows() {
-    let off = json!({"core.https_address": ":8443"});
+    let off = json!({"cluster.https_address": "10.0.0.1:8443"});
     for (config, healing) in [
         (off.clone(), HealingSetting::Off),
-        (json!({"cluster.healing_threshold": "0"}), HealingSetting::Off),
+        (
+            json!({"cluster.https_address": "10.0.0.1:8443", "cluster.healing_threshold": "0"}),
+            HealingSetting::Off,
+        ),
+        (json!({"user.ui.title": "Production"}), HealingSetting::Hidden),
         (json!({"cluster.healing_threshold": "30"}), HealingSetting::On("30".to_owned())),
         (json!({"cluster.healing_threshold": "off"}), HealingSetting::On("off".to_owned())),
         (json!({}), HealingSetting::Hidden),

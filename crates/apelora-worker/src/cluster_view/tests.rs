@@ -26,6 +26,7 @@ fn answer(responder: &str, members: Vec<Member>) -> View {
         certificate_fingerprint: String::new(),
         healing: HealingSetting::Off,
         offline_threshold: None,
+        shutdown_timeout: None,
         remote_drivers: None,
     };
     View { server, members }
