@@ -8,7 +8,7 @@ use crate::incus::database::{QueryKind, QueryOutcome};
 use crate::incus::envelope::Answer;
 use crate::incus::event::InstanceName;
 use crate::incus::instance::{Instance, ObservedState};
-use crate::incus::machine::{Machine, Os};
+use crate::incus::machine::{Daemon, Machine, Os};
 use crate::incus::operation::{IncusOperation, OperationKind};
 use crate::incus::request::{Call, Caller};
 
@@ -80,6 +80,10 @@ impl ClusterState {
             return Ok(Answer::sync(&self.server_json(request.member, request.caller, restricted)).into());
         }
         let Some(projects) = restricted else { return Err(error(403, "not authorized")) };
+        let daemon = self.machines.get(request.member).map(|machine| machine.daemon);
+        if daemon == Some(Daemon::Stopping) && method != "GET" {
+            return Err(error(503, "Incus is shutting down"));
+        }
         if self.failing_path.is_some() && self.failing_path.as_deref() == path.first().copied() {
             return Err(error(500, "database is locked"));
         }

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use rustls::ServerConfig;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::UnixListener;
 use tokio::task::JoinHandle;
 
 use crate::https::{CertificatePlan, PkiError, ReceivedRequest, TlsIdentity, TlsVersion};
@@ -21,6 +21,7 @@ use crate::incus::event::InstanceName;
 use crate::incus::instance::Instance;
 use crate::incus::machine::Machine;
 use crate::incus::plan::ClusterPlan;
+use crate::incus::port::ReservedPort;
 use crate::incus::request::Caller;
 use crate::stable_ids::fingerprint;
 
@@ -93,9 +94,10 @@ impl Cluster {
             for _ in &plan.members {
                 let address = SocketAddr::from((plan.address, 0));
                 let listen_error = |error| ClusterError::Listen { address: address.to_string(), error };
-                let listener = TcpListener::bind(address).await.map_err(listen_error)?;
-                addresses.push(listener.local_addr().map_err(listen_error)?.to_string());
-                listeners.push(listener);
+                let port = ReservedPort::bind(address).map_err(listen_error)?;
+                let listener = port.listen().map_err(listen_error)?;
+                addresses.push(port.address().to_string());
+                listeners.push((port, listener));
             }
             let members = plan.members.clone();
             let socket =
@@ -106,8 +108,9 @@ impl Cluster {
             let shared = SharedState::new(state);
             let endpoint = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
             let mut listener_tasks = Vec::new();
-            for (member, listener) in listeners.into_iter().enumerate() {
-                listener_tasks.push(tokio::spawn(endpoint(member, false).listen(listener, Arc::clone(&tls))));
+            for (member, (port, listener)) in listeners.into_iter().enumerate() {
+                let serving = endpoint(member, false).listen(port, listener, Arc::clone(&tls));
+                listener_tasks.push(tokio::spawn(serving));
             }
             for (member, path) in sockets.iter().enumerate() {
                 let listen_error =
@@ -168,6 +171,14 @@ impl Cluster {
         self.endpoint(member, false).serve_tls(io, Arc::clone(&self.tls)).await
     }
 
+    /// Whether the member's address refuses connections, for tests without a network.
+    ///
+    /// # Errors
+    /// Fails if `member` is unknown.
+    pub fn refuses_connections(&self, member: &str) -> Result<bool, ClusterError> {
+        Ok(self.endpoint(self.index(member)?, false).refuses_connections())
+    }
+
     /// Simulates a request on the member's Unix socket. Returns the HTTP status and body.
     ///
     /// No real socket is used. The result is `None` if the connection ends without an answer. If the machine
@@ -217,7 +228,9 @@ impl Cluster {
     ) -> Result<T, ClusterError> {
         let index = self.index(member)?;
         let (mut state, now) = self.shared.lock_current();
-        Ok(change(&mut state, index, now))
+        let result = change(&mut state, index, now);
+        self.shared.changed.notify_waiters();
+        Ok(result)
     }
 
     /// Runs a closure that reads or changes the state of a member's machine.

@@ -11,7 +11,7 @@ use crate::incus::clock::{MILLISECOND, SECOND, UnixNanos, WallClock, nanos};
 use crate::incus::database::Database;
 use crate::incus::event::{ClusterEvent, EventKind};
 use crate::incus::instance::Instance;
-use crate::incus::machine::{Machine, Os};
+use crate::incus::machine::{Daemon, Machine, Os};
 use crate::incus::operation::IncusOperation;
 use crate::incus::placement::PlacementRule;
 use crate::incus::plan::ClusterPlan;
@@ -242,7 +242,7 @@ impl ClusterState {
     fn finish_boot(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         machine.os = Os::Up;
-        machine.daemon = true;
+        machine.daemon = Daemon::Running;
         machine.has_heartbeat = false;
         machine.boots += 1;
         machine.autostart_at = Some(at + AUTOSTART_DELAY);
@@ -256,13 +256,17 @@ impl ClusterState {
         self.record_event(at, EventKind::Booted(name));
     }
 
-    pub(super) fn set_daemon(&mut self, at: UnixNanos, index: usize, runs: bool) {
+    pub(super) fn set_daemon(&mut self, at: UnixNanos, index: usize, daemon: Daemon) {
         let Some(machine) = self.machines.get_mut(index) else { return };
-        if machine.daemon == runs {
+        if machine.daemon == daemon {
             return;
         }
-        machine.daemon = runs;
+        machine.daemon = daemon;
         machine.has_heartbeat = false;
+        if daemon == Daemon::Stopping {
+            return self.update_quorum(at);
+        }
+        let runs = daemon == Daemon::Running;
         machine.autostart_at = runs.then_some(at + AUTOSTART_DELAY);
         let name = machine.name.clone();
         self.record_event(

@@ -10,7 +10,7 @@ use crate::incus::cluster::{Cluster, ClusterError};
 use crate::incus::event::{ClusterEvent, EventKind, InstanceName};
 use crate::incus::instance::Instance;
 use crate::incus::instance_fault::InstanceFault;
-use crate::incus::machine::{ApiFault, Os, ReportedUptime};
+use crate::incus::machine::{ApiFault, Daemon, Os, ReportedUptime};
 use crate::incus::plan::VolumeLocking;
 use crate::power::Switch;
 
@@ -52,6 +52,16 @@ impl Cluster {
         })
     }
 
+    /// Undoes [`cut`](Self::cut) and [`cut_off`](Self::cut_off).
+    pub fn reconnect(&self, member: &str) -> Result<(), ClusterError> {
+        self.with_state(member, |state, index, now| {
+            state.set_cut(now, index, false);
+            if let Some(machine) = state.machines.get_mut(index) {
+                machine.reachable = true;
+            }
+        })
+    }
+
     /// Cuts the mains power of the machine.
     pub fn lose_power(&self, member: &str) -> Result<(), ClusterError> {
         self.switch(member)?.set_mains(Instant::now(), false);
@@ -68,9 +78,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills the member's Incus daemon. The member's instances keep running.
+    /// Kills the member's Incus daemon. Its instances keep running, and its kernel refuses connections.
     pub fn kill_daemon(&self, member: &str) -> Result<(), ClusterError> {
-        self.with_state(member, |state, index, now| state.set_daemon(now, index, false))
+        self.with_state(member, |state, index, now| state.set_daemon(now, index, Daemon::Dead))
+    }
+
+    /// Makes the member's Incus daemon wait for an open operation after SIGTERM, until it is killed or healed.
+    ///
+    /// The daemon rejects heartbeats, but still serves GET requests. Its instances keep running.
+    pub fn stop_daemon_slowly(&self, member: &str) -> Result<(), ClusterError> {
+        self.with_state(member, |state, index, now| state.set_daemon(now, index, Daemon::Stopping))
     }
 
     /// Restores the machine's mains power, networks, Incus daemon and API.
@@ -79,15 +96,14 @@ impl Cluster {
     /// simulation settings such as clock skew or an overridden member status.
     pub fn heal(&self, member: &str) -> Result<(), ClusterError> {
         self.restore_power(member)?;
+        self.reconnect(member)?;
         self.with_state(member, |state, index, now| {
-            state.set_cut(now, index, false);
             state.set_frozen(now, index, false);
             let Some(machine) = state.machines.get_mut(index) else { return };
-            machine.reachable = true;
             machine.fault = None;
             match machine.os {
                 Os::Crashed => state.reset(now, index),
-                Os::Up => state.set_daemon(now, index, true),
+                Os::Up => state.set_daemon(now, index, Daemon::Running),
                 Os::Off | Os::Booting { .. } | Os::Frozen => {}
             }
         })
@@ -104,6 +120,11 @@ impl Cluster {
     /// heartbeats is reported as Offline. Any other override is always reported.
     pub fn set_status(&self, member: &str, status: Option<&str>) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| machine.status = status.map(str::to_owned))
+    }
+
+    /// Gives a member a newer version of Incus, so that the cluster lists the others as `Blocked`.
+    pub fn update_incus(&self, member: &str) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| machine.version += 1)
     }
 
     /// Offsets a member's wall clock from the true time: forward if `ahead` is set, else backward.

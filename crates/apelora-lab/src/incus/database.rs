@@ -77,14 +77,14 @@ impl ClusterState {
 
     /// Returns the index of the first connected member that has `role`.
     fn first_connected(&self, role: DatabaseRole) -> Option<usize> {
-        self.machines.iter().position(|machine| machine.role == role && machine.is_connected())
+        self.machines.iter().position(|machine| machine.role == role && machine.is_active())
     }
 
     /// Re-evaluates the quorum and the database leader after a machine has changed state.
     pub(super) fn update_quorum(&mut self, at: UnixNanos) {
         let quorum = self.has_quorum();
         let leads = |index: usize| {
-            self.machines.get(index).is_some_and(|m| m.is_connected() && m.role == DatabaseRole::Voter)
+            self.machines.get(index).is_some_and(|m| m.is_active() && m.role == DatabaseRole::Voter)
         };
         let lost = self.database.leader.is_some_and(|leader| !quorum || !leads(leader));
         if lost {
@@ -133,7 +133,7 @@ impl ClusterState {
         self.database.reported_leader = leader;
         self.database.next_round = at + self.database.interval;
         let now = self.machines.get(leader).map_or(at, |leader| leader.clock(at));
-        for machine in self.machines.iter_mut().filter(|machine| machine.is_connected()) {
+        for machine in self.machines.iter_mut().filter(|machine| machine.is_active()) {
             machine.heartbeat = now;
             machine.has_heartbeat = true;
         }

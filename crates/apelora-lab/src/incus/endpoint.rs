@@ -1,13 +1,16 @@
 //! Serves a member's API on its listeners.
 
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use rustls::ServerConfig;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 use tokio_rustls::TlsAcceptor;
@@ -18,7 +21,8 @@ use crate::incus::api::{PendingRequest, RequestStep};
 use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::envelope::Answer;
-use crate::incus::machine::{ApiFault, Os};
+use crate::incus::machine::{ApiFault, Daemon, Os};
+use crate::incus::port::ReservedPort;
 use crate::incus::request::{Call, Caller};
 use crate::stable_ids::fingerprint;
 
@@ -28,16 +32,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const AVAILABILITY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The simulated cluster's state, shared by all listeners and by [`super::Cluster`].
-pub(super) struct SharedState(Mutex<ClusterState>);
+pub(super) struct SharedState {
+    state: Mutex<ClusterState>,
+    /// Wakes the listeners after a test has changed a machine.
+    pub(super) changed: Notify,
+}
 
 impl SharedState {
     pub(super) fn new(state: ClusterState) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(state)))
+        Arc::new(Self { state: Mutex::new(state), changed: Notify::new() })
     }
 
     /// Locks the state and processes all due events. Returns the state and the current time.
     pub(super) fn lock_current(&self) -> (MutexGuard<'_, ClusterState>, UnixNanos) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let now = state.process_due_events();
         (state, now)
     }
@@ -73,7 +81,7 @@ impl MemberEndpoint {
         let unreachable = !self.local && !machine.reachable;
         let availability = if machine.os != Os::Up || unreachable {
             Availability::Silent
-        } else if !machine.daemon || boots.is_some_and(|boots| boots != machine.boots) {
+        } else if machine.daemon == Daemon::Dead || boots.is_some_and(|boots| boots != machine.boots) {
             Availability::Closed
         } else if machine.fault == Some(ApiFault::Silent) {
             Availability::Silent
@@ -215,9 +223,31 @@ impl MemberEndpoint {
         self.serve(stream, &caller, boots).await
     }
 
-    pub(super) async fn listen(self, listener: TcpListener, tls: Arc<ServerConfig>) {
+    /// Whether the member's kernel runs and is reachable, but no daemon listens.
+    pub(super) fn refuses_connections(&self) -> bool {
+        self.availability(None).0 == Availability::Closed
+    }
+
+    /// Serves `port`, beginning with `listener`. Stops listening while the member refuses connections.
+    ///
+    /// A dead machine keeps listening and never answers, because loopback cannot drop packets.
+    pub(super) async fn listen(self, port: ReservedPort, mut listener: TcpListener, tls: Arc<ServerConfig>) {
         let mut connections = JoinSet::new();
-        while let Ok((stream, _)) = listener.accept().await {
+        loop {
+            let changed = pin!(self.shared.changed.notified());
+            if self.refuses_connections() {
+                drop(listener);
+                while self.refuses_connections() {
+                    sleep(POLL_INTERVAL).await;
+                }
+                let Ok(reopened) = port.listen() else { return };
+                listener = reopened;
+            }
+            let stream = match select(pin!(listener.accept()), changed).await {
+                Either::Left((Ok((stream, _)), _)) => stream,
+                Either::Left((Err(_), _)) => return,
+                Either::Right(_) => continue,
+            };
             let (endpoint, tls) = (self.clone(), Arc::clone(&tls));
             // Errors do not matter here: the client may disconnect or refuse the certificate.
             connections.spawn(async move { drop(endpoint.serve_tls(stream, tls).await) });

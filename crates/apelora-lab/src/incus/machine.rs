@@ -31,6 +31,15 @@ pub(super) enum Os {
     Crashed,
 }
 
+/// The state of a machine's Incus daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Daemon {
+    Running,
+    /// The daemon waits for open operations before it exits. It rejects heartbeats and serves only GET requests.
+    Stopping,
+    Dead,
+}
+
 /// The role of a member in Incus's cluster database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DatabaseRole {
@@ -71,8 +80,8 @@ pub(super) struct Machine {
     pub(super) os: Os,
     /// When the machine lost power.
     pub(super) off_since: Option<UnixNanos>,
-    /// Whether the Incus daemon is running. Meaningful only while the operating system is up.
-    pub(super) daemon: bool,
+    /// The state of the Incus daemon. Meaningful only while the operating system is up.
+    pub(super) daemon: Daemon,
     /// When the machine was disconnected from the cluster's network.
     pub(super) cut_since: Option<UnixNanos>,
     /// Whether its API is reachable from outside.
@@ -98,6 +107,8 @@ pub(super) struct Machine {
     pub(super) hides_instance_state: bool,
     /// Whether the machine was removed from the cluster.
     pub(super) removed: bool,
+    /// How often its Incus was updated.
+    pub(super) version: u32,
     /// A status override, shown instead of the status derived from heartbeats.
     pub(super) status: Option<String>,
     pub(super) fault: Option<ApiFault>,
@@ -126,7 +137,7 @@ impl Machine {
             switch: Arc::new(Switch::new(true)),
             os: Os::Up,
             off_since: None,
-            daemon: true,
+            daemon: Daemon::Running,
             cut_since: None,
             reachable: true,
             skew: 0,
@@ -144,6 +155,7 @@ impl Machine {
             has_heartbeat: true,
             hides_instance_state: false,
             removed: false,
+            version: 0,
             status: None,
             fault: None,
             requests: 0,
@@ -184,12 +196,17 @@ impl Machine {
 
     /// Whether its daemon runs.
     pub(super) fn is_serving(&self) -> bool {
-        self.os == Os::Up && self.daemon
+        self.os == Os::Up && self.daemon != Daemon::Dead
     }
 
     /// Whether the other members can reach this machine's Incus daemon.
     pub(super) fn is_connected(&self) -> bool {
         self.is_serving() && self.cut_since.is_none()
+    }
+
+    /// Whether the member answers heartbeats, and can lead the database.
+    pub(super) fn is_active(&self) -> bool {
+        self.is_connected() && self.daemon == Daemon::Running
     }
 
     /// Whether the other members can reach this member's daemon and know that it is running.

@@ -34,6 +34,7 @@ mod operation;
 mod operator;
 mod placement;
 mod plan;
+mod port;
 mod project;
 mod request;
 mod request_log;

@@ -297,7 +297,9 @@ impl ClusterState {
             });
             let target = (0..self.machines.len()).find(|other| {
                 *other != member
-                    && self.machines.get(*other).is_some_and(|m| m.is_connected() && m.status.is_none())
+                    && self.machines.get(*other).is_some_and(|machine| {
+                        machine.is_connected() && matches!(machine.status.as_deref(), None | Some("Blocked"))
+                    })
             });
             if let Some(instance) = self.instances.get_mut(position) {
                 instance.evacuated = true;

@@ -20,10 +20,13 @@ impl ClusterState {
     /// Returns the status and status message that member `observer` reports for `member`, judged by the clock of
     /// `observer`.
     pub(super) fn status(&self, observer: usize, member: usize, now: UnixNanos) -> (String, String) {
-        let status_override = self.machines.get(member).and_then(|machine| machine.status.clone());
+        let newest = self.machines.iter().map(|machine| machine.version).max();
+        let status_override = self.machines.get(member).and_then(|machine| {
+            machine.status.as_deref().or((Some(machine.version) < newest).then_some("Blocked"))
+        });
         let (age, heartbeat) = self.heartbeat_age(observer, member, now);
         let offline = self.is_offline(observer, member, now);
-        match status_override.as_deref() {
+        match status_override {
             Some("Evacuated") => ("Evacuated".to_owned(), "Unavailable due to maintenance".to_owned()),
             Some("Blocked") | None if offline => ("Offline".to_owned(), self.offline_message(age, heartbeat)),
             Some("Blocked") => ("Blocked".to_owned(), "Needs updating to newer version".to_owned()),

@@ -12,7 +12,7 @@ use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::event::EventKind;
 use crate::incus::instance_plan::InstancePlan;
-use crate::incus::machine::Os;
+use crate::incus::machine::{Daemon, Os};
 use crate::incus::plan::{ClusterPlan, VolumeLocking};
 use crate::incus::request::{Call, Caller};
 
@@ -27,7 +27,7 @@ enum RandomAction {
     Crash(usize),
     Freeze(usize, bool),
     Cut(usize, bool),
-    Daemon(usize, bool),
+    Daemon(usize, Daemon),
     Off(usize, u64),
     On(usize),
     Reset(usize),
@@ -43,7 +43,8 @@ fn random_action() -> impl Strategy<Value = RandomAction> {
         2 => machine().prop_map(RandomAction::Crash),
         2 => (machine(), any::<bool>()).prop_map(|(machine, enabled)| RandomAction::Freeze(machine, enabled)),
         3 => (machine(), any::<bool>()).prop_map(|(machine, enabled)| RandomAction::Cut(machine, enabled)),
-        2 => (machine(), any::<bool>()).prop_map(|(machine, enabled)| RandomAction::Daemon(machine, enabled)),
+        2 => (machine(), prop::sample::select(&[Daemon::Running, Daemon::Running, Daemon::Stopping, Daemon::Dead]))
+            .prop_map(|(machine, daemon)| RandomAction::Daemon(machine, daemon)),
         2 => (machine(), 0..20_u64).prop_map(|(machine, after)| RandomAction::Off(machine, after)),
         3 => machine().prop_map(RandomAction::On),
         2 => machine().prop_map(RandomAction::Reset),
@@ -93,7 +94,7 @@ fn perform(state: &mut ClusterState, action: &RandomAction) {
         RandomAction::Crash(machine) => state.crash(now, machine),
         RandomAction::Freeze(machine, enabled) => state.set_frozen(now, machine, enabled),
         RandomAction::Cut(machine, enabled) => state.set_cut(now, machine, enabled),
-        RandomAction::Daemon(machine, enabled) => state.set_daemon(now, machine, enabled),
+        RandomAction::Daemon(machine, daemon) => state.set_daemon(now, machine, daemon),
         RandomAction::Off(machine, after) => {
             state.machines[machine].switch.power_off(Instant::now(), Duration::from_secs(after));
         }
