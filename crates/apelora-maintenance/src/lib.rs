@@ -20,6 +20,7 @@ mod operation;
 mod plan;
 mod reason;
 mod scope;
+pub mod shutdown_lock;
 
 pub use audit_history::{AuditEvent, HistoryEvent, MaintenanceAction};
 pub use authority::{Authority, FloorRefusal};

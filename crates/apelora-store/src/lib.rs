@@ -40,7 +40,7 @@ pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, StoreError
 pub use leader::{
     ConfirmedOff, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle, LeaseState, MemberDetails,
     MemberNode, OffConfirmation, OperatorWriteError, PastState, ProofDetails, ProofQuery, RecordQuery,
-    StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
+    StatusRow, StoredCheck, StoredInstance, StoredRecovery, TakenShutdownLock, Warning, WriteResult,
 };
 pub use node_change::{ChangedNode, LockedRow, NodeChange};
 pub use node_column::{CellKind, NodeColumn, TextLimit, UnknownColumn};

@@ -180,6 +180,12 @@ async fn plan_task(
     task: &FaultEntryTask,
     stamp: Stamp,
 ) -> Result<TaskPlan, DbError> {
+    if matches!(task, FaultEntryTask::Assert { .. })
+        && member_node::shares_node(tx.conn(), member, before).await?
+    {
+        let reason = "another member reports the same hardware UUID; set `node` in the BMC map".to_owned();
+        return Ok(TaskPlan::Impossible(Warning::NoEntry { member: member.clone(), reason }));
+    }
     let row = match task.find_node(tx.conn(), before).await? {
         None => None,
         Some(key) => match lock_node(tx, member, &key).await? {

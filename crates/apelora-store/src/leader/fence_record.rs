@@ -204,7 +204,8 @@ pub(super) async fn sent_after(conn: &mut Conn, after: DbTime) -> Result<Vec<Sto
 
 /// Reads the record of the latest power-off that may have been sent to a server.
 ///
-/// A record matches if it has the name `member` or the hardware UUID `uuid`.
+/// A record matches if it has the name `member` or the hardware UUID `uuid`. Requests that the BMC refused
+/// are no power-offs.
 pub(super) async fn last_sent(
     conn: &mut Conn,
     member: &MemberName,
@@ -213,11 +214,32 @@ pub(super) async fn last_sent(
     let same_server = Cond::any()
         .add(Expr::col("member").eq(member.as_str()))
         .add_option(uuid.map(|uuid| Expr::col("hardware_uuid").eq(uuid.to_string())));
+    let refusals = ReasonCode::ALL.iter().filter(|reason| reason.is_refused_request());
+    let is_power_off = Cond::any()
+        .add(Expr::col("reason_code").is_null())
+        .add(Expr::col("reason_code").is_not_in(refusals.map(|reason| reason.as_str())));
     let select = select()
         .and_where(Expr::col("send_at").is_not_null())
         .cond_where(same_server)
+        .cond_where(is_power_off)
         .order_by("send_at", Order::Desc)
         .limit(1)
+        .take();
+    Ok(fetch(conn, &select).await?.pop())
+}
+
+/// Reads the member's record with the status `refused` that has `newer` such records after it.
+pub(super) async fn nth_latest_refused(
+    conn: &mut Conn,
+    member: &MemberName,
+    newer: u64,
+) -> Result<Option<StoredRecord>, DbError> {
+    let select = select()
+        .and_where(Expr::col("member").eq(member.as_str()))
+        .and_where(Expr::col("status").eq(RecordStatus::Refused.as_str()))
+        .order_by("seq", Order::Desc)
+        .limit(1)
+        .offset(newer)
         .take();
     Ok(fetch(conn, &select).await?.pop())
 }

@@ -5,6 +5,7 @@
 
 use apelora_fencing::ids::{ClusterId, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,
     Intent, NewProof, Observation, RecordOutcome, Withdrawal, Write,
@@ -16,7 +17,7 @@ use super::evidence::{self, NewEvidence};
 use super::fence_record::{self, RecordEnd, StoredRecord};
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, LockLevel};
 use super::write_steps::{ProofBasis, WriteSteps};
-use super::{LeaderConfig, Warning, inventory, lease, member_node, status_tables};
+use super::{LeaderConfig, Warning, inventory, lease, member_node, record_world, status_tables};
 use crate::engine::DbTime;
 
 /// The transaction that stores one [`Write`].
@@ -54,9 +55,10 @@ impl LeaderWrite for FencingWrite<'_> {
             Write::Proof(new) => store_proof(steps, new).await,
             Write::Withdraw(withdrawal) => withdraw_proof(steps, withdrawal).await,
             Write::Checked(checks) => store_checks(steps, checks).await,
-            Write::EndShutdownLock { member, .. }
-            | Write::RecoveryStarted { member, .. }
-            | Write::SeenAlive { member, .. } => change_members(steps, [member]).await,
+            Write::EndShutdownLock { member, .. } => end_shutdown_lock(steps, member).await,
+            Write::RecoveryStarted { member, .. } | Write::SeenAlive { member, .. } => {
+                change_members(steps, [member]).await
+            }
         }
     }
 
@@ -70,7 +72,7 @@ async fn store_observations(mut steps: WriteSteps<'_, '_>, observations: &[Obser
     steps.lock_members(observations.iter().map(|o| &o.member)).await?;
     // Load the power locks: a power-locked member keeps its node even if its hardware UUID changes.
     let power_locks = &steps.config.power_locking_types;
-    member_node::load_power_locks(steps.tx.conn(), &mut steps.members, power_locks).await?;
+    member_node::load_guards(steps.tx.conn(), &mut steps.members, power_locks).await?;
     let committed = steps.apply(None).await?;
     steps.finish_with(committed, |steps, event| steps.ended_proof_details(event, None)).await
 }
@@ -82,6 +84,15 @@ async fn change_members(
 ) -> StoreResult {
     steps.lock_members(members).await?;
     let committed = steps.apply(None).await?;
+    steps.finish(committed).await
+}
+
+async fn end_shutdown_lock(mut steps: WriteSteps<'_, '_>, member: &MemberName) -> StoreResult {
+    // A renewal locks the member's row too, so the lock's time cannot change after this.
+    steps.lock_members([member]).await?;
+    member_node::load_guards(steps.tx.conn(), &mut steps.members, &steps.config.power_locking_types).await?;
+    let committed = steps.apply(None).await?;
+    steps.store_shutdown_end(member).await?;
     steps.finish(committed).await
 }
 
@@ -109,13 +120,14 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
         previous.iter().filter(|previous| open.as_ref().is_none_or(|open| open.row.id != previous.row.id));
     steps.model.records = closed.chain(&open).map(StoredRecord::to_model).collect();
     steps.model.history_gap_at = status_tables::history_gap(steps.tx.conn()).await?.map(DbTime::as_duration);
-    steps.lock_power_locks(&intent.member).await?;
+    steps.lock_node_guards(&intent.member).await?;
     let committed = steps.apply(None).await?;
 
     let member = steps.members.get(&intent.member);
     let last_online = member.and_then(|m| m.model.last_online).map(DbTime::from_duration);
     let last_power_off = previous.and_then(|previous| previous.times.send);
     fence_record::insert(steps.tx, intent, steps.identity.author(), last_online, last_power_off).await?;
+    record_world::insert(steps.tx, intent.record, &intent.world).await?;
     let now = steps.tx.now();
     let cluster = [NewEvidence::from_intent(intent)];
     evidence::insert(steps.tx, intent.record, intent.provider.as_str(), now, 0, &cluster).await?;
@@ -126,7 +138,7 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
 /// committed.
 async fn permit_power_off(mut steps: WriteSteps<'_, '_>, request: &PermitRequest) -> StoreResult {
     let record = steps.lock_member_and_record(request.record()).await?;
-    steps.lock_power_locks(&record.row.member).await?;
+    steps.lock_node_guards(&record.row.member).await?;
     let committed = steps.apply(None).await?;
     fence_record::permit(steps.tx, request.record()).await?;
     steps.finish(committed).await
@@ -158,6 +170,9 @@ async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord)
         readings: evidence::count_readings(&final_record.evidence),
     };
     fence_record::close(steps.tx, final_record.record, &end).await?;
+    if end.status == RecordStatus::Refused {
+        record_world::prune(steps.tx, &record.row.member).await?;
+    }
     let rows: Vec<NewEvidence> = final_record.evidence.iter().map(NewEvidence::new).collect();
     let base = audit_rows::evidence_base(&record, final_record, now);
     let first_number = evidence::count_rows(steps.tx, final_record.record).await?;

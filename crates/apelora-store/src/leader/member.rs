@@ -20,7 +20,7 @@ use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
-const COLUMNS: [(&str, CellKind); 14] = [
+const COLUMNS: [(&str, CellKind); 15] = [
     ("member", CellKind::Text),
     ("incarnation", CellKind::Int),
     ("online", CellKind::Bool),
@@ -32,6 +32,7 @@ const COLUMNS: [(&str, CellKind); 14] = [
     ("boot", CellKind::Text),
     ("boot_at", CellKind::Int),
     ("node_uuid", CellKind::Text),
+    ("shutdown_at", CellKind::Int),
     ("fault_incarnation", CellKind::Int),
     ("fault_ref", CellKind::Text),
     ("fault_state", CellKind::Text),
@@ -43,7 +44,7 @@ pub(super) type MemberMap = BTreeMap<MemberName, MemberWithProof>;
 /// A member's row with its latest proof.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemberWithProof {
-    /// The member's stored state, without power locks. [`super::member_node::load_power_locks`] loads those.
+    /// The member's stored state. [`super::member_node::load_guards`] adds what its nodes contribute.
     pub(super) model: StoredMember,
     /// The member's latest proof.
     pub(super) proof: Option<StoredProofRow>,
@@ -101,6 +102,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             heartbeat: row.opt_int().map(HeartbeatTime),
             boot: parse_boot(row.opt_text().as_deref(), row.opt_int())?,
             node: row.opt_uuid()?,
+            shutdown_lock: row.opt_int().map(|at| DbTime(at).as_duration()),
             ..StoredMember::default()
         };
         let fault = FaultProgress {
@@ -235,6 +237,26 @@ pub(super) async fn set_boot(
 ) -> Result<(), DbError> {
     let values = [("boot", boot.as_str().into()), ("boot_at", boot_at(boot).into())];
     transaction::update(tx.conn(), TABLE, has_name(name), values).await
+}
+
+/// Stores the time of a shutdown lock that is no entry of a node. The member's row must already be locked.
+pub(super) async fn set_shutdown_lock(
+    tx: &mut FencingTx<'_>,
+    name: &MemberName,
+    at: Option<DbTime>,
+) -> Result<(), DbError> {
+    transaction::update(tx.conn(), TABLE, has_name(name), [("shutdown_at", at.map(|at| at.0).into())]).await
+}
+
+/// Removes the shutdown lock from a member's locked row. Returns whether the row had one.
+pub(super) async fn clear_shutdown_lock(tx: &mut FencingTx<'_>, name: &MemberName) -> Result<bool, DbError> {
+    let update = Query::update()
+        .table(TABLE)
+        .value("shutdown_at", None::<i64>)
+        .and_where(Expr::col("member").eq(name.as_str()))
+        .and_where(Expr::col("shutdown_at").is_not_null())
+        .take();
+    Ok(tx.conn().execute(&update).await? > 0)
 }
 
 /// Marks a member's BMC as trusted again. The member's row must already be locked.

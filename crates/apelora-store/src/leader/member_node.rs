@@ -4,13 +4,15 @@
 //! name. Only entries of scope `system` count, so that only operators influence the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::memory_store::StoredMember;
 use apelora_maintenance::{Entry, Scope};
 use futures_util::future::BoxFuture;
+use time::OffsetDateTime;
 
-use super::member::{self, MemberMap, MemberWithProof};
+use super::member::{self, MemberMap};
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
 use crate::table::{CHUNK_SIZE, entry, node};
@@ -19,13 +21,14 @@ use crate::{
 };
 
 /// The node columns that this module needs.
-const COLUMNS: [NodeColumn; 6] = [
+const COLUMNS: [NodeColumn; 7] = [
     NodeColumn::Id,
     NodeColumn::Uuid,
     NodeColumn::Name,
     NodeColumn::Owner,
     NodeColumn::Lessee,
     NodeColumn::Maintenance,
+    NodeColumn::DisablePowerOff,
 ];
 
 /// Returns the candidate UUIDs of a member's node.
@@ -60,6 +63,24 @@ fn is_locked_by(member: &StoredMember, node: &EntryNode) -> bool {
     uuids(member).into_iter().flatten().any(|uuid| uuid.eq_ignore_ascii_case(&node.uuid))
 }
 
+/// Whether a member's only link to a node is a hardware UUID that another running member reports too.
+///
+/// Apelora asserts no entry on such a node, because the entry would take the other member out of service.
+/// Members that are not running do not count: a server that joined again under a new name leaves such a row.
+pub(super) async fn shares_node(
+    conn: &mut Conn,
+    name: &MemberName,
+    member: &StoredMember,
+) -> Result<bool, DbError> {
+    if member.node.is_some() || member.hardware.is_none() {
+        return Ok(false);
+    }
+    let all = member::read_rows(conn).await?;
+    Ok(all
+        .iter()
+        .any(|(other, row)| other != name && row.model.online && row.model.hardware == member.hardware))
+}
+
 /// A node with its entries of scope `system`.
 struct NodeWithEntries {
     node: EntryNode,
@@ -67,6 +88,7 @@ struct NodeWithEntries {
     entries: Vec<Entry>,
     /// Whether operators have taken the node out of service.
     in_maintenance: bool,
+    disable_power_off: bool,
 }
 
 impl NodeWithEntries {
@@ -77,11 +99,18 @@ impl NodeWithEntries {
         let only_flag =
             entries.is_empty() && node.owner.is_none() && row.bool(NodeColumn::Maintenance) == Some(true);
         entries.retain(|entry| entry.scope == Scope::System);
-        Self { in_maintenance: only_flag || !entries.is_empty(), node, entries }
+        let disable_power_off = row.bool(NodeColumn::DisablePowerOff) == Some(true);
+        Self { in_maintenance: only_flag || !entries.is_empty(), node, entries, disable_power_off }
     }
 
-    fn has_entry_of_type(&self, types: &[String]) -> bool {
-        self.entries.iter().any(|entry| types.contains(&entry.entry_type))
+    /// Whether the node's `disable_power_off` counts for `member`.
+    ///
+    /// A project can set the field on a node that it creates, so an owned node counts only if the BMC map
+    /// names it.
+    fn disables_power_off_of(&self, member: &StoredMember) -> bool {
+        self.disable_power_off
+            && is_locked_by(member, &self.node)
+            && (self.node.owner.is_none() || is_node_of(&self.node, member))
     }
 }
 
@@ -125,38 +154,61 @@ pub(super) fn entry_node(row: &NodeRow) -> EntryNode {
     }
 }
 
-/// Whether the member has a power lock, that is, a `system` entry whose type is in `types`.
+/// Locks and reads the nodes that match the member's [`uuids`].
 ///
-/// Also takes database locks on the nodes that match the member's [`uuids`].
-pub(super) async fn is_power_locked(
+/// With `skip_locked`, nodes that another transaction has locked are left out.
+pub(super) async fn lock_nodes(
     tx: &mut FencingTx<'_>,
     member: &StoredMember,
-    types: &[String],
-) -> Result<bool, DbError> {
-    if types.is_empty() {
-        return Ok(false);
-    }
+    skip_locked: bool,
+) -> Result<Vec<NodeRow>, DbError> {
     let ids: Vec<i64> = read_nodes(tx.conn(), [member].into_iter()).await?.iter().map(node::id).collect();
     if ids.is_empty() {
-        return Ok(false);
+        return Ok(Vec::new());
     }
-    let rows = node::lock_all(tx.lock(LockLevel::Node), &ids, false).await?;
-    Ok(with_entries(tx.conn(), &rows).await?.iter().any(|node| node.has_entry_of_type(types)))
+    node::lock_all(tx.lock(LockLevel::Node), &ids, skip_locked).await
 }
 
-/// Marks each member that has a power lock, that is, a `system` entry whose type is in `types`.
-pub(super) async fn load_power_locks(
+/// Like [`load_guards`] for one member, but first takes database locks on its nodes.
+pub(super) async fn lock_guards(
+    tx: &mut FencingTx<'_>,
+    name: &MemberName,
+    member: &mut StoredMember,
+    types: &[String],
+) -> Result<(), DbError> {
+    let rows = lock_nodes(tx, member, false).await?;
+    set_guards(name, member, &with_entries(tx.conn(), &rows).await?, types);
+    Ok(())
+}
+
+/// Loads each member's power locks and `disable_power_off` from its nodes.
+///
+/// A power lock is a `system` entry whose type is in `types`.
+pub(super) async fn load_guards(
     conn: &mut Conn,
     members: &mut MemberMap,
     types: &[String],
 ) -> Result<(), DbError> {
     let rows = read_nodes(conn, members.values().map(|member| &member.model)).await?;
     let mut nodes = with_entries(conn, &rows).await?;
-    nodes.retain(|node| node.has_entry_of_type(types));
-    for MemberWithProof { model, .. } in members.values_mut() {
-        model.power_locked = nodes.iter().any(|locked| is_locked_by(model, &locked.node));
+    nodes.retain(|node| node.disable_power_off || !node.entries.is_empty());
+    for (name, member) in members {
+        set_guards(name, &mut member.model, &nodes, types);
     }
     Ok(())
+}
+
+fn set_guards(name: &MemberName, member: &mut StoredMember, nodes: &[NodeWithEntries], types: &[String]) {
+    let entries = nodes.iter().filter(|node| is_locked_by(member, &node.node)).flat_map(|node| &node.entries);
+    let power_locked =
+        entries.clone().any(|entry| types.contains(&entry.entry_type) && !entry.is_shutdown_lock());
+    let shutdowns = entries.filter(|entry| entry.is_shutdown_lock_of(name.as_str()));
+    let since_epoch = |entry: &Entry| entry.shutdown_at().assume_utc() - OffsetDateTime::UNIX_EPOCH;
+    let shutdown_at = shutdowns.map(|entry| Duration::try_from(since_epoch(entry)).unwrap_or_default()).max();
+    member.disable_power_off = nodes.iter().any(|node| node.disables_power_off_of(member));
+    member.power_locked = power_locked;
+    // The member's row can hold a shutdown lock too.
+    member.shutdown_lock = member.shutdown_lock.max(shutdown_at);
 }
 
 /// A member's node, with its power locks and maintenance state.
@@ -171,24 +223,24 @@ pub struct MemberNode {
     pub node: Option<EntryNode>,
     /// The entries that prevent a power-off of the member, oldest first.
     pub power_locks: Vec<EntryWithNode>,
-    /// Whether operators have taken the node out of service. If so, the member is not used as a restart
-    /// target.
+    /// Whether the node is out of service, or the member shuts down. If so, the member is not used as a
+    /// restart target.
     pub in_maintenance: bool,
 }
 
 impl Store {
-    /// Reads each member's node. Skips members that have neither a node uuid nor a hardware UUID.
+    /// Reads each member's node. Skips members without a node uuid, a hardware UUID and a shutdown lock.
     pub fn member_nodes(&self) -> BoxFuture<'_, Result<BTreeMap<MemberName, MemberNode>, StoreError>> {
         Box::pin(async move {
             let mut conn = self.snapshot().await?;
             let read = async {
                 let mut members = member::read_rows(&mut conn).await?;
-                members.retain(|_, member| key(&member.model).is_some());
+                members.retain(|_, m| key(&m.model).is_some() || m.model.shutdown_lock.is_some());
                 let rows = read_nodes(&mut conn, members.values().map(|member| &member.model)).await?;
                 let nodes = with_entries(&mut conn, &rows).await?;
                 Ok(members
                     .into_iter()
-                    .map(|(name, member)| (name, member_node(&member.model, &nodes)))
+                    .map(|(name, member)| (name.clone(), member_node(&name, &member.model, &nodes)))
                     .collect())
             };
             let result = read.await;
@@ -197,7 +249,7 @@ impl Store {
         })
     }
 
-    /// Returns those members whose nodes are out of service. A member without a node is in service.
+    /// Returns those members that shut down or whose nodes are out of service.
     pub fn members_in_maintenance<'a>(
         &'a self,
         members: &'a BTreeSet<MemberName>,
@@ -211,17 +263,19 @@ impl Store {
     }
 }
 
-fn member_node(member: &StoredMember, nodes: &[NodeWithEntries]) -> MemberNode {
+fn member_node(name: &MemberName, member: &StoredMember, nodes: &[NodeWithEntries]) -> MemberNode {
     let own_node = nodes.iter().find(|node| is_node_of(&node.node, member));
     let locking = nodes.iter().filter(|node| is_locked_by(member, &node.node));
     let locks = locking.flat_map(|node| {
-        let locks = node.entries.iter().filter(|entry| entry.locks_power());
+        let is_foreign =
+            |entry: &Entry| entry.is_shutdown_lock() && !entry.is_shutdown_lock_of(name.as_str());
+        let locks = node.entries.iter().filter(move |entry| entry.locks_power() && !is_foreign(entry));
         locks.map(|entry| EntryWithNode { node: node.node.clone(), entry: entry.clone() })
     });
     let [named_uuid, hardware_uuid] = uuids(member);
     MemberNode {
         power_locks: locks.collect(),
-        in_maintenance: own_node.is_some_and(|node| node.in_maintenance),
+        in_maintenance: own_node.is_some_and(|node| node.in_maintenance) || member.shutdown_lock.is_some(),
         node: own_node.map(|node| node.node.clone()),
         hardware_uuid,
         mapped_uuid: named_uuid,

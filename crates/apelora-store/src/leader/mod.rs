@@ -26,9 +26,11 @@ mod operator_writes;
 mod proof;
 mod publish;
 mod queries;
+mod record_world;
 pub(crate) mod recovery;
 mod row_types;
 mod run_under_lease;
+mod shutdown_lock;
 mod status_tables;
 mod transaction;
 mod write_steps;
@@ -59,6 +61,7 @@ pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,
     StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
 };
+pub use shutdown_lock::TakenShutdownLock;
 
 use transaction::{LeaderTx, lock_lease};
 

@@ -26,7 +26,7 @@ use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::member::{self, MemberMap, MemberWithProof};
 use super::proof::{self, NewProofRow};
 use super::transaction::FencingTx;
-use super::{Warning, lease, status_tables};
+use super::{Warning, lease, shutdown_lock, status_tables};
 use crate::engine::{Conn, DbError, DbTime, ErrorClass, clock};
 use crate::retry::{Abort, RetryableWrite, WriteError};
 use crate::table::audit::{self, NewAuditRow};
@@ -136,7 +136,8 @@ impl Store {
 
     /// Records that a member is hung rather than booting, so that it may be switched off.
     ///
-    /// Returns whether the member had been marked as booting. Do not reuse `stamp` for another change.
+    /// Also ends the member's shutdown lock. Returns whether the member had such a lock or had been marked as
+    /// booting. Do not reuse `stamp` for another change.
     pub fn end_boot<'a>(
         &'a self,
         member: &'a MemberName,
@@ -178,13 +179,18 @@ impl Store {
 }
 
 /// Creates the audit row of an operator's action on a member, without summary and evidence.
-fn audit_row(stamp: &Stamp, actor: &Authority, action: &'static str, member: &MemberName) -> NewAuditRow {
+pub(super) fn audit_row(
+    stamp: &Stamp,
+    actor: &Authority,
+    action: &'static str,
+    member: &MemberName,
+) -> NewAuditRow {
     let row = NewAuditRow::new(row_id(stamp, action), stamp.at, actor, action);
     NewAuditRow { member: Some(member.as_str().to_owned()), ..row }
 }
 
 /// Derives the UUID of a new row from `stamp.change` and `name`.
-fn row_id(stamp: &Stamp, name: &str) -> Uuid {
+pub(super) fn row_id(stamp: &Stamp, name: &str) -> Uuid {
     Uuid::new_v5(&stamp.change, name.as_bytes())
 }
 
@@ -192,12 +198,12 @@ fn row_id(stamp: &Stamp, name: &str) -> Uuid {
 ///
 /// `members` is empty if the member has no row.
 pub(super) struct LockedMember {
-    now: DbTime,
-    members: MemberMap,
+    pub(super) now: DbTime,
+    pub(super) members: MemberMap,
 }
 
 /// Locks a member's row and reads the database clock. With `create`, a missing row is inserted.
-async fn lock_member(
+pub(super) async fn lock_member(
     conn: &mut Conn,
     name: &MemberName,
     create: bool,
@@ -372,24 +378,29 @@ impl RetryableWrite for ClearBlock<'_> {
     async fn write(&mut self, conn: &mut Conn, locked: LockedMember) -> Result<bool, Abort<ReasonCode>> {
         let Self { block, member: name, actor, reason, stamp, .. } = self;
         let LockedMember { now, members } = locked;
-        if !members.get(*name).is_some_and(|member| block.is_set(member)) {
+        let Some(stored) = members.get(*name) else { return Ok(false) };
+        let mut tx = FencingTx::without_lease(conn, now);
+        let was_shutting_down = *block == PowerOffBlock::Booting
+            && shutdown_lock::end(&mut tx, name, &stored.model, actor, stamp, false).await?;
+        if !block.is_set(stored) && !was_shutting_down {
             return Ok(false);
         }
         // Not even an operator can trust a BMC while its latest check contradicts the cluster.
         if *block == PowerOffBlock::Distrusted
-            && let Some(last_check) = status_tables::checks(conn, now).await?.remove(*name)
+            && let Some(last_check) = status_tables::checks(tx.conn(), now).await?.remove(*name)
             && last_check.finding == Some(CheckFinding::Contradiction)
         {
             return Err(Abort::Refused(ReasonCode::Distrusted));
         }
-        let mut tx = FencingTx::without_lease(conn, now);
         let summary = match block {
             PowerOffBlock::Distrusted => {
                 member::clear_distrust(&mut tx, name).await?;
                 format!("{} trusts the BMC map's entry of {name} again.", actor.user)
             }
             PowerOffBlock::Booting => {
-                member::set_boot(&mut tx, name, Boot::Over).await?;
+                if block.is_set(stored) || !stored.model.online {
+                    member::set_boot(&mut tx, name, Boot::Over).await?;
+                }
                 format!("{} says that {name} hangs and does not boot: it may be switched off.", actor.user)
             }
         };

@@ -13,7 +13,7 @@ use super::member::MemberMap;
 use super::{
     EvidenceRow, FenceRecord, LeaderConfig, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery,
     RecordQuery, StatusRow, StoredInstance, StoredRecovery, evidence, fence_record, inventory, lease, member,
-    member_node, member_states, proof, recovery, status_tables,
+    member_node, member_states, proof, record_world, recovery, status_tables,
 };
 use crate::engine::{Conn, DbError, DbTime, clock};
 use crate::{Store, StoreError};
@@ -137,6 +137,11 @@ impl Store {
         })
     }
 
+    /// Reads the input of the decision behind a fence record, as JSON text. Returns `None` if none is kept.
+    pub fn fence_record_world(&self, id: RecordId) -> BoxFuture<'_, Result<Option<String>, StoreError>> {
+        Box::pin(async move { Ok(record_world::read(&mut self.reader().await?, id).await?) })
+    }
+
     /// Reads the instance restarts of `member`, oldest first. `None` selects all members.
     pub fn recoveries<'a>(
         &'a self,
@@ -162,6 +167,6 @@ impl Store {
 /// Reads all members, treating entries of the given types as power locks.
 async fn read_members(conn: &mut Conn, power_locking_types: &[String]) -> Result<MemberMap, DbError> {
     let mut members = member::read_all(conn).await?;
-    member_node::load_power_locks(conn, &mut members, power_locking_types).await?;
+    member_node::load_guards(conn, &mut members, power_locking_types).await?;
     Ok(members)
 }

@@ -10,6 +10,7 @@ use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, Write};
+use apelora_maintenance::{Authority, CONDUCTOR};
 use serde_json::{Value, json};
 
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};
@@ -19,7 +20,7 @@ use super::fencing_write::{FencingWrite, StoredWrite};
 use super::member::{self, FaultProgress, FaultState, MemberMap, MemberWithProof};
 use super::proof::{self, StoredProofRow};
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx};
-use super::{LeaderConfig, member_node};
+use super::{LeaderConfig, member_node, shutdown_lock};
 use crate::engine::{DbError, DbTime};
 use crate::table::{audit, change_feed};
 
@@ -126,13 +127,25 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.record.clone().ok_or(LeaderAbort::Refused(CommitError::Refused(ReasonCode::LeaderChanged)))
     }
 
-    /// Loads the member's `power_locked` field from the database.
+    /// Loads the member's power locks and `disable_power_off` from the database.
     ///
-    /// Also locks the node's row, so that nobody can add a power lock during this transaction.
-    pub(super) async fn lock_power_locks(&mut self, member: &MemberName) -> Result<(), DbError> {
+    /// Also locks the node's row, so that nobody can change them during this transaction.
+    pub(super) async fn lock_node_guards(&mut self, member: &MemberName) -> Result<(), DbError> {
         if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
-            model.power_locked = member_node::is_power_locked(self.tx, model, types).await?;
+            member_node::lock_guards(self.tx, member, model, types).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the member's shutdown lock, if the applied write has ended it in the in-memory store.
+    pub(super) async fn store_shutdown_end(&mut self, name: &MemberName) -> Result<(), DbError> {
+        if let Some(old) = self.members.get(name).filter(|old| old.model.shutdown_lock.is_some())
+            && self.model.members.get(name).is_some_and(|new| new.shutdown_lock.is_none())
+        {
+            let stamp = self.ids.stamp(self.tx.now(), &self.config.host);
+            shutdown_lock::end(self.tx, name, &old.model, &Authority::service(CONDUCTOR), &stamp, true)
+                .await?;
         }
         Ok(())
     }
@@ -154,9 +167,9 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
 
     /// Stores new and changed members.
     async fn store_members(&mut self) -> Result<(), DbError> {
-        // `power_locked` and `proof` are not columns of the member's row.
+        // The proof and the shutdown lock are stored separately.
         let columns =
-            |member: &StoredMember| StoredMember { power_locked: false, proof: None, ..member.clone() };
+            |member: &StoredMember| StoredMember { shutdown_lock: None, proof: None, ..member.clone() };
         for (name, new) in &self.model.members {
             match self.members.get(name) {
                 None => member::insert(self.tx, name, new).await?,

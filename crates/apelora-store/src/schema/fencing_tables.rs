@@ -104,6 +104,17 @@ pub(super) fn add_restart_moves(engine: Engine) -> Vec<String> {
     columns.iter().map(|column| add_column(engine, "apelora_recovery", column)).collect()
 }
 
+/// Returns the statements of migration 10.
+pub(super) fn add_shutdown_locks_and_worlds(engine: Engine) -> Vec<String> {
+    // A table of its own, so that updating a fence record does not rewrite or replicate its large input.
+    let columns = vec![ColumnDef::new("record_id", Varchar(36)), ColumnDef::new("world", LongText)];
+    let worlds = TableDef { primary_key: Some("record_id"), ..table("apelora_fence_world", columns) };
+    let mut statements = worlds.create_statements(engine);
+    // When the member took a shutdown lock that could not be stored as an entry of a node.
+    statements.push(add_column(engine, "apelora_member", &ColumnDef::nullable("shutdown_at", BigInt)));
+    statements
+}
+
 fn insert_if_empty(table: &str, columns: &str, values: &str) -> String {
     format!("INSERT INTO {table} ({columns}) SELECT {values} WHERE NOT EXISTS (SELECT 1 FROM {table})")
 }

@@ -87,6 +87,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         additive: true,
         statements: fencing_tables::add_restart_moves,
     },
+    Migration {
+        version: 10,
+        name: "shutdown locks, and the input of the decision behind each fence record",
+        additive: true,
+        statements: fencing_tables::add_shutdown_locks_and_worlds,
+    },
 ];
 
 /// The first schema version that supports sharing the database with a running Ironic.

@@ -39,7 +39,7 @@ pub(crate) trait DatabaseReader: Send + Sync {
     ) -> ReadFuture<'_, Option<Arc<dyn LeaderLease>>>;
     /// Reads all fencing rows in one snapshot.
     fn persisted(&self) -> ReadFuture<'_, StoredState>;
-    /// Reads the members' power locks. Omits members whose locks cannot be read.
+    /// Reads the power locks that people hold. Omits members whose locks cannot be read.
     fn power_locks<'a>(&'a self, stored: &'a StoredState) -> BoxFuture<'a, BTreeMap<MemberName, PowerLock>>;
     /// Reads the stored instance restarts for all members, oldest first.
     fn restarts(&self) -> ReadFuture<'_, Vec<StoredRestart>>;
@@ -119,7 +119,10 @@ impl DatabaseReader for StoreDatabase {
             }
             let nodes = self.store.member_nodes().await.unwrap_or_default().into_iter();
             nodes
-                .filter_map(|(member, node)| Some((member, power_lock(&node.power_locks.first()?.entry))))
+                .filter_map(|(member, node)| {
+                    let lock = node.power_locks.iter().find(|lock| !lock.entry.is_shutdown_lock())?;
+                    Some((member, power_lock(&lock.entry)))
+                })
                 .collect()
         }
         .boxed()

@@ -211,3 +211,71 @@ async fn a_fault_entry_is_released_where_it_was_made() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn disable_power_off_counts_on_the_nodes_that_operators_chose() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let free = make_node_with(&store, "free", NodePatch::new()).await;
+        let owned = make_node_with(&store, "owned", owned_by("p1")).await;
+        let leader = lead(&store).await;
+        fail_member(&leader, "a").await;
+        bind(&lab, Some(&free), None).await;
+        let record = record_id();
+        commit(&leader, Write::Intent(intent("a", 1, record))).await;
+        lab.sql("UPDATE nodes SET disable_power_off = (1 = 1)").await;
+        let refused = CommitError::Refused(ReasonCode::PowerOffDisabled);
+        assert_eq!(leader.permit(request(record, false)).await.0.err(), Some(refused));
+        let ended = super::rig::unsuccessful(record, ReasonCode::PowerOffDisabled, false);
+        commit(&leader, Write::Final(ended)).await;
+        assert_eq!(leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result, Err(refused));
+
+        let unknown = "11111111-2222-4333-8444-555555555555";
+        for (named, hardware, counts) in [
+            (None, Some(free.as_str()), true),
+            (Some(unknown), Some(free.as_str()), true),
+            (Some(owned.as_str()), None, true),
+            // A project may have created this node with the hardware UUID and the field on purpose.
+            (None, Some(owned.as_str()), false),
+            (None, None, false),
+        ] {
+            bind(&lab, named, hardware).await;
+            let stored = store.persisted(&config()).await.unwrap();
+            assert_eq!(
+                stored.members[&MemberName::from("a")].disable_power_off,
+                counts,
+                "{named:?} {hardware:?}"
+            );
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_cloned_hardware_uuid_allows_the_power_off_and_keeps_the_other_member_in_service() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let cloned = make_node_with(&store, "n", NodePatch::new()).await;
+        let leader = lead(&store).await;
+        fail_member(&leader, "a").await;
+        commit(&leader, online("b")).await;
+        lab.sql(&format!("UPDATE apelora_member SET hardware_uuid = '{cloned}'")).await;
+        for cloned_uuid in [None, Some(uuid(9))] {
+            let intent = Intent { cloned_uuid, ..intent("a", 1, record_id()) };
+            let refused = leader.commit(Write::Intent(intent)).await.result;
+            assert_eq!(refused, Err(CommitError::Refused(ReasonCode::HardwareMismatch)));
+        }
+        let record = record_id();
+        commit(&leader, Write::Intent(Intent { cloned_uuid: cloned.parse().ok(), ..intent("a", 1, record) }))
+            .await;
+        leader.permit(request(record, false)).await.0.unwrap();
+        let warnings = commit(&leader, Write::Final(super::rig::success(record))).await.warnings;
+        assert!(
+            warnings.len() == 1 && warnings[0].to_string().contains("same hardware UUID"),
+            "{warnings:?}"
+        );
+        let members = BTreeSet::from([MemberName::from("b")]);
+        assert_eq!(store.members_in_maintenance(&members).await.unwrap(), BTreeSet::new());
+    })
+    .await;
+}

@@ -72,6 +72,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
                     let reported = Reported {
                         identity: RawIdentity::LabName("apelora-s1".into()),
                         power: PowerState::On,
+                        obstacle: None,
                         detail: String::new(),
                     };
                     let read = ReadDone { began: now, ended: now, result: Ok(reported) };
@@ -112,6 +113,7 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
         view: Ok(view("s2")),
         second: SecondView::Available(view("s3")),
         healing: Healing::Off,
+        shutdown_timeout: None,
         cluster: None,
         reports: BTreeMap::new(),
         leases: Vec::new(),

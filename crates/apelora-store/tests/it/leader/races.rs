@@ -52,6 +52,7 @@ async fn fingerprint(lab: &Lab) -> Vec<i64> {
         "apelora_member",
         "apelora_fence_record",
         "apelora_fence_evidence",
+        "apelora_fence_world",
         "apelora_proof",
         "apelora_bmc_check",
         "apelora_recovery",

@@ -114,6 +114,8 @@ pub fn intent(member: &str, incarnation: u64, record: RecordId) -> Intent {
             lease_remaining: Duration::from_millis(21_500),
         },
         witnesses: ("s2".into(), Some("s3".into())),
+        cloned_uuid: None,
+        world: Arc::default(),
     }
 }
 
@@ -126,6 +128,7 @@ pub fn power_off_proof(ground: OffOrigin) -> PowerOffProof {
         let reported = Reported {
             identity: RawIdentity::Text(uuid(7).to_string()),
             power: PowerState::Off,
+            obstacle: None,
             detail: String::new(),
         };
         let times = (at(began), at(began + 500));
