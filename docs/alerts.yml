@@ -70,7 +70,7 @@ groups:
           summary: "Switching a member off has been refused for over 5 minutes: {{ $labels.reason }}"
           description: "docs/fencing.md, Reasons, says what {{ $labels.reason }} means and what to do."
 
-      # At once: until somebody looks, a lock that was forgotten looks like an outage.
+      # At once: until somebody looks, a lock that was forgotten looks like an outage. A shutdown lock does not count.
       - alert: ApeloraLockedMemberOffline
         expr: max(apelora_cluster_members_locked_offline) > 0
         labels:
@@ -78,6 +78,23 @@ groups:
         annotations:
           summary: "A member is Offline, and a power lock keeps it from being switched off"
           description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it: ask. If nobody does, `apelora member work stop MEMBER --switch-off --note TEXT`."
+
+      # At once: the member is switched off when its time has passed.
+      - alert: ApeloraMemberStillRuns
+        expr: max(apelora_cluster_members_still_running) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A member is Offline in the cluster, but its server still runs"
+          description: "It is left on for a limited time, then switched off. `apelora member list` names it and says for how long. Look at its Incus daemon; for longer work: `apelora member work start MEMBER --reason TEXT`."
+
+      - alert: ApeloraInstancesWaitForBoot
+        expr: max(apelora_cluster_members_boot_awaited) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "Instances are down while their member may be booting"
+          description: "`apelora member list` names the member and says how long Apelora waits. If you see that it hangs: `apelora member end-boot MEMBER --reason TEXT`."
 
       - alert: ApeloraPlannedWorkOverdue
         expr: max(apelora_cluster_members_work_overdue) > 0

@@ -99,6 +99,31 @@ tests:
       - {alertname: ApeloraFencingRefused, eval_time: 32m, exp_alerts: []}
       - {alertname: ApeloraMemberNotProvenOff, eval_time: 32m, exp_alerts: []}
 
+  - name: the daemon of one member hangs while it stops, and another member boots
+    interval: 30s
+    input_series:
+      - {series: 'apelora_cluster_members_still_running{job="server", instance="c1"}', values: '0x3 1x5 0x5'}
+      - {series: 'apelora_cluster_members_boot_awaited{job="server", instance="c1"}', values: '0x3 1x5 0x5'}
+    alert_rule_test:
+      - {alertname: ApeloraMemberStillRuns, eval_time: 1m, exp_alerts: []}
+      - alertname: ApeloraMemberStillRuns
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "A member is Offline in the cluster, but its server still runs"
+              description: "It is left on for a limited time, then switched off. `apelora member list` names it and says for how long. Look at its Incus daemon; for longer work: `apelora member work start MEMBER --reason TEXT`."
+      - {alertname: ApeloraMemberStillRuns, eval_time: 6m, exp_alerts: []}
+      - {alertname: ApeloraInstancesWaitForBoot, eval_time: 1m, exp_alerts: []}
+      - alertname: ApeloraInstancesWaitForBoot
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "Instances are down while their member may be booting"
+              description: "`apelora member list` names the member and says how long Apelora waits. If you see that it hangs: `apelora member end-boot MEMBER --reason TEXT`."
+      - {alertname: ApeloraInstancesWaitForBoot, eval_time: 6m, exp_alerts: []}
+
   - name: a member is silent while somebody works on it, and the work takes longer
     interval: 30s
     input_series:

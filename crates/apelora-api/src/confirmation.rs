@@ -63,6 +63,19 @@ pub struct EndBoot {
 pub struct BootEnded {
     /// The name of the member.
     pub member: String,
-    /// Whether the member was considered to be booting before this request.
+    /// Whether the member was considered to be booting, or had a shutdown lock, before this request.
     pub was_booting: bool,
+}
+
+/// The announcement that a member shuts down cleanly. It has no fields.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TakeShutdownLock {}
+
+/// A shutdown lock that was taken or renewed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ShutdownLock {
+    /// The name of the member.
+    pub member: String,
+    /// The node that has the `power_lock` entry. Null if no node could take it; the lock works all the same.
+    pub node_uuid: Option<String>,
 }

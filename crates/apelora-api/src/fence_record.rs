@@ -3,6 +3,7 @@
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::{OpenEnum, Reason};
@@ -84,6 +85,22 @@ pub struct FenceRecord {
     pub other_readings: u32,
     /// The observations and actions, in order. Null in responses that list records.
     pub evidence: Option<Vec<Evidence>>,
+}
+
+/// The input of the decision that opened a fence record.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RecordWorld {
+    /// The UUID of the record.
+    #[schema(format = "uuid")]
+    pub record: String,
+    /// The member that the decision chose for a power-off.
+    pub member: String,
+    /// The input, for `apelora fence replay`.
+    ///
+    /// Null if an older version wrote the record, or if the record is `refused` and the member has 100 newer
+    /// such records.
+    #[schema(value_type = Option<Object>)]
+    pub world: Option<Value>,
 }
 
 /// An observation or an action during a power-off.

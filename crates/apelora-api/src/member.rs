@@ -66,11 +66,14 @@ pub struct Member {
     /// Whether the member's BMC is distrusted. Apelora does not use a distrusted BMC until an operator trusts
     /// it again.
     pub distrusted: bool,
-    /// Whether a maintenance entry prevents Apelora from switching the member off.
+    /// Whether a power lock prevents Apelora from switching the member off. A shutdown lock counts too.
     pub held: bool,
     /// The maintenance entries that prevent Apelora from switching the member off.
     #[serde(default)]
     pub power_locks: Vec<PowerLock>,
+    /// Seconds since the member took its shutdown lock. Absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown_lock_secs: Option<f64>,
     /// The UUID of the member's node. Null if the member has no node.
     pub node_uuid: Option<String>,
     /// How many instances would be restarted elsewhere, only moved, or left in place if the member failed.
@@ -78,6 +81,21 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns the power locks that people hold, without the shutdown lock.
+    pub fn work_locks(&self) -> impl Iterator<Item = &PowerLock> {
+        self.power_locks.iter().filter(|lock| !lock.shutdown)
+    }
+
+    /// Whether a person holds a power lock on the member.
+    pub fn has_work_lock(&self) -> bool {
+        self.work_locks().next().is_some()
+    }
+
+    /// Whether the member has a shutdown lock.
+    pub const fn is_shutting_down(&self) -> bool {
+        self.shutdown_lock_secs.is_some()
+    }
+
     /// Whether the cluster lists the member as Offline. Returns `!self.online` if `status` is `None`.
     pub fn is_offline(&self) -> bool {
         self.status.as_ref().map_or(!self.online, |status| *status == ListedStatus::Offline)
@@ -212,6 +230,9 @@ pub struct PowerLock {
     pub overdue: bool,
     /// Whether the member was evacuated for the maintenance work.
     pub evacuated: bool,
+    /// True for the lock that the member took as it shut down, which ends by itself. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shutdown: bool,
 }
 
 /// Whether a worker holds the leader lease.

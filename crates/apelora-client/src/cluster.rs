@@ -3,8 +3,8 @@
 //! The routes are specified by the server's `/openapi.json`.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, MemberDetail, Members, Settings, TrustAgain,
-    Trusted,
+    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, MemberDetail, Members, RecordWorld, Settings,
+    ShutdownLock, TakeShutdownLock, TrustAgain, Trusted,
 };
 use apelora_http::Method;
 use serde::Serialize;
@@ -60,6 +60,16 @@ impl Client {
     /// Declares that a member is hung rather than still booting, so that it may be switched off.
     pub async fn end_boot(&self, member: &str, reason: &str) -> Result<BootEnded, ClientError> {
         self.post_action(member, "end-boot", &EndBoot { reason: reason.to_owned() }).await
+    }
+
+    /// Takes or renews the power lock of a member that shuts down cleanly. The lock ends by itself.
+    pub async fn take_shutdown_lock(&self, member: &str) -> Result<ShutdownLock, ClientError> {
+        self.post_action(member, "shutdown-lock", &TakeShutdownLock {}).await
+    }
+
+    /// Reads the input of the decision that opened a fence record.
+    pub async fn record_world(&self, record: &str) -> Result<RecordWorld, ClientError> {
+        self.get_json(format!("/apelora/v1/fence/records/{}/world", segment("the record", record)?)).await
     }
 
     /// Marks a member's distrusted BMC as trusted again.

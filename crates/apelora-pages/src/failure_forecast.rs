@@ -6,7 +6,7 @@ use apelora_fencing::status::MapCondition;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-use crate::member_state::{Tone, badge, is_alive};
+use crate::member_state::{Tone, badge, is_alive, is_only_shutting_down};
 use crate::text::{join, prose, sentence, server_url, url_encode};
 
 /// Maximum number of servers that the forecast lists without collapsing any group.
@@ -26,8 +26,11 @@ fn obstacle(members: &Members, member: &Member) -> Option<String> {
     if member.provider.is_none() {
         return Some("the BMC map does not name its controller".to_owned());
     }
-    if !member.power_locks.is_empty() || member.held {
-        let authors: Vec<_> = member.power_locks.iter().map(|lock| lock.asserted_by.as_str()).collect();
+    if is_only_shutting_down(member) {
+        return Some("it has begun a clean shutdown".to_owned());
+    }
+    if member.has_work_lock() || member.held {
+        let authors: Vec<_> = member.work_locks().map(|lock| lock.asserted_by.as_str()).collect();
         return Some(if authors.is_empty() {
             "a power lock keeps it on".to_owned()
         } else {

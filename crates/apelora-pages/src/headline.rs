@@ -8,7 +8,9 @@ use apelora_fencing::status::MapCondition;
 use apelora_fencing::time::format_duration;
 use maud::{Markup, html};
 
-use crate::member_state::{Tone, has_failed, is_alive, is_urgent, was_switched_off};
+use crate::member_state::{
+    Tone, has_failed, is_alive, is_evacuated, is_only_shutting_down, is_urgent, still_runs, was_switched_off,
+};
 use crate::text::{count, join, prose, sentence, truncate};
 
 /// Maximum number of members described below the headline.
@@ -115,7 +117,16 @@ fn urgent_title(members: &[&Member]) -> String {
     let names = joined_names(members);
     let (is, was, stays, its) =
         if members.len() == 1 { ("is", "was", "stays", "its") } else { ("are", "were", "stay", "their") };
+    let all = |test: fn(&Member) -> bool| members.iter().all(|member| test(member));
     match common_state(members) {
+        Some(MemberState::Silent) if all(still_runs) => {
+            let runs = if members.len() == 1 { "runs" } else { "run" };
+            format!("{names} {is} Offline in the cluster, but still {runs}.")
+        }
+        Some(MemberState::Booting) => format!("{names} may be booting, and {its} instances are down."),
+        Some(MemberState::Locked) if all(is_only_shutting_down) => {
+            format!("An instance of {names} has a problem.")
+        }
         Some(MemberState::NotProvenOff) => format!("{names} {is} silent and {was} not switched off."),
         Some(MemberState::ProvenOff | MemberState::RestartingElsewhere) => {
             format!("{names} {is} off, but not all of {its} instances restart elsewhere.")
@@ -125,15 +136,31 @@ fn urgent_title(members: &[&Member]) -> String {
             format!("An instance of {names} has a problem.")
         }
         Some(MemberState::Unknown) => format!("The state of {names} is not known."),
-        _ => format!("{names} failed."),
+        _ if all(is_unplanned_failure) => format!("{names} failed."),
+        _ => format!("Something is wrong with {names}."),
     }
+}
+
+/// Whether a title may say that the member failed.
+fn is_unplanned_failure(member: &Member) -> bool {
+    has_failed(member) && !still_runs(member) && !is_evacuated(member) && !member.is_shutting_down()
 }
 
 fn failure_title(members: &[&Member]) -> (Tone, String) {
     let names = joined_names(members);
     let (is, was) = if members.len() == 1 { ("is", "was") } else { ("are", "were") };
     let will_be_off = members.iter().all(|member| member.condition.will_be_switched_off);
+    let all = |test: fn(&Member) -> bool| members.iter().all(|member| test(member));
     match common_state(members) {
+        Some(MemberState::ProvenOff | MemberState::RestartingElsewhere) if !all(is_unplanned_failure) => {
+            (Tone::Wait, format!("{names} {is} off. {NO_ACTION_NEEDED}"))
+        }
+        Some(MemberState::Silent) if all(|member| is_evacuated(member) && member.held) => {
+            (Tone::Wait, format!("{names} {is} silent during planned work. {NO_ACTION_NEEDED}"))
+        }
+        Some(MemberState::Silent) if all(is_evacuated) => {
+            (Tone::Wait, format!("{names} {is} evacuated and silent. Look at it unless that is planned."))
+        }
         Some(MemberState::ProvenOff | MemberState::RestartingElsewhere) => {
             let all_switched_off = members.iter().all(|member| was_switched_off(member));
             let off = if all_switched_off { format!("{was} switched off") } else { format!("{is} off") };
@@ -152,7 +179,8 @@ fn failure_title(members: &[&Member]) -> (Tone, String) {
         Some(MemberState::Locked) => {
             (Tone::Wait, format!("{names} {is} silent while somebody works there. {NO_ACTION_NEEDED}"))
         }
-        _ => (Tone::Wait, format!("{names} failed. {NO_ACTION_NEEDED}")),
+        _ if all(is_unplanned_failure) => (Tone::Wait, format!("{names} failed. {NO_ACTION_NEEDED}")),
+        _ => (Tone::Wait, format!("{names} do not answer. {NO_ACTION_NEEDED}")),
     }
 }
 
@@ -189,6 +217,7 @@ pub(crate) fn explanation(member: &Member) -> String {
 fn no_failure_headline(members: &Members, listed: &[&Member]) -> Headline {
     let total = listed.len();
     let all = match total {
+        _ if listed.iter().any(|member| member.is_shutting_down()) => "No server has failed".to_owned(),
         1 => "The server runs".to_owned(),
         _ => format!("All {total} servers run"),
     };
@@ -207,7 +236,7 @@ fn no_failure_headline(members: &Members, listed: &[&Member]) -> Headline {
             .with_detail("The worker runs with `--dry-run` and only watches.");
     }
     let unprotected = filter_by_urgency(listed, |member| member.condition.state == MemberState::Unprotected);
-    if !unprotected.is_empty() {
+    if unprotected.iter().any(|member| member.condition.needs_person) {
         let title = format!(
             "{all}, but {} could not be replaced if it failed. Look at it today.",
             joined_names(&unprotected)
@@ -223,9 +252,16 @@ fn no_failure_headline(members: &Members, listed: &[&Member]) -> Headline {
             format!("No server has failed. {} {verb} in planned work.", joined_names(&in_maintenance));
         return members_headline(Tone::Fine, &title, &in_maintenance, listed);
     }
-    if listed.iter().any(|member| member.condition.state != MemberState::Healthy) {
+    let is_known = |state| matches!(state, MemberState::Healthy | MemberState::Unprotected);
+    if !listed.iter().all(|member| is_known(member.condition.state)) {
         return Headline::new(Tone::Wait, "The state of some servers is not known.")
             .with_detail(members.leader.sentence.as_str());
+    }
+    if !unprotected.is_empty() {
+        // An operator has decided that these servers are never switched off.
+        let title =
+            format!("{all}. {} would not be switched off after a failure.", joined_names(&unprotected));
+        return members_headline(Tone::Fine, &title, &unprotected, listed);
     }
     Headline::new(Tone::Fine, format!("{all}. {NO_ACTION_NEEDED}")).with_detail(format!(
         "If one fails, it is switched off and its instances restart on the others. {}",

@@ -1,6 +1,7 @@
 //! The status badge of a server: a short label, a colour and a shape.
 
 use apelora_api::Member;
+use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::stored_rows::ProofKind;
@@ -44,9 +45,12 @@ pub(crate) fn tone_and_label(member: &Member) -> (Tone, &'static str) {
         MemberState::NotProvenOff => (Tone::Wrong, "Not proven off"),
         MemberState::ProvenOff | MemberState::RestartingElsewhere => (Tone::Off, off),
         MemberState::BeingSwitchedOff => (Tone::Wait, "Being switched off"),
+        MemberState::Silent if still_runs(member) => (Tone::Wrong, "Offline, still runs"),
+        MemberState::Silent if is_evacuated(member) => (Tone::Wait, "Silent, evacuated"),
         MemberState::Silent if condition.will_be_switched_off => (Tone::Wait, "Silent"),
         MemberState::Silent => (Tone::Wrong, "Silent"),
         MemberState::Booting => (Tone::Wait, "Booting"),
+        MemberState::Locked if is_only_shutting_down(member) => (Tone::Wait, "Shutting down"),
         MemberState::Locked if is_alive(member) => (Tone::Wait, "In work"),
         MemberState::Locked => (Tone::Wait, "Silent, in work"),
         MemberState::Unprotected => (Tone::Wait, "Unprotected"),
@@ -67,7 +71,24 @@ pub(crate) fn is_urgent(member: &Member) -> bool {
 /// Whether the member was last proven off by a power-off, rather than by a person's confirmation or a dead
 /// storage lease.
 pub(crate) fn was_switched_off(member: &Member) -> bool {
-    member.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::PowerOff)
+    // A BMC's readings alone give the same kind of proof. Apelora never switches these members off.
+    let is_spared = is_evacuated(member) || member.is_shutting_down();
+    !is_spared && member.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::PowerOff)
+}
+
+/// Whether the cluster lists the member as Evacuated, Evacuating or Restoring.
+pub(crate) const fn is_evacuated(member: &Member) -> bool {
+    matches!(member.status, Some(ListedStatus::Moved(_)))
+}
+
+/// Whether the member is Offline, but is left on because it shows signs of life.
+pub(crate) fn still_runs(member: &Member) -> bool {
+    member.condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str())
+}
+
+/// Whether the member's shutdown lock is its only power lock.
+pub(crate) fn is_only_shutting_down(member: &Member) -> bool {
+    member.is_shutting_down() && !member.has_work_lock()
 }
 
 /// Whether the cluster receives the member's heartbeats.
@@ -84,7 +105,7 @@ pub(crate) fn has_failed(member: &Member) -> bool {
         | MemberState::BeingSwitchedOff
         | MemberState::Silent
         | MemberState::Booting => true,
-        MemberState::Locked => member.status.is_some() && !is_alive(member),
+        MemberState::Locked => member.status.is_some() && !is_alive(member) && !is_only_shutting_down(member),
         MemberState::Unprotected
         | MemberState::Evacuated
         | MemberState::Unknown

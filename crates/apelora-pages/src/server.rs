@@ -14,7 +14,7 @@ use crate::form::{FormAction, HoldPermissions, submit, text_field};
 use crate::guards;
 use crate::headline::{Headline, explanation, problem_title};
 use crate::layout::{Section, Viewer};
-use crate::member_state::{Tone, badge, has_failed, is_alive};
+use crate::member_state::{Tone, badge, has_failed, is_alive, is_only_shutting_down};
 use crate::state_timeline;
 use crate::text::{LIST_TEXT_MAX, count, node_url, prose, sentence, server_url, truncate, url_encode};
 use crate::time_format::PageTime;
@@ -48,16 +48,16 @@ pub fn server(
     let content = html! {
         (headline(detail).render(Some(breadcrumbs)))
         @if permissions.confirm_off && may_be_confirmed(member) { (confirmation_card(viewer, member)) }
-        @if permissions.end_boot && member.condition.state == MemberState::Booting { (end_boot_card(viewer, member)) }
+        @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
         @if has_failed(member) { (failure_timeline::card(clock, detail, true)) }
-        @if !member.power_locks.is_empty() { (planned_work_card(viewer, member, &permissions.holds)) }
+        @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         div.columns {
             (decision_card(clock, detail))
             (controller_card(viewer, detail, permissions.trust))
         }
         (instances_card(detail))
         (state_timeline::card(&detail.leader, past_states))
-        @if member.power_locks.is_empty() { (planned_work_card(viewer, member, &permissions.holds)) }
+        @if !member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         @if !detail.records.is_empty() {
             section #records.card {
                 h2 { "Earlier and current power-offs" }
@@ -86,6 +86,12 @@ fn headline(detail: &MemberDetail) -> Headline {
     }
     let (tone, title) = problem_title(&[member]).unwrap_or_else(|| match member.condition.state {
         MemberState::Healthy => (Tone::Fine, format!("{name} runs.")),
+        MemberState::Unprotected if !member.condition.needs_person => {
+            (Tone::Fine, format!("{name} runs. It would not be switched off after a failure."))
+        }
+        MemberState::Locked if is_only_shutting_down(member) => {
+            (Tone::Wait, format!("{name} shuts down or restarts. Nothing is needed from you."))
+        }
         MemberState::Unprotected => {
             (Tone::Wait, format!("{name} runs, but it could not be replaced if it failed. Look at it today."))
         }
@@ -242,14 +248,14 @@ fn shell_quote(text: &str) -> String {
 /// Renders the "Planned work" section: the server's power locks, and forms to add or release one.
 fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermissions) -> Markup {
     let clock = viewer.clock();
-    let may_begin = member.power_locks.is_empty()
+    let may_begin = !member.has_work_lock()
         && permissions.add.contains(&POWER_LOCK)
         && member.condition.state != MemberState::NotAMember;
     html! {
-        @if !member.power_locks.is_empty() || may_begin {
+        @if member.has_work_lock() || may_begin {
             section #work.card {
                 h2 { "Planned work" }
-                @for lock in &member.power_locks {
+                @for lock in member.work_locks() {
                     @let PowerLock { entry_uuid, reason, asserted_by, asserted_at, until, overdue, .. } = lock;
                     div id=(format!("lock-{entry_uuid}")) {
                         p {
@@ -261,7 +267,7 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
                         @if permissions.may_release(entry_uuid) { (end_work_form(viewer, member, lock)) }
                     }
                 }
-                @if member.power_locks.is_empty() {
+                @if !member.has_work_lock() {
                     (start_work_form(viewer, member))
                 } @else {
                     p.quiet { "It is not switched off while it is locked, even if it fails." }
@@ -295,6 +301,15 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
                 (submit(FormAction::StartWork, "main", "Begin"))
             }
         }
+    }
+}
+
+/// Whether Apelora gives a silent member time to boot.
+fn may_be_booting(member: &Member) -> bool {
+    match member.condition.state {
+        MemberState::Booting => true,
+        MemberState::Locked => is_only_shutting_down(member) && !is_alive(member),
+        _ => false,
     }
 }
 

@@ -569,3 +569,65 @@ fn hostile_text_is_escaped_on_every_page() {
         assert!(page.contains("&lt;script&gt;"), "{name}");
     }
 }
+
+#[test]
+fn a_headline_calls_only_a_failure_a_failure() {
+    let member_with = |state: &str, status: &str, reason: Option<&str>, needs_person: bool| {
+        let mut member = member("s2", state, "why");
+        member.status = from_json(json!(status));
+        (member.condition.reason, member.condition.needs_person) = (reason.map(str::to_owned), needs_person);
+        member.condition.will_be_switched_off = false;
+        member
+    };
+    let shutting_down = |state, status| Member {
+        held: true,
+        power_locks: Vec::new(),
+        shutdown_lock_secs: Some(40.0),
+        ..member_with(state, status, None, false)
+    };
+    let silent_evacuated = member_with("silent", "Evacuated", Some("not_offline"), false);
+    for (second, tone, title) in [
+        (
+            member_with("silent", "Offline", Some("still_runs"), true),
+            Tone::Wrong,
+            "s2 is Offline in the cluster, but still runs. You are needed.",
+        ),
+        (
+            silent_evacuated.clone(),
+            Tone::Wait,
+            "s2 is evacuated and silent. Look at it unless that is planned.",
+        ),
+        (
+            Member { held: true, ..silent_evacuated },
+            Tone::Wait,
+            "s2 is silent during planned work. Nothing is needed from you.",
+        ),
+        (
+            member_with("booting", "Offline", Some("booting"), true),
+            Tone::Wrong,
+            "s2 may be booting, and its instances are down. You are needed.",
+        ),
+        (
+            member_with("unprotected", "Online", Some("disable_power_off"), false),
+            Tone::Fine,
+            "All 3 servers run. s2 would not be switched off after a failure.",
+        ),
+        (
+            member_with("proven_off", "Evacuated", None, false),
+            Tone::Wait,
+            "s2 is off. Nothing is needed from you.",
+        ),
+        (shutting_down("locked", "Offline"), Tone::Fine, "No server has failed. s2 is in planned work."),
+        (shutting_down("proven_off", "Offline"), Tone::Wait, "s2 is off. Nothing is needed from you."),
+        (
+            member_with("healthy", "Blocked", None, false),
+            Tone::Fine,
+            "All 3 servers run. Nothing is needed from you.",
+        ),
+    ] {
+        let members =
+            cluster(vec![member("s1", "healthy", "healthy"), second, member("s3", "healthy", "healthy")]);
+        let headline = headline(&members);
+        assert_eq!((headline.tone, headline.title.as_str()), (tone, title));
+    }
+}

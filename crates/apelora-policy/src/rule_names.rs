@@ -27,6 +27,8 @@ pub const MEMBER_GET: &str = "apelora:member:get";
 pub const MEMBER_CONFIRM_OFF: &str = "apelora:member:confirm_off";
 pub const MEMBER_TRUST: &str = "apelora:member:trust";
 pub const MEMBER_END_BOOT: &str = "apelora:member:end_boot";
+/// Take the power lock of a member that shuts down.
+pub const MEMBER_SHUTDOWN_LOCK: &str = "apelora:member:shutdown_lock";
 pub const AUDIT_GET: &str = "apelora:audit:get";
 pub const SETTINGS_GET: &str = "apelora:settings:get";
 pub const DRIVER_GET: &str = "baremetal:driver:get";

@@ -18,8 +18,9 @@ pub(crate) use common_args::{ClientArgs, ConfigArgs, DbArgs, OutputArgs};
 #[cfg(feature = "demo")]
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use member::{
-    BmcCommand, BmcTrustArgs, ConfirmOffArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs,
-    MoveBackArgs, SettingsCommand, WorkCommand, WorkStartArgs, WorkStopArgs,
+    BmcCommand, BmcTrustArgs, ConfirmOffArgs, EndBootArgs, FenceExplainArgs, FenceWorldArgs, MemberCommand,
+    MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand, WorkStartArgs,
+    WorkStopArgs,
 };
 pub(crate) use node::{
     MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs, MaintenanceSetArgs,
@@ -147,6 +148,8 @@ pub(crate) enum FenceCommand {
     Replay,
     /// Explain the latest decision about a member, with all guards and the values they checked.
     Explain(FenceExplainArgs),
+    /// Print the input of the decision behind a past power-off, for `apelora fence replay`.
+    World(FenceWorldArgs),
 }
 
 /// Show the history of a node.

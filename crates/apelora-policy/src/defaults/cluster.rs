@@ -19,6 +19,7 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
             ("GET", "/apelora/v1/member-states"),
             ("GET", "/apelora/v1/fence/records"),
             ("GET", "/apelora/v1/fence/records/{record}"),
+            ("GET", "/apelora/v1/fence/records/{record}/world"),
         ],
     )
     .with_deprecated(DEPRECATED_READER),
@@ -41,6 +42,13 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
         SYSTEM_ADMIN,
         "Confirm that a member hangs and is not booting. It may then be switched off.",
         &[("POST", "/apelora/v1/members/{member}/end-boot")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
+    rule(
+        rule_names::MEMBER_SHUTDOWN_LOCK,
+        SYSTEM_ADMIN,
+        "Announce that a member shuts down. It is not switched off until it has had time to boot.",
+        &[("POST", "/apelora/v1/members/{member}/shutdown-lock")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(rule_names::AUDIT_GET, SYSTEM_READER, "Read the audit trail.", &[("GET", "/apelora/v1/audit")])

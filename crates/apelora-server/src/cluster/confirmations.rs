@@ -2,13 +2,17 @@
 //!
 //! * It is off.
 //! * It is hung rather than booting.
+//! * It shuts down cleanly.
 //! * Its entry in the BMC map is correct again.
 
-use apelora_api::{BootEnded, ConfirmOff, ConfirmedOff, EndBoot, OpenEnum, TrustAgain, Trusted};
+use apelora_api::{
+    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, OpenEnum, ShutdownLock, TakeShutdownLock, TrustAgain,
+    Trusted,
+};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::stored_rows::ProofKind;
-use apelora_maintenance::{Authority, NodeFacts};
+use apelora_maintenance::{Authority, NodeFacts, Scope};
 use apelora_store::{OffConfirmation, OperatorWriteError};
 use axum::extract::Path;
 use http::StatusCode;
@@ -126,6 +130,36 @@ pub(super) async fn end_boot(
     let was_booting = ended.map_err(|error| database_error(&error, &member))?;
     info!(member = ?member.as_str(), user = ?operator.user, was_booting, "a person says that a member does not boot");
     Ok(Json(BootEnded { member: member.to_string(), was_booting }))
+}
+
+/// Takes or renews the power lock of a member that shuts down cleanly. The lock ends by itself.
+#[utoipa::path(
+    post,
+    path = "/apelora/v1/members/{member}/shutdown-lock",
+    operation_id = "TakeShutdownLock",
+    request_body = TakeShutdownLock,
+    responses((status = 200, description = "The member has a shutdown lock", body = ShutdownLock))
+)]
+pub(super) async fn take_shutdown_lock(
+    call: AllowedRequest,
+    Path(name): Path<String>,
+) -> Result<Json<ShutdownLock>, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let operator = authority(&call);
+    // As for every power lock, no policy file can lower this.
+    if operator.scope != Some(Scope::System) {
+        return Err(ApiError::forbidden("Only a caller with system scope may take a shutdown lock."));
+    }
+    if let Some(field) = call.request.strict_object()?.keys().next() {
+        return Err(ApiError::bad_request(format!("Unexpected field in the body: {field}; send {{}}")));
+    }
+    let member = member_name(&name)?;
+    let taken = call.app.store().take_shutdown_lock(&member, &operator, &call.app.stamp()).await;
+    let lock = taken
+        .map_err(|error| database_error(&error, &member))?
+        .ok_or_else(|| ApiError::not_found(format!("Member {member} could not be found.")))?;
+    info!(member = ?member.as_str(), user = ?operator.user, "a member shuts down");
+    Ok(Json(ShutdownLock { member: member.to_string(), node_uuid: lock.node_uuid }))
 }
 
 /// Marks a member's distrusted BMC as trusted again.

@@ -1,6 +1,6 @@
-//! Handlers that list fence records (`GET /apelora/v1/fence/records`) and show one record.
+//! Handlers that list fence records (`GET /apelora/v1/fence/records`) and show one record or its input.
 
-use apelora_api::{Evidence, FenceRecord, FenceRecords, OpenEnum, Reason};
+use apelora_api::{Evidence, FenceRecord, FenceRecords, OpenEnum, Reason, RecordWorld};
 use apelora_fencing::ids::RecordId;
 use apelora_maintenance::json::format_iso;
 use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::extractors::{AllowedRequest, Json, member_name};
 use super::snapshot::secs;
-use crate::app::store_error;
+use crate::app::{App, store_error};
 use crate::args::PAGE_MAX;
 use crate::error::ApiError;
 
@@ -105,9 +105,33 @@ pub(super) async fn show(
     Path(id): Path<String>,
 ) -> Result<Json<FenceRecord>, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let not_found = || ApiError::not_found(format!("Fence record {id} could not be found."));
-    let uuid = Uuid::parse_str(&id).map_err(|_| not_found())?;
-    let found = call.app.store().fence_record(RecordId(uuid)).await.map_err(store_error)?;
-    let (row, evidence) = found.ok_or_else(not_found)?;
+    let (row, evidence) = find(&call.app, &id).await?;
     Ok(Json(to_response(row, Some(evidence))))
+}
+
+/// Shows the input of the decision that opened a fence record.
+#[utoipa::path(
+    get,
+    path = "/apelora/v1/fence/records/{record}/world",
+    operation_id = "ShowFenceRecordWorld",
+    responses((status = 200, description = "The input, if it is kept", body = RecordWorld))
+)]
+pub(super) async fn world(
+    call: AllowedRequest,
+    Path(id): Path<String>,
+) -> Result<Json<RecordWorld>, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let (row, _) = find(&call.app, &id).await?;
+    let text = call.app.store().fence_record_world(row.id).await.map_err(store_error)?;
+    let world = text.as_deref().map(serde_json::from_str).transpose().map_err(|error| {
+        tracing::error!(%error, record = %row.id.0, "the stored input of a decision is not JSON");
+        ApiError::internal()
+    })?;
+    Ok(Json(RecordWorld { record: row.id.0.to_string(), member: row.member.to_string(), world }))
+}
+
+async fn find(app: &App, id: &str) -> Result<(Row, Vec<EvidenceRow>), ApiError> {
+    let not_found = || ApiError::not_found(format!("Fence record {id} could not be found."));
+    let uuid = Uuid::parse_str(id).map_err(|_| not_found())?;
+    app.store().fence_record(RecordId(uuid)).await.map_err(store_error)?.ok_or_else(not_found)
 }

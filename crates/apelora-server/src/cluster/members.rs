@@ -138,7 +138,8 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         check: check(snapshot, verdict),
         power: power(snapshot, verdict),
         distrusted: row.distrusted,
-        held: row.power_locked,
+        held: row.is_locked(),
+        shutdown_lock_secs: row.shutdown_lock.map(secs),
         power_locks: snapshot.power_locks(name).iter().map(|lock| power_lock(snapshot, lock)).collect(),
         node_uuid: node_uuid(snapshot, name),
         instances: counts(verdict),
@@ -160,6 +161,7 @@ fn power_lock(snapshot: &ClusterSnapshot, lock: &EntryWithNode) -> PowerLock {
         until: entry.planned_end().map(format_iso),
         overdue: snapshot.is_overdue(lock),
         evacuated: entry.has_evacuated(),
+        shutdown: entry.is_shutdown_lock(),
     }
 }
 

@@ -5,6 +5,7 @@
 use std::sync::atomic::AtomicU64;
 
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::condition::MemberState;
 use apelora_fencing::{MemberName, ReasonCode};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
@@ -21,15 +22,15 @@ struct MemberGauge {
     matches: fn(&ClusterSnapshot, &MemberName) -> bool,
 }
 
-const MEMBER_GAUGES: [MemberGauge; 7] = [
+const MEMBER_GAUGES: [MemberGauge; 9] = [
     MemberGauge {
         name: "cluster_members_unproven",
-        help: "Members that are Offline in the current pass and not proven off",
+        help: "Members that are Offline in the current pass and not proven off, unless only a shutdown lock keeps them on",
         matches: is_unproven,
     },
     MemberGauge {
         name: "cluster_members_locked_offline",
-        help: "Members that are Offline in the current pass, not proven off, and kept on by a power lock",
+        help: "Members that are Offline in the current pass, not proven off, and kept on by a person's power lock",
         matches: |snapshot, name| is_unproven(snapshot, name) && !snapshot.power_locks(name).is_empty(),
     },
     MemberGauge {
@@ -55,19 +56,36 @@ const MEMBER_GAUGES: [MemberGauge; 7] = [
             snapshot.is_current() && condition::restarts_need_operator(&condition::for_member(snapshot, name))
         },
     },
+    MemberGauge {
+        name: "cluster_members_still_running",
+        help: "Members that are Offline but still run, and are left on for a limited time",
+        matches: |snapshot, name| {
+            let reason = condition::for_member(snapshot, name).reason;
+            reason.as_deref() == Some(ReasonCode::StillRuns.as_str())
+        },
+    },
+    MemberGauge {
+        name: "cluster_members_boot_awaited",
+        help: "Members that may be booting and whose instances are down meanwhile",
+        matches: |snapshot, name| {
+            let condition = condition::for_member(snapshot, name);
+            condition.state == MemberState::Booting && condition.needs_person
+        },
+    },
 ];
 
 fn is_fenced(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
     snapshot.stored_member(name).is_some_and(|stored| stored.row.is_proven_off())
 }
 
-/// Whether the member is Offline but not proven off.
+/// Whether the member is Offline but not proven off. A clean shutdown is planned, and does not count.
 ///
 /// If the leader's report is stale, no member counts as Offline. A separate metric shows the report's age.
 fn is_unproven(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
     snapshot.is_current()
         && snapshot.cluster_status(name) == Some(ListedStatus::Offline)
         && !is_fenced(snapshot, name)
+        && !snapshot.stored_member(name).is_some_and(|m| m.row.shutdown_lock.is_some() && !m.row.power_locked)
 }
 
 fn has_hardware_mismatch(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {

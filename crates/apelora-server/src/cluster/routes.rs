@@ -31,8 +31,10 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
         .add(authorise::MEMBER_CONFIRM_OFF, routes!(confirmations::confirm_off))
         .add(authorise::MEMBER_TRUST, routes!(confirmations::trust))
         .add(authorise::MEMBER_END_BOOT, routes!(confirmations::end_boot))
+        .add(authorise::MEMBER_SHUTDOWN_LOCK, routes!(confirmations::take_shutdown_lock))
         .add(authorise::MEMBER_GET, routes!(fence_records::list))
         .add(authorise::MEMBER_GET, routes!(fence_records::show))
+        .add(authorise::MEMBER_GET, routes!(fence_records::world))
         .add(authorise::AUDIT_GET, routes!(audit::list))
         .add(authorise::SETTINGS_GET, routes!(settings::show))
         .add(

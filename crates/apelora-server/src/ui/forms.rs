@@ -295,7 +295,7 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
 async fn end_work(page: &PageRequest, form: &Form, member_path: &str) -> Result<(), ApiError> {
     let member = page.get::<MemberDetail>(member_path).await?.member;
     let hold = form.get("hold");
-    let lock = member.power_locks.iter().find(|lock| lock.entry_uuid == hold);
+    let lock = member.work_locks().find(|lock| lock.entry_uuid == hold);
     let lock = lock.ok_or_else(|| ApiError::not_found("This work has ended already."))?;
     if apelora_pages::is_switched_off_on_release(&member) && form.get("switch_off").is_empty() {
         return Err(ApiError::conflict(format!(

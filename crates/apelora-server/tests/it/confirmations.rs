@@ -262,3 +262,28 @@ async fn a_distrusted_bmc_is_trusted_again_by_a_person_when_it_stopped_contradic
         assert!(rows["audit"][0].to_string().contains("cables were swapped"), "{engine} {rows}");
     }
 }
+
+#[tokio::test]
+async fn a_clean_shutdown_is_held_and_raises_no_alert() {
+    for (engine, lab) in engines().await {
+        let _worker = seed_cluster(&lab).await;
+        let unproven = async || {
+            let metrics = client::send(lab.address, "GET", "/metrics", &[], None).await.expect(200).body;
+            assert!(metrics.contains("apelora_cluster_members_locked_offline 0"), "{engine} {metrics}");
+            metrics.contains("apelora_cluster_members_unproven 1")
+        };
+        let path = format!("{MEMBERS}/s2/shutdown-lock");
+        lab.call("POST", &path, Some(json!({"reason": "r"}))).await.expect(400);
+        lab.call("POST", &format!("{MEMBERS}/s9/shutdown-lock"), Some(json!({}))).await.expect(404);
+        let taken = lab.call("POST", &path, Some(json!({}))).await.expect(200).json();
+        assert_eq!(taken["member"], "s2", "{engine}");
+        let members = lab.get(MEMBERS).await;
+        let member = find_member(&members, "s2");
+        assert!(member["held"] == true && member["shutdown_lock_secs"].is_number(), "{engine} {member}");
+        assert!(!unproven().await, "{engine}");
+
+        let end = lab.call("POST", &format!("{MEMBERS}/s2/end-boot"), Some(json!({"reason": "r"}))).await;
+        assert_eq!(end.expect(200).json()["was_booting"], true, "{engine}");
+        assert_eq!(find_member(&lab.get(MEMBERS).await, "s2")["held"], false, "{engine}");
+    }
+}

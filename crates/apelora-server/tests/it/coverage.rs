@@ -37,6 +37,7 @@ fn test_call(method: &str, operation: &str) -> TestCall {
             changes(body, &["cluster.member.confirmed_off", "cluster.member.fenced"])
         }
         "EndMemberBoot" => changes(json!({"reason": "r"}), &["cluster.member.boot_ended"]),
+        "TakeShutdownLock" => changes(json!({}), &["cluster.member.shutdown_began"]),
         "TrustMember" => changes(json!({"reason": "r"}), &["cluster.bmc.trusted"]),
         // This operation is always refused, but only after the policy check.
         "ChangeState" => TestCall { body: json!({"target": "power on"}), actions: &[] },

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_backoff::Retries;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::condition::Situation;
@@ -119,6 +120,8 @@ impl FakeWorker {
                 lease_remaining: Duration::from_secs(25),
             },
             witnesses: ("s1".into(), Some("s3".into())),
+            cloned_uuid: None,
+            world: world(&[("s1", "Online"), (member, "Offline"), ("s3", "Online")]).into(),
         }))
         .await;
         record
@@ -161,6 +164,7 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
         failure_domain_rule: false,
         single_view: false,
         verified_only: false,
+        shutdown_timeout: None,
         members: members.iter().map(facts).collect(),
     }
 }
@@ -190,6 +194,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             heartbeat: None,
             power_off: None,
             last_failure: None,
+            retries: Retries::None,
             obstacle: None,
             instances: &member.instances,
             check: None,

@@ -53,6 +53,7 @@ fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Acces
         get("members/s2/explain", "apelora:member:get"),
         get("fence/records", "apelora:member:get"),
         get(&format!("fence/records/{record}"), "apelora:member:get"),
+        get(&format!("fence/records/{record}/world"), "apelora:member:get"),
         get("audit", "apelora:audit:get"),
         get("audit?format=csv", "apelora:audit:get"),
         get("settings", "apelora:settings:get"),
@@ -75,6 +76,13 @@ fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Acces
             "/apelora/v1/members/s2/end-boot".to_owned(),
             json!({"reason": "r"}),
             "apelora:member:end_boot",
+            Access::Confirm,
+        ),
+        (
+            "POST",
+            "/apelora/v1/members/s2/shutdown-lock".to_owned(),
+            json!({}),
+            "apelora:member:shutdown_lock",
             Access::Confirm,
         ),
     ]

@@ -7,7 +7,7 @@ use time::PrimitiveDateTime;
 
 use super::common_args::ClientArgs;
 use super::worker::{BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
-use crate::config::Flags;
+use crate::config::{DatabaseOptions, Flags};
 
 /// Show the cluster's members, lock them for planned work, and confirm that one is off.
 #[derive(Debug, Subcommand)]
@@ -28,6 +28,11 @@ pub(crate) enum MemberCommand {
     /// Run it on the worker's host, with the worker's environment. A running instance is stopped, moved and
     /// started, unless it can be live-migrated. The exit code is 1 if a planned move did not succeed.
     MoveBack(Box<MoveBackArgs>),
+    /// Lock the power of a member that shuts down, until it has had time to boot.
+    ///
+    /// `apelora-shutdown.service` runs this at every reboot and poweroff. The command writes to the database if
+    /// this host has one configured, and uses the API otherwise. It gives up after 4 s.
+    ShutdownLock(Box<ShutdownLockArgs>),
 }
 
 /// Options of `member show`.
@@ -131,6 +136,20 @@ pub(crate) struct EndBootArgs {
     pub(crate) common: ClientArgs,
 }
 
+/// Options of `member shutdown-lock`.
+#[derive(Debug, Args)]
+pub(crate) struct ShutdownLockArgs {
+    /// Name of the member in the cluster (default: this host; nothing is done if it is no member)
+    pub(crate) member: Option<String>,
+    /// This host's hardware UUID, to find its member. Ignored unless exactly one member has reported it
+    #[arg(long, value_name = "UUID", conflicts_with = "member")]
+    pub(crate) hardware_uuid: Option<String>,
+    #[command(flatten)]
+    pub(crate) database: Flags<DatabaseOptions>,
+    #[command(flatten)]
+    pub(crate) common: ClientArgs,
+}
+
 /// Options of `member move-back`.
 #[derive(Debug, Args)]
 pub(crate) struct MoveBackArgs {
@@ -188,6 +207,15 @@ pub(crate) struct FenceExplainArgs {
     /// Print only the decision's input, for `apelora fence replay`
     #[arg(long)]
     pub(crate) world: bool,
+    #[command(flatten)]
+    pub(crate) common: ClientArgs,
+}
+
+/// Options of `fence world`.
+#[derive(Debug, Args)]
+pub(crate) struct FenceWorldArgs {
+    /// Id of the fence record, as shown by `member show`
+    pub(crate) record: String,
     #[command(flatten)]
     pub(crate) common: ClientArgs,
 }

@@ -10,7 +10,10 @@ use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::time::format_duration;
 use serde_json::Value;
 
-use super::{api_client, evidence_table, member_confirm_off, member_list, member_move_back, member_work};
+use super::{
+    api_client, evidence_table, member_confirm_off, member_list, member_move_back, member_shutdown,
+    member_work,
+};
 use crate::cli::{BmcTrustArgs, ClientArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -27,6 +30,7 @@ pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), Co
         MemberCommand::ConfirmOff(args) => member_confirm_off::run(args, environment),
         MemberCommand::MoveBack(args) => member_move_back::run(*args, environment),
         MemberCommand::EndBoot(args) => end_boot(args, environment),
+        MemberCommand::ShutdownLock(args) => member_shutdown::run(*args, environment),
     }
 }
 
@@ -62,6 +66,13 @@ fn fenced_text(member: &Member) -> String {
     }
 }
 
+/// Describes each power lock of a member, including its shutdown lock.
+fn lock_texts(member: &Member) -> Vec<String> {
+    let shutdown =
+        member.shutdown_lock_secs.map(|age| format!("stays on: it shut down cleanly {}", ago(age)));
+    member.work_locks().map(member_work::describe_lock).chain(shutdown).collect()
+}
+
 fn verdict_text(member: &Member) -> String {
     let mut parts = Vec::new();
     if let Some(open) = &member.in_progress {
@@ -70,8 +81,8 @@ fn verdict_text(member: &Member) -> String {
     if member.distrusted {
         parts.push("distrusted".to_owned());
     }
-    parts.extend(member.power_locks.iter().map(member_work::describe_lock));
-    if member.held && member.power_locks.is_empty() {
+    parts.extend(lock_texts(member));
+    if member.held && lock_texts(member).is_empty() {
         parts.push("locked".to_owned());
     }
     match (&member.action, &member.last_judged) {
@@ -111,7 +122,6 @@ fn show(args: MemberShowArgs, environment: EnvVars) -> Result<(), CommandError> 
 fn detail_text(detail: &MemberDetail) -> String {
     let member = &detail.member;
     let sentence = member.last_judged.as_ref().map(|decision| decision.sentence.clone());
-    let locks: Vec<_> = member.power_locks.iter().map(member_work::describe_lock).collect();
     let mut text = heading(&member.name, &member.condition, &detail.leader);
     text.push_str(&render_fields(
         [
@@ -122,7 +132,7 @@ fn detail_text(detail: &MemberDetail) -> String {
             ("incarnation", member.incarnation.to_string()),
             ("last Online", member.last_online_secs.map(ago).unwrap_or_default()),
             ("fenced", fenced_text(member)),
-            ("power lock", locks.join("; ")),
+            ("power lock", lock_texts(member).join("; ")),
             ("distrusted", if member.distrusted { "yes" } else { "no" }.to_owned()),
             ("BMC", detail.mapped.as_ref().map(map_entry_text).unwrap_or_default()),
             ("last check", member.check.as_ref().map(check_details).unwrap_or_default()),

@@ -42,8 +42,15 @@ pub(super) fn render(list: &Members, max_width: Option<usize>) -> String {
             text.push_str("There is no BMC map: nothing is ever switched off.\n");
         }
     }
-    let (healthy, others): (Vec<_>, Vec<_>) =
-        list.members.iter().partition(|member| member.condition.sentence == MemberState::Healthy.as_str());
+    let is_healthy =
+        |condition: &Condition| condition.state == MemberState::Healthy && !condition.needs_person;
+    let healthy: Vec<_> = list.members.iter().filter(|member| is_healthy(&member.condition)).collect();
+    // A healthy member is listed here too if its sentence says more, as for one that is Blocked.
+    let others: Vec<_> = list
+        .members
+        .iter()
+        .filter(|member| member.condition.sentence != MemberState::Healthy.as_str())
+        .collect();
     let (urgent, others): (Vec<_>, Vec<_>) =
         groups(&others).into_iter().partition(|group| group.condition.needs_person);
     for (heading, groups) in [("Somebody is needed:", urgent), ("In progress, no action needed:", others)] {
@@ -54,7 +61,7 @@ pub(super) fn render(list: &Members, max_width: Option<usize>) -> String {
     }
     let mut locked = Vec::new();
     for member in &list.members {
-        for lock in &member.power_locks {
+        for lock in member.work_locks() {
             locked.push(hanging_indent(
                 "  ",
                 &format!("{} {}", member.name, member_work::describe_lock(lock)),

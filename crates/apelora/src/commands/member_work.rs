@@ -171,14 +171,15 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(common, environment.clone())?;
     let before = api_client::block_on(client.member(&member))?.member;
     let is_evacuated = before.is_evacuated();
-    let would_be_switched_off = before.is_offline() && !before.fenced && !before.power_locks.is_empty();
+    let would_be_switched_off = before.is_offline() && !before.fenced && before.has_work_lock();
     if would_be_switched_off && !switch_off {
+        let when = if before.is_shutting_down() { "when its boot time has passed" } else { "at once" };
         return Err(CommandError::Failed(format!(
-            "{member} is not Online: without its lock, Apelora switches it off at once, even while it boots. Wait until \
+            "{member} is not Online: without its lock, Apelora switches it off {when}, even while it boots. Wait until \
              `apelora member list` says Online, and repeat this. If it has failed and nobody works on it, add --switch-off"
         )));
     }
-    let locks = before.power_locks;
+    let locks: Vec<_> = before.work_locks().cloned().collect();
     let released = api_client::block_on(release_locks(&client, &locks, note.as_deref()))?;
     let remaining: Vec<_> = locks.iter().filter(|lock| !released.contains(lock)).collect();
     let mut text = if released.is_empty() {
@@ -192,10 +193,16 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
         text.push_str(&format!(" It still {}", describe_lock(other)));
         text.push_str(if should_restore { ": its instances stay away until that ends." } else { "." });
     } else {
-        text.push_str(match would_be_switched_off {
-            true => " It is not Online, so it is switched off now.",
-            false => " From now on it is switched off again if it fails.",
-        });
+        if before.is_shutting_down() {
+            text.push_str(&format!(
+                " It shut down cleanly, and stays on until it has had time to boot. If it hangs: `apelora member end-boot \
+                 {member}`."
+            ));
+        } else if would_be_switched_off {
+            text.push_str(" It is not Online, so it is switched off now.");
+        } else {
+            text.push_str(" From now on it is switched off again if it fails.");
+        }
         if should_restore {
             print_message(&format!("The cluster restores {}.", printable(&member)));
             let result = incus_config(file, environment, incus)

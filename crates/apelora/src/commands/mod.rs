@@ -20,6 +20,7 @@ mod member;
 mod member_confirm_off;
 mod member_list;
 mod member_move_back;
+mod member_shutdown;
 mod member_work;
 mod node;
 mod package_files;

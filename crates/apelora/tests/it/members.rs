@@ -5,16 +5,20 @@ use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_backoff::Retries;
+use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::condition::Situation;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
-use apelora_fencing::ids::HolderId;
+use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
 use apelora_fencing::status::{
     CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
     PowerStatus, StatusDocument,
 };
 use apelora_fencing::stored_rows::BootSign;
-use apelora_fencing::write::{Check, CheckFinding, Observation, ObservedMember, OnlineDetails};
+use apelora_fencing::write::{
+    Check, CheckFinding, GuardValues, Intent, Observation, ObservedMember, OnlineDetails,
+};
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig};
 use serde_json::{Value, json};
@@ -62,6 +66,7 @@ fn report(age: Duration) -> StatusDocument {
         failure_domain_rule: false,
         single_view: false,
         verified_only: false,
+        shutdown_timeout: None,
         members: vec![
             facts("s1", "Online"),
             facts("s2", "Offline"),
@@ -96,6 +101,7 @@ fn report(age: Duration) -> StatusDocument {
             heartbeat: None,
             power_off: None,
             last_failure: None,
+            retries: Retries::None,
             obstacle: None,
             instances: &member.instances,
             check: member.check.as_ref(),
@@ -480,4 +486,38 @@ fn names_of_every_kind_are_asked_for_as_they_are() {
     for name in ["", ".", ".."] {
         assert_eq!(fixture.server.run(&["member", "show", name]).code, 2, "{name:?}");
     }
+}
+
+#[test]
+fn a_past_decision_is_replayed_from_its_record() {
+    let fixture = LeaderFixture::begin();
+    let (world, record) = (report(Duration::ZERO).pass.unwrap().world, RecordId(uuid::Uuid::from_u128(7)));
+    let intent = Intent {
+        record,
+        member: "s2".into(),
+        incarnation: Incarnation(1),
+        uuid: None,
+        cloned_uuid: None,
+        provider: Provider::Redfish,
+        target: "10.0.0.12".to_owned(),
+        map: MapSha::from_bytes([7; 32]),
+        guard_values: GuardValues {
+            offline_for: Duration::from_secs(65),
+            members_total: 5,
+            members_offline: 2,
+            lease_remaining: Duration::from_secs(25),
+        },
+        witnesses: ("s1".into(), None),
+        world: Arc::new(world.clone()),
+    };
+    fixture.write(Write::Intent(intent));
+    let print = ["fence", "world", &record.0.to_string()];
+    let input = fixture.server.ok(&print).out;
+    assert_eq!(serde_json::from_str::<World>(&input).unwrap(), world);
+    let replayed = run_with_input(fixture.server.dir.path(), &["fence", "replay"], &input);
+    assert!(replayed.code == 0 && replayed.out.contains(r#""action":"intent""#), "{replayed:?}");
+
+    sql(&fixture.server, "DELETE FROM apelora_fence_world");
+    let old = fixture.server.run(&print);
+    assert!(old.code == 1 && old.out.is_empty() && old.err.contains("an older version"), "{old:?}");
 }

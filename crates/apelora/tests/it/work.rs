@@ -181,3 +181,38 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     assert!(!cluster.site.cluster().has_power("s2").unwrap());
     cluster.stop(worker);
 }
+
+#[test]
+fn a_shutdown_lock_does_not_get_in_the_way_of_planned_work() {
+    let site = Operators::start();
+    let uuid = "0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a";
+    sql(&site.0, &format!("UPDATE apelora_member SET hardware_uuid = '{uuid}'"));
+    site.ok("anna", &["node", "create", "--driver", "fake-hardware", "--uuid", uuid]);
+    let locks = || {
+        site.ok("ben", &["member", "show", "s2", "--format", "json"]).json()["member"]["power_locks"].clone()
+    };
+
+    // A host that has neither a database nor an address of the API does nothing, and creates no database.
+    let elsewhere = tempfile::tempdir().unwrap();
+    let shut_down = ["member", "shutdown-lock", "--host", "S2.example.org"];
+    let nothing = run(elsewhere.path(), &[], &shut_down);
+    assert!(nothing.code == 0 && nothing.out.starts_with("Nothing was locked"), "{nothing:?}");
+    assert!(!elsewhere.path().join("apelora.db").exists());
+    // The server's host needs no credentials.
+    let stranger = run(site.0.dir.path(), &[], &["member", "shutdown-lock", "--host", "witness"]);
+    assert_eq!((stranger.code, locks()), (0, json!([])), "{stranger:?}");
+    let own = run(site.0.dir.path(), &[], &["member", "shutdown-lock", "--hardware-uuid", uuid]);
+    assert!(own.out.starts_with("s2 is not switched off until"), "{own:?}");
+    let before = locks();
+    assert_eq!(before[0]["shutdown"], true, "{before}");
+    // Another host renews the same lock through the API.
+    site.ok("ben", &[&shut_down[..], &["--database-url", "sqlite://none.db"]].concat());
+    let audit = site.ok("ben", &["audit", "list", "--action", "cluster.member.shutdown_began"]).out;
+    assert!(audit.contains("system:shutdown") && audit.contains("ben"), "{audit}");
+
+    assert!(site.ok("anna", &["member", "work", "stop", "s2"]).out.starts_with("s2 was not locked."));
+    assert!(site.ok("anna", &START).out.starts_with("s2 is locked for you.\n"));
+    let stopped = site.ok("anna", &["member", "work", "stop", "s2"]).out;
+    assert!(stopped.starts_with("Released the power lock of s2. It shut down cleanly"), "{stopped}");
+    assert_eq!(locks(), before);
+}
