@@ -78,14 +78,15 @@ files_belong_to_whom_they_should() {
   ! in_root_as apelora-worker cat /etc/apelora/server.env || { echo "the worker's user reads server.env"; return 1; }
 }
 
-nothing_is_started_or_enabled() {
+only_the_shutdown_unit_is_enabled() {
   local unit
   for unit in apelora-server apelora-worker apelora-gateway apelora-galera-watchdog; do
     [[ $(in_root systemctl is-enabled "$unit.service") = disabled ]] || { echo "$unit is enabled"; return 1; }
   done
+  in_root systemctl is-enabled apelora-shutdown.service
 }
 
-units=(/usr/lib/systemd/system/apelora-{server,worker,gateway,galera-watchdog}.service)
+units=(/usr/lib/systemd/system/apelora-{server,worker,gateway,galera-watchdog,shutdown}.service)
 verifies() {
   local said
   said=$(in_root systemd-analyze verify --man=no "${units[@]}" 2>&1) || { echo "$said"; return 1; }
@@ -225,10 +226,32 @@ the_database_is_found_again() {
   booted apelora node show rack1-n1
 }
 
+shutdown_locks() { booted apelora audit list --action cluster.member.shutdown_began --format json | grep -c shutdown_began; }
+
+# The host is made a member by a row in the database, as a leader would write it.
+only_a_shutdown_takes_the_lock() {
+  local init _
+  python3 - "$root/var/lib/apelora/apelora.db" "$(booted uname -n)" <<'PYTHON' || return 1
+import sqlite3, sys
+with sqlite3.connect(sys.argv[1]) as db:
+    db.execute("INSERT INTO apelora_member (member, incarnation, online, distrusted, touched) VALUES (?, 1, 1, 0, 1)", sys.argv[2:])
+PYTHON
+  booted systemctl start apelora-shutdown && booted systemctl restart apelora-shutdown || return 1
+  [[ $(shutdown_locks) = 0 ]] || { echo "a restart of the unit took the lock"; return 1; }
+  init=$(cat "$root.boot/pid")
+  booted systemctl poweroff
+  for _ in $(seq 1 600); do
+    [[ -e /proc/$init ]] || break
+    sleep 0.1
+  done
+  "$here/boot.sh" stop "$root" && boots && booted systemctl start apelora-server || return 1
+  [[ $(shutdown_locks) = 1 ]] || { booted journalctl -q --no-pager -u apelora-shutdown; return 1; }
+}
+
 report "a clean Debian 12 is made" clean_system
 report "the package installs with what it needs" installs
 report "its files belong to whom they should" files_belong_to_whom_they_should
-report "nothing is enabled by the installation" nothing_is_started_or_enabled
+report "the installation enables only the shutdown unit" only_the_shutdown_unit_is_enabled
 report "the units are sound" verifies
 report "the server's unit passes the security review" reviewed 0 15
 report "the worker's unit passes the security review" reviewed 1 16
@@ -245,5 +268,6 @@ report "a wrong setting ends it for good" a_wrong_setting_is_not_tried_again
 report "both end in good order" stops_in_good_order
 report "removal and purge stop the server and leave the database" removal_leaves_the_database
 report "a new installation goes on with it" the_database_is_found_again
+report "a shutdown takes the lock, and a restart of the unit does not" only_a_shutdown_takes_the_lock
 echo "1..$count"
 exit "$failed"
