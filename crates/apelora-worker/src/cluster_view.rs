@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use apelora_fencing::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
@@ -26,6 +27,8 @@ pub(crate) struct ClusterReading {
     pub(crate) second: SecondView,
     /// Whether the cluster restarts instances of failed members by itself.
     pub(crate) healing: Healing,
+    /// The cluster's `core.shutdown_timeout`, if it is set and readable.
+    pub(crate) shutdown_timeout: Option<Duration>,
     /// Identifies the cluster.
     pub(crate) cluster: Option<ClusterId>,
     /// The member that this worker runs on, if it runs on one.
@@ -36,7 +39,7 @@ impl ClusterReading {
     /// Creates the result for a cluster whose member list could not be read or is unusable.
     pub(crate) const fn unreadable(problem: ViewError) -> Self {
         let (second, healing) = (SecondView::Missing, Healing::Unknown);
-        Self { view: Err(problem), second, healing, cluster: None, own_host: None }
+        Self { view: Err(problem), second, healing, shutdown_timeout: None, cluster: None, own_host: None }
     }
 }
 
@@ -91,7 +94,7 @@ fn name_problem(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether at least two different members have answered and list themselves as Online.
+/// Whether at least two different members have answered and list themselves as alive.
 pub(crate) fn has_two_live_responders(answers: &[MemberListResponse]) -> bool {
     let alive: BTreeSet<_> =
         answers.iter().filter(|a| a.view.responder_is_alive()).map(|a| a.view.responder()).collect();
@@ -100,7 +103,7 @@ pub(crate) fn has_two_live_responders(answers: &[MemberListResponse]) -> bool {
 
 /// Chooses two member lists that came from different members. The lists need not agree.
 ///
-/// Prefers members that list themselves as Online, then those that answered first.
+/// Prefers members that list themselves as alive, then those that answered first.
 pub(crate) fn choose_two_views(
     answers: &[MemberListResponse],
     problem: impl FnOnce() -> String,

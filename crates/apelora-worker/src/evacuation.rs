@@ -121,7 +121,7 @@ async fn apply(
     deadline: Instant,
 ) -> Result<EvacuationOutcome, EvacuationError> {
     let is_evacuated = match ListedStatus::from_name(status) {
-        ListedStatus::Online => false,
+        ListedStatus::Online | ListedStatus::Blocked => false,
         ListedStatus::Moved(EvacuationStatus::Evacuated) => true,
         _ => return Err(EvacuationError::Status(member.clone(), status.to_owned())),
     };

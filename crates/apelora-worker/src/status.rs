@@ -157,6 +157,7 @@ impl StatusBuilder {
             heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(member)?.heartbeat?.age)),
             power_off,
             last_failure: self.failures.get(member).copied(),
+            retries: supervisor.retries(member),
             obstacle: obstacle.as_ref(),
             instances: &status.instances,
             check: status.check.as_ref(),

@@ -10,7 +10,7 @@ use apelora_fencing::event::MemberReport;
 use apelora_fencing::ids::ClusterId;
 use apelora_fencing::recovery::{ListedInstance, Listing};
 use apelora_fencing::{BootTime, Clock, MemberName};
-use apelora_http::{ClientIdentity, Dial, Endpoint, Network, Trust};
+use apelora_http::{Dial, Endpoint, Network};
 use apelora_incus::{Client, InstanceList, View};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -18,7 +18,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::catalog::Catalog;
-use super::member_reports::CachedReport;
+use super::connector::Connector;
+use super::member_reports::{CachedReport, ReportRequest};
+use super::probe::{ProbeResult, Prober};
 use crate::cluster_view::{self, ClusterReading, MemberListResponse};
 use crate::config::{ClusterAccess, IncusConfig};
 use crate::shared_state::lock;
@@ -36,8 +38,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(7);
 const READ_SLACK: Duration = Duration::from_millis(500);
 /// Time limit for the probe that checks whether a fenced member still answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Number of addresses kept for each member.
-const MAX_ADDRESSES: usize = 4;
 /// Maximum number of Incus endpoints that the worker uses. Further member addresses are ignored.
 const MAX_ENDPOINTS: usize = 128;
 
@@ -50,21 +50,21 @@ pub(crate) trait ClusterSource: Send + Sync {
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>>;
     /// Converts an instance, using the pools and networks that were read with the latest list.
     fn describe(&self, instance: &apelora_incus::Instance) -> ListedInstance;
-    /// Asks the members of `view` for their hardware and uptime.
-    ///
-    /// With `probe_all`, also checks whether each member answers at its own address.
+    /// Asks the members of `view` for their hardware and uptime, and for what `request` adds.
     fn member_reports<'a>(
         &'a self,
         clock: &'a Arc<dyn Clock>,
         view: &'a ClusterView,
-        probe_all: bool,
+        request: &'a ReportRequest,
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>>;
     /// Clears the members' cached hardware UUIDs and uptimes.
     ///
     /// Called when the member list is unreadable. A member could then reboot unnoticed, which would make its
     /// cached values wrong.
     fn clear_member_reports(&self);
-    /// Whether the member answers at its own address. `false` does not prove that the member is off.
+    /// Whether the member's daemon or kernel answers at its own address.
+    ///
+    /// `false` does not prove that the member is off.
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool>;
     /// Returns a new client for the endpoint that answered most recently.
     fn client(&self) -> Option<Client>;
@@ -79,9 +79,8 @@ pub(super) async fn read_cluster(cluster: &dyn ClusterSource, clock: &Arc<dyn Cl
 
 /// An Incus cluster: the configured endpoints, and those learnt from member lists.
 pub(crate) struct IncusCluster {
-    dial: Arc<dyn Dial>,
-    trust: Trust,
-    identity: Option<Arc<ClientIdentity>>,
+    connector: Connector,
+    pub(super) prober: Prober,
     config: IncusConfig,
     /// The names of this host.
     host_names: Vec<String>,
@@ -94,8 +93,6 @@ pub(crate) struct IncusCluster {
 #[derive(Default)]
 struct EndpointTable {
     endpoints: Vec<KnownEndpoint>,
-    /// Each member's known addresses, learned from member lists and from the member's own responses.
-    addresses: BTreeMap<MemberName, Vec<Endpoint>>,
     /// The member that answers at this host's Unix socket.
     socket_member: Option<MemberName>,
 }
@@ -108,18 +105,6 @@ struct KnownEndpoint {
     /// Whether the last completed request succeeded. A request that hangs leaves this unchanged.
     healthy: bool,
     answered_at: Option<Instant>,
-}
-
-impl EndpointTable {
-    /// Records `address` as the member's most recent address.
-    fn add_address(&mut self, member: &str, address: &Endpoint) {
-        let addresses = self.addresses.entry(member.into()).or_default();
-        addresses.retain(|known| known != address);
-        addresses.push(address.clone());
-        if addresses.len() > MAX_ADDRESSES {
-            addresses.remove(0);
-        }
-    }
 }
 
 impl KnownEndpoint {
@@ -142,9 +127,11 @@ impl IncusCluster {
         host_names: Vec<String>,
     ) -> Self {
         let ClusterAccess { endpoints, trust, identity } = access;
+        let connector = Connector { dial, trust, identity };
+        let prober = Prober::new(connector.clone(), endpoints.clone());
         let known = |endpoint| {
-            let client = Client::with_dialer(Arc::clone(&dial), endpoint, trust.clone(), identity.clone());
-            KnownEndpoint { client: Arc::new(client), discovered: false, healthy: true, answered_at: None }
+            let client = Arc::new(connector.client(endpoint));
+            KnownEndpoint { client, discovered: false, healthy: true, answered_at: None }
         };
         let endpoints = endpoints.into_iter().map(known).collect();
         Self {
@@ -153,14 +140,9 @@ impl IncusCluster {
             table: Mutex::new(EndpointTable { endpoints, ..EndpointTable::default() }),
             catalog: Mutex::default(),
             reports: Mutex::default(),
-            trust,
-            identity,
-            dial,
+            connector,
+            prober,
         }
-    }
-
-    fn new_client(&self, endpoint: Endpoint) -> Client {
-        Client::with_dialer(Arc::clone(&self.dial), endpoint, self.trust.clone(), self.identity.clone())
     }
 
     async fn read_members(&self, clock: &Arc<dyn Clock>) -> ClusterReading {
@@ -197,7 +179,10 @@ impl IncusCluster {
                 requests.spawn(request_members(client, Arc::clone(clock)));
             }
         }
-        self.discover_endpoints(&lists);
+        if let Some(list) = lists.first() {
+            self.prober.record_list(list);
+            self.discover_endpoints(list);
+        }
         let problem = || match problems.is_empty() {
             true => format!("no endpoint answered within {} s", READ_TIMEOUT.as_secs_f32()),
             false => problems.join("; "),
@@ -206,7 +191,8 @@ impl IncusCluster {
         let healing = cluster_view::healing(&answers, self.config.healing_off);
         let own_host = lists.first().and_then(|list| self.own_host(list));
         let cluster = lists.first().map(|list| ClusterId(list.server.certificate_fingerprint.clone()));
-        ClusterReading { view, second, healing, cluster, own_host }
+        let shutdown_timeout = lists.iter().filter_map(|list| list.server.shutdown_timeout).max();
+        ClusterReading { view, second, healing, shutdown_timeout, cluster, own_host }
     }
 
     /// Records whether an endpoint answered, and which member it belongs to.
@@ -217,7 +203,7 @@ impl IncusCluster {
             known.answered_at = list.map(|_| Instant::now()).or(known.answered_at);
         }
         let Some(list) = list else { return };
-        table.add_address(&list.server.name, client.endpoint());
+        self.prober.record_answer(&list.server.name.as_str().into(), client.endpoint());
         if let Endpoint::Unix(_) = client.endpoint() {
             table.socket_member = Some(list.server.name.as_str().into());
         }
@@ -225,20 +211,20 @@ impl IncusCluster {
 
     /// Adds the members' addresses as endpoints, if the worker has a client certificate for connecting to
     /// them.
-    fn discover_endpoints(&self, lists: &[View]) {
-        let Some(list) = lists.first().filter(|_| self.identity.is_some()) else { return };
-        let address =
-            |m: &apelora_incus::Member| Some((m.name.clone(), apelora_incus::endpoint(&m.url).ok()?));
-        let listed: Vec<(String, Endpoint)> = list.members.iter().filter_map(address).collect();
-        let names: BTreeSet<_> = listed.iter().map(|(_, endpoint)| endpoint.to_string()).collect();
+    fn discover_endpoints(&self, list: &View) {
+        if self.connector.identity.is_none() {
+            return;
+        }
+        let listed: Vec<_> =
+            list.members.iter().filter_map(|m| apelora_incus::endpoint(&m.url).ok()).collect();
+        let names: BTreeSet<_> = listed.iter().map(Endpoint::to_string).collect();
         let mut table = lock(&self.table);
         table.endpoints.retain(|known| !known.discovered || names.contains(&known.name()));
-        for (member, endpoint) in listed {
-            table.add_address(&member, &endpoint);
+        for endpoint in listed {
             let is_network = !matches!(endpoint, Endpoint::Unix(_));
             let is_new = table.endpoints.iter().all(|known| known.name() != endpoint.to_string());
             if is_network && is_new && table.endpoints.len() < MAX_ENDPOINTS {
-                let client = Arc::new(self.new_client(endpoint));
+                let client = Arc::new(self.connector.client(endpoint));
                 table.endpoints.push(KnownEndpoint {
                     client,
                     discovered: true,
@@ -254,35 +240,6 @@ impl IncusCluster {
         let members: Vec<_> =
             list.members.iter().map(|m| (m.name.as_str().into(), cluster_view::address(&m.url))).collect();
         cluster_view::own_host(socket_member.as_ref(), &members, &self.host_names, is_own_address)
-    }
-
-    /// Whether this member answers at one of its addresses.
-    pub(super) fn answers_within(
-        &self,
-        member: &MemberName,
-        limit: Duration,
-    ) -> impl Future<Output = bool> + Send + use<> {
-        let addresses = lock(&self.table).addresses.get(member).cloned().unwrap_or_default();
-        let clients: Vec<_> = addresses.into_iter().map(|address| self.new_client(address)).collect();
-        let member = member.clone();
-        async move {
-            let mut requests = JoinSet::new();
-            for client in clients {
-                requests.spawn(async move { client.server(Instant::now() + limit).await });
-            }
-            while let Some(joined) = requests.join_next().await {
-                match joined {
-                    // The address belongs to another member now.
-                    Ok(Ok(server)) if server.name != member.as_str() => {}
-                    Ok(Err(err)) if !err.may_have_been_sent() => {}
-                    // Anything else is a sign of life, even an error or a timeout: the connection was
-                    // established.
-                    Ok(_) => return true,
-                    Err(_) => {}
-                }
-            }
-            false
-        }
     }
 }
 
@@ -315,17 +272,18 @@ impl ClusterSource for IncusCluster {
         &'a self,
         clock: &'a Arc<dyn Clock>,
         view: &'a ClusterView,
-        probe_all: bool,
+        request: &'a ReportRequest,
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>> {
-        self.read_reports(clock, view, probe_all).boxed()
+        self.read_reports(clock, view, request).boxed()
     }
 
     fn clear_member_reports(&self) {
         lock(&self.reports).clear();
+        self.prober.set_away(&BTreeSet::new());
     }
 
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool> {
-        self.answers_within(member, ANSWER_TIMEOUT).boxed()
+        self.prober.probe(member, ANSWER_TIMEOUT).map(|result| result != ProbeResult::Silent).boxed()
     }
 
     fn client(&self) -> Option<Client> {

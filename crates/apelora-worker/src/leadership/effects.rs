@@ -12,6 +12,7 @@ use apelora_fencing::{BootTime, ReasonCode, Ticket};
 use super::bmc_session::{SessionCommand, SessionHandle};
 use super::database::timed_commit;
 use super::leader_loop::LeaderLoop;
+use super::member_reports::ReportRequest;
 use super::messages::LoopMessage;
 use super::pass::read_pass;
 use super::term::LeaderTerm;
@@ -26,9 +27,8 @@ impl LeaderLoop {
                 if let Some(older) = self.pass_task.take() {
                     older.abort();
                 }
-                let probe_members = self.supervisor.should_probe_members();
-                let reading =
-                    read_pass(Arc::clone(&self.context), ticket, probe_members, self.sender.clone());
+                let request = ReportRequest::for_pass(&self.supervisor);
+                let reading = read_pass(Arc::clone(&self.context), ticket, request, self.sender.clone());
                 self.pass_task = Some(self.tasks.spawn(reading));
             }
             Effect::Commit(ticket, write) => self.commit(ticket, write),
@@ -107,7 +107,8 @@ impl LeaderLoop {
         if !self.is_sending {
             let now = self.context.clock.boot();
             let answer = SendAnswer::NotSent(ReasonCode::PermitExpired);
-            let report = SendReport { began: now, ended: now, answer, detail: String::new() };
+            let report =
+                SendReport { began: now, ended: now, answer, retry_after: None, detail: String::new() };
             self.sender.send(LoopMessage::PowerOffNotSent(ticket, report));
         }
     }

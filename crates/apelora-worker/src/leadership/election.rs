@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::{HolderId, MemberName};
 use tokio::sync::watch;
@@ -15,6 +14,7 @@ use super::cluster::read_cluster;
 use super::context::WorkerContext;
 use super::database::LeaderLease;
 use super::leader_loop::LeaderLoop;
+use super::member_reports::ReportRequest;
 use super::reporter::Reporter;
 use crate::notice::{Notice, StepDownReason};
 use crate::status::millis;
@@ -122,7 +122,8 @@ impl Follower {
             self.set_own_host(reading.own_host);
         }
         if let Some(cluster) = &reading.cluster {
-            let reports = self.context.cluster.member_reports(&self.context.clock, view, false).await;
+            let request = ReportRequest::default();
+            let reports = self.context.cluster.member_reports(&self.context.clock, view, &request).await;
             let stored = self.context.database.persisted().await;
             let is_foreign = stored.is_ok_and(|stored| stored.belongs_to_other_cluster(cluster, &reports));
             if is_foreign && !self.is_foreign_database {
@@ -132,7 +133,7 @@ impl Follower {
         }
         let own_status = self.own_host.as_ref().and_then(|host| view.status(host));
         // A host that has left the cluster no longer keeps this worker from campaigning.
-        self.own_host_offline &= own_status.is_some_and(|status| *status != ListedStatus::Online);
+        self.own_host_offline &= own_status.is_some_and(|status| !status.is_alive());
     }
 
     fn set_own_host(&mut self, own_host: Option<MemberName>) {

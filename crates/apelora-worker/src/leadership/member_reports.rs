@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::cluster_view::ClusterView;
-use apelora_fencing::event::MemberReport;
+use apelora_fencing::cluster_view::{ClusterView, ListedMember};
+use apelora_fencing::event::{MemberReport, SignOfLife};
 use apelora_fencing::identity::{OwnUuid, SystemUuid};
-use apelora_fencing::{BootTime, Clock, MemberName};
+use apelora_fencing::{BootTime, Clock, MemberName, Supervisor};
 use apelora_incus::Client;
+use futures_util::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::cluster::{ClusterSource as _, IncusCluster};
+use super::probe::ProbeResult;
 use crate::shared_state::lock;
 
 /// Time limit for probing the address of a member that the cluster lists as down.
@@ -23,7 +25,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// answering just after another one's power-off, the wrong server may have been switched off, so all restarts
 /// are blocked.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of members asked for their hardware UUID and uptime in one pass.
+/// Maximum number of stale reports that one pass refreshes.
 const REPORTS_PER_PASS: usize = 16;
 /// How long to cache a complete report of a member's hardware UUID and uptime.
 const REPORT_LIFETIME: Duration = Duration::from_secs(900);
@@ -45,48 +47,47 @@ impl CachedReport {
     }
 }
 
-/// The result of probing a member, or of reading its hardware UUID and uptime.
-enum ReportPart {
-    Answers(MemberName, bool),
-    Report(MemberName, CachedReport),
+/// What a pass needs from the members, besides their cached reports.
+#[derive(Debug, Default)]
+pub(crate) struct ReportRequest {
+    /// Whether to contact each member at its own address.
+    pub(super) probe_all: bool,
+    /// The members whose cached uptime must not be used. A quick reboot may never show in the member list.
+    pub(super) fresh_uptimes: BTreeSet<MemberName>,
+}
+
+impl ReportRequest {
+    pub(super) fn for_pass(supervisor: &Supervisor) -> Self {
+        // A request to a rebooting member hangs, and a permit needs a fresh member list.
+        let shutting_down = supervisor.shutting_down().filter(|_| supervisor.in_progress().is_none());
+        Self { probe_all: supervisor.should_probe_members(), fresh_uptimes: shutting_down.cloned().collect() }
+    }
 }
 
 impl IncusCluster {
-    /// Returns each member's cached [`MemberReport`]. Outdated reports are refreshed first if the member is
-    /// up.
+    /// Returns each member's [`MemberReport`]. Outdated reports are refreshed first if the member is up.
     pub(super) async fn read_reports(
         &self,
         clock: &Arc<dyn Clock>,
         view: &ClusterView,
-        probe_all: bool,
+        request: &ReportRequest,
     ) -> BTreeMap<MemberName, MemberReport> {
         let now = clock.boot();
-        let alive: BTreeSet<_> = view
-            .members()
-            .iter()
-            .filter(|listed| listed.status.is_alive())
-            .map(|listed| listed.name.clone())
-            .collect();
-        let mut requests = JoinSet::new();
+        let (alive, away): (BTreeSet<_>, BTreeSet<_>) =
+            view.members().iter().map(|listed| listed.name.clone()).partition(|member| view.is_alive(member));
+        self.prober.survey();
+        self.prober.set_away(&away);
+        let mut refreshes = JoinSet::new();
         if let Some(client) = self.client() {
-            for member in self.members_to_refresh(&alive, now) {
-                requests.spawn(read_report(client.with_own_connection(), Arc::clone(clock), member));
+            for member in self.members_to_refresh(&alive, &request.fresh_uptimes, now) {
+                refreshes.spawn(read_report(client.with_own_connection(), Arc::clone(clock), member));
             }
         }
-        for listed in view.members().iter().filter(|_| probe_all) {
-            let limit = if listed.status.is_alive() { REPORT_TIMEOUT } else { ANSWER_TIMEOUT };
-            let (member, answers) = (listed.name.clone(), self.answers_within(&listed.name, limit));
-            requests.spawn(async move { ReportPart::Answers(member, answers.await) });
-        }
-        let mut reports: BTreeMap<MemberName, MemberReport> = BTreeMap::new();
-        while let Some(joined) = requests.join_next().await {
-            match joined {
-                Ok(ReportPart::Answers(member, answers)) => {
-                    reports.entry(member).or_default().answers = Some(answers);
-                }
-                Ok(ReportPart::Report(member, report)) => drop(lock(&self.reports).insert(member, report)),
-                Err(_) => {}
-            }
+        let probed = view.members().iter().filter(|_| request.probe_all);
+        let mut reports: BTreeMap<_, _> =
+            join_all(probed.map(|listed| self.probe_member(listed))).await.into_iter().collect();
+        while let Some(joined) = refreshes.join_next().await {
+            lock(&self.reports).extend(joined);
         }
         for (member, cached) in &*lock(&self.reports) {
             let report = reports.entry(member.clone()).or_default();
@@ -96,18 +97,43 @@ impl IncusCluster {
         reports
     }
 
-    /// Returns the members whose reports are missing or stale. Drops the reports of members that are down.
-    fn members_to_refresh(&self, alive: &BTreeSet<MemberName>, now: BootTime) -> Vec<MemberName> {
+    /// Finds out whether a member answers. For a member that is not listed as alive, also what that shows.
+    async fn probe_member(&self, listed: &ListedMember) -> (MemberName, MemberReport) {
+        let (member, is_alive) = (&listed.name, listed.status.is_alive());
+        let result = self.prober.probe(member, if is_alive { REPORT_TIMEOUT } else { ANSWER_TIMEOUT }).await;
+        let life = match result {
+            _ if is_alive => None,
+            ProbeResult::DaemonAway => Some(SignOfLife::DaemonAway),
+            ProbeResult::DaemonAnswers | ProbeResult::Silent => {
+                let has_list = self.prober.poll_member_list(member, result == ProbeResult::DaemonAnswers);
+                has_list.then_some(SignOfLife::ReachesDatabase)
+            }
+        };
+        let answers = Some(result != ProbeResult::Silent);
+        (member.clone(), MemberReport { answers, life, ..MemberReport::default() })
+    }
+
+    /// Returns the members whose reports must be read. Drops the reports of members that are down.
+    fn members_to_refresh(
+        &self,
+        alive: &BTreeSet<MemberName>,
+        always: &BTreeSet<MemberName>,
+        now: BootTime,
+    ) -> Vec<MemberName> {
         let mut reports = lock(&self.reports);
         reports.retain(|member, _| alive.contains(member));
-        let stale =
-            alive.iter().filter(|member| reports.get(*member).is_none_or(|report| report.is_stale(now)));
-        stale.take(REPORTS_PER_PASS).cloned().collect()
+        let is_stale = |member: &&MemberName| reports.get(*member).is_none_or(|report| report.is_stale(now));
+        let stale = alive.difference(always).filter(is_stale).take(REPORTS_PER_PASS);
+        alive.intersection(always).chain(stale).cloned().collect()
     }
 }
 
 /// Asks the cluster for one member's hardware UUID and uptime.
-async fn read_report(client: Client, clock: Arc<dyn Clock>, member: MemberName) -> ReportPart {
+async fn read_report(
+    client: Client,
+    clock: Arc<dyn Clock>,
+    member: MemberName,
+) -> (MemberName, CachedReport) {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     let state = client.member_state(member.as_str(), deadline).await;
     let read_at = clock.boot();
@@ -119,5 +145,5 @@ async fn read_report(client: Client, clock: Arc<dyn Clock>, member: MemberName) 
         uuid.map_or(OwnUuid::Missing, OwnUuid::Known)
     });
     let up_since = uptime.map(|secs| read_at.earlier(Duration::from_secs(secs)));
-    ReportPart::Report(member, CachedReport { read_at, is_complete, hardware, up_since })
+    (member, CachedReport { read_at, is_complete, hardware, up_since })
 }

@@ -5,10 +5,12 @@
 //! external systems are behind the traits in [`bmc`], [`cluster`] and [`database`], so that tests can replace
 //! them.
 
+mod address_book;
 mod bmc;
 mod bmc_session;
 mod catalog;
 mod cluster;
+mod connector;
 mod context;
 mod database;
 mod effects;
@@ -18,6 +20,7 @@ mod lease_renewal;
 mod member_reports;
 mod messages;
 mod pass;
+mod probe;
 mod reporter;
 mod status_publisher;
 mod term;

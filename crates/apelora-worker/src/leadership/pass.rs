@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::cluster::read_cluster;
 use super::context::WorkerContext;
+use super::member_reports::ReportRequest;
 use super::messages::{LoopMessage, LoopSender};
 use crate::bmc_map::LoadedMap;
 use crate::cluster_view::ClusterReading;
@@ -43,13 +44,13 @@ pub(crate) struct PassReading {
 pub(super) async fn read_pass(
     context: Arc<WorkerContext>,
     ticket: Ticket,
-    probe_members: bool,
+    request: ReportRequest,
     leader_loop: LoopSender,
 ) {
-    let ClusterReading { view, second, healing, cluster, own_host } =
+    let ClusterReading { view, second, healing, shutdown_timeout, cluster, own_host } =
         read_cluster(&*context.cluster, &context.clock).await;
     let reports = match &view {
-        Ok(view) => context.cluster.member_reports(&context.clock, view, probe_members).await,
+        Ok(view) => context.cluster.member_reports(&context.clock, view, &request).await,
         Err(_) => {
             context.cluster.clear_member_reports();
             BTreeMap::new()
@@ -73,7 +74,19 @@ pub(super) async fn read_pass(
         .unwrap_or_else(|_| LoadedMap::invalid("the file could not be read in time".into()));
     let LoadedMap { state: map, problem: map_problem, warnings: map_warnings } = loaded;
     let fresh_id = RecordId((context.new_id)());
-    let pass = Pass { ticket, view, second, healing, cluster, reports, leases, stored, map, fresh_id };
+    let pass = Pass {
+        ticket,
+        view,
+        second,
+        healing,
+        shutdown_timeout,
+        cluster,
+        reports,
+        leases,
+        stored,
+        map,
+        fresh_id,
+    };
     let reading = PassReading { pass, database_problem, map_problem, map_warnings, own_host, power_locks };
     leader_loop.send(LoopMessage::PassRead(Box::new(reading)));
 }

@@ -149,9 +149,7 @@ impl Reporter {
         }
         for listed in view.members() {
             let previous = self.member_statuses.insert(listed.name.clone(), listed.status.clone());
-            if previous.as_ref() == Some(&listed.status)
-                || (is_first && listed.status == ListedStatus::Online)
-            {
+            if previous.as_ref() == Some(&listed.status) || (is_first && listed.status.is_alive()) {
                 continue;
             }
             let member = listed.name.clone();
@@ -343,13 +341,22 @@ impl Reporter {
             }
             matched => matched,
         };
-        let (reason, detail) = match &matched {
-            Ok(power) => (None, power_detail(*power)),
-            Err((reason, detail)) => (Some(*reason), detail.clone()),
+        // Every reading repeats the obstacle that the latest check found.
+        let (reason, detail) = match (&matched, result) {
+            (Ok(power), Ok(Reported { obstacle: Some(reason), detail, .. })) => {
+                (Some(*reason), format!("{}, but a power-off would fail: {detail}", power_detail(*power)))
+            }
+            (Ok(power), _) => {
+                let unverified = context.bmcs.unverified(target).into_iter();
+                let notes = unverified.map(|(subject, cause)| format!("; {subject}: {cause}"));
+                (None, notes.fold(power_detail(*power), |detail, note| detail + &note))
+            }
+            (Err((reason, detail)), _) => (Some(*reason), detail.clone()),
         };
         let at = context.clock.boot();
         self.status.record_power(at, &member, matched.as_ref().ok().copied());
-        let has_changed = self.status.record_bmc_check(&member, LastCheck { at, reason, detail });
+        let check = LastCheck { at, reason, detail: detail.clone() };
+        let has_changed = self.status.record_bmc_check(&member, check);
         let should_notify = if is_check {
             context.metrics.record_bmc_check(&member, reason.is_none(), (context.wall_clock)());
             has_changed && reason.is_some()
@@ -362,9 +369,9 @@ impl Reporter {
         if !should_notify {
             return;
         }
-        context.notices.send(match matched {
-            Ok(power) => Notice::PowerRead { member, power },
-            Err((reason, detail)) => {
+        context.notices.send(match (matched, reason.filter(|_| is_check)) {
+            (Ok(power), None) => Notice::PowerRead { member, power },
+            (Err((reason, _)), _) | (Ok(_), Some(reason)) => {
                 Notice::BmcFailed { member, provider: target.entry.provider(), reason, detail }
             }
         });

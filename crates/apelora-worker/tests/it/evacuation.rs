@@ -76,8 +76,8 @@ async fn what_stands_in_the_way_is_said() {
         full.contains("default/cache, default/web") || full.contains("default/web, default/cache"),
         "{full}"
     );
-    // An endpoint that does not answer is skipped.
-    work.site.cluster().set_status("s2", None).unwrap();
+    // An endpoint that does not answer is skipped, and Blocked counts as Online.
+    work.site.cluster().set_status("s2", Some("Blocked")).unwrap();
     work.incus.urls.insert(0, "https://127.0.0.1:1".to_owned());
     assert_eq!(work.run("s2", Evacuation::Begin).await.unwrap(), EvacuationOutcome::Done);
     work.incus.urls.truncate(1);

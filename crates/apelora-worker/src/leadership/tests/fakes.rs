@@ -29,6 +29,7 @@ use crate::cluster_view::ClusterReading;
 use crate::leadership::bmc::{BmcConnector, BmcSession};
 use crate::leadership::cluster::ClusterSource;
 use crate::leadership::database::{AuditedWrite, DatabaseReader, LeaderLease, ReadFuture, WriteFuture};
+use crate::leadership::member_reports::ReportRequest;
 
 /// A simulated boot-time clock. It shows tokio's virtual time plus the duration of all simulated suspends.
 pub(crate) struct VirtualClock {
@@ -390,7 +391,14 @@ impl FakeCluster {
         let second = online.get(1).and_then(|m| view(m, by_second).ok());
         let second = second.map_or(SecondView::Missing, SecondView::Available);
         let own_host = self.own_host.lock().unwrap().clone();
-        ClusterReading { view: view(first, listed), second, healing: Healing::Off, cluster: None, own_host }
+        ClusterReading {
+            view: view(first, listed),
+            second,
+            healing: Healing::Off,
+            shutdown_timeout: None,
+            cluster: None,
+            own_host,
+        }
     }
 }
 
@@ -427,7 +435,7 @@ impl ClusterSource for Arc<FakeCluster> {
         &'a self,
         _clock: &'a Arc<dyn Clock>,
         _view: &'a ClusterView,
-        _probe_all: bool,
+        _request: &'a ReportRequest,
     ) -> BoxFuture<'a, BTreeMap<MemberName, MemberReport>> {
         async move { BTreeMap::new() }.boxed()
     }
@@ -525,7 +533,7 @@ impl BmcSession for FakeSession {
             self.bmcs.answer(member, FakeBmcFault::HangsAtRead).await;
             let power = self.bmcs.power.lock().unwrap()[member];
             let identity = RawIdentity::LabName(format!("apelora-{member}"));
-            Ok(Reported { identity, power, detail: String::new() })
+            Ok(Reported { identity, power, obstacle: None, detail: String::new() })
         }
         .boxed()
     }
@@ -544,7 +552,7 @@ impl BmcSession for FakeSession {
             assert_eq!(permit.map(), self.target.map, "a permit for another map");
             if !permit.allows(began) {
                 let answer = SendAnswer::NotSent(ReasonCode::PermitExpired);
-                return SendReport { began, ended: began, answer, detail: String::new() };
+                return SendReport { began, ended: began, answer, retry_after: None, detail: String::new() };
             }
             self.bmcs.sends.lock().unwrap().push((self.bmcs.clock.boot(), member.clone()));
             self.bmcs.answer(member, FakeBmcFault::HangsAtSend).await;
@@ -552,7 +560,13 @@ impl BmcSession for FakeSession {
             if let Some(hook) = &*self.bmcs.power_off_hook.lock().unwrap() {
                 hook(member);
             }
-            SendReport { began, ended: clock.boot(), answer: SendAnswer::Accepted, detail: String::new() }
+            SendReport {
+                began,
+                ended: clock.boot(),
+                answer: SendAnswer::Accepted,
+                retry_after: None,
+                detail: String::new(),
+            }
         }
         .boxed()
     }

@@ -4,4 +4,5 @@ pub(crate) mod fakes;
 mod faults;
 pub(crate) mod harness;
 mod normal_operation;
+mod probes;
 mod simulated_cluster;

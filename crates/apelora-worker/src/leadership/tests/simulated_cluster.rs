@@ -17,7 +17,7 @@ use crate::leadership::{ClusterSource as _, IncusCluster};
 use crate::provider::Providers;
 use crate::secret::EnvironmentSecrets;
 
-async fn site(change: impl FnOnce(&mut SitePlan)) -> (Site, TempDir) {
+pub(super) async fn site(change: impl FnOnce(&mut SitePlan)) -> (Site, TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let mut plan = SitePlan::new(&["s1", "s2", "s3", "s4"], folder.path());
     plan.cluster.offline_threshold = Duration::from_secs(11);
@@ -25,7 +25,7 @@ async fn site(change: impl FnOnce(&mut SitePlan)) -> (Site, TempDir) {
     (Site::start(plan).await.unwrap(), folder)
 }
 
-fn incus(site: &Site) -> IncusConfig {
+pub(super) fn incus(site: &Site) -> IncusConfig {
     IncusConfig {
         urls: site.incus_urls(),
         client_cert: Some(site.client_cert()),
@@ -35,7 +35,7 @@ fn incus(site: &Site) -> IncusConfig {
     }
 }
 
-fn cluster(config: &IncusConfig) -> IncusCluster {
+pub(super) fn cluster(config: &IncusConfig) -> IncusCluster {
     IncusCluster::new(config, config.access().unwrap(), vec!["worker".into()])
 }
 

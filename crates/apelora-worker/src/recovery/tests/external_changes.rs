@@ -325,6 +325,11 @@ async fn a_member_that_was_back_for_a_moment_holds_its_restarts_until_a_person_s
         if !answered || lab.rows().iter().any(|row| row.step.is_failure()) {
             continue;
         }
+        // A heartbeat reached the member in that moment, so it was switched off and proven off anew.
+        if lab.harness.bmcs.sends.lock().unwrap().len() > 1 {
+            lab.assert_restarted("default", "db", "s3");
+            continue;
+        }
         // The next leader must also know that the member was seen alive.
         worker.kill().await;
         let mut worker = lab.start_worker();

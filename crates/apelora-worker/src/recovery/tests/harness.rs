@@ -11,7 +11,7 @@ use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::{Clock, MemberName};
-use apelora_http::{ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
+use apelora_http::{Cause, ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{self, ClusterPlan, EventKind, InstancePlan, ReportedUptime};
 use tempfile::TempDir;
@@ -234,6 +234,10 @@ impl Dial for MemoryDial {
         let url = format!("https://{}", endpoint.to_string().trim_start_matches("https://"));
         let index = self.0.urls().iter().position(|known| *known == url).unwrap_or_else(|| panic!("{url}"));
         let (cluster, member) = (Arc::clone(&self.0), self.0.members()[index].clone());
+        if cluster.refuses_connections(&member).unwrap() {
+            let refused = Cause::Connect { to: url, error: io::ErrorKind::ConnectionRefused.into() };
+            return Box::pin(async move { Err(refused) });
+        }
         let (near, far) = duplex(1 << 16);
         let serving = tokio::spawn(async move { drop(cluster.serve(&member, far).await) });
         let io = Box::new(MemoryStream(near, serving.abort_handle()));

@@ -126,13 +126,12 @@ async fn storage_without_an_exclusive_lock_makes_no_start_wait() {
     let _worker = lab.start_settled_worker().await;
     lab.cluster.cut_off(FAILED).unwrap();
     lab.harness.wait_until(120, "the proof", |harness| harness.is_fenced(FAILED)).await;
-    let proven_at = Instant::now();
+    let off_at = powered_off_at(&lab);
     for name in ["no-lock", "shared-lock"] {
         lab.wait_running(20, name).await;
-        let waits: Vec<_> = lab.start_requests(name).iter().map(|request| request.at - proven_at).collect();
-        // Off must have held for five seconds, one of them before the proof. Here a drill's write overtakes the
-        // pass that rechecks the BMC, and repeating that pass takes another second.
-        assert!(matches!(waits[..], [wait] if (4..6).contains(&wait.as_secs())), "{name}: {waits:?}");
+        let waits: Vec<_> = lab.start_requests(name).iter().map(|request| request.at - off_at).collect();
+        // Off must have held for five seconds.
+        assert!(matches!(waits[..], [wait] if (5..7).contains(&wait.as_secs())), "{name}: {waits:?}");
     }
     assert_eq!(lab.running_on("default", "locked"), [""; 0]);
 }
