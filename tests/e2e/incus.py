@@ -18,6 +18,7 @@ from incus_placement import ephemeral_and_backup, manual_member, placement_rules
 from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_off, false_offline, frozen, gap,
                              hands_inside, killed, killed_sender, killed_worker, quorum_lost, returned, switched_on,
                              unguarded)
+from incus_updates import blocked_survivors, daemon_restart
 
 
 def witness():
@@ -47,6 +48,7 @@ SCENARIOS = {  # the longest first
     'kill-sender': killed_sender,
     'kill-worker': killed_worker(Sqlite, ('moving', 'starting')),
     'placement-rules': placement_rules,
+    'daemon-restart': daemon_restart,
     'cut': cut,
     'return': returned,
     'gap': gap,
@@ -58,6 +60,7 @@ SCENARIOS = {  # the longest first
     'false-offline': false_offline,
     'quorum': quorum_lost,
     'kill': killed,
+    'blocked': blocked_survivors,
     'recent-changes': recent_changes,
     'manual-member': manual_member,
     'ephemeral-and-backup': ephemeral_and_backup,

@@ -16,6 +16,7 @@ import string
 import subprocess
 import tempfile
 import time
+import urllib.parse
 
 from harness import ROOT, TARGET, equal, eventually
 
@@ -195,6 +196,20 @@ class Cluster:
     def lease(self, seconds):
         """How long the storage keeps the lease of a host that is off, from now on; None: until it boots."""
         (self.folder / 'san/lease').write_text(str(seconds or 86400))
+
+    def add_api_extensions(self, member: str, count: int) -> None:
+        """Makes a member look updated: the cluster lists members with fewer API extensions as Blocked."""
+        query = f"UPDATE nodes SET api_extensions = api_extensions + {count} WHERE name = '{member}'"
+        self.ask('POST', '/internal/sql', {'database': 'global', 'query': query})
+
+    def refuses_connections(self, member: str) -> bool:
+        """Whether the member's kernel rejects a connection to the address that clients use."""
+        address = urllib.parse.urlsplit(self.settings[member.upper()])
+        try:
+            socket.create_connection((address.hostname, address.port), timeout=2).close()
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+        return False
 
     def restricted_certificate(self):
         """A client certificate that may use two projects and nothing else: (certificate, key)."""

@@ -26,6 +26,7 @@ def killed(site):
     equal(cache.listed()[0], 'm3', 'what is on a local pool stays')
     equal(site.steps()[str(cache)][0], 'stays')
     equal(len(other.where()), 1, 'what ran elsewhere runs on')
+    assert not site.cluster.refuses_connections('m3'), 'a member without power looks like one without its daemon'
     site.power_offs(m3=1)  # although it reads Off already: only what it reads afterwards is evidence
     audited(site, 'm3')
 
@@ -87,6 +88,8 @@ def false_offline(site):
     site.knows()
     with Pictures(site.cluster, others) as pictures:
         site.broken()
+        # A kernel that refuses connections would show that the member is alive.
+        site.cluster.script('cut', leader, 'all')
         site.cluster.script('kill', leader)
         site.wait_for('recovered', leader, LONG)
     site.times(leader)
@@ -127,7 +130,8 @@ def quorum_lost(site):
 
 
 def evacuated(site):
-    """An evacuated member that dies keeps the status Evacuated, which says neither dead nor alive: nothing is done."""
+    """An evacuated member that dies keeps the status Evacuated, which says neither dead nor alive: its BMC's readings prove it
+    off, and what the evacuation stopped is left where it is."""
     web = site.make('evacuate-web', 'm3')
     stay = site.make('evacuate-stay', 'm3', cluster_evacuate='stop')
     site.worker()
@@ -137,9 +141,10 @@ def evacuated(site):
     equal(stay.where(), [], 'what is not to be moved is stopped')
     site.broken()
     site.bmcs.tell('lose m3')
-    time.sleep(OFFLINE_THRESHOLD + FENCE_AFTER + 15)
+    site.wait_for('fenced', 'm3', LONG)
+    time.sleep(15)
     equal(site.cluster.statuses('m1')['m3'], 'Evacuated')
-    equal([row for row in site.told('intent', 'fenced', 'moved', 'started')], [])
+    equal(site.told('intent', 'moved', 'started'), [])
     site.power_offs()
     equal(stay.listed()[0], 'm3', 'it was left where it is')
     equal(len({line.split()[0] for line in web.lines()}), 2, f'starts of {web}')
