@@ -114,8 +114,8 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
     demo.wait_for_line("Your command: s3 has crashed");
     demo.wait_for_line("The cluster reports s3 as Offline; if it stays Offline for 30 s");
     demo.wait_for_line("the decision to switch s3 off is stored");
-    demo.wait_for_line("The power-off of s3 is permitted.");
     demo.wait_for_line("s3's BMC reads On.");
+    demo.wait_for_line("The power-off of s3 is permitted.");
     demo.wait_for_line("accepted the power-off");
     demo.running.out_all(&[
         "s3's BMC reads Off.",
