@@ -285,7 +285,8 @@ impl Situation<'_> {
             return unprotected(reason, cause);
         }
         if self.facts.disable_power_off {
-            let cause = "if it fails, it is not switched off: its node has disable_power_off set".to_owned();
+            let cause =
+                "if it fails, it is not switched off: its node has `disable_power_off` set".to_owned();
             return unprotected(ReasonCode::PowerOffDisabled, cause).with_needs_person(false);
         }
         let sentence = match status {
@@ -326,7 +327,7 @@ impl Situation<'_> {
         let name = &self.facts.name;
         if self.facts.power_locked {
             let locked = Condition::new(MemberState::Locked, format!("{silent}; {}", self.lock_clause()));
-            let needs_person = left.is_zero() && self.row.is_none_or(|row| row.power_locked);
+            let needs_person = left.is_zero() && self.shutdown_age().is_none();
             return locked.with_needs_person(needs_person).with_reason(ReasonCode::PowerLocked.as_str());
         }
         if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {
@@ -457,9 +458,14 @@ impl Situation<'_> {
         condition.with_reason(ReasonCode::Booting.as_str())
     }
 
+    /// The age of the member's shutdown lock, if that is its only power lock.
+    fn shutdown_age(&self) -> Option<Duration> {
+        self.row.filter(|row| !row.power_locked)?.shutdown_lock
+    }
+
     /// Returns the part of the summary sentence that says who set the power lock, why and when.
     fn lock_clause(&self) -> String {
-        if let Some(age) = self.row.filter(|row| !row.power_locked).and_then(|row| row.shutdown_lock) {
+        if let Some(age) = self.shutdown_age() {
             let ago = format_duration(age + self.age);
             return format!(
                 "it began a clean shutdown {ago} ago, and is not switched off until it has had time to boot"

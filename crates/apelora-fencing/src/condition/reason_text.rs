@@ -25,7 +25,7 @@ pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'stati
         R::OwnHost => "the leading worker runs on it and never switches off its own host",
         R::HardwareMismatch | R::UuidMismatch | R::UuidChanged => "its BMC belongs to another server",
         R::HardwareUnverified => "its hardware could not be compared with the BMC map",
-        R::PowerOffDisabled => "its node has disable_power_off set",
+        R::PowerOffDisabled => "its node has `disable_power_off` set",
         R::NeverOnline => "it was never seen running",
         R::ViewDisagrees => "no second member confirms that it is silent",
         R::FailureDomain => "its whole failure domain is silent",

@@ -217,7 +217,8 @@ impl OldServer {
         if timestamps.any(|(lockspace, timestamp)| {
             *proof.lease_timestamps.entry(lockspace.clone()).or_insert(timestamp) != timestamp
         }) {
-            self.on_seen_alive(cx, member);
+            proof.row.seen_alive = true;
+            self.store_sign_of_life(cx, member);
         }
     }
 
@@ -282,7 +283,7 @@ impl OldServer {
         self.store_sign_of_life(cx, member);
     }
 
-    /// Records that the member runs: it renews a storage lease, or one of its instances was seen running.
+    /// Records that one of the member's instances was seen running on it.
     pub(super) fn on_seen_alive(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
         self.alive_at = Some(cx.now);
         self.store_sign_of_life(cx, member);

@@ -43,6 +43,11 @@ pub(crate) fn swapped_lab_map(names: &[MemberName], machines: &[MemberName], edi
         format!("\"{name}\": {{\"provider\": \"lima\", \"address\": \"apelora-{machine}\"}}")
     };
     let entries: Vec<_> = names.iter().zip(machines).map(entry).collect();
+    bmc_map(&entries, edit)
+}
+
+/// Builds a valid BMC map from the JSON text of its entries. Changing `edit` changes only the map's digest.
+pub(crate) fn bmc_map(entries: &[String], edit: usize) -> MapState {
     let json = format!("{{\"members\": {{{}}}}}{}", entries.join(","), " ".repeat(edit));
     MapState::Valid(Arc::new(BmcMap::parse(json.as_bytes(), &[]).expect("a valid map")))
 }
@@ -63,6 +68,5 @@ pub(crate) fn redfish_map(names: &[MemberName], servers: &[u8], edit: usize) -> 
         )
     };
     let entries: Vec<_> = names.iter().zip(servers).map(entry).collect();
-    let json = format!("{{\"members\": {{{}}}}}{}", entries.join(","), " ".repeat(edit));
-    MapState::Valid(Arc::new(BmcMap::parse(json.as_bytes(), &[]).expect("a valid map")))
+    bmc_map(&entries, edit)
 }

@@ -215,7 +215,7 @@ impl Night {
     }
 
     /// Returns the leader's condition and instances of member `n`, as the status document has them.
-    fn status(&self, w: usize, n: usize) -> Option<(Condition, Vec<InstanceStatus>)> {
+    pub(super) fn status(&self, w: usize, n: usize) -> Option<(Condition, Vec<InstanceStatus>)> {
         let (worker, now, member) = (&self.workers[w], self.boot(w), &self.site.servers[n].name);
         let supervisor = worker.supervisor.as_ref()?;
         let (world, stored) = (supervisor.world()?, self.store.read(self.db_now()));
@@ -243,7 +243,7 @@ impl Night {
         Some((situation.condition(), instances))
     }
 
-    fn leader(&self) -> Option<usize> {
+    pub(super) fn leader(&self) -> Option<usize> {
         (0..self.workers.len())
             .find(|w| self.workers[*w].supervisor.is_some() && self.workers[*w].away_until <= self.now)
     }

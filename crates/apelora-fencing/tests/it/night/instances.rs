@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance, OperationResult};
 use apelora_fencing::restart_plan::{Capacity, FreeMemory, Instance, MemberCapacity, Scheduler};
 
@@ -104,7 +103,7 @@ pub(crate) struct Guests {
     /// Each start: the instance and the time.
     pub(crate) starts: Vec<(usize, u64)>,
     /// Whether the storage lets only one server at a time use a volume.
-    has_locks: bool,
+    pub(crate) has_locks: bool,
     /// The memory of each server, in the unit of the instances' limits.
     memory: u64,
     /// The time until which every member is in maintenance.
@@ -244,7 +243,7 @@ impl Guests {
             || self.placement.apart.iter().any(meets);
         let refusal = match () {
             () if is_forbidden => "the placement scriptlet failed",
-            () if site.status(to, now) != ListedStatus::Online => "the target is not Online",
+            () if !site.status(to, now).is_alive() => "the target is not Online",
             () if is_source_offline => return None,
             () if !site.is_connected(guest.location) => {
                 return Some(OperationResult::Unknown("no answer".into()));

@@ -8,15 +8,16 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::event::Pass;
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::proof::{OffOrigin, PowerOffProof};
+use apelora_fencing::proof::{OffOrigin, PowerOffProof, PowerState, SendAnswer};
 use apelora_fencing::stored_rows::{Boot, ProofKind, RecordStatus};
 use apelora_fencing::write::{
-    AuditAction, AuditRow, CommitError, Committed, FinalRecord, NewProof, ObservedMember, ProofSource, Write,
+    AuditAction, AuditRow, CheckFinding, CommitError, Committed, FinalRecord, NewProof, ObservedMember,
+    ProofSource, Write,
 };
-use apelora_fencing::{MemberName, ReasonCode, RecordId};
+use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 
 use super::instance_rules::Excuse;
-use super::server::{BmcAnswer, BmcBehaviour};
+use super::server::{BmcAnswer, BmcBehaviour, Daemon};
 use super::site::Site;
 
 const MISLED: &str = "limit: started twice, because the BMC did not tell the truth";
@@ -43,6 +44,8 @@ struct Sent {
     db_at: u64,
     /// Whether the server behind the BMC was reachable when the request was sent.
     answered: bool,
+    /// Whether the BMC refused every request of this permit, and has read nothing but On since.
+    is_refused: Option<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +61,12 @@ pub(crate) struct Invariants {
     online: BTreeMap<usize, u64>,
     /// Members that a person wrongly confirmed to be off, each with the database's time of that word.
     pub(crate) wrongly_confirmed: Vec<(MemberName, Duration)>,
+    /// For each member, the time before which its BMC wants no new request, and the leader that was told.
+    retry_after: BTreeMap<MemberName, (u64, Epoch)>,
+    /// The latest finding of each member's regular check.
+    pub(crate) checks: BTreeMap<MemberName, CheckFinding>,
+    /// The record that has a permit and is not closed yet.
+    open_record: Option<RecordId>,
     finals: BTreeMap<RecordId, usize>,
     /// When each power-off record was opened.
     opened_at: BTreeMap<RecordId, u64>,
@@ -87,7 +96,7 @@ impl Invariants {
     pub(crate) fn on_pass(&mut self, w: usize, now: u64, pass: &Pass, took: Duration) {
         let Ok(view) = &pass.view else { return };
         for (n, listed) in view.members().iter().enumerate() {
-            if listed.status == ListedStatus::Online {
+            if listed.status.is_alive() {
                 self.reads_off.remove(&n);
                 self.online.insert(n, now);
             }
@@ -122,6 +131,30 @@ impl Invariants {
         if power == Some(false) {
             self.reads_off.insert(n, (now, w));
         }
+        if let (Ok(reported), Some(permit)) = (&answer.result, self.permits.get_mut(&site.servers[n].name))
+            && reported.power != PowerState::On
+            && self.open_record.is_some()
+        {
+            permit.is_refused = Some(false);
+        }
+    }
+
+    /// Records the answer to a power-off request.
+    ///
+    /// RETRY-AFTER: a leader sends no request before the time that the BMC has named.
+    pub(crate) fn on_answer(
+        &mut self,
+        member: &MemberName,
+        (now, epoch): (u64, Epoch),
+        answer: SendAnswer,
+        retry_after: Option<u64>,
+    ) {
+        let before = self.retry_after.insert(member.clone(), (now + retry_after.unwrap_or(0), epoch));
+        let is_early = before.is_some_and(|(until, told)| now < until && told == epoch);
+        self.check("RETRY-AFTER", !is_early, || format!("{member} at {now}"));
+        if let Some(permit) = self.permits.get_mut(member) {
+            permit.is_refused.get_or_insert(matches!(answer, SendAnswer::Declined | SendAnswer::Rejected(_)));
+        }
     }
 
     /// Checks the invariants when a power-off request is sent for member `n`.
@@ -131,6 +164,7 @@ impl Invariants {
     /// * PROOF-IDENTITY: no request goes to a BMC that reports another UUID than the mapped one.
     /// * SEND-HARDWARE: if members report their hardware UUIDs, no request reaches another member's server.
     /// * SEND-HEALTHY: no request goes to a server that has been sending heartbeats for more than 25 s.
+    /// * SEND-LIVING: a server that answers while its daemon is away is left on for ten minutes.
     /// * SEND-MAPPED, in addition to its usual meaning: no request goes to a distrusted BMC.
     pub(crate) fn check_send(
         &mut self,
@@ -179,14 +213,30 @@ impl Invariants {
             });
             self.count("limit: back in the moment of the power-off");
         }
+        // The daemon may have left since the last probe, or the workers may just have got their route back.
+        let is_living = site.capabilities.probes_members
+            && server.daemon != Daemon::Up
+            && server.sign_of_life(now).is_some();
+        let may_know = is_living && server.partition.is_none() && now > server.daemon_left_at + 30_000;
+        self.check("SEND-LIVING", !may_know || now >= server.heartbeat + 600_000, || {
+            format!("{member} at {now}")
+        });
         if server.is_booting(now) && now < server.on_at + boot_time {
             let read_off =
                 self.reads_off.get(&n).is_some_and(|(at, _)| (server.off_since..server.on_at).contains(at));
             let outage = site.outage_at.is_some_and(|at| (server.off_since..server.on_at).contains(&at));
-            self.check("SEND-BOOTING", !read_off && !outage, || {
+            // The BMC is read before the permit, so the power can come back between that reading and the request.
+            let is_just_on = self
+                .last_readings
+                .get(&n)
+                .is_some_and(|last| last.at <= server.on_at && now <= last.at + 20_000);
+            self.check("SEND-BOOTING", (is_just_on || !read_off) && !outage, || {
                 format!("{member} at {now}, on since {}: read Off {read_off}, outage {outage}", server.on_at)
             });
-            self.count("limit: a restart during which nobody read Off");
+            self.count(match read_off {
+                true => "limit: back in the moment of the power-off",
+                false => "limit: a restart during which nobody read Off",
+            });
         }
     }
 
@@ -215,18 +265,26 @@ impl Invariants {
             // For the invariants, a power-off counts as sent once its permit is committed.
             Write::Permit(request) => {
                 let member = member_of(request.record());
-                let sent = Sent { at: now, db_at: db_now, answered: false };
+                let sent = Sent { at: now, db_at: db_now, answered: false, is_refused: None };
+                self.open_record = Some(request.record());
+                let row = &store.members[&member];
+                self.check("SEND-LOCKED", !row.is_locked() && !row.disable_power_off, || {
+                    format!("{member} at {now}")
+                });
                 if let Some(before) = self.permits.insert(member.clone(), sent) {
                     let n = site.index(&member);
                     let heartbeat = site.servers[n].heartbeat;
                     let was_back = heartbeat.max(self.online.get(&n).copied().unwrap_or(0)) > before.at;
-                    self.check("SEND-LOOP", was_back || db_now - before.db_at >= 600_000, || {
-                        format!("{member}: {}, {now}", before.at)
-                    });
+                    self.check(
+                        "SEND-LOOP",
+                        was_back || before.is_refused == Some(true) || db_now - before.db_at >= 600_000,
+                        || format!("{member}: {}, {now}", before.at),
+                    );
                 }
             }
             Write::Final(FinalRecord { record, sent, proof, .. }) => {
                 let member = member_of(*record);
+                self.open_record = None;
                 if let Some(proof) = proof.as_ref().filter(|_| is_proven) {
                     self.check_proof(now, &member, proof, site);
                 }
@@ -235,6 +293,10 @@ impl Invariants {
                     self.permits.remove(&member);
                 }
             }
+            Write::Checked(checks) => {
+                self.checks.extend(checks.iter().map(|check| (check.member.clone(), check.finding)));
+            }
+            Write::EndShutdownLock { .. } => self.count("a shutdown lock ended"),
             Write::Adopt(_) => self.count("adopted"),
             Write::Withdraw(_) => self.count("withdrawn"),
             Write::RecoveryStarted { .. } => self.count("recovered"),
@@ -304,7 +366,7 @@ impl Invariants {
         let is_latest_possible =
             |reading: &LastReading| now <= reading.at.max(site.map_invalid_until) + 30_000;
         let reading = self.last_readings.get(&n).copied().filter(is_latest_possible);
-        let is_faulty = now < server.bmc_away_until.max(server.reads_off_until);
+        let is_faulty = now < server.bmc_away_until.max(server.reads_off_until) || server.refused_logins > 0;
         if site.controlled_server(n) != n {
             let answered = self.permits.get(&server.name).is_some_and(|permit| permit.answered);
             // A BMC that reads Off too early proves the member off before the other server is off.

@@ -8,6 +8,8 @@
 mod instance_rules;
 mod instances;
 mod invariants;
+mod leases;
+mod power_rules;
 mod recovery_effects;
 mod rng;
 mod scenarios;
@@ -51,7 +53,8 @@ fn night(seed: u64, verbose: bool) -> (Night, bool) {
     let max_members = if rng.once_in(20) { 50 } else { 10 };
     let members = rng.range(if clean { 3..12 } else { 5..max_members }) as usize;
     let own_hosts = !clean && rng.once_in(4);
-    let site = Site::new(members, &mut rng, clean);
+    let mut site = Site::new(members, &mut rng, clean);
+    site.updated = rng.once_in(6).then(|| rng.index(members));
     let is_story = !clean && rng.once_in(4);
     let workload = match (clean, is_story) {
         (true, _) => rng.pick(&[Workload::Plain, Workload::Rough]),
@@ -270,7 +273,11 @@ fn run(from: u64, count: u64) {
 
 /// Situations that must occur in at least one run. Without this check, a supervisor that does nothing would
 /// pass.
-const COVERAGE_GOALS: [&str; 31] = [
+const COVERAGE_GOALS: [&str; 35] = [
+    "still_runs",
+    "reset_rejected",
+    "disable_power_off",
+    "a shutdown lock ended",
     "restarted",
     "started on a later target",
     "started after its old server came back",

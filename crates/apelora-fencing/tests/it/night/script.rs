@@ -2,12 +2,16 @@
 
 use apelora_fencing::Incarnation;
 use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::cluster_view::EvacuationStatus;
 
 use super::rng::Rng;
-use super::server::Partition;
+use super::server::{Daemon, Partition};
 use super::stories::{self, InstanceFault};
 use super::workers::Night;
 use super::{END, NEVER};
+
+/// How long a clean shutdown takes, in milliseconds.
+const SHUTDOWN_TIME: u64 = 25_000;
 
 /// A fault of the site, the database or the workers.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +31,24 @@ pub(crate) enum Fault {
     BmcAway(u64),
     /// The BMC restarts and falsely reads Off for the given number of milliseconds.
     BmcRestarts(u64),
+    /// The BMC needs the given number of milliseconds for each answer.
+    SlowBmc(u64),
+    /// The BMC's first provider declines some power-offs, and may ask for a pause in milliseconds.
+    BusyBmc {
+        refusals: u32,
+        retry_after: Option<u64>,
+    },
+    /// The BMC refuses the worker's password for the given number of milliseconds.
+    WrongPassword(u64),
+    /// The server's Incus daemon is not up for the given number of milliseconds.
+    Daemon(Daemon, u64),
+    /// The server takes a shutdown lock and stops. During a reboot, its BMC reads On all the time.
+    Shutdown {
+        reboots: bool,
+    },
+    DisablePowerOff,
+    /// The cluster lists the server with this status. Its instances stay where they are.
+    Marked(EvacuationStatus),
     Evacuated,
     Database(u64),
     DatabaseClock(u64),
@@ -53,6 +75,7 @@ pub(crate) enum Fault {
 pub(crate) enum ScriptEvent {
     Fault(Fault, usize),
     Unlock(usize),
+    DaemonBack(usize),
     MapBack,
     Boot(usize),
     Confirm { target: usize, checks_power: bool },
@@ -65,7 +88,7 @@ pub(super) fn random_script(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEv
         let at = rng.range(60_000..400_000);
         let target = if i > 0 && rng.once_in(3) { rng.index(members) } else { victim };
         let duration = rng.range(5_000..120_000);
-        let fault = match rng.range(0..32) {
+        let fault = match rng.range(0..42) {
             0..=2 => Fault::PowerLoss { with_bmc: rng.once_in(3) },
             3..=5 => Fault::Hang,
             6 | 7 => Fault::Partition(rng.pick(&[Partition::Cluster, Partition::ClusterAndWorkers])),
@@ -89,6 +112,16 @@ pub(super) fn random_script(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEv
             28 => Fault::NoWorker(rng.range(30_000..300_000)),
             29 => Fault::BackForAMoment(rng.range(5_000..60_000)),
             30 => Fault::WrongPerson(rng.range(30_000..100_000)),
+            31 => Fault::SlowBmc(rng.range(3_000..30_000)),
+            32 | 33 => Fault::BusyBmc {
+                refusals: rng.range(1..7) as u32,
+                retry_after: rng.once_in(2).then_some(duration),
+            },
+            34 => Fault::WrongPassword(duration),
+            35 | 36 => Fault::Daemon(rng.pick(&[Daemon::Stopping, Daemon::Away]), rng.range(5_000..800_000)),
+            37 | 38 => Fault::Shutdown { reboots: !rng.once_in(3) },
+            39 => Fault::DisablePowerOff,
+            40 => Fault::Marked(rng.pick(&[EvacuationStatus::Evacuating, EvacuationStatus::Restoring])),
             _ => Fault::Person(rng.range(1_000..100_000)),
         };
         script.push((at, ScriptEvent::Fault(fault, target)));
@@ -110,6 +143,10 @@ pub(super) fn apply_event(night: &mut Night, event: ScriptEvent) -> Vec<(u64, Sc
         ScriptEvent::Unlock(target) => {
             let name = night.site.servers[target].name.clone();
             night.store.set_power_locked(&name, false);
+            Vec::new()
+        }
+        ScriptEvent::DaemonBack(target) => {
+            night.site.servers[target].daemon = Daemon::Up;
             Vec::new()
         }
         ScriptEvent::MapBack => {
@@ -179,8 +216,30 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
             server.bmc_away_until = server.bmc_away_until.max(now + 5_000);
             server.reads_off_until = now + 5_000 + duration;
         }
+        Fault::SlowBmc(delay) => server.bmc_delay = delay,
+        Fault::BusyBmc { refusals, retry_after } => server.busy = (refusals, retry_after),
+        Fault::WrongPassword(duration) => server.wrong_password_until = now + duration,
+        Fault::Daemon(daemon, duration) if server.runs(now) && !server.hung => {
+            server.set_daemon(daemon, now);
+            follow_ups.push((now + duration, ScriptEvent::DaemonBack(target)));
+        }
+        Fault::Shutdown { reboots } if server.runs(now) && !server.hung => {
+            if let Some(row) =
+                night.store.members.get_mut(&server.name).filter(|_| now >= night.db_away_until)
+            {
+                row.shutdown_lock = Some(super::site::ms(now + night.db_offset));
+            }
+            server.set_daemon(Daemon::Stopping, now);
+            let end = ScriptEvent::Fault(Fault::PowerLoss { with_bmc: false }, target);
+            follow_ups.push((now + SHUTDOWN_TIME, if reboots { ScriptEvent::Boot(target) } else { end }));
+        }
+        Fault::Daemon(..) | Fault::Shutdown { .. } => {}
+        Fault::DisablePowerOff => {
+            night.store.members.entry(server.name.clone()).or_default().disable_power_off = true
+        }
+        Fault::Marked(status) => (server.evacuated, server.evacuation) = (true, status),
         Fault::Evacuated => {
-            server.evacuated = true;
+            (server.evacuated, server.evacuation) = (true, EvacuationStatus::Evacuated);
             stories::evacuate(night, target);
             cut_power(night, target);
         }

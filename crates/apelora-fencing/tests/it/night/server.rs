@@ -1,11 +1,13 @@
 //! A simulated server and its BMC. Times are in milliseconds.
 
 use apelora_fencing::MemberName;
-use apelora_fencing::event::BmcError;
+use apelora_fencing::cluster_view::EvacuationStatus;
+use apelora_fencing::event::{BmcError, SessionMode, SignOfLife};
 use apelora_fencing::identity::{OwnUuid, RawIdentity, SystemUuid};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::reason::ReasonCode;
 
+use super::leases::RENEWAL;
 use super::rng::Rng;
 use crate::data::uuid;
 
@@ -42,6 +44,21 @@ pub(crate) enum Partition {
     ClusterAndWorkers,
 }
 
+/// The state of a running server's Incus daemon. Only one that is up accepts heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Daemon {
+    Up,
+    /// The daemon waits for open operations, and still answers questions.
+    Stopping,
+    /// The kernel refuses connections.
+    Away,
+}
+
+/// After this many refused logins in a row, a BMC locks the account.
+const LOCKING_LOGINS: u32 = 5;
+/// How long an account stays locked after the latest attempt.
+const LOCK_TIME: u64 = 300_000;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     pub(crate) name: MemberName,
@@ -62,7 +79,23 @@ pub(crate) struct Server {
     /// respond.
     pub(crate) hung: bool,
     pub(crate) partition: Option<Partition>,
+    pub(crate) daemon: Daemon,
+    /// When the daemon last stopped being up.
+    pub(crate) daemon_left_at: u64,
     pub(crate) evacuated: bool,
+    /// The status that the cluster reports while `evacuated` is set.
+    pub(crate) evacuation: EvacuationStatus,
+    /// When the server last renewed its storage lease.
+    pub(crate) lease_renewed_at: u64,
+    /// How much longer than usual the BMC needs for each answer.
+    pub(crate) bmc_delay: u64,
+    /// How many more power-offs the first provider declines, and the pause that it asks for.
+    pub(crate) busy: (u32, Option<u64>),
+    /// The time until which the BMC refuses the worker's password.
+    pub(crate) wrong_password_until: u64,
+    /// The number of refused logins since the latest accepted one.
+    pub(crate) refused_logins: u32,
+    account_locked_until: u64,
     /// The time of the last heartbeat that the cluster received from the server.
     pub(crate) heartbeat: u64,
     /// When the server started sending heartbeats; `None` while it sends none.
@@ -101,7 +134,16 @@ impl Server {
             started: true,
             hung: false,
             partition: None,
+            daemon: Daemon::Up,
+            daemon_left_at: 0,
             evacuated: false,
+            evacuation: EvacuationStatus::Evacuated,
+            lease_renewed_at: 0,
+            bmc_delay: 0,
+            busy: (0, None),
+            wrong_password_until: 0,
+            refused_logins: 0,
+            account_locked_until: 0,
             heartbeat: 0,
             beats_since: Some(0),
             bmc,
@@ -134,6 +176,18 @@ impl Server {
         self.on_at = now;
         self.started = false;
         self.hung = false;
+        self.daemon = Daemon::Up;
+    }
+
+    pub(crate) fn set_daemon(&mut self, daemon: Daemon, now: u64) {
+        if std::mem::replace(&mut self.daemon, daemon) == Daemon::Up {
+            self.daemon_left_at = now;
+        }
+    }
+
+    /// Lets the server report `uuid` in place of the hardware UUID that its BMC reports.
+    pub(crate) fn report_hardware(&mut self, uuid: SystemUuid) {
+        self.reported_hardware = Some(OwnUuid::Known(uuid));
     }
 
     /// Ends the operating system and its instances. The power stays on.
@@ -164,6 +218,15 @@ impl Server {
         self.is_up(now) && !self.hung && self.partition != Some(Partition::ClusterAndWorkers)
     }
 
+    /// What a probe shows of a server that the cluster does not list as alive.
+    pub(crate) fn sign_of_life(&self, now: u64) -> Option<SignOfLife> {
+        match self.daemon {
+            _ if !self.answers(now) => None,
+            Daemon::Away => Some(SignOfLife::DaemonAway),
+            Daemon::Up | Daemon::Stopping => self.partition.is_none().then_some(SignOfLife::ReachesDatabase),
+        }
+    }
+
     /// Simulates the server up to `now`, applying scheduled power changes and heartbeats.
     pub(crate) fn advance_to(&mut self, now: u64, heartbeat_round: u64) {
         let is_due = |at: Option<u64>| at.filter(|at| *at <= now);
@@ -178,7 +241,11 @@ impl Server {
             self.times_switched_off += 1;
             self.power_off(off);
         }
-        let beats = self.is_up(now) && !self.hung && self.partition.is_none();
+        let works = self.is_up(now) && !self.hung;
+        if works {
+            self.lease_renewed_at = now - now % RENEWAL;
+        }
+        let beats = works && self.partition.is_none() && self.daemon == Daemon::Up;
         self.started |= beats;
         self.beats_since = self.beats_since.filter(|_| beats).or_else(|| beats.then_some(now));
         let round = now - now % heartbeat_round;
@@ -203,13 +270,23 @@ impl Server {
         if now < self.bmc_away_until { Err(unreachable()) } else { Ok(()) }
     }
 
+    /// Whether the BMC accepts the worker's account. Each attempt during a lock renews the lock.
+    fn log_in(&mut self, now: u64) -> bool {
+        let is_accepted = now >= self.wrong_password_until.max(self.account_locked_until);
+        self.refused_logins = if is_accepted { 0 } else { self.refused_logins + 1 };
+        if self.refused_logins >= LOCKING_LOGINS {
+            self.account_locked_until = now + LOCK_TIME;
+        }
+        is_accepted
+    }
+
     /// Simulates a reading of the server's BMC.
-    pub(crate) fn read(&self, now: u64, rng: &mut Rng) -> BmcAnswer {
+    pub(crate) fn read(&mut self, now: u64, rng: &mut Rng) -> BmcAnswer {
         let failed = |error| BmcAnswer { result: Err(error), is_true: false };
         if let Err(error) = self.open(now) {
             return failed(error);
         }
-        if self.bmc == BmcBehaviour::Rejects {
+        if self.bmc == BmcBehaviour::Rejects || !self.log_in(now) {
             return failed(BmcError {
                 reason: ReasonCode::Credential,
                 transient: false,
@@ -231,15 +308,23 @@ impl Server {
         let power = self.reads.unwrap_or(power);
         let identity = RawIdentity::Text(owner.to_string());
         let is_true = self.powered == power.is_running();
-        BmcAnswer { result: Ok(Reported { identity, power, obstacle: None, detail: String::new() }), is_true }
+        let obstacle = (self.bmc == BmcBehaviour::CannotSwitch).then_some(ReasonCode::ResetNotOffered);
+        BmcAnswer { result: Ok(Reported { identity, power, obstacle, detail: String::new() }), is_true }
     }
 
     /// Handles a power-off request.
-    pub(crate) fn send_off(&mut self, now: u64) -> SendAnswer {
+    pub(crate) fn send_off(&mut self, now: u64, mode: SessionMode) -> SendAnswer {
         if now < self.bmc_away_until {
             return SendAnswer::NotSent(ReasonCode::BmcUnreachable);
         }
         self.power_off_requests += 1;
+        if !self.log_in(now) {
+            return SendAnswer::Rejected(ReasonCode::Credential);
+        }
+        if self.busy.0 > 0 && mode != SessionMode::SecondFirst {
+            self.busy.0 -= 1;
+            return SendAnswer::Declined;
+        }
         let (delay, answer) = match self.bmc {
             BmcBehaviour::DeclinesWhenOff(_) if !self.powered => (None, SendAnswer::Declined),
             BmcBehaviour::Good(delay) | BmcBehaviour::Early(delay) | BmcBehaviour::DeclinesWhenOff(delay) => {
@@ -253,7 +338,8 @@ impl Server {
             BmcBehaviour::Rejects => (None, SendAnswer::Rejected(ReasonCode::Credential)),
         };
         if let Some(delay) = delay.filter(|_| self.powered) {
-            self.off_at = Some(self.off_at.map_or(now + delay, |at| at.min(now + delay)));
+            let at = now + self.bmc_delay + delay;
+            self.off_at = Some(self.off_at.map_or(at, |earlier| earlier.min(at)));
         }
         answer
     }

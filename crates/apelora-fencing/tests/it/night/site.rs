@@ -13,7 +13,7 @@ use apelora_fencing::{BootTime, MemberName};
 
 use super::rng::Rng;
 use super::server::{BmcAnswer, BmcBehaviour, Server};
-use crate::data::redfish_map;
+use crate::data::bmc_map;
 
 /// How long healthy members are wrongly listed as Offline after the Incus database leader changes.
 const FALSE_OFFLINE_FOR: u64 = 3_000;
@@ -42,6 +42,16 @@ pub(crate) struct Site {
     /// Whether healthy members are listed as Offline for a moment after the Incus database leader changes.
     pub(crate) false_offline: bool,
     pub(crate) healing: Healing,
+    /// The cluster's `core.shutdown_timeout`.
+    pub(crate) shutdown_timeout: Option<Duration>,
+    /// A member with a newer version of Incus. All others are listed as Blocked.
+    pub(crate) updated: Option<usize>,
+    pub(crate) reports_uptimes: bool,
+    pub(crate) has_leases: bool,
+    /// Whether each entry of the BMC map has a second provider.
+    pub(crate) has_second_providers: bool,
+    /// A member whose BMC is reached through MAAS.
+    pub(crate) through_maas: Option<usize>,
     /// Each of these members has the map entry of the next one, and the last has that of the first.
     pub(crate) rotated: Vec<usize>,
     /// For the BMC of a server, the other server that it reads and switches. It then has that one's faults.
@@ -92,7 +102,12 @@ impl Site {
         };
         let swapped = (!clean && rng.once_in(8)).then(|| (rng.index(members), rng.index(members)));
         let rotated = swapped.filter(|(a, b)| a != b).map_or_else(Vec::new, |(a, b)| vec![a, b]);
-        Self::of(servers, capabilities, rotated)
+        let mut site = Self::of(servers, capabilities, rotated);
+        if !clean {
+            (site.has_leases, site.has_second_providers) = (members < 12 && rng.once_in(8), rng.once_in(4));
+            site.edit_map();
+        }
+        site
     }
 
     /// Creates a site with Incus' default settings.
@@ -104,6 +119,12 @@ impl Site {
             heartbeat_precision: 1,
             false_offline: true,
             healing: Healing::Off,
+            shutdown_timeout: None,
+            updated: None,
+            reports_uptimes: true,
+            has_leases: false,
+            has_second_providers: false,
+            through_maas: None,
             rotated,
             wired_to: BTreeMap::new(),
             fast_clock: None,
@@ -136,7 +157,7 @@ impl Site {
     }
 
     /// Reads the BMC of member `n`'s entry in the BMC map.
-    pub(crate) fn read_bmc(&self, n: usize, now: u64, rng: &mut Rng) -> BmcAnswer {
+    pub(crate) fn read_bmc(&mut self, n: usize, now: u64, rng: &mut Rng) -> BmcAnswer {
         let (mapped, controlled) = (self.mapped_server(n), self.controlled_server(n));
         let mut answer = self.servers[controlled].read(now, rng);
         if let Ok(reported) = &mut answer.result
@@ -149,10 +170,22 @@ impl Site {
 
     /// Simulates an edit of the BMC map that changes only its version.
     pub(crate) fn edit_map(&mut self) {
-        let names: Vec<_> = self.servers.iter().map(|server| server.name.clone()).collect();
-        let owners: Vec<_> = (0..names.len()).map(|n| self.mapped_server(n) as u8).collect();
+        let entry = |(n, server): (usize, &Server)| {
+            let owner = self.mapped_server(n);
+            let account = r#""user": "apelora", "secret": "APELORA_BMC_SECRET_ALL""#;
+            let direct =
+                |provider| format!(r#""provider": "{provider}", "address": "10.0.0.{owner}", {account}"#);
+            let mut access = direct("redfish");
+            if self.through_maas == Some(n) {
+                access = r#""provider": "maas", "address": "10.0.1.1", "system": "abc123", "secret": "APELORA_BMC_SECRET_MAAS""#.to_owned();
+            } else if self.has_second_providers {
+                access = format!(r#"{access}, "second": {{{}}}"#, direct("ipmi"));
+            }
+            format!(r#""{}": {{{access}, "uuid": "{}"}}"#, server.name, self.servers[owner].hardware)
+        };
+        let entries: Vec<_> = self.servers.iter().enumerate().map(entry).collect();
         self.edits += 1;
-        self.map = redfish_map(&names, &owners, self.edits);
+        self.map = bmc_map(&entries, self.edits);
     }
 
     pub(crate) fn advance_to(&mut self, now: u64) {
@@ -174,8 +207,9 @@ impl Site {
         let is_false =
             self.false_offline && now < self.leader.1 + FALSE_OFFLINE_FOR && self.leader.1 > 0 && n % 2 == 1;
         match server.evacuated {
-            true => ListedStatus::from_name("Evacuated"),
+            true => ListedStatus::Moved(server.evacuation),
             false if is_false || self.is_silent(n, now) => ListedStatus::Offline,
+            false if self.updated.is_some_and(|updated| updated != n) => ListedStatus::Blocked,
             false => ListedStatus::Online,
         }
     }
@@ -240,16 +274,20 @@ impl Site {
     }
 
     /// Returns whether each member answers, and the hardware UUID and uptime that it reports.
-    pub(crate) fn reports(&self, now: u64) -> BTreeMap<MemberName, MemberReport> {
+    ///
+    /// `probes` says whether the leader has asked for probes in this pass.
+    pub(crate) fn reports(&self, now: u64, probes: bool) -> BTreeMap<MemberName, MemberReport> {
         let report = |(n, server): (usize, &Server)| {
             let answers = server.answers(now);
             let known = self.capabilities.reports_hardware.then_some(OwnUuid::Known(server.hardware));
-            let is_asked = answers && self.status(n, now) == ListedStatus::Online;
+            let is_alive = self.status(n, now).is_alive();
+            let is_asked = is_alive && self.is_connected(n);
+            let is_probed = probes && self.capabilities.probes_members;
             let report = MemberReport {
-                answers: self.capabilities.probes_members.then_some(answers),
-                life: None,
+                answers: is_probed.then_some(answers),
+                life: server.sign_of_life(now).filter(|_| is_probed && !is_alive),
                 hardware: server.reported_hardware.or(known).filter(|_| is_asked).unwrap_or(OwnUuid::Unread),
-                uptime: answers.then(|| ms(server.uptime(now))),
+                uptime: (answers && self.reports_uptimes).then(|| ms(server.uptime(now))),
             };
             (server.name.clone(), report)
         };

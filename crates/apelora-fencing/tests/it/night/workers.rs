@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::event::{Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
+use apelora_fencing::event::{
+    BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, SessionMode, StepDownCause,
+};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::recovery::RecoveryEvent;
@@ -46,10 +47,12 @@ pub(crate) enum Action {
 /// A pending answer to a worker. Its content is computed at the time of delivery.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    Pass(Ticket, BootTime),
+    /// A pass, with the time of its request and whether it probes the members.
+    Pass(Ticket, BootTime, bool),
     Commit(Ticket, Box<Write>),
     Opened(Ticket),
-    Read(Ticket, BootTime),
+    /// A reading, with the time of its request and whether its deadline came first.
+    Read(Ticket, BootTime, bool),
     Sent(Ticket, SendReport),
     Renew,
     /// An event for the recovery machine. Its content was computed at the time of the request.
@@ -74,7 +77,7 @@ pub(crate) struct Worker {
     wakes: u64,
     /// The time until which the worker is down or suspended.
     pub(crate) away_until: u64,
-    sessions: BTreeMap<Ticket, MemberName>,
+    sessions: BTreeMap<Ticket, (MemberName, SessionMode)>,
     permit: Option<SendPermit>,
     barred: bool,
 }
@@ -274,6 +277,7 @@ impl Night {
             let leadership = Leadership { epoch, holder, deadline };
             let settings = SupervisorSettings {
                 own_host: self.workers[w].host.clone(),
+                leases: self.site.lease_config(),
                 ..SupervisorSettings::default()
             };
             let worker = &mut self.workers[w];
@@ -306,7 +310,7 @@ impl Night {
     /// Whether worker `w` is barred from becoming leader because its own host is Offline.
     fn is_barred(&mut self, w: usize) -> bool {
         let status = |host| self.site.status(self.site.index(host), self.now);
-        let is_online = self.workers[w].host.as_ref().is_none_or(|host| status(host) == ListedStatus::Online);
+        let is_online = self.workers[w].host.as_ref().is_none_or(|host| status(host).is_alive());
         self.workers[w].barred &= !is_online;
         self.workers[w].barred
     }
@@ -334,7 +338,9 @@ impl Night {
                 } else {
                     self.rng.range(self.delays.pass.clone())
                 };
-                self.schedule_answer(w, after, Answer::Pass(ticket, boot));
+                let probes =
+                    self.workers[w].supervisor.as_ref().is_some_and(Supervisor::should_probe_members);
+                self.schedule_answer(w, after, Answer::Pass(ticket, boot, probes));
             }
             Effect::Commit(ticket, write) => {
                 let after =
@@ -347,50 +353,29 @@ impl Night {
                 self.schedule_answer(w, after, Answer::Commit(ticket, Box::new(Write::Permit(request))));
             }
             Effect::Open(ticket, target, _) => {
-                self.workers[w].sessions.insert(ticket, target.member);
+                self.workers[w].sessions.insert(ticket, (target.member, target.mode));
                 let after = if self.random_fault(20) {
                     self.rng.range(2_000..6_000)
                 } else {
                     self.rng.range(self.delays.bmc_open.clone())
                 };
+                // The system is looked up by its UUID, which takes two answers.
+                let after = after + 2 * self.bmc_delay(w, ticket);
                 self.schedule_answer(w, after, Answer::Opened(ticket));
             }
-            Effect::Read(ticket, _) => {
+            Effect::Read(ticket, deadline) => {
                 let after = if self.random_fault(30) {
                     self.rng.range(1_000..6_000)
                 } else {
                     self.rng.range(self.delays.bmc_read.clone())
                 };
-                self.schedule_answer(w, after, Answer::Read(ticket, boot));
+                let (after, limit) =
+                    (after + self.bmc_delay(w, ticket), deadline.since(boot).as_millis() as u64);
+                self.schedule_answer(w, after.min(limit), Answer::Read(ticket, boot, after > limit));
             }
-            Effect::SendOff(ticket, reading, _) => {
+            Effect::SendOff(ticket, reading, deadline) => {
                 assert_eq!(reading.session(), ticket, "a send follows a reading of its own conversation");
-                let member = self.workers[w].sessions[&ticket].clone();
-                let allowed = self.workers[w].permit.as_ref().is_some_and(|p| p.allows(boot));
-                let now = self.now;
-                let answer = if allowed {
-                    let n = self.site.index(&member);
-                    let boot_time = self.limits.boot_time.as_millis() as u64;
-                    self.invariants.check_send(now, n, &self.site, &self.store, boot_time);
-                    let controlled = self.site.controlled_server(n);
-                    self.site.servers[controlled].send_off(now)
-                } else {
-                    SendAnswer::NotSent(ReasonCode::PermitExpired)
-                };
-                self.log(|| format!("worker {w} sends off to {member}: {answer:?}"));
-                let after = if answer == SendAnswer::Unanswered {
-                    8_000
-                } else {
-                    self.rng.range(self.delays.bmc_send.clone())
-                };
-                let report = SendReport {
-                    began: boot,
-                    ended: boot + ms(after),
-                    answer,
-                    retry_after: None,
-                    detail: String::new(),
-                };
-                self.schedule_answer(w, after, Answer::Sent(ticket, report));
+                self.send_off(w, ticket, deadline);
             }
             Effect::Close(ticket) => {
                 self.workers[w].sessions.remove(&ticket);
@@ -416,6 +401,42 @@ impl Night {
         }
     }
 
+    fn bmc_delay(&self, w: usize, session: Ticket) -> u64 {
+        let n = self.site.index(&self.workers[w].sessions[&session].0);
+        self.site.servers[self.site.controlled_server(n)].bmc_delay
+    }
+
+    fn send_off(&mut self, w: usize, ticket: Ticket, deadline: BootTime) {
+        let (now, boot) = (self.now, self.boot(w));
+        let (member, mode) = self.workers[w].sessions[&ticket].clone();
+        let n = self.site.index(&member);
+        let controlled = self.site.controlled_server(n);
+        let mut answer = SendAnswer::NotSent(ReasonCode::PermitExpired);
+        if self.workers[w].permit.as_ref().is_some_and(|p| p.allows(boot)) {
+            let boot_time = self.limits.boot_time.as_millis() as u64;
+            self.invariants.check_send(now, n, &self.site, &self.store, boot_time);
+            answer = self.site.servers[controlled].send_off(now, mode);
+        }
+        let mut after = match answer {
+            SendAnswer::Unanswered => 8_000,
+            _ => self.rng.range(self.delays.bmc_send.clone()) + self.bmc_delay(w, ticket),
+        };
+        if ms(after) > deadline.since(boot) && !matches!(answer, SendAnswer::NotSent(_)) {
+            (answer, after) = (SendAnswer::Unanswered, deadline.since(boot).as_millis() as u64);
+        }
+        self.log(|| format!("worker {w} sends off to {member}: {answer:?}"));
+        let retry_after = self.site.servers[controlled].busy.1.filter(|_| answer == SendAnswer::Declined);
+        self.invariants.on_answer(&member, (now, self.workers[w].epoch), answer, retry_after);
+        let report = SendReport {
+            began: boot,
+            ended: boot + ms(after),
+            answer,
+            retry_after: retry_after.map(ms),
+            detail: String::new(),
+        };
+        self.schedule_answer(w, after, Answer::Sent(ticket, report));
+    }
+
     pub(crate) fn on_timer(&mut self, w: usize, term: u64, number: u64) {
         if self.workers[w].term == term && self.workers[w].wakes == number {
             self.deliver(w, Event::Woke);
@@ -428,7 +449,7 @@ impl Night {
         }
         let boot = self.boot(w);
         match answer {
-            Answer::Pass(ticket, requested_at) => {
+            Answer::Pass(ticket, requested_at, probes) => {
                 self.passes += 1;
                 let (view, second, healing) = self.site.views(requested_at, self.now, &mut self.rng);
                 self.ids += 1;
@@ -438,9 +459,9 @@ impl Night {
                     second,
                     healing,
                     cluster: None,
-                    reports: self.site.reports(self.now),
-                    leases: Vec::new(),
-                    shutdown_timeout: None,
+                    reports: self.site.reports(self.now, probes),
+                    leases: self.site.lease_readings(boot, self.now),
+                    shutdown_timeout: self.site.shutdown_timeout,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
@@ -462,7 +483,7 @@ impl Night {
             }
             Answer::Commit(ticket, write) => self.commit(w, ticket, &write),
             Answer::Opened(ticket) => {
-                if let Some(member) = self.workers[w].sessions.get(&ticket).cloned() {
+                if let Some((member, _)) = self.workers[w].sessions.get(&ticket).cloned() {
                     let controlled = self.site.controlled_server(self.site.index(&member));
                     let result = self.site.servers[controlled].open(self.now);
                     if let Err(error) = &result {
@@ -472,10 +493,15 @@ impl Night {
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Opened(result)));
                 }
             }
-            Answer::Read(ticket, began) => {
-                if let Some(member) = self.workers[w].sessions.get(&ticket).cloned() {
+            Answer::Read(ticket, began, is_late) => {
+                if let Some((member, _)) = self.workers[w].sessions.get(&ticket).cloned() {
                     let n = self.site.index(&member);
-                    let reading = self.site.read_bmc(n, self.now, &mut self.rng);
+                    let mut reading = self.site.read_bmc(n, self.now, &mut self.rng);
+                    if is_late {
+                        let error =
+                            BmcError { reason: ReasonCode::Deadline, transient: true, detail: String::new() };
+                        reading = BmcAnswer { result: Err(error), is_true: false };
+                    }
                     self.invariants.read(w, n, self.now, &reading, &self.site);
                     let done = ReadDone { began, ended: boot, result: reading.result };
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Read(done)));

@@ -196,15 +196,15 @@ fn a_member_that_is_off_after_an_outage_is_proven_by_reading() {
 
 #[test]
 fn an_off_that_was_read_before_a_refused_send_is_remembered() {
-    // The permit has expired by the time the BMC reads Off. Then somebody switches the server on.
+    // The BMC reads Off, and the permit cannot be stored. Then somebody switches the server on.
     let mut rig = Rig::new(3);
     rig.set_status(0, "Offline");
-    rig.answers = Some(Box::new(|rig, member, n| {
-        let power_state = if rig.now < 36_000 { PowerState::Off } else { PowerState::On };
-        (if n == 0 { 5_500 } else { 0 }, power(member, power_state))
+    rig.answers = Some(Box::new(|_, member, n| {
+        (0, power(member, if n == 0 { PowerState::Off } else { PowerState::On }))
     }));
+    rig.commit_failures.push_back(("permit", apelora_fencing::write::CommitError::Unavailable, false));
     rig.run(200_000);
-    assert_eq!(rig.closed_records()[0], ("refused", ReasonCode::PermitExpired, false));
+    assert_eq!(rig.closed_records()[0], ("refused", ReasonCode::StoreUnreadable, false));
     assert!(rig.call_times("send").is_empty(), "it boots");
     assert_eq!(rig.store.members[&rig.names[0]].boot.as_str(), Some("since"));
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::bmc_backoff::Retries;
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
@@ -43,7 +44,7 @@ fn the_order_of_a_switch_off() {
     let kinds: Vec<_> = rig.calls.iter().map(|c| c.kind).collect();
     let from = kinds.iter().position(|k| *k == "intent").unwrap();
     let read_backs = ["read"; 5];
-    let mut expected = vec!["intent", "open", "look", "permit", "read", "send"];
+    let mut expected = vec!["intent", "open", "read", "look", "permit", "send"];
     expected.extend(read_backs);
     expected.push("final");
     let seen: Vec<_> =
@@ -140,7 +141,8 @@ fn a_second_request_only_after_silence_and_on_under_the_same_permit() {
             (if after_send { slow } else { 0 }, power(member, PowerState::On))
         }));
         rig.run(60_000);
-        rig.call_times("send").len()
+        let second_permit = rig.call_times("permit").get(1).copied().unwrap_or(u64::MAX);
+        rig.call_times("send").iter().filter(|at| **at < second_permit).count()
     };
     assert_eq!(posts(SendAnswer::Accepted, 0), 1);
     assert_eq!(posts(SendAnswer::Declined, 0), 1);
@@ -170,18 +172,67 @@ fn what_the_bmc_says_to_the_request() {
 }
 
 #[test]
-fn a_permit_that_ends_before_the_reading_does_sends_nothing() {
+fn a_slow_reading_does_not_use_up_the_permit() {
+    let mut rig = with_failed_member(|_, _| PowerState::On);
+    rig.answers = Some(Box::new(|_, member, _| (30_000, power(member, PowerState::On))));
+    rig.run(70_000);
+    assert_eq!(rig.call_times("send"), [rig.call_times("read")[0] + 30_000]);
+}
+
+#[test]
+fn a_permit_that_ends_before_the_request_sends_nothing_and_two_need_a_person() {
     for (slow, sends) in [(4_999, 1), (5_000, 0)] {
         let mut rig = with_failed_member(|_, _| PowerState::On);
-        rig.answers = Some(Box::new(move |rig, member, _| {
-            (if rig.call_times("send").is_empty() { slow } else { 0 }, power(member, PowerState::On))
-        }));
+        rig.permit_delay = slow;
         rig.run(45_000);
         assert_eq!(rig.call_times("send").len(), sends, "{slow}");
         if sends == 0 {
             assert_eq!(rig.closed_records(), [("refused", ReasonCode::PermitExpired, false)]);
+            assert_eq!(rig.supervisor.retries(&rig.names[0]), Retries::Hopeful);
+            rig.run(85_000);
+            assert_eq!(rig.supervisor.retries(&rig.names[0]), Retries::Failing);
         }
     }
+}
+
+#[test]
+fn a_lock_that_is_set_during_a_slow_reading_wins() {
+    let mut rig = with_failed_member(|_, _| PowerState::On);
+    rig.answers = Some(Box::new(|_, member, _| (3_000, power(member, PowerState::On))));
+    rig.run(32_000);
+    assert_eq!(rig.call_times("read").len(), 1);
+    rig.store.set_power_locked(&rig.names[0].clone(), true);
+    rig.run(60_000);
+    assert_eq!(rig.closed_records(), [("refused", ReasonCode::PowerLocked, false)]);
+}
+
+#[test]
+fn an_intent_that_the_store_refuses_is_shown_and_audited() {
+    let mut rig = with_failed_member(|_, _| PowerState::On);
+    let refusal = apelora_fencing::write::CommitError::Refused(ReasonCode::HardwareMismatch);
+    rig.commit_failures.push_back(("intent", refusal, false));
+    rig.run(45_000);
+    let verdict = rig.supervisor.decision().unwrap().verdict(&rig.names[0]).unwrap();
+    assert_eq!(verdict.reasons(), [ReasonCode::HardwareMismatch].into());
+    assert_eq!(rig.audit.last().unwrap().1.reason, Some(ReasonCode::HardwareMismatch));
+}
+
+#[test]
+fn an_on_in_the_hold_ends_the_proof_although_no_pass_has_read_it_yet() {
+    let mut rig = with_failed_member(|_, _| PowerState::On);
+    rig.pass_delay = 2_000;
+    rig.answers =
+        Some(Box::new(|rig, member, _| match rig.call_times("send").first().map(|at| rig.now - at) {
+            Some(..2_000) => (0, power(member, PowerState::Off)),
+            None | Some(2_000..2_500) => (0, power(member, PowerState::On)),
+            Some(_) => (0, super::rig::bmc_error(ReasonCode::BmcUnreachable, true)),
+        }));
+    for end in (30_000..70_000).step_by(100) {
+        rig.run(end);
+        assert!(!rig.supervisor.may_recover(rig.boot(), &rig.names[0]), "at {end}");
+    }
+    assert_eq!(rig.closed_records(), [("success", ReasonCode::PoweredOff, true)]);
+    assert!(!rig.is_fenced(0));
 }
 
 /// A pass can run after the permit is committed but before the request is sent. That pass must not mistake
@@ -191,11 +242,7 @@ fn the_own_permit_does_not_speak_against_the_own_send() {
     for (interval, slow) in [(1, 1_500), (1, 4_000), (2, 2_500), (5, 4_500)] {
         let mut rig = with_failed_member(on_until_sent(0))
             .with_limits(|l| l.pass_interval = Duration::from_secs(interval));
-        rig.answers = Some(Box::new(move |rig, member, _| {
-            let sent = !rig.call_times("send").is_empty();
-            let power_state = if sent { PowerState::Off } else { PowerState::On };
-            (if sent { 0 } else { slow }, power(member, power_state))
-        }));
+        rig.permit_delay = slow;
         rig.run(90_000);
         assert_eq!(rig.closed_records(), [("success", ReasonCode::PoweredOff, true)], "{interval} {slow}");
     }

@@ -117,7 +117,7 @@ fn a_return_is_noted_before_the_database_can_take_it() {
     rig.database = false;
     rig.run(42_000);
     rig.server(0).last_heartbeat = START + 41_000;
-    rig.run(46_000);
+    rig.run(47_000);
     let obstacle = rig.supervisor.recovery_obstacle(rig.boot(), &rig.names[0]);
     assert_eq!(obstacle, Some(Obstacle::NotProven), "the heartbeat is another one");
     rig.database = true;

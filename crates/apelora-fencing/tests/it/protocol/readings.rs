@@ -206,8 +206,8 @@ fn recovery_needs_a_pass_that_is_fresh_and_lists_the_member() {
 }
 
 #[test]
-fn recovery_needs_the_word_offline() {
-    for (status, may) in [("Offline", true), ("Evacuated", false), ("Restoring", false), ("offline", false)] {
+fn recovery_needs_a_status_that_a_dead_member_can_have() {
+    for (status, may) in [("Offline", true), ("Evacuated", true), ("Restoring", true), ("offline", false)] {
         let mut rig = fenced_by_power();
         rig.run(81_000);
         let name = rig.names[0].clone();
@@ -230,7 +230,7 @@ fn a_return_that_could_not_be_stored_stops_recovery_all_the_same() {
     rig.set_status(0, "Offline");
     rig.run(88_000);
     rig.database = true;
-    rig.run(91_000);
+    rig.run(92_000);
     assert_eq!(rig.store.members[&name].incarnation.0, 2, "stored with the first pass that could");
     assert!(!rig.supervisor.may_recover(rig.boot(), &name), "stored, and the pass before it is overtaken");
 }
@@ -342,6 +342,8 @@ fn off_is_no_finding_while_the_cluster_cannot_be_read_and_good_once_the_member_i
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (0, 0));
     rig.view = Ok(());
     rig.set_status(0, "Evacuated");
+    // A silent one would be watched instead.
+    rig.server(0).answers = Some(true);
     rig.run(260_000);
     assert_eq!((contradictions(&rig, 0).len(), other_findings(&rig, 0)), (0, 1));
 }
@@ -548,4 +550,22 @@ fn a_lease_that_was_never_seen_alive_proves_nothing() {
     rig.leases = leases;
     rig.run(300_000);
     assert!(!rig.is_fenced(0));
+}
+
+#[test]
+fn the_drill_lets_a_maas_machine_rest_for_half_a_round() {
+    let mut rig = Rig::with_drill(3);
+    let (member, uuid) = (&rig.names[0], crate::data::uuid(0));
+    let access = r#""provider": "maas", "address": "10.0.1.1", "system": "abc123", "secret": "APELORA_BMC_SECRET_MAAS""#;
+    rig.map = crate::data::bmc_map(&[format!(r#""{member}": {{{access}, "uuid": "{uuid}"}}"#)], 0);
+    rig.answers = Some(Box::new(move |_, member, _| {
+        let identity = apelora_fencing::identity::RawIdentity::Text(uuid.to_string());
+        (
+            0,
+            power(member, PowerState::On)
+                .map(|reported| apelora_fencing::proof::Reported { identity, ..reported }),
+        )
+    }));
+    rig.run(1_000_000);
+    assert_eq!(reads_of(&rig, 0), [10_000, 460_000, 910_000]);
 }

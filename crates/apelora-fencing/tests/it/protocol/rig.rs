@@ -65,6 +65,8 @@ pub(crate) struct Rig {
     pub(crate) open_delay: u64,
     /// How long the answer to a power-off request takes.
     pub(crate) send_delay: u64,
+    /// How long the answer to the commit of a permit takes.
+    pub(crate) permit_delay: u64,
     /// How long a pass takes. A pass sees the database as it was when the pass started.
     pub(crate) pass_delay: u64,
     /// How far each member list is backdated, in milliseconds.
@@ -174,6 +176,7 @@ impl Rig {
             renewal_interval: 10_000,
             open_delay: 0,
             send_delay: 0,
+            permit_delay: 0,
             pass_delay: 0,
             view_age: 0,
             before: None,
@@ -457,6 +460,7 @@ impl Rig {
         if let (Write::Permit(request), Ok(_)) = (write, &answer) {
             self.permit = Some(request.until());
         }
-        self.answer(0, Event::Done(ticket, EffectOutcome::Committed(answer)));
+        let delay = if kind == "permit" { self.permit_delay } else { 0 };
+        self.answer(delay, Event::Done(ticket, EffectOutcome::Committed(answer)));
     }
 }

@@ -109,8 +109,8 @@ fn what_the_simulation_cannot_play_fails() {
         "given every BMC speaks IPMI\nthen s3 crashes",
         "given APELORA_INCUS_SINGLE_VIEW is true\nthen s3 crashes",
         "then apelora member list",
-        "then the daemon of s3 dies",
-        "then the BMC of s3 answers after 4 s",
+        "then s3 is removed from the cluster",
+        "then the BMC of s3 does not answer power-offs",
         "then s3 crashes\nwithin 60 s a worker says \"moved\"",
         "then s3 crashes\nnever a worker says \"DANGER\"",
     ] {

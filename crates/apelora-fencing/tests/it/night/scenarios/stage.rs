@@ -16,7 +16,7 @@ use apelora_nights::{
 use crate::night::NEVER;
 use crate::night::instances::{Guest, Guests, Workload};
 use crate::night::rng::Rng;
-use crate::night::server::{BmcBehaviour, Partition, Server};
+use crate::night::server::{BmcBehaviour, Daemon, Partition, Server};
 use crate::night::site::{Capabilities, Site};
 use crate::night::timing::Delays;
 use crate::night::workers::Night;
@@ -119,6 +119,7 @@ impl Stage {
         let (now, server, supply) = (*now, &mut site.servers[n], &mut self.supplies[n]);
         match event {
             ServerEvent::Crash => server.crash(),
+            ServerEvent::KillDaemon => server.set_daemon(Daemon::Away, now),
             ServerEvent::Hang => server.hung = true,
             ServerEvent::CutFromCluster => server.partition = server.partition.or(Some(Partition::Cluster)),
             ServerEvent::CutFromEverything => server.partition = Some(Partition::ClusterAndWorkers),
@@ -141,6 +142,7 @@ impl Stage {
                     server.boot(now);
                 }
                 (server.hung, server.partition, supply.lacks_mains) = (false, None, false);
+                server.daemon = Daemon::Up;
                 return self.change_bmc(n, &BmcEvent::Works);
             }
             ServerEvent::BootTime(time) if server.on_at == 0 || !server.powered => {
@@ -150,6 +152,11 @@ impl Stage {
                 let uuid = text.parse().ok().filter(|uuid: &SystemUuid| !uuid.is_placeholder());
                 server.reported_hardware = Some(uuid.map_or(OwnUuid::Missing, OwnUuid::Known));
                 site.capabilities.reports_hardware &= uuid.is_some();
+            }
+            ServerEvent::ReportUuidOf(other) => {
+                let uuid = site.servers[site.index(&other.as_str().into())].hardware;
+                site.servers[n].report_hardware(uuid);
+                site.capabilities.reports_hardware = false;
             }
             ServerEvent::ReportSwappedUuid => {
                 let swapped = SystemUuid::from_bytes(server.hardware.encoded(ByteOrder::Smbios));
@@ -185,6 +192,7 @@ impl Stage {
             _ => {
                 (server.bmc, server.reads) = (BmcBehaviour::Good(supply.switch_time), None);
                 (server.reads_off_until, supply.bmc_is_unreachable) = (0, false);
+                (server.bmc_delay, server.busy) = (0, (0, None));
                 match event {
                     BmcEvent::Works => {}
                     BmcEvent::Unreachable => supply.bmc_is_unreachable = true,
@@ -197,6 +205,8 @@ impl Stage {
                     BmcEvent::RefusesWhenOff => {
                         server.bmc = BmcBehaviour::DeclinesWhenOff(supply.switch_time);
                     }
+                    BmcEvent::Slow(time) => server.bmc_delay = millis(*time),
+                    BmcEvent::Refuses(_) => server.busy = (u32::MAX, None),
                     BmcEvent::Ignores => server.bmc = BmcBehaviour::Ignores,
                     _ => return unknown("this event"),
                 }

@@ -1,0 +1,74 @@
+//! The storage leases of the simulated site, as a sanlock daemon on a healthy host reports them.
+
+use std::collections::BTreeMap;
+
+use apelora_fencing::BootTime;
+use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
+
+use super::site::Site;
+
+const LOCKSPACE: &str = "lvm_vg0";
+/// sanlock's I/O timeout, in seconds.
+const IO_TIMEOUT: u64 = 10;
+/// The time between two renewals of a lease, and between two looks of the observer, in milliseconds.
+pub(super) const RENEWAL: u64 = 2_000 * IO_TIMEOUT;
+/// Added to all times of sanlock, for which zero means that a lease is free.
+const EPOCH: u64 = 1_000;
+
+impl Site {
+    /// No member has a watchdog, so a lease proves nobody off.
+    pub(crate) fn lease_config(&self) -> LeaseConfig {
+        let host = |id: usize| LeaseHost {
+            host_ids: BTreeMap::from([(LOCKSPACE.to_owned(), id as u64 + 1)]),
+            watchdog: false,
+        };
+        let members = self.servers.iter().enumerate().filter(|_| self.has_leases);
+        LeaseConfig {
+            lockspaces: vec![LOCKSPACE.to_owned()],
+            members: members.map(|(n, server)| (server.name.clone(), host(n))).collect(),
+        }
+    }
+
+    /// The observer looks just before each round of renewals, so it sees every renewal one round late.
+    pub(crate) fn lease_readings(&self, read_at: BootTime, now: u64) -> Vec<LeaseReading> {
+        if !self.has_leases {
+            return Vec::new();
+        }
+        let looked = now - now % RENEWAL;
+        let seconds = |at: u64| EPOCH + at / 1_000;
+        let hosts = self.servers.iter().zip(1..).map(|(server, id)| {
+            let renewed = server.lease_renewed_at.min(looked.saturating_sub(RENEWAL));
+            let seen = (renewed + RENEWAL).min(looked);
+            let state = match (now - seen) / 1_000 {
+                ..80 => HostState::Live,
+                80..140 => HostState::Fail,
+                _ => HostState::Dead,
+            };
+            HostRow {
+                host_id: id,
+                state: Some(state),
+                owner_id: id,
+                generation: 1,
+                timestamp: seconds(renewed),
+                last_check: seconds(looked),
+                last_live: seconds(seen),
+                io_timeout: IO_TIMEOUT,
+                owner_name: server.name.to_string(),
+            }
+        });
+        let observer = Observer {
+            host_id: 2_000,
+            monotime: seconds(now),
+            io_timeout: IO_TIMEOUT,
+            joined: true,
+            space_dead: false,
+            killing_pids: false,
+            renew_fail: false,
+            corrupt_result: 0,
+            renewal_last_result: 1,
+            renewal_last_success: seconds(looked),
+        };
+        let (lockspace, daemon) = (LOCKSPACE.to_owned(), "1".to_owned());
+        vec![LeaseReading { lockspace, read_at, daemon, observer, hosts: hosts.collect() }]
+    }
+}
