@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apelora_fencing::cluster_view::EvacuationStatus;
 use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance, OperationResult};
 use apelora_fencing::restart_plan::{Capacity, FreeMemory, Instance, MemberCapacity, Scheduler};
 
@@ -184,7 +185,8 @@ impl Guests {
             }
             for g in (0..self.all.len()).filter(|_| boot.is_some()) {
                 let guest = &mut self.all[g];
-                if guest.location == n && server.evacuated {
+                if guest.location == n && server.evacuated && server.evacuation == EvacuationStatus::Evacuated
+                {
                     guest.is_wanted = false;
                 } else if guest.location == n
                     && guest.settings.should_run()

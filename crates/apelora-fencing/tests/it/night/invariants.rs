@@ -20,7 +20,7 @@ use super::instance_rules::Excuse;
 use super::server::{BmcAnswer, BmcBehaviour, Daemon};
 use super::site::Site;
 
-const MISLED: &str = "limit: started twice, because the BMC did not tell the truth";
+pub(super) const MISLED: &str = "limit: started twice, because the BMC did not tell the truth";
 
 /// The last member list that a worker read successfully.
 #[derive(Clone, Debug, Default)]

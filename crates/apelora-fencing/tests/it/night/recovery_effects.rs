@@ -11,6 +11,7 @@ use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{CommitError, Write};
 
 use super::instance_rules::Excuse;
+use super::invariants::MISLED;
 use super::site::ms;
 use super::workers::{Action, Answer, Night};
 
@@ -46,6 +47,8 @@ pub(crate) struct Operation {
     excuse: Excuse,
     /// Whether the instance's owner expected it to run at the time of the request.
     was_wanted: bool,
+    /// Whether the instance ran nowhere at the time of the request.
+    was_down: bool,
 }
 
 impl Night {
@@ -238,13 +241,14 @@ impl Night {
         }
         let executor = self.site.is_connected(from).then(|| (from, self.site.servers[from].on_at));
         let was_wanted = self.guests.all[g].is_wanted;
-        let operation = Operation { key, target, executor, requester, excuse, was_wanted };
+        let was_down = self.guests.all[g].runs_on.is_empty();
+        let operation = Operation { key, target, executor, requester, excuse, was_wanted, was_down };
         self.schedule(self.now + takes, Action::Operation(Box::new(operation)));
     }
 
     /// Lets an operation take effect, and answers its worker.
     pub(super) fn finish_operation(&mut self, operation: Operation) {
-        let Operation { key, target, executor, requester, excuse, was_wanted } = operation;
+        let Operation { key, target, executor, requester, excuse, was_wanted, was_down } = operation;
         let g = self.guests.index(&key.instance);
         let location = self.guests.all[g].location;
         let is_dead = executor
@@ -258,7 +262,9 @@ impl Night {
                 OperationResult::Failed("it runs".into())
             }
             Some(to) => {
-                self.on_moved(g, to, excuse);
+                // The old server can finish a boot during a slow move. Only its BMC would have shown that boot.
+                let is_unseen_boot = was_down && self.now < self.site.servers[location].bmc_away_until;
+                self.on_moved(g, to, excuse.or_else(|| is_unseen_boot.then_some(MISLED)));
                 self.guests.all[g].relocate(to, &self.site);
                 OperationResult::Succeeded
             }

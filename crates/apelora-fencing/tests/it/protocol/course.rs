@@ -209,7 +209,7 @@ fn a_lock_that_is_set_during_a_slow_reading_wins() {
 #[test]
 fn an_intent_that_the_store_refuses_is_shown_and_audited() {
     let mut rig = with_failed_member(|_, _| PowerState::On);
-    let refusal = apelora_fencing::write::CommitError::Refused(ReasonCode::HardwareMismatch);
+    let refusal = CommitError::Refused(ReasonCode::HardwareMismatch);
     rig.commit_failures.push_back(("intent", refusal, false));
     rig.run(45_000);
     let verdict = rig.supervisor.decision().unwrap().verdict(&rig.names[0]).unwrap();
@@ -225,7 +225,7 @@ fn an_on_in_the_hold_ends_the_proof_although_no_pass_has_read_it_yet() {
         Some(Box::new(|rig, member, _| match rig.call_times("send").first().map(|at| rig.now - at) {
             Some(..2_000) => (0, power(member, PowerState::Off)),
             None | Some(2_000..2_500) => (0, power(member, PowerState::On)),
-            Some(_) => (0, super::rig::bmc_error(ReasonCode::BmcUnreachable, true)),
+            Some(_) => (0, bmc_error(ReasonCode::BmcUnreachable, true)),
         }));
     for end in (30_000..70_000).step_by(100) {
         rig.run(end);
