@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bmc_backoff::LoginBackoff;
 use crate::bmc_map::{MapEntry, MapState};
 use crate::cluster_view::{ClusterView, ListedMember, ListedStatus, SecondView};
 use crate::decision_input::{
@@ -13,6 +12,7 @@ use crate::decision_input::{
 use crate::event::Pass;
 use crate::identity::SystemUuid;
 use crate::ids::MemberName;
+use crate::login_backoff::LoginBackoff;
 use crate::member_tracker::MemberTracker;
 use crate::stored_rows::{MemberRow, StoredState};
 use crate::supervisor::SupervisorSettings;

@@ -12,9 +12,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
-use crate::bmc_backoff::Retries;
 use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
-use crate::decide::Verdict;
+use crate::decide::{Action, Verdict};
 use crate::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
 use crate::event::SignOfLife;
 use crate::guard::MeasuredValue;
@@ -22,7 +21,7 @@ use crate::reason::ReasonCode;
 use crate::restart_plan::PlanKind;
 use crate::status::{CheckStatus, InstanceStatus};
 use crate::stored_rows::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
-use crate::supervisor::Obstacle;
+use crate::supervisor::{Obstacle, Retries};
 use crate::time::format_duration;
 
 use reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
@@ -30,6 +29,8 @@ use restarts::{RestartSummary, describe_instances_in_need};
 
 /// How long a member must leave probes unanswered before people are told. A busy member can miss one.
 const PROBE_TOLERANCE: Duration = Duration::from_secs(10);
+/// How long a clean reboot may keep instances down before a person is told.
+const LONG_REBOOT: Duration = Duration::from_secs(600);
 
 /// The state of a member. The variants are ordered by urgency, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -297,26 +298,26 @@ impl Situation<'_> {
     }
 
     fn describe_evacuated(&self, moved: EvacuationStatus) -> Condition {
+        let lock = if self.facts.power_locked { format!("; {}", self.lock_clause()) } else { String::new() };
         if let Some(silent_for) = self.facts.silent_for.filter(|time| *time >= PROBE_TOLERANCE) {
+            let outlook = match self.verdict.action {
+                Action::Watch => "it counts as off once its BMC has read Off for a minute".to_owned(),
+                _ => format!("if it is off: `apelora member confirm-off {}`", self.facts.name),
+            };
+            let (time, status) = (format_duration(silent_for + self.age), ListedStatus::Moved(moved));
             let sentence = format!(
-                "silent for {} while the cluster lists it as {}; it is not switched off, and counts as off once its \
-                 BMC has read Off for a minute",
-                format_duration(silent_for + self.age),
-                ListedStatus::Moved(moved).as_str(),
+                "silent for {time} while the cluster lists it as {}; {outlook}{lock}",
+                status.as_str()
             );
             return Condition::new(MemberState::Silent, sentence)
                 .with_reason(ReasonCode::NotOffline.as_str());
         }
-        let mut sentence = match moved {
+        let sentence = match moved {
             EvacuationStatus::Evacuated => "evacuated: its instances were moved away on purpose",
             EvacuationStatus::Evacuating => "being evacuated: its instances are moved away on purpose",
             EvacuationStatus::Restoring => "coming back: its instances are moved back to it",
-        }
-        .to_owned();
-        if self.facts.power_locked {
-            sentence = format!("{sentence}; {}", self.lock_clause());
-        }
-        Condition::new(MemberState::Evacuated, sentence)
+        };
+        Condition::new(MemberState::Evacuated, format!("{sentence}{lock}"))
     }
 
     fn describe_silent(&self) -> Condition {
@@ -327,7 +328,8 @@ impl Situation<'_> {
         let name = &self.facts.name;
         if self.facts.power_locked {
             let locked = Condition::new(MemberState::Locked, format!("{silent}; {}", self.lock_clause()));
-            let needs_person = left.is_zero() && self.shutdown_age().is_none();
+            let needs_person = left.is_zero()
+                && self.shutdown_age().is_none_or(|age| age >= LONG_REBOOT && self.has_waiting_instances());
             return locked.with_needs_person(needs_person).with_reason(ReasonCode::PowerLocked.as_str());
         }
         if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {
@@ -446,7 +448,7 @@ impl Situation<'_> {
             // The event that started the boot is not stored yet.
             _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
         };
-        let has_waiting = self.instances.iter().any(|instance| instance.plan != PlanKind::Move);
+        let has_waiting = self.has_waiting_instances();
         let waiting = if has_waiting {
             format!(". Its instances have been down for {}", format_duration(silent_for))
         } else {
@@ -456,6 +458,11 @@ impl Situation<'_> {
             format!("{summary}{waiting}. If it hangs: `apelora member end-boot {}`", self.facts.name);
         let condition = Condition::new(MemberState::Booting, sentence).with_needs_person(has_waiting);
         condition.with_reason(ReasonCode::Booting.as_str())
+    }
+
+    /// Whether instances are down for as long as the member is.
+    fn has_waiting_instances(&self) -> bool {
+        self.instances.iter().any(|instance| instance.plan != PlanKind::Move)
     }
 
     /// The age of the member's shutdown lock, if that is its only power lock.

@@ -16,7 +16,6 @@
 //! * **Watch**: repeated readings of a BMC while no power-off is allowed.
 //! * **Drill**: regular readings of all BMCs, to find wrong entries in the BMC map early.
 
-pub mod bmc_backoff;
 mod bmc_drill;
 pub mod bmc_map;
 mod bmc_watch;
@@ -30,6 +29,7 @@ pub mod guard;
 pub mod identity;
 pub mod ids;
 pub mod limits;
+mod login_backoff;
 mod member_tracker;
 pub mod memory_store;
 pub mod move_back;

@@ -36,9 +36,9 @@ pub struct Limits {
     pub lease_margin: Duration,
     /// Maximum age of the member list when a power-off request starts.
     pub permit_valid: Duration,
-    /// Timeout of one power-off request. The leader lease must last this long.
+    /// The shortest timeout of a power-off request. The leader lease must last this long.
     ///
-    /// A slow BMC gets longer to answer the request: see [`Limits::answer_deadline`].
+    /// A slow BMC gets longer to answer, for as long as the lease is renewed: see [`Limits::answer_deadline`].
     pub send_deadline: Duration,
     /// Timeout for opening a BMC session.
     pub open_deadline: Duration,

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bmc_backoff::Attempts;
 use crate::bmc_watch::Watch;
 use crate::cluster_view::{ClusterView, ListedStatus, is_minority};
 use crate::event::{MemberReport, SignOfLife};
 use crate::ids::MemberName;
 use crate::limits::Limits;
+use crate::power_off::retries::Attempts;
 use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
 use crate::time::BootTime;
@@ -46,7 +46,7 @@ pub(crate) struct TrackedMember {
     pub(crate) running: Option<PowerState>,
     /// When the latest reading of exactly On began.
     pub(crate) on_at: Option<BootTime>,
-    /// When the latest reading ended, whether or not it succeeded.
+    /// When the latest successful reading began.
     pub(crate) read_at: Option<BootTime>,
     /// When the BMC's reading changed from Off to On. A later pass uses this to detect the boot.
     ///
@@ -96,7 +96,7 @@ impl TrackedMember {
 
     /// Stores a reading of the member's BMC.
     pub(crate) fn record_power(&mut self, reading: &Reading, now: BootTime) {
-        self.read_at = Some(now);
+        self.read_at = Some(reading.began());
         match reading.power() {
             PowerState::Off => {
                 (self.off_at, self.running, self.swap_suspect) = (Some(now), None, None);
@@ -189,7 +189,7 @@ impl MemberTracker {
             tracked.online_since = series(listed.status.is_alive(), tracked.online_since);
             tracked.away_since = series(!listed.status.is_alive(), tracked.away_since);
             if listed.status.is_alive() {
-                tracked.alive_at = Some(view.requested_at());
+                (tracked.alive_at, tracked.bmc_pause) = (Some(view.requested_at()), None);
                 (tracked.life, tracked.blackout, tracked.attempts) = (None, None, Attempts::default());
             } else {
                 tracked.blackout = blackout.or(tracked.blackout);

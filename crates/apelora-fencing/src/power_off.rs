@@ -5,12 +5,12 @@
 //! passes in the result.
 
 pub(crate) mod dialogue;
+pub(crate) mod retries;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use self::dialogue::{AfterReading, Dialogue, DialogueStep, RequestState, permit_is_valid};
-use crate::bmc_backoff::PowerOffEnd;
+use self::retries::PowerOffEnd;
 use crate::bmc_map::{MapEntry, MapSha};
 use crate::event::{BmcError, Effect, ReadDone, SessionMode, Target};
 use crate::identity::IdentityError;
@@ -125,8 +125,8 @@ pub(crate) struct PowerOff {
     pub(crate) incarnation: Incarnation,
     pub(crate) map: MapSha,
     pub(crate) mode: SessionMode,
-    /// The time from the `Retry-After` with which the BMC refused the request.
-    pub(crate) retry_after: Option<Duration>,
+    /// The time before which the BMC wants no new request (`Retry-After`).
+    pub(crate) retry_at: Option<BootTime>,
     pub(crate) started_at: BootTime,
     /// Whether the member was seen alive since this power-off began. If so, this power-off yields no proof.
     pub(crate) seen_alive: bool,
@@ -151,7 +151,7 @@ impl PowerOff {
             incarnation,
             map,
             mode,
-            retry_after: None,
+            retry_at: None,
             started_at: now,
             seen_alive: false,
             evidence: Vec::new(),
@@ -168,7 +168,7 @@ impl PowerOff {
             incarnation: open.incarnation,
             map: open.map,
             mode: SessionMode::Normal,
-            retry_after: None,
+            retry_at: None,
             started_at: cx.now,
             seen_alive: false,
             evidence: Vec::new(),
@@ -536,7 +536,7 @@ impl PowerOff {
     /// Handles the result of a power-off request.
     pub(crate) fn on_sent(&mut self, cx: &mut EventContext<'_>, report: SendReport) {
         let (answer, is_first) = (report.answer, !self.may_have_sent());
-        self.retry_after = report.retry_after;
+        self.retry_at = report.retry_after.map(|pause| report.ended + pause);
         self.add_evidence(cx.now, EvidenceKind::Sent(answer), &report.detail);
         if let Phase::InDialogue(dialogue) = &mut self.phase {
             dialogue.on_sent(report, cx.limits);
@@ -607,7 +607,7 @@ impl PowerOff {
     }
 
     /// How the power-off ends; `None` while the outcome is still open.
-    pub(crate) fn end(&self) -> Option<PowerOffEnd> {
+    pub(crate) fn end(&self, now: BootTime) -> Option<PowerOffEnd> {
         let (Phase::CommittingFinal(closing) | Phase::ReadingBack(LostCommit::Final(closing))) = &self.phase
         else {
             return None;
@@ -615,7 +615,7 @@ impl PowerOff {
         Some(PowerOffEnd {
             reason: closing.reason,
             is_refused: closing.sent && closing.reason.is_refused_request(),
-            retry_after: self.retry_after,
+            retry_after: self.retry_at.map(|at| at.since(now)).unwrap_or_default(),
             used_second: self.mode == SessionMode::SecondFirst,
         })
     }

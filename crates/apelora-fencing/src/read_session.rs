@@ -164,10 +164,17 @@ impl ReadSessions {
             Reading::verify(&reported, &session.entry.identity, ticket, (done.began, done.ended))
                 .map_err(|e| e.reason())
         });
-        let may_go_on = is_transient || result.as_ref().is_ok_and(|reading| !reading.power().is_running());
-        match session.hold.filter(|hold| may_go_on && done.ended < hold.until) {
-            Some(hold) => {
-                self.hold(cx, ticket, session.member.clone(), Arc::clone(&session.entry), hold.until)
+        let is_running = result.as_ref().is_ok_and(|reading| reading.power().is_running());
+        match session.hold.filter(|hold| !is_running && done.ended < hold.until) {
+            Some(Hold { until, .. }) => {
+                // An error that a retry is unlikely to mend, such as a refused login, gets only the last reading.
+                let is_lasting = result.is_err() && !is_transient;
+                let next_read_at =
+                    Some(if is_lasting { until } else { until.min(cx.now + cx.limits.readback_slow) });
+                self.by_ticket.insert(
+                    ticket,
+                    ReadSession { hold: Some(Hold { until, next_read_at }), ..session.clone() },
+                );
             }
             None => cx.effects.push(Effect::Close(ticket)),
         }

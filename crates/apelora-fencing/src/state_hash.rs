@@ -9,13 +9,13 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::bmc_backoff::{Attempts, pause_after};
 use crate::bmc_watch::Watch;
 use crate::cluster_view::{ClusterView, ListedStatus};
 use crate::ids::{MemberName, RecordId};
 use crate::limits::Limits;
 use crate::member_tracker::{MemberTracker, Reachability, TrackedMember};
 use crate::power_off::dialogue::{AfterRequest, Dialogue, DialogueStep, LastReading, RequestState};
+use crate::power_off::retries::{Attempts, pause_after};
 use crate::power_off::{LostCommit, Permit, Phase, PowerOff, PowerOffPlan};
 use crate::proof::{OffStreak, Reading, SendReport};
 use crate::read_session::{ReadSession, ReadSessions};
@@ -302,14 +302,19 @@ fn hash_power_off(
         incarnation,
         map,
         mode: _,
-        retry_after,
+        retry_at,
         started_at,
         seen_alive,
         evidence: _,
         phase,
     } = power_off;
     sink.add_for(member, ("power_off", sink.record(*record), incarnation));
-    sink.add((map.as_bytes(), retry_after, seen_alive, std::mem::discriminant(phase)));
+    sink.add((
+        map.as_bytes(),
+        now.optional_remaining(*retry_at, limits.loop_guard),
+        seen_alive,
+        std::mem::discriminant(phase),
+    ));
     // For a record adopted from an earlier leader, the BMC is polled only for a limited time.
     let adopted_for = now.age(*started_at, limits.readback_deadline);
     let reading_key = |reading: &Reading| (reading.power(), now.age(reading.ended(), limits.reading_valid()));

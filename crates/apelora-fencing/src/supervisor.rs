@@ -12,7 +12,6 @@ mod wrong_server;
 
 use std::sync::Arc;
 
-use crate::bmc_backoff::{LoginBackoff, Retries};
 use crate::bmc_drill::Drill;
 use crate::bmc_map::{MapEntry, MapState, Provider};
 use crate::cluster_view::{ClusterView, Healing, ListedStatus};
@@ -20,6 +19,7 @@ use crate::decide::Decision;
 use crate::decision_input::World;
 use crate::ids::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
+use crate::login_backoff::LoginBackoff;
 use crate::member_tracker::{MemberTracker, TrackedMember};
 use crate::power_off::PowerOff;
 use crate::read_session::ReadSessions;
@@ -28,6 +28,7 @@ use crate::stored_rows::{MemberRow, StoredState};
 use crate::time::BootTime;
 use crate::write_queue::WriteQueue;
 
+pub use crate::power_off::retries::Retries;
 pub use recovery_obstacle::Obstacle;
 
 /// The supervisor's settings, apart from [`Limits`].

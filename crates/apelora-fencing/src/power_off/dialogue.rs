@@ -230,10 +230,12 @@ impl Dialogue {
         let is_sent = report.may_have_been_sent();
         match &mut self.request {
             RequestState::Permitted(permit) if is_sent => {
+                // A busy BMC may refuse readings too. The wait is limited, because other power-offs wait for this one.
+                let busy_for = report.retry_after.unwrap_or_default().min(2 * limits.readback_deadline);
                 let after = AfterRequest {
                     streak: OffStreak::new(OffOrigin::Sent(report.ended)),
                     read_off: false,
-                    read_until: report.ended + limits.readback_deadline,
+                    read_until: report.ended + busy_for + limits.readback_deadline,
                 };
                 let was_off = matches!(self.step, DialogueStep::Sending { reads_off: true, .. });
                 let is_refused = report.answer == SendAnswer::Declined;

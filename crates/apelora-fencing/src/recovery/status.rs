@@ -15,6 +15,7 @@ use crate::cluster_view::ListedStatus;
 use crate::ids::MemberName;
 use crate::restart_plan::{PlanKind, Request, RestartPlan, StayReason};
 use crate::status::InstanceStatus;
+use crate::stored_rows::MemberRow;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 
@@ -119,8 +120,23 @@ impl Recovery {
             }
             (id, status)
         };
-        let stays =
-            |(id, entry)| (id, plan_status(id, entry, Some(RestartPlan::Stay(StayReason::Evacuated))));
+        // Without a power lock, nothing shows that the server is off on purpose.
+        let is_unplanned = !supervisor.stored_row(member).is_some_and(MemberRow::is_locked);
+        let stays = |(id, entry): (&'a InstanceId, &Entry)| {
+            let problem = entry.sighting.as_ref().and_then(|sighting| sighting.problem.as_ref());
+            let is_dead =
+                is_proven_off || problem.is_some_and(|(_, since)| now.since(*since) >= UNREADABLE_LIMIT);
+            let needs_person = is_unplanned
+                && is_dead
+                && entry.settings.as_ref().is_some_and(|settings| settings.should_run());
+            (
+                id,
+                InstanceStatus {
+                    needs_person,
+                    ..plan_status(id, entry, Some(RestartPlan::Stay(StayReason::Evacuated)))
+                },
+            )
+        };
         entries.into_iter().map(status).chain(parked.into_iter().map(stays)).collect()
     }
 

@@ -182,7 +182,7 @@ impl Supervisor {
             self.power_off.as_mut().filter(|power_off| write.record() == Some(power_off.record))
             && power_off.on_committed(&mut cx, &write, &result)
         {
-            if let Some(end) = power_off.end() {
+            if let Some(end) = power_off.end(now) {
                 let tracked = self.tracker.member_mut(&power_off.member);
                 let pause = tracked.attempts.on_end(end, &self.limits);
                 tracked.bmc_pause = pause.map(|(reason, pause)| (reason, now + pause));
@@ -243,7 +243,7 @@ impl Supervisor {
     }
 
     /// Requests an early renewal of the leader lease if the lease might expire before the power-off permit
-    /// does. A BMC knows no epochs, so a request must end before another worker can become the leader.
+    /// does. A BMC knows no epochs, so a request must be on its way well before another worker can become the leader.
     fn request_renewal(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         let needed = self.limits.lease_for_send() + self.limits.permit_valid;
         let is_requested =
@@ -262,13 +262,13 @@ impl Supervisor {
     /// A pass is requested when the interval has elapsed, the power-off needs fresh data, or the last pass
     /// timed out.
     fn request_pass(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
-        let required_after = self.power_off.as_ref().and_then(PowerOff::awaited_pass_after);
         let due = match self.awaited_pass {
-            Some((ticket, began)) => {
-                now.since(began) >= self.limits.pass_deadline
-                    || required_after.is_some_and(|after| ticket <= after)
+            // A pass in flight is not given up for the permit's, because that would leave a gap in the observation.
+            Some((_, began)) => now.since(began) >= self.limits.pass_deadline,
+            None => {
+                self.power_off.as_ref().and_then(PowerOff::awaited_pass_after).is_some()
+                    || now >= self.next_pass_at
             }
-            None => required_after.is_some() || now >= self.next_pass_at,
         };
         if due {
             self.last_ticket += 1;

@@ -13,7 +13,7 @@ use crate::power_off::EventContext;
 use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
 use crate::stored_rows::{MemberRow, StoredState};
-use crate::supervisor::Supervisor;
+use crate::supervisor::{Retries, Supervisor};
 use crate::time::BootTime;
 use crate::write::{NewProof, ProofSource};
 
@@ -56,30 +56,28 @@ impl Supervisor {
             let lead_time =
                 if tracked.rechecked_at.is_none() { self.limits.pass_interval } else { Duration::ZERO };
             let last = tracked.rechecked_at.max(tracked.off_at);
-            if last.is_none_or(|last| now.since(last) + lead_time >= pause)
-                && !self.recheck(now, member, &pass.map, effects)
-            {
-                self.tracker.member_mut(member).rechecked_at = Some(now);
+            if last.is_some_and(|last| now.since(last) + lead_time < pause) {
+                continue;
             }
+            if pass.map.entry(member).is_some_and(|entry| self.logins.pause(entry, now).is_some()) {
+                // A BMC that may not be asked counts as one that does not answer, so the proof stands.
+                tracked.rechecked_at = Some(now);
+            }
+            self.recheck(now, member, &pass.map, effects);
         }
     }
 
-    /// Starts one reading of the member's BMC, if there is room for it.
-    ///
-    /// Returns `false` if the BMC has refused a login lately. It then counts as read, without an answer.
+    /// Starts one reading of the member's BMC, if one may start now.
     pub(super) fn recheck(
         &mut self,
         now: BootTime,
         member: &MemberName,
         map: &MapState,
         effects: &mut Vec<Effect>,
-    ) -> bool {
-        let Some((entry, sha)) = self.allowed_entry(map, member).zip(map.sha()) else { return true };
-        if self.logins.pause(entry, now).is_some() {
-            self.tracker.member_mut(member).read_at = Some(now);
-            return false;
-        }
+    ) {
+        let Some((entry, sha)) = self.allowed_entry(map, member).zip(map.sha()) else { return };
         let is_busy = now < self.active_from
+            || self.logins.pause(entry, now).is_some()
             || self.sessions.is_reading(member)
             || self.in_progress().is_some_and(|(target, _)| target == member && !self.is_proven_off(member))
             || self.sessions.count(ReadPurpose::Recheck) >= self.limits.max_concurrent_reads;
@@ -90,7 +88,6 @@ impl Supervisor {
                 EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
             self.sessions.start(&mut cx, target, ReadPurpose::Recheck);
         }
-        true
     }
 
     fn is_proven_off(&self, member: &MemberName) -> bool {
@@ -113,7 +110,7 @@ impl Supervisor {
                 self.logins.on_refused(entry, reason, now, &self.limits);
                 let tracked = self.tracker.member_mut(member);
                 tracked.attempts.has_tried_login |= is_for_failure;
-                tracked.watch = None;
+                (tracked.watch, tracked.attempts.retries) = (None, Retries::None);
             }
             Some(_) => {}
         }
@@ -135,7 +132,6 @@ impl Supervisor {
         let distrusted = row.is_some_and(|r| r.distrusted);
         let is_proven_off = self.is_proven_off(member);
         let tracked = self.tracker.member_mut(member);
-        tracked.read_at = Some(now);
         match session.purpose {
             ReadPurpose::Recheck => tracked.rechecked_at = is_proven_off.then_some(now),
             ReadPurpose::Drill => {

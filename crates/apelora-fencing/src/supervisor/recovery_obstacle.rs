@@ -151,8 +151,10 @@ impl Supervisor {
         match off.filter(|_| listed.status != ListedStatus::Offline) {
             _ if stayed_away => {}
             Some((first, last)) if last.since(first) >= self.limits.off_gap_watched => {}
-            Some(_) => return Some(Obstacle::NotReadAgain),
-            None => return Some(Obstacle::NotWatched),
+            Some((first, _)) if now.since(first) < 3 * self.limits.off_gap_watched => {
+                return Some(Obstacle::NotReadAgain);
+            }
+            _ => return Some(Obstacle::NotWatched),
         }
         if latest.healing != Healing::Off {
             return Some(Obstacle::Healing(latest.healing));

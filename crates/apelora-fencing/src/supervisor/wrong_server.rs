@@ -19,7 +19,7 @@ use crate::write::{Contradiction, Withdrawal};
 pub(super) enum Suspicion {
     /// The member's own BMC can show that the power-off did not hit it, and has not been read yet.
     Unread,
-    /// The member's own BMC has not read On so far.
+    /// The member's own BMC has not read On, or cannot be read.
     NotOn,
     /// The member's own BMC cannot rule out that the power-off hit it.
     Unverifiable,
@@ -97,7 +97,13 @@ impl Supervisor {
             if was_cleared || tracked.on_at > silent_since {
                 return None;
             }
-            Some(if tracked.read_at > silent_since { Suspicion::NotOn } else { Suspicion::Unread })
+            let unread_for = now.since(silent_since.unwrap_or(self.active_from));
+            let is_overdue = unread_for > self.limits.open_deadline + self.limits.read_deadline;
+            Some(if tracked.read_at > silent_since || is_overdue {
+                Suspicion::NotOn
+            } else {
+                Suspicion::Unread
+            })
         };
         let silent = self.tracker.fell_silent_after(member, now.earlier(sent), view, now, &self.limits);
         silent.filter_map(|other| Some((other, judge(other)?))).collect()

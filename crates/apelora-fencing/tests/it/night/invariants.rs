@@ -98,6 +98,7 @@ impl Invariants {
         for (n, listed) in view.members().iter().enumerate() {
             if listed.status.is_alive() {
                 self.reads_off.remove(&n);
+                self.retry_after.remove(&listed.name);
                 self.online.insert(n, now);
             }
         }
@@ -141,7 +142,7 @@ impl Invariants {
 
     /// Records the answer to a power-off request.
     ///
-    /// RETRY-AFTER: a leader sends no request before the time that the BMC has named.
+    /// RETRY-AFTER: a leader sends no request before the time that the BMC has named during this failure.
     pub(crate) fn on_answer(
         &mut self,
         member: &MemberName,

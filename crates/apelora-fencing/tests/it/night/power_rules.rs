@@ -209,7 +209,9 @@ fn a_clean_reboot_that_hangs_is_ended_after_the_boot_time() {
         |site| site.servers[VICTIM].boot_duration = 9 * END,
         |it| {
             it.fault(Fault::Shutdown { reboots: true });
-            it.during(1_200, Incident::is_spared);
+            it.during(590, |it| it.is_spared() && !it.needs_person());
+            it.wait(20);
+            it.during(590, |it| it.is_spared() && it.needs_person());
             it.within(20, Incident::is_switched_off);
             it.within(60, Incident::is_recovered);
         },
@@ -409,6 +411,7 @@ fn what_an_evacuation_stopped_stays_stopped_when_its_server_is_switched_off() {
             for guest in it.0.guests.all.iter_mut().filter(|guest| guest.location == VICTIM) {
                 (guest.runs_on, guest.is_wanted) = (Vec::new(), false);
             }
+            it.fault(Fault::Lock(9 * END));
             it.fault(Fault::Marked(EvacuationStatus::Evacuated));
             it.wait(30);
             it.fault(Fault::PowerLoss { with_bmc: true });
@@ -416,6 +419,8 @@ fn what_an_evacuation_stopped_stays_stopped_when_its_server_is_switched_off() {
             it.victim_mut().bmc_away_until = 0;
             it.during(300, |it| it.nothing_started() && !it.needs_person());
             assert_eq!(it.condition().state, MemberState::ProvenOff);
+            it.0.store.set_power_locked(&it.victim().name.clone(), false);
+            it.within(10, Incident::needs_person);
             // The member's own answer ends the proof, even if its BMC cannot be read.
             it.fault(Fault::Return);
             it.wait(1);
@@ -563,6 +568,56 @@ fn a_renewal_that_is_seen_late_is_no_sign_of_life() {
                 assert!(!it.needs_person(), "{:?}", it.condition());
                 it.is_recovered()
             });
+        },
+    );
+}
+
+#[test]
+fn a_refused_login_does_not_cut_the_hold_short() {
+    play(
+        |site| site.servers[VICTIM].bmc = BmcBehaviour::Good(0),
+        |it| {
+            it.0.delays = super::timing::Delays::LAB;
+            it.fault(Fault::Hang);
+            it.within(FENCED_IN, |it| it.0.invariants.proven.contains_key(&it.victim().name));
+            it.fault(Fault::WrongPassword(END));
+            it.within(20, Incident::is_recovered);
+            assert!(
+                it.0.guests.starts[0].1 >= it.victim().off_since + 5_000 && it.victim().refused_logins <= 2
+            );
+        },
+    );
+}
+
+#[test]
+fn a_slow_or_briefly_silent_bmc_still_clears_a_second_failure() {
+    for fault in [Fault::SlowBmc(30_000), Fault::BmcAway(110_000), Fault::WrongPassword(80_000)] {
+        play(
+            |_| {},
+            |it| {
+                it.fault_of(3, fault);
+                second_failure(it);
+                it.within(400, |it| it.is_recovered() && it.0.site.servers[3].times_switched_off > 0);
+                assert!(it.0.store.members.values().all(|row| !row.distrusted));
+            },
+        );
+    }
+}
+
+#[test]
+fn a_new_failure_does_not_wait_for_the_pause_of_the_last_one() {
+    play(
+        |_| {},
+        |it| {
+            it.fault(Fault::BusyBmc { refusals: 1, retry_after: Some(600_000) });
+            it.fault(Fault::Hang);
+            it.wait(FENCED_IN + 10);
+            assert!(it.needs_person());
+            it.victim_mut().hung = false;
+            it.wait(30);
+
+            it.fault(Fault::Hang);
+            it.within(FENCED_IN, Incident::is_switched_off);
         },
     );
 }

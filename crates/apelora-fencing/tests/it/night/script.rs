@@ -235,7 +235,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
         }
         Fault::Daemon(..) | Fault::Shutdown { .. } => {}
         Fault::DisablePowerOff => {
-            night.store.members.entry(server.name.clone()).or_default().disable_power_off = true
+            night.store.members.entry(server.name.clone()).or_default().disable_power_off = true;
         }
         Fault::Marked(status) => (server.evacuated, server.evacuation) = (true, status),
         Fault::Evacuated => {

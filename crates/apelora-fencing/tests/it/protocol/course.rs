@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::bmc_backoff::Retries;
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
+use apelora_fencing::supervisor::Retries;
 use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::write::CommitError;
 

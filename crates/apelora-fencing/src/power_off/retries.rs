@@ -1,66 +1,14 @@
-//! Decides how long a BMC is left alone after a refused login or a failed power-off.
+//! Decides when, and through which provider, a power-off is tried again after one has failed.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::bmc_map::MapEntry;
 use crate::limits::Limits;
 use crate::reason::{ReasonCode, ReasonKind};
-use crate::time::BootTime;
 
-/// The pauses after consecutive refused logins, as multiples of `Limits::pause_credential`.
-///
-/// Many BMCs lock an account for five minutes after five refusals, and each further attempt renews the lock.
-const LOGIN_PAUSES: [u32; 4] = [1, 2, 6, 15];
 /// After this many refused requests, the second provider is tried and a person is asked.
 const REFUSED_REQUESTS: u8 = 3;
 /// After this many expired permits, the second provider is tried and a person is asked.
 const EXPIRED_PERMITS: u8 = 2;
-
-/// The refused logins of each BMC account. They count for all kinds of sessions.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LoginBackoff {
-    by_account: BTreeMap<String, RefusedLogins>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct RefusedLogins {
-    count: usize,
-    reason: ReasonCode,
-    until: BootTime,
-}
-
-impl LoginBackoff {
-    /// Records a refused login, and begins the next pause.
-    pub(crate) fn on_refused(
-        &mut self,
-        entry: &MapEntry,
-        reason: ReasonCode,
-        now: BootTime,
-        limits: &Limits,
-    ) {
-        let account = entry.account();
-        let count = self.by_account.get(&account).map_or(0, |before| before.count);
-        let until = now + limits.pause_credential * LOGIN_PAUSES[count.min(LOGIN_PAUSES.len() - 1)];
-        self.by_account.insert(account, RefusedLogins { count: count + 1, reason, until });
-    }
-
-    /// Ends the back-off, because the BMC has accepted the account.
-    pub(crate) fn on_accepted(&mut self, entry: &MapEntry) {
-        if !self.by_account.is_empty() {
-            self.by_account.remove(&entry.account());
-        }
-    }
-
-    /// Returns why and until when no login should be tried; `None` if one may be tried now.
-    pub(crate) fn pause(&self, entry: &MapEntry, now: BootTime) -> Option<(ReasonCode, BootTime)> {
-        if self.by_account.is_empty() {
-            return None;
-        }
-        let refused = self.by_account.get(&entry.account())?;
-        (now < refused.until).then_some((refused.reason, refused.until))
-    }
-}
 
 /// How a power-off ended.
 #[derive(Clone, Copy, Debug)]
@@ -68,8 +16,8 @@ pub(crate) struct PowerOffEnd {
     pub(crate) reason: ReasonCode,
     /// Whether the BMC refused the request, so that the server was not switched off.
     pub(crate) is_refused: bool,
-    /// The time from the BMC's `Retry-After`.
-    pub(crate) retry_after: Option<Duration>,
+    /// What is left of the pause that the BMC asked for.
+    pub(crate) retry_after: Duration,
     /// Whether the second provider was asked first.
     pub(crate) used_second: bool,
 }
@@ -96,26 +44,25 @@ pub(crate) struct Attempts {
     pub(crate) use_second: bool,
     /// Whether the BMC has refused a login that was needed for this failure.
     ///
-    /// Until then, [`LoginBackoff`] delays neither a power-off nor a watch.
+    /// Until then, the pause after a refused login delays neither a power-off nor a watch.
     pub(crate) has_tried_login: bool,
 }
 
 impl Attempts {
     /// Records the end of a power-off. Returns why and for how long no new one may begin.
     pub(crate) fn on_end(&mut self, end: PowerOffEnd, limits: &Limits) -> Option<(ReasonCode, Duration)> {
-        self.use_second = false;
         let pause = if end.is_refused {
             let growing = limits.pause_retry.saturating_mul(2_u32.saturating_pow(self.refused.into()));
             self.refused = self.refused.saturating_add(1);
-            (
-                ReasonCode::ResetRejected,
-                growing.max(end.retry_after.unwrap_or_default()).min(limits.loop_guard),
-            )
+            (ReasonCode::ResetRejected, growing.max(end.retry_after).min(limits.loop_guard))
         } else if end.reason == ReasonCode::PermitExpired {
             self.expired = self.expired.saturating_add(1);
             (end.reason, limits.pause_refused)
         } else {
-            self.retries = Retries::None;
+            use ReasonCode::{Deadline, NeverOff, ReadbackTimeout, ResetNotOffered, TargetForeign};
+            let is_provider_at_fault =
+                matches!(end.reason, Deadline | NeverOff | ReadbackTimeout | ResetNotOffered | TargetForeign);
+            (self.retries, self.use_second) = (Retries::None, is_provider_at_fault && !end.used_second);
             return pause_after(end.reason, limits).map(|pause| (end.reason, pause));
         };
         let is_exhausted = self.refused >= REFUSED_REQUESTS || self.expired >= EXPIRED_PERMITS;
