@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
-use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
 use hyper_util::rt::TokioIo;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
@@ -90,14 +90,23 @@ impl Peer {
     /// Returns [`HttpError::Tls`] if TLS verification fails, [`HttpError::NotSent`] if the peer cannot be
     /// reached, and [`HttpError::Deadline`] on timeout.
     pub fn connect(&self, deadline: Instant) -> BoxFuture<'_, Result<Connection, HttpError>> {
+        self.connect_slow(deadline.min(Instant::now() + self.limits.connect))
+    }
+
+    /// Like [`connect`](Self::connect), but the TLS handshake may last until `deadline`.
+    pub(crate) fn connect_slow(&self, deadline: Instant) -> BoxFuture<'_, Result<Connection, HttpError>> {
         Box::pin(async move {
-            let deadline = deadline.min(Instant::now() + self.limits.connect);
-            Connection::handshake(self.open(deadline).await?, &self.endpoint, &self.limits).await
+            let stream = self.open(deadline.min(Instant::now() + self.limits.connect), deadline).await?;
+            Connection::handshake(stream, &self.endpoint, &self.limits).await
         })
     }
 
-    /// Opens a stream by `deadline`, including the TLS handshake for an HTTPS endpoint.
-    pub(crate) async fn open(&self, deadline: Instant) -> Result<OpenStream, HttpError> {
+    /// Opens a stream by `deadline`. For an HTTPS endpoint, completes the TLS handshake by `tls_deadline`.
+    pub(crate) async fn open(
+        &self,
+        deadline: Instant,
+        tls_deadline: Instant,
+    ) -> Result<OpenStream, HttpError> {
         let Self { dial, endpoint, trust, identity, .. } = self;
         let timed_out = |during| move |_| HttpError::Deadline { during, sent: false, status: None };
         let Endpoint::Https(https) = endpoint else {
@@ -122,7 +131,7 @@ impl Peer {
             .await
             .map_err(timed_out(TimeoutPhase::Connecting))?;
         let Dialed { io, peer } = dialed.map_err(HttpError::NotSent)?;
-        let tls = timeout_at(deadline, TlsConnector::from(config).connect(name, io))
+        let tls = timeout_at(tls_deadline, TlsConnector::from(config).connect(name, io))
             .await
             .map_err(timed_out(TimeoutPhase::Handshake))?
             .map_err(|error| handshake_error(&error))?;
@@ -163,6 +172,8 @@ impl Connection {
         let meter = Arc::new(Meter::default());
         let (sender, driver) = http1::Builder::new()
             .max_buf_size(limits.head)
+            // Some BMCs continue a header on a line that begins with a space (RFC 9112, section 5.2).
+            .allow_obsolete_multiline_headers_in_responses(true)
             .handshake::<_, Full<Bytes>>(TokioIo::new(Metered { inner: io, meter: Arc::clone(&meter) }))
             .await
             .map_err(HttpError::invalid_request)?;
@@ -274,10 +285,11 @@ impl Connection {
                 return Err(not_ready_in_time());
             }
             let body_limit = request.body_limit.map_or(self.limits.body, |limit| limit.min(self.limits.body));
+            let is_complete = request.is_complete;
             let request = self.to_hyper_request(request)?;
             self.meter.set_budget(self.limits.head.saturating_add(body_limit));
             self.abandoned = true;
-            let answer = self.exchange(request, body_limit, deadline).await;
+            let answer = self.exchange(request, body_limit, is_complete, deadline).await;
             self.abandoned = !matches!(answer, Ok(_) | Err(HttpError::NotSent(_)));
             answer
         })
@@ -318,6 +330,7 @@ impl Connection {
         &mut self,
         request: hyper::Request<Full<Bytes>>,
         body_limit: usize,
+        is_complete: fn(&[u8]) -> bool,
         deadline: Instant,
     ) -> Result<Answer, HttpError> {
         let limits = self.limits;
@@ -337,16 +350,26 @@ impl Connection {
 
         let (head, body) = answer.into_parts();
         let status = head.status.as_u16();
-        let collected = timeout_at(deadline, self.driver.run(read_body(body, body_limit)))
+        let mut collected = BytesMut::new();
+        let read = timeout_at(deadline, self.driver.run(read_body(body, body_limit, &mut collected)))
             .await
             .map_err(|_| timed_out(TimeoutPhase::Body, Some(status)))?;
-        match collected {
-            Ok(body) => Ok(Answer { status, headers: head.headers, body, connection: self.id }),
-            Err(Some(error)) => Err(self.read_error(&error, Part::Body, body_limit, Some(status))),
+        let has_length =
+            [CONTENT_LENGTH, TRANSFER_ENCODING].iter().any(|name| head.headers.contains_key(name));
+        let is_cut = |error| matches!(classify_error(error), Cause::Io(ErrorKind::UnexpectedEof));
+        match &read {
+            Ok(()) => {}
+            Err(Some(error)) if !has_length && is_cut(error) && is_complete(&collected) => {}
+            Err(Some(error)) => return Err(self.read_error(error, Part::Body, body_limit, Some(status))),
             Err(None) => {
-                Err(HttpError::TooLarge { part: Part::Body, limit: body_limit, status: Some(status) })
+                return Err(HttpError::TooLarge {
+                    part: Part::Body,
+                    limit: body_limit,
+                    status: Some(status),
+                });
             }
         }
+        Ok(Answer { status, headers: head.headers, body: collected.freeze(), connection: self.id })
     }
 
     /// Converts an error that occurred while reading `part` of an answer.
@@ -396,12 +419,15 @@ impl ConnectionTask {
 }
 
 /// Reads a body of at most `limit` bytes. Returns `Err(None)` if it is larger.
-async fn read_body(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyper::Error>> {
+async fn read_body(
+    mut body: Incoming,
+    limit: usize,
+    collected: &mut BytesMut,
+) -> Result<(), Option<hyper::Error>> {
     use hyper::body::Body as _;
     if body.size_hint().lower() > limit as u64 {
         return Err(None);
     }
-    let mut collected = BytesMut::new();
     while let Some(frame) = body.frame().await {
         if let Some(data) = frame.map_err(Some)?.data_ref() {
             if data.len() > limit - collected.len() {
@@ -410,7 +436,7 @@ async fn read_body(mut body: Incoming, limit: usize) -> Result<Bytes, Option<hyp
             collected.extend_from_slice(data);
         }
     }
-    Ok(collected.freeze())
+    Ok(())
 }
 
 /// Converts an error of hyper to a [`Cause`].

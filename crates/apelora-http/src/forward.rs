@@ -110,7 +110,8 @@ where
     }
 
     async fn connect(&self, deadline: Instant) -> Result<SendRequest<B>, HttpError> {
-        let stream = self.peer.open(deadline.min(Instant::now() + self.peer.limits.connect)).await?;
+        let deadline = deadline.min(Instant::now() + self.peer.limits.connect);
+        let stream = self.peer.open(deadline, deadline).await?;
         let (sender, driver) = http1::Builder::new()
             // Header names reach the proxy's client in the peer's original letter case.
             .preserve_header_case(true)

@@ -1,10 +1,13 @@
 //! Requests and answers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::HeaderMap;
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::{DATE, HeaderName, HeaderValue, RETRY_AFTER};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
 
 /// Identifies a connection within this process. Answers with the same id used the same connection.
 ///
@@ -45,6 +48,7 @@ pub struct Request {
     pub(crate) body: Bytes,
     pub(crate) body_limit: Option<usize>,
     pub(crate) repeatable: bool,
+    pub(crate) is_complete: fn(&[u8]) -> bool,
 }
 
 impl Request {
@@ -58,6 +62,7 @@ impl Request {
             body: Bytes::new(),
             body_limit: None,
             repeatable: method == Method::Get,
+            is_complete: |_| false,
         }
     }
 
@@ -80,6 +85,16 @@ impl Request {
     #[must_use]
     pub fn repeatable(mut self) -> Self {
         self.repeatable = true;
+        self
+    }
+
+    /// Accepts a body that ends without a length and without TLS `close_notify`, if it `is_complete`.
+    ///
+    /// Anybody on the path can cut such a body short (RFC 9112, section 9.8), so its content must show its
+    /// end.
+    #[must_use]
+    pub fn complete_if(mut self, is_complete: fn(&[u8]) -> bool) -> Self {
+        self.is_complete = is_complete;
         self
     }
 
@@ -123,6 +138,29 @@ pub struct Answer {
     pub body: Bytes,
     /// The connection that the answer came over.
     pub connection: ConnectionId,
+}
+
+impl Answer {
+    /// The peer's time, from the `Date` header.
+    #[must_use]
+    pub fn date(&self) -> Option<OffsetDateTime> {
+        OffsetDateTime::parse(self.headers.get(DATE)?.to_str().ok()?, &Rfc2822).ok()
+    }
+
+    /// The pause that `Retry-After` asks for, in seconds or as a date (RFC 9110, section 10.2.3).
+    ///
+    /// A date is compared with the answer's own `Date` if there is one, because a BMC's clock is often wrong.
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        let text = self.headers.get(RETRY_AFTER)?.to_str().ok()?;
+        if let Ok(seconds) = text.parse() {
+            return Some(Duration::from_secs(seconds));
+        }
+        let until = OffsetDateTime::parse(text, &Rfc2822).ok()?;
+        #[expect(clippy::disallowed_methods, reason = "the time only sets the length of a pause")]
+        let now = self.date().unwrap_or_else(OffsetDateTime::now_utc);
+        Some((until - now).try_into().unwrap_or_default())
+    }
 }
 
 /// Prints neither headers nor body, because a peer may echo secrets from the request.

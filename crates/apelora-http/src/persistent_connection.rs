@@ -1,8 +1,19 @@
 //! A single connection that is reopened when the peer closes it.
 
-use tokio::time::Instant;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
 
 use crate::{Answer, Cause, Connection, HttpError, Peer, Request, TlsRefusal};
+
+/// Time limit for a TLS handshake, and for one answer. Some BMCs need 30 s.
+const SLOW_PEER_LIMIT: Duration = Duration::from_secs(35);
+
+/// If connecting takes longer than this, [`PersistentConnection::reconnect_early`] takes effect.
+const SLOW_CONNECT: Duration = Duration::from_millis(500);
+
+/// How long after an answer a peer may close the connection without having announced it.
+const CLOSE_DELAY: Duration = Duration::from_millis(100);
 
 /// An additional check of the peer's certificate (in DER form) after the TLS handshake.
 pub type CertificateCheck = fn(Option<&[u8]>) -> Result<(), HttpError>;
@@ -22,6 +33,8 @@ pub struct Traffic {
 ///
 /// Unlike [`ConnectionPool`](crate::ConnectionPool), it can connect and send in separate steps. This lets the
 /// worker check its permit after connecting, just before it sends a power-off.
+///
+/// The peer's `limits.connect` does not include the TLS handshake, which may take 35 s.
 pub struct PersistentConnection {
     peer: Peer,
     /// The check for the peer's certificate when connecting for the first time. `None` unless the connection
@@ -29,6 +42,8 @@ pub struct PersistentConnection {
     sticky_check: Option<CertificateCheck>,
     current: Option<Connection>,
     certificate: Option<Vec<u8>>,
+    /// How long it took to open the latest connection.
+    connect_time: Duration,
     /// The traffic counters. They do not yet include the bytes received on the current connection.
     traffic: Traffic,
 }
@@ -37,7 +52,14 @@ impl PersistentConnection {
     /// Creates an unconnected `PersistentConnection` to `peer`.
     #[must_use]
     pub fn new(peer: Peer) -> Self {
-        Self { peer, sticky_check: None, current: None, certificate: None, traffic: Traffic::default() }
+        Self {
+            peer,
+            sticky_check: None,
+            current: None,
+            certificate: None,
+            connect_time: Duration::ZERO,
+            traffic: Traffic::default(),
+        }
     }
 
     /// Like [`new`](Self::new), but reconnects only to the device that answered first.
@@ -79,7 +101,9 @@ impl PersistentConnection {
             return Ok(true);
         }
         drop(self.detach());
-        let connection = self.peer.connect(deadline).await?;
+        let began = Instant::now();
+        let connection = self.peer.connect_slow(deadline.min(began + SLOW_PEER_LIMIT)).await?;
+        self.connect_time = began.elapsed();
         self.traffic.connections += 1;
         match (self.sticky_check, self.certificate()) {
             (None, _) => {}
@@ -97,7 +121,17 @@ impl PersistentConnection {
         Ok(false)
     }
 
-    /// Connects if necessary, and sends the request that `build` returns.
+    /// Reconnects now if the peer has closed the connection and is slow to accept a new one.
+    ///
+    /// The next request can then start without delay. If connecting fails, that request tries again.
+    pub async fn reconnect_early(&mut self, deadline: Instant) {
+        if self.connect_time > SLOW_CONNECT {
+            sleep_until(deadline.min(Instant::now() + CLOSE_DELAY)).await;
+            drop(self.ready(deadline).await);
+        }
+    }
+
+    /// Connects if necessary, and sends the request that `build` returns. Waits up to 35 s for the answer.
     ///
     /// If a reused connection fails and [`HttpError::allows_retry`] permits it, the request is built again
     /// and retried once on a new connection.
@@ -110,6 +144,7 @@ impl PersistentConnection {
         deadline: Instant,
     ) -> Result<Answer, E> {
         let reused = self.ready(deadline).await?;
+        let deadline = deadline.min(Instant::now() + SLOW_PEER_LIMIT);
         let request = build()?;
         match self.send_now(request.clone(), deadline).await {
             Err(error) if reused && error.allows_retry(&request) => {

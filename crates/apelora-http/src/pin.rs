@@ -9,8 +9,18 @@ use rustls::crypto::{
 };
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::public_key::PublicKey;
 
 use crate::{CertificateSummary, PinMismatch};
+
+/// The shortest RSA key whose signatures can be verified, in bits.
+const MIN_RSA_BITS: usize = 2048;
+
+/// The certificate's RSA key is too short. The TLS library would only report a wrong signature.
+#[derive(Debug, thiserror::Error)]
+#[error("its RSA key is too short: {0} bits")]
+pub(crate) struct ShortKey(usize);
 
 /// Accepts a peer with a pinned leaf certificate.
 ///
@@ -37,7 +47,9 @@ impl ServerCertVerifier for PinnedLeafVerifier {
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if self.pins.contains(&sha256(end_entity)) {
-            Ok(ServerCertVerified::assertion())
+            short_key(end_entity).map_or(Ok(ServerCertVerified::assertion()), |key| {
+                Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(key)))))
+            })
         } else {
             let presented = CertificateSummary::from_der(end_entity);
             let mismatch = OtherError(Arc::new(PinMismatch { presented, pinned: self.pins.clone() }));
@@ -68,9 +80,50 @@ impl ServerCertVerifier for PinnedLeafVerifier {
     }
 }
 
+fn short_key(der: &[u8]) -> Option<ShortKey> {
+    let (_, certificate) = X509Certificate::from_der(der).ok()?;
+    let Ok(PublicKey::RSA(key)) = certificate.public_key().parsed() else { return None };
+    let bits = 8 * key.modulus.iter().skip_while(|byte| **byte == 0).count();
+    (bits < MIN_RSA_BITS).then_some(ShortKey(bits))
+}
+
 /// The SHA-256 digest of a certificate in DER form.
 pub(crate) fn sha256(der: &[u8]) -> [u8; 32] {
     let mut pin = [0; 32];
     pin.copy_from_slice(digest(&SHA256, der).as_ref());
     pin
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::pem::PemObject as _;
+
+    use super::*;
+    use crate::TlsRefusal;
+
+    const RSA_1024: &str = "-----BEGIN CERTIFICATE-----
+MIIB+DCCAWGgAwIBAgIUAsx0vOyf5tCSVtPHMd3sWecbekwwDQYJKoZIhvcNAQEL
+BQAwDjEMMAoGA1UEAwwDYm1jMB4XDTI2MTIyNjA0NTYxNVoXDTI2MTIyNzA0NTYx
+NVowDjEMMAoGA1UEAwwDYm1jMIGfMA0GCSqGSIb3DQEBAQUAA4GNADCBiQKBgQC+
+qNx0ae6Xu6D3Rq2CkGLcVXi+ddBb8wVSsR/liv2UZyg97tbK8zpmP56VkP3UTL5J
+wiy3O1bssdTMwNZcXZs14oI+Z+0pocEe91Jk23YLnN14FYFp/C2MXBlOPXhNMPRW
+CTNWAcjihiQKVL3XS16Fy1enhNBmXzQpNsbRAUEEjQIDAQABo1MwUTAdBgNVHQ4E
+FgQUjAA2VK63rVaOD+10od6bK5FEspgwHwYDVR0jBBgwFoAUjAA2VK63rVaOD+10
+od6bK5FEspgwDwYDVR0TAQH/BAUwAwEB/zANBgkqhkiG9w0BAQsFAAOBgQBXFPFS
+d1LkU67y/eRxmZjF8FTZAjD9Tj4m06wLltEwoTm5AjOCgYEC9pEBlDcdVw0ewnGz
+n4pFkoumzLa92j8XZL0lL0JFqhfmf2jHuMkexyVzfKFvBcEqgnlI6BFDKZeH3l2T
+ScWl4m4BpHopqYT3iEl/K9Qtpht2YwdzSgIkpQ==
+-----END CERTIFICATE-----";
+
+    #[test]
+    fn a_pinned_certificate_with_a_short_rsa_key_is_refused_as_too_short() {
+        let certificate = CertificateDer::from_pem_slice(RSA_1024.as_bytes()).unwrap();
+        let provider = rustls::crypto::ring::default_provider();
+        let verifier = PinnedLeafVerifier::new(vec![sha256(&certificate)], &provider);
+        let (name, now) =
+            (ServerName::try_from("bmc").unwrap(), UnixTime::since_unix_epoch(Default::default()));
+        let error = verifier.verify_server_cert(&certificate, &[], &name, &[], now).unwrap_err();
+        let text = TlsRefusal::from_rustls(&error).to_string();
+        assert!(text.contains("RSA key is too short: 1024 bits") && text.contains("2048 bits"), "{text}");
+    }
 }

@@ -7,6 +7,7 @@ use rustls::{CertificateError, Error, InvalidMessage};
 use time::{Date, OffsetDateTime};
 
 use crate::PinMismatch;
+use crate::pin::ShortKey;
 
 /// Maximum number of subject alternative names listed in an error message.
 const MAX_LISTED_NAMES: usize = 4;
@@ -129,7 +130,7 @@ impl TlsRefusal {
             }
             Self::WrongSignature => {
                 "if the trusted authority was recreated under the same name, put its current certificate into the CA file; \
-                 otherwise find out which device answers, because it does not have the certificate's key"
+                 replace an RSA key below 2048 bits; otherwise find out which device answers, because it does not have the certificate's key"
             }
             Self::NotPinned(_) => "if the server's certificate was renewed on purpose, pin the new one",
             Self::SharedKey(_) => "create a new certificate on the server, with a key of its own",
@@ -209,6 +210,9 @@ impl TlsRefusal {
             CertificateError::Other(other) => {
                 if let Some(mismatch) = other.0.downcast_ref::<PinMismatch>() {
                     return Self::NotPinned(Box::new(mismatch.clone()));
+                }
+                if let Some(key) = other.0.downcast_ref::<ShortKey>() {
+                    return Self::Weak(key.to_string());
                 }
                 match other.0.downcast_ref::<webpki::Error>() {
                     Some(webpki::Error::CaUsedAsEndEntity) => Self::AuthorityAsServer,
