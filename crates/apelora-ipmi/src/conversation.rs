@@ -60,8 +60,8 @@ impl Conversation {
     /// read and is never retried automatically.
     ///
     /// The request is sent before the first await point. Nothing is sent if `not_after` has passed. The
-    /// function waits at most [`Timers::step`] for the answer. The return value never proves that the server
-    /// is off, so read the power state again.
+    /// function waits twice as long as the latest answer took: one to five times [`Timers::step`]. The return
+    /// value never proves that the server is off, so read the power state again.
     pub async fn force_off(&mut self, not_after: Instant, deadline: Instant) -> SendReport {
         self.driver.force_off(not_after, deadline).await
     }

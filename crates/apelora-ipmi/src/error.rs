@@ -92,7 +92,7 @@ pub enum IpmiError {
     )]
     NoFreeSession,
     /// The BMC refused the handshake with a status that no other variant covers.
-    #[error("the BMC refused the handshake ({message}): {status}{}", setup_remedy(*.status))]
+    #[error("the BMC refused the handshake ({message}): {status}{}", setup_remedy(*.message, *.status))]
     Setup {
         /// The handshake message that carried the error status.
         message: SetupMessage,
@@ -179,12 +179,19 @@ fn silence_remedy(awaited: &str) -> &'static str {
     match awaited {
         "RAKP 2" => "some BMCs stay silent for an unknown user name: check the account",
         "RAKP 4" => "some BMCs stay silent for a wrong BMC key: check kg_secret",
+        "Open Session Response" => {
+            "check the address, UDP port 623 and that IPMI over LAN is enabled; a BMC that ignores cipher suite 17 needs \
+             \"cipher_suites\": [3]"
+        }
         _ => "check the address, UDP port 623 and that IPMI over LAN is enabled",
     }
 }
 
-const fn setup_remedy(status: SetupStatus) -> &'static str {
+const fn setup_remedy(message: SetupMessage, status: SetupStatus) -> &'static str {
     match status.0 {
+        0x0a | 0x12 if matches!(message, SetupMessage::OpenSession) => {
+            ": allow the operator level for this cipher suite on the BMC, or name another one in cipher_suites"
+        }
         0x09 | 0x0a => ": make the account an operator on this channel",
         0x0c | 0x0d => ": check the user name and that the account is enabled as operator on this channel",
         _ => "",

@@ -32,7 +32,8 @@ pub(crate) async fn establish<N: LinkFactory>(
     let mut slot_retries = 0;
     let mut retried_after_duplicate = false;
     loop {
-        let outcome = attempt(network, entropy, target, suite, timers, stats, deadline).await?;
+        let waits = Timers { step: timers.wait(handshakes), ..timers };
+        let outcome = attempt(network, entropy, target, suite, waits, stats, deadline).await?;
         let refusal = match outcome {
             AttemptOutcome::Established(session, link) => return Ok((*session, link)),
             AttemptOutcome::Conflict => return Err(IpmiError::ConflictingAnswers),

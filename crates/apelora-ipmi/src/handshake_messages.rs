@@ -52,9 +52,6 @@ pub struct SetupStatus(pub u8);
 
 impl SetupStatus {
     /// Whether an Open Session Response with this status refuses the proposed algorithms.
-    ///
-    /// The client falls back from suite 17 to 3 only after such a status, or if the BMC itself offers suite
-    /// 3.
     pub(crate) const fn refuses_suite(self) -> bool {
         matches!(self.0, 0x04 | 0x05 | 0x06 | 0x07 | 0x10 | 0x11)
     }
@@ -138,7 +135,11 @@ impl HandshakeRefusal {
     pub(crate) fn allows_fallback(self, suite: CipherSuite) -> bool {
         suite == CipherSuite::Seventeen
             && match self {
-                Self::Status(SetupMessage::OpenSession, status) => status.refuses_suite(),
+                // Some BMCs refuse an unknown suite with 0Ah or 12h (FreeIPMI's list of bugs, LAN authentication
+                // 19 and 20). Open Session names no user, so 0Ah cannot concern the account.
+                Self::Status(SetupMessage::OpenSession, status) => {
+                    status.refuses_suite() || matches!(status.0, 0x0a | 0x12)
+                }
                 Self::CounterOffer => true,
                 _ => false,
             }

@@ -86,16 +86,15 @@ impl IpmiCommand {
 
     /// Decodes the answer to this request.
     ///
+    /// The checksums are ignored: the session's authentication code covers the message, and some BMCs
+    /// (Supermicro X9) compute them wrongly.
+    ///
     /// # Errors
     /// Fails if `message` is malformed or answers another request. The caller must then discard it.
     pub(crate) fn decode(self, rq_seq: u8, message: &[u8]) -> Result<Reply, DropReason> {
         let (header, body) = message.split_first_chunk::<3>().ok_or(DropReason::Message)?;
         let (_checksum, mut body_rest) = body.split_last().ok_or(DropReason::Message)?;
         let answer: [u8; 4] = take(&mut body_rest).map_err(|_short| DropReason::Message)?;
-        // Header and body each sum to 0 when their two's complement checksum is included.
-        if sum(header) != 0 || sum(body) != 0 {
-            return Err(DropReason::Message);
-        }
         let (net_fn, command) = self.code();
         let [requester, answer_fn, _] = *header;
         let [responder, answer_seq, answer_command, completion] = answer;

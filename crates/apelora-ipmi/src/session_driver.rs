@@ -31,6 +31,8 @@ pub(crate) struct SessionDriver<L: DatagramLink, E: Entropy> {
     entropy: E,
     timers: Timers,
     stats: LinkStats,
+    /// How long the latest answered request took, including its repetitions.
+    answer_time: Duration,
     /// The system GUID, once a read in this session has confirmed that it is the expected one.
     identity: Option<SystemGuid>,
     /// Whether the last read returned On or Off, and no power-off was attempted since.
@@ -58,6 +60,7 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             entropy,
             timers,
             stats,
+            answer_time: Duration::ZERO,
             identity: None,
             has_fresh_reading: false,
             after_power_off: false,
@@ -159,7 +162,9 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
             Ok(Ok(())) => self.stats.traffic.sent = self.stats.traffic.sent.saturating_add(1),
         }
         self.after_power_off = true;
-        match self.await_reply(deadline).await {
+        // Wait longer only for a slow BMC, so that a lost request can be repeated under the same permit.
+        let wait = (2 * self.answer_time).clamp(self.timers.step, self.timers.wait(u32::MAX));
+        match self.await_reply(wait, deadline).await {
             None => SendReport::MaybeSent(Unanswered::Silence),
             Some(Reply::PowerDownAccepted) => SendReport::Answered(Completion::SUCCESS),
             Some(Reply::Failed(completion)) => {
@@ -201,9 +206,11 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         let iv = random_bytes(&mut self.entropy).map_err(|_none| IpmiError::NoEntropy)?;
         let mut packet =
             self.session.start_request(request, iv).map_err(|_spent| IpmiError::SessionExhausted)?;
+        let began = Instant::now();
         for attempt in 1..=self.timers.tries {
             self.stats.send(&self.link, &packet, deadline).await;
-            if let Some(reply) = self.await_reply(deadline).await {
+            if let Some(reply) = self.await_reply(self.timers.wait(attempt - 1), deadline).await {
+                self.answer_time = began.elapsed();
                 return Ok(reply);
             }
             if Instant::now() >= deadline {
@@ -224,9 +231,9 @@ impl<L: DatagramLink, E: Entropy> SessionDriver<L, E> {
         Err(IpmiError::Silent { awaited, tries: self.timers.tries, diagnostics })
     }
 
-    /// Waits for the answer to the pending request, for at most [`Timers::step`].
-    async fn await_reply(&mut self, deadline: Instant) -> Option<Reply> {
-        let until = deadline.min(Instant::now() + self.timers.step);
+    /// Waits for the answer to the pending request, or to an earlier copy of it.
+    async fn await_reply(&mut self, wait: Duration, deadline: Instant) -> Option<Reply> {
+        let until = deadline.min(Instant::now() + wait);
         let mut buffer = [0; MAX_DATAGRAM + 1];
         while let Some(datagram) = self.stats.receive(&self.link, &mut buffer, until).await {
             match self.session.receive(datagram) {

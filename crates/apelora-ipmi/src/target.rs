@@ -21,7 +21,7 @@ pub struct Target {
 /// time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timers {
-    /// Maximum time to wait for the answer to a datagram.
+    /// How long the first attempt waits for an answer. The second waits twice as long, later ones five times.
     pub step: Duration,
     /// Maximum number of attempts for a request in a session.
     pub tries: u32,
@@ -30,14 +30,23 @@ pub struct Timers {
     /// How long to wait for the real answer after a handshake refusal that may be false.
     ///
     /// This applies to cipher suite refusals, which may be forged, and to refusals that a duplicated datagram
-    /// may have caused. After any other refusal, the client waits for `step`.
+    /// may have caused. After any other refusal, the client waits as long as for an answer.
     pub linger: Duration,
 }
 
 impl Timers {
-    /// The default timers. The timeout per answer is a full second, because BMCs are slow.
+    /// The default timers. They wait 1, 2, then 5 s for an answer.
     pub const DEFAULT: Self =
         Self { step: Duration::from_secs(1), tries: 3, handshakes: 3, linger: Duration::from_millis(50) };
+
+    /// How long to wait for an answer after `timeouts` attempts without one.
+    pub(crate) fn wait(&self, timeouts: u32) -> Duration {
+        self.step.saturating_mul(match timeouts {
+            0 => 1,
+            1 => 2,
+            _ => 5,
+        })
+    }
 }
 
 impl Default for Timers {

@@ -115,6 +115,13 @@ pub(super) struct Negative {
     pub(super) packet: Hex,
 }
 
+impl Negative {
+    /// Whether the packet is a correctly authenticated answer, and only a checksum inside it is wrong.
+    pub(super) fn has_only_a_wrong_checksum(&self) -> bool {
+        self.name.ends_with("checksum wrong")
+    }
+}
+
 impl Recorded {
     pub(super) fn suite(&self) -> CipherSuite {
         match self.suite {

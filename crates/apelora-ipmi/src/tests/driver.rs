@@ -100,12 +100,12 @@ async fn an_identity_that_changes_within_a_session_is_refused_whatever_the_calle
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_bmc_gets_three_handshakes_of_one_second_each_all_new() {
+async fn a_silent_bmc_gets_three_new_handshakes_of_one_two_and_five_seconds() {
     let net = Net::silent();
     let started = Instant::now();
     let error = open_error(&net).await;
     assert!(matches!(error, IpmiError::Silent { awaited: "Open Session Response", tries: 3, .. }), "{error}");
-    assert_eq!(started.elapsed(), Duration::from_secs(3));
+    assert_eq!(started.elapsed(), Duration::from_secs(1 + 2 + 5));
     assert_eq!(net.payload_types(), [OPEN; 3]);
     let ids = net.session_ids();
     assert!(ids[0] != ids[1] && ids[1] != ids[2] && ids[0] != ids[2]);
@@ -147,13 +147,13 @@ async fn the_deadline_is_absolute() {
 #[tokio::test(start_paused = true)]
 async fn a_drip_of_junk_extends_no_timer() {
     let junk =
-        |kind: u8| (1..60).map(move |step| (Duration::from_millis(step * 90), setup(kind, &[&[0; 8]])));
+        |kind: u8| (1..100).map(move |step| (Duration::from_millis(step * 90), setup(kind, &[&[0; 8]])));
     let net = Net::silent();
     net.state().default = NetworkAction::Only(junk(0x11).collect());
     let started = Instant::now();
     let error = open_error(&net).await;
     assert!(error.to_string().contains("it carries another message tag"), "{error}");
-    assert_eq!(started.elapsed(), Duration::from_secs(3));
+    assert_eq!(started.elapsed(), Duration::from_secs(1 + 2 + 5));
 
     let net = Net::new(BOTH, []);
     let mut driver = open(&net).await.unwrap();
@@ -161,7 +161,7 @@ async fn a_drip_of_junk_extends_no_timer() {
     let started = Instant::now();
     let error = driver.read(is_mapped, deadline()).await.unwrap_err();
     assert!(matches!(error, IpmiError::Silent { awaited: "Get System GUID", tries: 3, .. }), "{error}");
-    assert_eq!(started.elapsed(), Duration::from_secs(3));
+    assert_eq!(started.elapsed(), Duration::from_secs(1 + 2 + 5));
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,6 +222,31 @@ async fn suite_3_follows_a_refusal_of_17_after_a_wait_for_contradictions() {
     assert_eq!(net.payload_types(), [OPEN]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn suite_3_also_follows_the_statuses_0a_and_12() {
+    for status in [0x0a, 0x12] {
+        let refusal = || NetworkAction::Only(vec![(Duration::ZERO, setup(0x11, &[&[1, status]]))]);
+        assert_eq!(open(&Net::new(BOTH, [refusal()])).await.unwrap().suite(), CipherSuite::Three);
+        let net = Net::new(BOTH, [refusal()]);
+        let error = open_with(&net, &target(Suites::Only17), Duration::from_secs(20)).await.err().unwrap();
+        assert!(error.to_string().contains("cipher_suites"), "{error}");
+    }
+    assert!(open_error(&Net::silent()).await.to_string().contains("\"cipher_suites\": [3]"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bmc_that_needs_seconds_for_each_answer_is_switched_off() {
+    for millis in [1200, 4500] {
+        let net = Net::new(BOTH, []);
+        net.state().default = NetworkAction::Late(Duration::from_millis(millis), Vec::new());
+        let mut driver = open_with(&net, &target(Suites::Prefer17), Duration::from_secs(110)).await.unwrap();
+        let by = || Instant::now() + Duration::from_secs(35);
+        assert_eq!(driver.read(is_mapped, by()).await.unwrap().power, PowerState::On);
+        assert_eq!(driver.force_off(by(), by()).await, SendReport::Answered(Completion::SUCCESS));
+        assert_eq!(driver.read(is_mapped, by()).await.unwrap().power, PowerState::Off);
+    }
+}
+
 fn suite_3_blocks() -> Vec<u8> {
     (0..3).flat_map(|kind| [kind, 0, 0, 8, 1, 0, 0, 0]).collect()
 }
@@ -248,8 +273,8 @@ async fn mixed_refusals_are_a_conflict() {
     assert_eq!(open(&net).await.unwrap().suite(), CipherSuite::Three);
     // The first refusal counts. If it is not about the suite, a later refusal of the suite causes no
     // fallback.
-    let net = Net::new(&[CipherSuite::Three], [NetworkAction::After(vec![refusal(0x12)])]);
-    let expected = IpmiError::Setup { message: SetupMessage::OpenSession, status: SetupStatus(0x12) };
+    let net = Net::new(&[CipherSuite::Three], [NetworkAction::After(vec![refusal(0x03)])]);
+    let expected = IpmiError::Setup { message: SetupMessage::OpenSession, status: SetupStatus(0x03) };
     assert_eq!(open_error(&net).await, expected);
 }
 
@@ -288,7 +313,7 @@ async fn a_lost_question_in_a_session_is_repeated_under_new_numbers() {
         net.script([action.clone(), action]);
         let started = Instant::now();
         assert_eq!(driver.read(is_mapped, deadline()).await.unwrap().power, PowerState::On);
-        assert_eq!(started.elapsed().as_secs(), 2);
+        assert_eq!(started.elapsed().as_secs(), 1 + 2);
         let state = net.state();
         let sent: Vec<&[u8]> = state.sent[before..].iter().map(|(_, packet)| packet.as_slice()).collect();
         let sequences: Vec<u8> = sent.iter().map(|packet| packet[10]).collect();

@@ -103,8 +103,8 @@ fn same_but_unauthenticated(bytes: &[u8], good: &[u8]) -> bool {
 fn every_recorded_packet_in_every_state_moves_only_the_state_that_waits_for_it() {
     let vectors = vectors();
     let states: Vec<States> = plain_sessions(vectors).map(states).collect();
-    let mut corpus: Vec<&[u8]> =
-        vectors.negatives.iter().map(|negative| negative.packet.0.as_slice()).collect();
+    let negatives = vectors.negatives.iter().filter(|negative| !negative.has_only_a_wrong_checksum());
+    let mut corpus: Vec<&[u8]> = negatives.map(|negative| negative.packet.0.as_slice()).collect();
     for session in &vectors.sessions {
         let packets = &session.packets;
         for packet in [&packets.open_request, &packets.open_response, &packets.rakp1, &packets.rakp2] {

@@ -117,7 +117,7 @@ enum Rejection {
 #[test]
 fn contract_ipmi_vectors_negatives_are_refused() {
     let vectors = vectors();
-    let (mut dropped, mut hints, mut answered, mut falling_back) = (0, 0, 0, 0);
+    let (mut dropped, mut hints, mut answered, mut falling_back, mut accepted) = (0, 0, 0, 0, 0);
     for negative in &vectors.negatives {
         let recorded = vectors.sessions.iter().find(|session| session.name == negative.session).unwrap();
         let context = format!("{} {:?} {:?}", negative.session, negative.stage, negative.name);
@@ -127,6 +127,11 @@ fn contract_ipmi_vectors_negatives_are_refused() {
             "answer to rakp3" => in_handshake(recorded, negative, 2, &context),
             _ => in_session(recorded, negative, &context),
         };
+        if negative.has_only_a_wrong_checksum() {
+            assert!(matches!(refused, Rejection::Answered(Reply::Status(_))), "{context}");
+            accepted += 1;
+            continue;
+        }
         match refused {
             Rejection::Dropped => dropped += 1,
             Rejection::Hint { falls_back } => {
@@ -147,13 +152,13 @@ fn contract_ipmi_vectors_negatives_are_refused() {
     println!(
         "{all} packets refused: {dropped} dropped, {hints} hints ({falling_back} may lead to suite 3), {answered} answered"
     );
-    assert_eq!(all, vectors.negatives.len());
+    assert_eq!((all + accepted, accepted), (vectors.negatives.len(), 4));
     assert!(dropped > 0 && hints > 0 && answered > 0, "no packets to refuse were found");
 }
 
 /// Whether the packet should make the client fall back from cipher suite 17 to 3.
 fn may_fall_back(recorded: &Recorded, negative: &Negative) -> bool {
-    let refuses_suite = ["04", "05", "06", "07", "10", "11"]
+    let refuses_suite = ["04", "05", "06", "07", "0a", "10", "11", "12"]
         .iter()
         .any(|status| negative.name.starts_with(&format!("open: status {status}")));
     recorded.suite() == CipherSuite::Seventeen

@@ -210,9 +210,9 @@ async fn a_forged_refusal_alone_reaches_suite_3_and_a_pin_refuses_it() {
 async fn forged_errors_ahead_of_good_answers_do_not_stop_the_handshake() {
     let bmc = Bmc::start(Kind::Suite17).await;
     for (number, kind, forged) in [
-        // The forgeries are an Open Session Response (illegal parameter), two RAKP 2 (unknown user, wrong
+        // The forgeries are an Open Session Response (invalid payload), two RAKP 2 (unknown user, wrong
         // authentication code) and two RAKP 4 (error status, wrong check value).
-        (1, 0x11, vec![0x12]),
+        (1, 0x11, vec![0x03]),
         (2, 0x13, vec![0x0d]),
         (2, 0x13, [&[0][..], &[0; 66]].concat()),
         (3, 0x15, vec![0x0f]),

@@ -92,7 +92,7 @@ async fn faults_of_the_session_are_refused() {
         (IpmiFault::RefusesSuites(0x12), "status 12, illegal parameter"),
         (IpmiFault::OffersSuiteZero, "answered cipher suite 0"),
         (IpmiFault::Unprotected, "not both authenticated and encrypted"),
-        (IpmiFault::Slow(TIMERS.step * 2), "no usable Open Session Response in 3 tries"),
+        (IpmiFault::Slow(TIMERS.step * 10), "no usable Open Session Response in 3 tries"),
     ] {
         let (bmc, _listening, target) = faulty(fault.clone()).await;
         let error = open(&target).await.unwrap_err().to_string();
