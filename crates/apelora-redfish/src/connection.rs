@@ -1,10 +1,14 @@
 //! Maintains a single HTTP connection to one BMC.
 
+use std::net::IpAddr;
+
 use apelora_http::header::{self, HeaderName, HeaderValue};
 use apelora_http::{
-    Answer, CertificateSummary, HttpError, Method, Peer, PersistentConnection, Request, TlsRefusal, Uri,
+    Answer, CertificateSummary, Endpoint, HttpError, Method, Peer, PersistentConnection, Request, TlsRefusal,
+    Uri,
 };
 use bytes::Bytes;
+use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use crate::{RedfishError, factory_key, sanitise};
@@ -41,7 +45,11 @@ impl BmcConnection {
             answer = self.get(path, deadline).await?;
         }
         match answer.status {
+            200 if is_compressed(&answer) => Err(RedfishError::Compressed { path: path.to_owned() }),
             200 => Ok(answer.body),
+            400 if self.uses_host_name() => {
+                Err(RedfishError::HostName { message: self.message(&answer.body) })
+            }
             status @ (401 | 403) => Err(RedfishError::Auth { status, message: self.message(&answer.body) }),
             status if is_redirect(status) => Err(RedfishError::Redirect { status, path: path.to_owned() }),
             status => Err(RedfishError::Status {
@@ -50,6 +58,10 @@ impl BmcConnection {
                 message: self.message(&answer.body),
             }),
         }
+    }
+
+    fn uses_host_name(&self) -> bool {
+        matches!(&self.http.peer().endpoint, Endpoint::Https(to) if to.host().parse::<IpAddr>().is_err())
     }
 
     /// Extracts and sanitises the message of an error answer.
@@ -88,6 +100,7 @@ impl BmcConnection {
             .header(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"))
             .header(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"))
             .header(ODATA_VERSION, HeaderValue::from_static("4.0"))
+            .complete_if(is_json_object)
     }
 }
 
@@ -99,6 +112,16 @@ pub(crate) fn reject_factory_key(leaf: Option<&[u8]>) -> Result<(), HttpError> {
     };
     factory_key::origin(&key)
         .map_or(Ok(()), |origin| Err(HttpError::Tls(TlsRefusal::SharedKey(origin.to_owned()))))
+}
+
+fn is_json_object(body: &[u8]) -> bool {
+    body.trim_ascii_start().starts_with(b"{") && serde_json::from_slice::<IgnoredAny>(body).is_ok()
+}
+
+/// Whether the body is compressed. A JSON body is read whatever its header says.
+fn is_compressed(answer: &Answer) -> bool {
+    answer.headers.get(header::CONTENT_ENCODING).is_some_and(|coding| coding != "identity")
+        && !is_json_object(&answer.body)
 }
 
 fn with_slash(path: &str, trailing_slash: bool) -> String {

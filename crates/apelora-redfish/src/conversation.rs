@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use crate::connection::BmcConnection;
 use crate::resource::{ReadingId, parse_system};
 use crate::{
-    NotSent, PowerState, RedfishError, ResetAnswer, SendReport, SystemChoice, SystemPath, SystemReading,
-    Target, credentials, discovery, vendor,
+    NotSent, PowerState, RedfishError, ResetAnswer, ResetRights, SendReport, SystemChoice, SystemPath,
+    SystemReading, Target, credentials, discovery, rights, vendor,
 };
 
 /// Connection limits. The largest recorded system resource is 39 kB, and headers stay far below 8 kB.
@@ -33,6 +33,7 @@ const FORCE_OFF: &str = r#"{"ResetType":"ForceOff"}"#;
 /// A method's deadline covers the whole call, including any reconnect.
 pub struct Conversation {
     connection: BmcConnection,
+    user: String,
     system: SystemPath,
     /// The id of the latest successful reading. Its `count` is 0 before the first one.
     last_reading: ReadingId,
@@ -82,6 +83,7 @@ impl Conversation {
         let last_reading = ReadingId { conversation: NEXT_ID.fetch_add(1, Ordering::Relaxed), count: 0 };
         Ok(Self {
             connection,
+            user: target.user.clone(),
             system,
             last_reading,
             has_fresh_reading: false,
@@ -143,6 +145,18 @@ impl Conversation {
         })
     }
 
+    /// Finds out whether the BMC would accept a `ForceOff` from this account. Only reads.
+    ///
+    /// The first request that gets 401 or 403 is the last one, so that the search cannot lock the account.
+    pub async fn reset_rights(&mut self, reading: &SystemReading, deadline: Instant) -> ResetRights {
+        rights::read(&mut self.connection, &self.user, reading, deadline).await
+    }
+
+    /// Reconnects now if a new connection would delay a `ForceOff`.
+    pub async fn prepare_force_off(&mut self, deadline: Instant) {
+        self.connection.http.reconnect_early(deadline).await;
+    }
+
     /// Asks the BMC to switch the system off immediately. Sends at most one POST.
     ///
     /// `latest` must be this conversation's latest reading, must show a known power state, and can be used
@@ -185,7 +199,11 @@ impl Conversation {
             match self.connection.http.send_now(request, deadline).await {
                 Ok(answer) => {
                     let message = self.connection.message(&answer.body);
-                    return SendReport::MaybeSent(classify_status(answer.status, message));
+                    return SendReport::MaybeSent(classify_status(
+                        answer.status,
+                        message,
+                        answer.retry_after(),
+                    ));
                 }
                 Err(error) if error.may_have_been_sent() => {
                     return SendReport::MaybeSent(classify_incomplete(error));
@@ -228,16 +246,16 @@ impl std::fmt::Debug for Conversation {
 /// Classifies an incomplete answer by its HTTP status, if that was received.
 fn classify_incomplete(error: HttpError) -> ResetAnswer {
     match error.status() {
-        Some(status) => classify_status(status, None),
+        Some(status) => classify_status(status, None, None),
         None => ResetAnswer::None(error),
     }
 }
 
-fn classify_status(status: u16, message: Option<String>) -> ResetAnswer {
+fn classify_status(status: u16, message: Option<String>, retry_after: Option<Duration>) -> ResetAnswer {
     match status {
         200..=299 => ResetAnswer::Accepted { status },
         300..=399 => ResetAnswer::Redirected { status },
         401 | 403 => ResetAnswer::Denied { status, message },
-        _ => ResetAnswer::Rejected { status, message },
+        _ => ResetAnswer::Rejected { status, message, retry_after },
     }
 }

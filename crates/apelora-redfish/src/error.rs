@@ -36,6 +36,25 @@ pub enum RedfishError {
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
     },
+    /// The BMC answered 400 when it was addressed by name. iDRAC refuses unknown names from version 5.10.
+    #[error(
+        "the BMC answers with HTTP 400{}, probably because it does not know the name in the Host header: use its IP \
+         address, or add the name on the BMC (iDRAC: ManualDNSEntry)",
+        in_brackets(.message)
+    )]
+    HostName {
+        /// The BMC's message id and text, truncated to one line.
+        message: Option<String>,
+    },
+    /// The body is compressed, although the request forbids that.
+    #[error(
+        "the BMC's answer for {path} is compressed (such as gzip), although the request forbids that: switch \
+         compression off on the BMC or the proxy in front of it, or use IPMI"
+    )]
+    Compressed {
+        /// The requested path.
+        path: String,
+    },
     /// The BMC answered with a redirect that the client did not follow.
     ///
     /// Only redirects that add or remove a trailing slash are followed.
@@ -107,9 +126,9 @@ impl RedfishError {
         match self {
             Self::Http(error) => http_reason(error),
             Self::Auth { .. } => ReasonCode::Credential,
-            Self::Status { .. } => ReasonCode::HttpStatus,
+            Self::Status { .. } | Self::HostName { .. } => ReasonCode::HttpStatus,
             Self::Redirect { .. } => ReasonCode::Redirect,
-            Self::BadJson { .. } => ReasonCode::BadJson,
+            Self::BadJson { .. } | Self::Compressed { .. } => ReasonCode::BadJson,
             Self::SystemPath { .. } => ReasonCode::SystemPathMismatch,
             Self::NoSystem => ReasonCode::NoSystem,
             Self::TooManySystems(_) => ReasonCode::TooManySystems,

@@ -1,6 +1,7 @@
 //! The outcome of a `ForceOff`.
 
 use std::fmt;
+use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_http::{HttpError, in_brackets, one_line};
@@ -40,7 +41,7 @@ impl fmt::Display for SendReport {
                 format!("HTTP {status}")
             }
             Self::MaybeSent(
-                ResetAnswer::Denied { status, message } | ResetAnswer::Rejected { status, message },
+                ResetAnswer::Denied { status, message } | ResetAnswer::Rejected { status, message, .. },
             ) => format!("HTTP {status}{}", in_brackets(message)),
         };
         f.write_str(&one_line(&text, MAX_CHARS))
@@ -114,6 +115,8 @@ pub enum ResetAnswer {
         status: u16,
         /// The BMC's message id and text, truncated to one line.
         message: Option<String>,
+        /// The pause that the BMC asks for.
+        retry_after: Option<Duration>,
     },
     /// No HTTP status was received. The caller should reread the power state.
     None(HttpError),

@@ -23,8 +23,20 @@ pub struct SystemReading {
     pub power_state: String,
     /// The URI of the system's reset action, or the reason why the system cannot be reset.
     pub(crate) reset: Result<String, NoReset>,
+    /// Where the BMC lists the allowed reset types.
+    pub(crate) reset_types: ResetTypes,
     /// The id of the reading.
     pub(crate) reading: ReadingId,
+}
+
+/// Where a system lists the values that its reset action allows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ResetTypes {
+    /// In the system itself.
+    Inline,
+    /// In the `ActionInfo` resource with this link.
+    Linked(String),
+    Unlisted,
 }
 
 /// Identifies a reading by the id of its `Conversation` and a sequence number.
@@ -164,6 +176,9 @@ struct Reset {
     target: Option<String>,
     #[serde(rename = "ResetType@Redfish.AllowableValues")]
     allowable: Option<Vec<String>>,
+    /// Only the checks use this link, so a wrong type does not make the reading fail.
+    #[serde(rename = "@Redfish.ActionInfo")]
+    info: Option<serde_json::Value>,
 }
 
 /// Distinguishes a null from a missing value.
@@ -186,7 +201,13 @@ pub(crate) fn parse_system(body: &[u8], system: &SystemPath) -> Result<SystemRea
         None => "missing".to_owned(),
         Some(text) => text.unwrap_or_else(|| "null".to_owned()),
     };
+    let reset_types = match found.actions.as_ref().and_then(|actions| actions.reset.as_ref()) {
+        Some(Reset { allowable: Some(_), .. }) => ResetTypes::Inline,
+        Some(Reset { info: Some(serde_json::Value::String(link)), .. }) => ResetTypes::Linked(link.clone()),
+        _ => ResetTypes::Unlisted,
+    };
     Ok(SystemReading {
+        reset_types,
         system: system.clone(),
         uuid: ReportedUuid::parse(found.uuid),
         power,
@@ -242,7 +263,7 @@ pub(crate) fn parse_system_paths(
 }
 
 /// Parses a JSON body. On failure, the parser's error message is discarded, because it can quote the body.
-fn parse_strict<T: DeserializeOwned>(body: &[u8], path: &str) -> Result<T, RedfishError> {
+pub(crate) fn parse_strict<T: DeserializeOwned>(body: &[u8], path: &str) -> Result<T, RedfishError> {
     let wrong = |line, column| RedfishError::BadJson { path: path.to_owned(), line, column };
     // A derived `Deserialize` would also accept an array of field values.
     if body.trim_ascii_start().starts_with(b"[") {

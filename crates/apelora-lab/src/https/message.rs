@@ -42,6 +42,8 @@ pub enum HttpReply {
     Endless(Vec<u8>, Vec<u8>),
     /// Sends raw bytes and closes the connection.
     Raw(Vec<u8>),
+    /// Sends raw bytes and closes the connection without TLS `close_notify`.
+    Cut(Vec<u8>),
     /// Closes the connection without an answer.
     Drop,
     /// Waits, then sends the inner reply.
@@ -198,6 +200,12 @@ pub(crate) async fn write_reply<S: AsyncWrite + Unpin>(
             stream.write_all(bytes).await?;
             on_written(bytes.len());
             Ok(false)
+        }
+        HttpReply::Cut(bytes) => {
+            stream.write_all(bytes).await?;
+            stream.flush().await?;
+            on_written(bytes.len());
+            Err(io::ErrorKind::ConnectionAborted.into())
         }
         HttpReply::Endless(first, repeated) => {
             stream.write_all(first).await?;

@@ -1,5 +1,6 @@
 //! A simulated Redfish BMC that controls a power switch, imitates a vendor's responses and can inject faults.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -56,6 +57,8 @@ pub enum RedfishFault {
     Rejects(u16),
     /// Like [`Rejects`](Self::Rejects), with the given message in the body.
     Refuses(u16, String),
+    /// Refuses resets with 503 and the given value of `Retry-After`.
+    Busy(String),
     /// Refuses a power-off with 409 if the system is already off, whatever the personality.
     RefusesWhenOff,
     /// Reports success for a reset but does not carry it out.
@@ -89,6 +92,8 @@ impl System {
 #[derive(Default)]
 struct RedfishState {
     systems: Vec<System>,
+    /// The other resources, by path.
+    resources: BTreeMap<String, (u16, Value)>,
     delay: Duration,
     fault: Option<RedfishFault>,
     restarting_until: Option<Instant>,
@@ -106,7 +111,7 @@ pub struct RedfishBmc {
 }
 
 impl RedfishBmc {
-    /// Creates a BMC with one account.
+    /// Creates a BMC with one account, which has the role `Operator`.
     ///
     /// Its servers are running, unless `personality` says otherwise. A power-off takes no time.
     #[must_use]
@@ -120,7 +125,8 @@ impl RedfishBmc {
                 body,
             })
             .collect();
-        let state = RedfishState { systems, ..RedfishState::default() };
+        let state =
+            RedfishState { systems, resources: personality.resources(user), ..RedfishState::default() };
         let authorization = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
         Self { personality, authorization, state: Mutex::new(state) }
     }
@@ -130,6 +136,11 @@ impl RedfishBmc {
         if let Some(system) = self.lock().systems.get_mut(index) {
             system.switch = switch;
         }
+    }
+
+    /// Sets the answer to a GET of `path`, which is not the path of a system.
+    pub fn set_resource(&self, path: &str, status: u16, body: Value) {
+        self.lock().resources.insert(path.to_owned(), (status, body));
     }
 
     /// Sets how long a power-off takes.
@@ -207,6 +218,9 @@ impl RedfishBmc {
                 state.systems.iter().map(|system| json!({ "@odata.id": system.path })).collect();
             return FullResponse::json(200, &json!({ "@odata.id": path, "Members": members }));
         }
+        if let Some((status, body)) = state.resources.get(path) {
+            return FullResponse::json(*status, body);
+        }
         let fault = state.fault.clone();
         let now = Instant::now();
         let Some(system) = state.systems.iter().find(|system| system.path == path) else {
@@ -251,6 +265,10 @@ impl RedfishBmc {
             }
             (Some(RedfishFault::Refuses(status, message)), _) => {
                 return HttpReply::json(*status, &error_with_message("Base.1.8.ActionNotSupported", message));
+            }
+            (Some(RedfishFault::Busy(pause)), _) => {
+                let busy = FullResponse::json(503, &error("Base.1.0.ServiceTemporarilyUnavailable"));
+                return HttpReply::Full(busy.with_header("Retry-After", pause));
             }
             (Some(RedfishFault::RefusesWhenOff), Some("ForceOff")) if before == RedfishPower::Off => {
                 return HttpReply::json(409, &already_off());

@@ -3,9 +3,12 @@
 //! The answers are made up. Each has only the properties that show a peculiarity of real firmware
 //! (`tests/data/redfish/README.md`).
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 const SYSTEMS: &str = "/redfish/v1/Systems";
+const ACCOUNTS: &str = "/redfish/v1/AccountService/Accounts";
 
 /// A made-up BMC that imitates the quirks of one vendor's firmware.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,7 +17,7 @@ pub enum Personality {
     Dell,
     /// Redirects paths without a trailing slash, and reports the success of a reset in an `error` object.
     Hpe,
-    /// Lists no reset types. Its UUID is zeros and a MAC address, in upper case.
+    /// Lists its reset types in an `ActionInfo`. Its UUID is zeros and a MAC address, in upper case.
     Supermicro,
     /// Uses the serial number as the system's id. Its server is off at first.
     Cisco,
@@ -28,6 +31,20 @@ impl Personality {
     /// All personalities.
     pub const ALL: [Self; 6] =
         [Self::Dell, Self::Hpe, Self::Supermicro, Self::Cisco, Self::Nvidia, Self::Cray];
+
+    /// The status and JSON body of the accounts and the `ActionInfo`, by path.
+    pub(crate) fn resources(self, user: &str) -> BTreeMap<String, (u16, Value)> {
+        let account = format!("{ACCOUNTS}/1");
+        let mut resources = vec![
+            (ACCOUNTS.to_owned(), json!({ "Members": [{ "@odata.id": account }] })),
+            (account, json!({ "UserName": user, "RoleId": "Operator" })),
+        ];
+        if self == Self::Supermicro {
+            let types = json!({ "Name": "ResetType", "AllowableValues": ["On", "ForceOff"] });
+            resources.push((format!("{SYSTEMS}/1/ResetActionInfo"), json!({ "Parameters": [types] })));
+        }
+        resources.into_iter().map(|(path, body)| (path, (200, body))).collect()
+    }
 
     /// The URL path and JSON body of each Redfish `ComputerSystem`.
     pub(crate) fn systems(self) -> Vec<(String, Value)> {

@@ -22,7 +22,9 @@ fn cases() -> Vec<Case> {
     vec![
         (None, Success, "powered_off", 1),
         (Some(RedfishFault::Slow(seconds(3))), Success, "powered_off", 1),
-        (Some(RedfishFault::Slow(seconds(11))), Refused, "deadline", 0),
+        (Some(RedfishFault::Slow(seconds(11))), Success, "powered_off", 1),
+        (Some(RedfishFault::Slow(seconds(30))), Success, "powered_off", 1),
+        (Some(RedfishFault::Slow(seconds(36))), Refused, "deadline", 0),
         (Some(RedfishFault::Drip(seconds(1))), Refused, "deadline", 0),
         (Some(RedfishFault::Bomb), Refused, "body_too_large", 0),
         (Some(RedfishFault::HeaderBomb), Refused, "body_too_large", 0),

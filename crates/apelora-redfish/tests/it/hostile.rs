@@ -206,10 +206,10 @@ impl Dial for Drip {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_byte_a_second_in_the_handshake_ends_at_the_connect_limit() {
+async fn a_byte_a_second_in_the_handshake_ends_at_the_limit_of_an_answer() {
     // The header of a TLS handshake record that announces 16 KiB.
     let record = b"\x16\x03\x03\x40\x00\x02\x00\x3f\xfc".to_vec();
-    for (deadline, expected) in [(60, 5), (3, 3)] {
+    for (deadline, expected) in [(60, 35), (3, 3)] {
         let began = Instant::now();
         let dial = Arc::new(Drip(record.clone()));
         let opened = Conversation::open_with(
@@ -353,6 +353,7 @@ async fn compressed_bodies_are_not_unfolded() {
     let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
     let error = conversation.read(soon()).await.unwrap_err();
     assert_eq!(error.reason().as_str(), "bad_json", "{error}");
+    assert!(error.to_string().contains("is compressed"), "{error}");
     assert!(conversation.traffic().received < 65 << 10);
 }
 

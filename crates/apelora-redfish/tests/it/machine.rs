@@ -218,6 +218,7 @@ impl Shell {
             view: Ok(view("s2")),
             second: SecondView::Available(view("s3")),
             healing: Healing::Off,
+            shutdown_timeout: None,
             cluster: None,
             reports: BTreeMap::new(),
             leases: Vec::new(),
@@ -274,7 +275,13 @@ impl Shell {
             };
             let sent = conversation.force_off(latest.as_ref().unwrap(), &mut may_start, deadline).await;
             let ended = BootTime::new(zero.elapsed());
-            let report = proof::SendReport { began, ended, answer: answer(&sent), detail: String::new() };
+            let report = proof::SendReport {
+                began,
+                ended,
+                answer: answer(&sent),
+                retry_after: None,
+                detail: String::new(),
+            };
             assert_eq!(report.may_have_been_sent(), sent.may_have_been_sent());
             drop(events.send(Event::Done(ticket, EffectOutcome::Sent(report))));
         });
@@ -307,7 +314,7 @@ fn report(reported: &SystemReading) -> proof::Reported {
         ReportedUuid::Text(text) => RawIdentity::Text(text.clone()),
     };
     let power = proof::PowerState::from_redfish(reported.power.as_str());
-    proof::Reported { identity, power, detail: String::new() }
+    proof::Reported { identity, power, obstacle: None, detail: String::new() }
 }
 
 fn answer(sent: &SendReport) -> SendAnswer {

@@ -14,7 +14,10 @@ mod independent;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod machine;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
+mod quirks;
+#[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod recordings;
+mod rights;
 mod script;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod secrets;
