@@ -1,9 +1,9 @@
 //! The connection to a MAAS, with a new OAuth header for each request.
 
+use std::sync::Arc;
+
 use apelora_http::header::{self, HeaderValue};
 use apelora_http::{Answer, Connection, Method, Peer, PersistentConnection, Request, one_line};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc2822;
 use tokio::time::Instant;
 
 use crate::MaasError;
@@ -22,8 +22,9 @@ pub(crate) struct MaasConnection {
 }
 
 /// Builds requests with an OAuth header.
+#[derive(Clone)]
 pub(crate) struct RequestSigner {
-    key: ApiKey,
+    key: Arc<ApiKey>,
     /// The time that MAAS reported, in seconds since 1970, and the local instant when it was received.
     ///
     /// MAAS rejects OAuth timestamps that are five minutes old. The client therefore derives its timestamps
@@ -35,9 +36,7 @@ impl RequestSigner {
     /// Reads MAAS's current time from `answer`, for use in OAuth timestamps. Requests carry the OAuth header
     /// only after this call.
     pub(crate) fn set_clock(&mut self, answer: &Answer) -> Result<(), MaasError> {
-        let date = answer.headers.get(header::DATE).and_then(|date| date.to_str().ok());
-        let date =
-            date.and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok()).ok_or(MaasError::NotMaas)?;
+        let date = answer.date().ok_or(MaasError::NotMaas)?;
         self.clock = Some((date.unix_timestamp(), Instant::now()));
         Ok(())
     }
@@ -57,8 +56,14 @@ impl RequestSigner {
 
 impl MaasConnection {
     pub(crate) fn new(peer: Peer, key: ApiKey) -> Self {
-        let signer = RequestSigner { key, clock: None };
+        let signer = RequestSigner { key: Arc::new(key), clock: None };
         Self { http: PersistentConnection::new(peer), signer, unanswered: Vec::new() }
+    }
+
+    /// Creates another connection to the same MAAS.
+    pub(crate) fn duplicate(&self) -> Self {
+        let http = PersistentConnection::new(self.http.peer().clone());
+        Self { http, signer: self.signer.clone(), unanswered: Vec::new() }
     }
 
     /// Reads a resource. Any status other than 200 is an error.

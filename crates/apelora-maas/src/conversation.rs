@@ -24,6 +24,9 @@ const LIMITS: ConnectionLimits =
 /// Maximum size of a response body in bytes, except for machine descriptions.
 const SMALL_BODY_LIMIT: usize = 64 << 10;
 
+/// If a plain request takes longer than this, a reading sends its two requests at the same time.
+const SLOW_ANSWER: Duration = Duration::from_secs(1);
+
 /// The base path of the API, unchanged since MAAS 2.0. All request paths end with a slash.
 const API: &str = "/MAAS/api/2.0";
 
@@ -69,9 +72,12 @@ struct PowerStateBody {
 /// Each method's `deadline` covers the whole call, including any reconnect.
 pub struct Conversation {
     connection: MaasConnection,
+    /// A second connection for power queries; `None` unless MAAS is slow.
+    query_connection: Option<MaasConnection>,
     machine_path: String,
     version: String,
     user: User,
+    rights_doubt: Option<String>,
     /// Whether the machine's identity was read since the last power-off. Each power-off requires a new read.
     identified: bool,
 }
@@ -100,11 +106,21 @@ impl Conversation {
         let VersionBody { version } =
             parse_json(&answer.body, "its version").map_err(|_| MaasError::NotMaas)?;
         connection.signer.set_clock(&answer)?;
+        let began = Instant::now();
         let answer = connection.get(&format!("{API}/users/?op=whoami"), SMALL_BODY_LIMIT, deadline).await?;
         let user = parse_json(&answer.body, "the user of the API key")?;
         let version = connection.quote(&version);
         let machine_path = format!("{API}/machines/{}/", target.system);
-        Ok(Self { connection, machine_path, version, user, identified: false })
+        let query_connection = (began.elapsed() > SLOW_ANSWER).then(|| connection.duplicate());
+        Ok(Self {
+            connection,
+            query_connection,
+            machine_path,
+            version,
+            user,
+            rights_doubt: None,
+            identified: false,
+        })
     }
 
     /// The version of MAAS.
@@ -119,32 +135,49 @@ impl Conversation {
         self.connection.http.certificate()
     }
 
-    /// Reads the machine's hardware UUID, and checks that this API key could switch the machine off through
-    /// MAAS.
+    /// Why it is unknown whether this API key may switch the machine off, as of the latest identity.
+    #[must_use]
+    pub fn rights_doubt(&self) -> Option<&str> {
+        self.rights_doubt.as_deref()
+    }
+
+    /// Reads [`identity`](Self::identity) and [`power`](Self::power), at the same time if MAAS is slow.
+    pub async fn read(
+        &mut self,
+        deadline: Instant,
+    ) -> Result<(Option<String>, (PowerState, String)), MaasError> {
+        let Some(mut connection) = self.query_connection.take() else {
+            return Ok((self.identity(deadline).await?, self.power(deadline).await?));
+        };
+        let path = self.machine_path.clone();
+        let (uuid, power) =
+            tokio::join!(self.identity(deadline), query_power(&mut connection, &path, deadline));
+        self.query_connection = Some(connection);
+        Ok((uuid?, power?))
+    }
+
+    /// Reads the machine's hardware UUID, and checks that MAAS can switch the machine off.
     ///
     /// The UUID comes from the machine's last commissioning, not from its BMC.
     pub async fn identity(&mut self, deadline: Instant) -> Result<Option<String>, MaasError> {
         self.identified = false;
         let answer = self.connection.get(&self.machine_path, LIMITS.body, deadline).await?;
         let system_id = self.machine_path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-        let uuid = parse_json::<Machine>(&answer.body, "the machine")?.check(system_id, &self.user)?;
+        let machine = parse_json::<Machine>(&answer.body, "the machine")?;
+        self.rights_doubt = machine.doubt_about(&self.user).map(|doubt| self.connection.quote(&doubt));
+        let uuid = machine.check(system_id)?;
         self.identified = true;
         Ok(uuid.map(|uuid| self.connection.quote(&uuid)))
     }
 
     /// Makes MAAS query the BMC. Returns the power state, both parsed and as sanitised text for the log.
     pub async fn power(&mut self, deadline: Instant) -> Result<(PowerState, String), MaasError> {
-        let answer = self
-            .connection
-            .get(&format!("{}?op=query_power_state", self.machine_path), SMALL_BODY_LIMIT, deadline)
-            .await?;
-        let PowerStateBody { state } = parse_json(&answer.body, "the power state")?;
-        let power = match state.as_str() {
-            "on" => PowerState::On,
-            "off" => PowerState::Off,
-            _ => PowerState::Unknown,
-        };
-        Ok((power, self.connection.quote(&state)))
+        query_power(&mut self.connection, &self.machine_path, deadline).await
+    }
+
+    /// Reconnects now if a new connection would delay a power-off.
+    pub async fn prepare_power_off(&mut self, deadline: Instant) {
+        self.connection.http.reconnect_early(deadline).await;
     }
 
     /// Asks MAAS to switch the machine off immediately. Sends at most one POST.
@@ -207,6 +240,22 @@ impl std::fmt::Debug for Conversation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Conversation").field("machine", &self.machine_path).finish_non_exhaustive()
     }
+}
+
+async fn query_power(
+    connection: &mut MaasConnection,
+    machine_path: &str,
+    deadline: Instant,
+) -> Result<(PowerState, String), MaasError> {
+    let path = format!("{machine_path}?op=query_power_state");
+    let answer = connection.get(&path, SMALL_BODY_LIMIT, deadline).await?;
+    let PowerStateBody { state } = parse_json(&answer.body, "the power state")?;
+    let power = match state.as_str() {
+        "on" => PowerState::On,
+        "off" => PowerState::Off,
+        _ => PowerState::Unknown,
+    };
+    Ok((power, connection.quote(&state)))
 }
 
 fn parse_json<T: DeserializeOwned>(body: &[u8], subject: &'static str) -> Result<T, MaasError> {

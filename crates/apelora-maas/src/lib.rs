@@ -9,8 +9,8 @@
 //! * The power state always comes from a fresh query of the BMC, never from the value stored in MAAS.
 //! * Only machines with the power type `ipmi` are accepted: with other power types, MAAS can report running
 //!   servers as off.
-//! * Every reading fails if MAAS would refuse to switch the machine off with this key. The problem thus shows
-//!   up before a power-off is needed.
+//! * Every reading fails if MAAS would switch the machine off for nobody. The problem thus shows up before a
+//!   power-off is needed.
 //! * A power-off is sent at most once per reading. A callback lets the caller veto it at the last moment.
 //!
 //! This client is based on the source code of MAAS 2.9 to 3.8 (`tests/data/maas/README.md`). It has not been

@@ -34,6 +34,8 @@ pub(crate) struct Machine {
 pub(crate) struct User {
     username: String,
     is_superuser: bool,
+    /// False if an external service authenticates the user. That service may also decide the user's rights.
+    is_local: Option<bool>,
 }
 
 /// Why MAAS cannot switch a machine off, or cannot say whether it is off.
@@ -50,26 +52,32 @@ pub enum Unusable {
         "it is locked in MAAS, which therefore refuses to switch it off: unlock it there, or put the BMC itself into the map"
     )]
     Locked,
-    /// The machine belongs to another MAAS user.
-    #[error(
-        "it belongs to the MAAS user `{owner}`, and the API key to `{user}`, who may not switch it off: use a key of \
-         `{owner}`"
-    )]
-    Owner {
-        /// The owner of the machine.
-        owner: String,
-        /// The MAAS user to whom the API key belongs.
-        user: String,
-    },
     /// The system id belongs to a MAAS device, a rack or region controller, or a DPU.
     #[error("it is not a machine but a device, a controller or a DPU: correct the system id")]
     NotAMachine,
 }
 
 impl Machine {
-    /// Checks that the machine has the id `system_id` and that `user` may switch it off. Returns its hardware
-    /// UUID.
-    pub(crate) fn check(self, system_id: &str, user: &User) -> Result<Option<String>, MaasError> {
+    /// Returns why it is unknown whether `user` may switch the machine off; `None` if the user may.
+    ///
+    /// The API does not show the rights that RBAC, or the groups of MAAS 3.8, give on a resource pool.
+    pub(crate) fn doubt_about(&self, user: &User) -> Option<String> {
+        match &self.owner {
+            _ if user.is_superuser => None,
+            Some(owner) if *owner != user.username => Some(format!(
+                "the machine belongs to the MAAS user `{owner}`: use a key of that user, or of an administrator of its pool"
+            )),
+            _ if user.is_local == Some(false) => Some(
+                "the key's user is external: with RBAC, it needs the right to deploy in the machine's pool"
+                    .to_owned(),
+            ),
+            // Any user may switch off a machine that has no owner.
+            _ => None,
+        }
+    }
+
+    /// Checks that the machine has the id `system_id` and can be switched off. Returns its hardware UUID.
+    pub(crate) fn check(self, system_id: &str) -> Result<Option<String>, MaasError> {
         if self.system_id != system_id {
             return Err(MaasError::OtherMachine);
         }
@@ -82,10 +90,6 @@ impl Machine {
         }
         if self.locked {
             return Err(Unusable::Locked.into());
-        }
-        // Any user may switch off a machine that has no owner.
-        if let Some(owner) = self.owner.filter(|owner| !user.is_superuser && *owner != user.username) {
-            return Err(Unusable::Owner { owner, user: user.username.clone() }.into());
         }
         Ok(self.hardware_uuid.map(with_hyphens).filter(|uuid| !uuid.is_empty()))
     }

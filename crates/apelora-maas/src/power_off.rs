@@ -1,6 +1,7 @@
 //! The outcome of a power-off.
 
 use std::fmt;
+use std::time::Duration;
 
 use apelora_http::{Answer, HttpError, in_brackets};
 
@@ -49,6 +50,8 @@ pub enum PowerOffAnswer {
         status: u16,
         /// The error message from MAAS, truncated to one line.
         message: Option<String>,
+        /// The pause that MAAS asks for.
+        retry_after: Option<Duration>,
     },
     /// No HTTP status arrived, or the status was 200 but the body was incomplete.
     None(HttpError),
@@ -59,7 +62,7 @@ impl PowerOffAnswer {
         match answer.status {
             200 if answer.body.trim_ascii() == b"null" => Self::Nothing,
             200 => Self::Accepted,
-            status => Self::from_status(status, connection.message(&answer.body)),
+            status => Self::from_status(status, connection.message(&answer.body), answer.retry_after()),
         }
     }
 
@@ -67,16 +70,16 @@ impl PowerOffAnswer {
     pub(crate) fn incomplete(error: HttpError) -> Self {
         match error.status() {
             None | Some(200) => Self::None(error),
-            Some(status) => Self::from_status(status, None),
+            Some(status) => Self::from_status(status, None, None),
         }
     }
 
-    fn from_status(status: u16, message: Option<String>) -> Self {
+    fn from_status(status: u16, message: Option<String>, retry_after: Option<Duration>) -> Self {
         match status {
             // The text of a 401 may contain the token secret.
             401 | 403 => Self::Denied(status),
             300..=399 => Self::Redirected(status),
-            _ => Self::Failed { status, message },
+            _ => Self::Failed { status, message, retry_after },
         }
     }
 }
@@ -94,7 +97,7 @@ impl fmt::Display for SendReport {
                 PowerOffAnswer::Denied(status) | PowerOffAnswer::Redirected(status) => {
                     write!(f, "MAAS refuses (HTTP {status})")
                 }
-                PowerOffAnswer::Failed { status, message } => {
+                PowerOffAnswer::Failed { status, message, .. } => {
                     write!(f, "MAAS answers with HTTP {status}{}", in_brackets(message))
                 }
                 PowerOffAnswer::None(error) => write!(f, "MAAS did not answer: {error}"),

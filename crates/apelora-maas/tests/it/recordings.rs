@@ -54,17 +54,17 @@ async fn replay_machine(machine: &Value) {
     let target = Target { system: machine["system_id"].as_str().unwrap().to_owned(), ..lab.target.clone() };
     let mut client = Conversation::open(&target, &KEY.into(), soon()).await.unwrap();
     answer_with(&lab, FullResponse::json(200, machine));
-    let refusal = match (machine["power_type"].as_str().unwrap(), machine["owner"].as_str()) {
-        ("ipmi", _) if machine["locked"] == true => Some("locked in MAAS".to_owned()),
-        ("ipmi", None | Some(USER)) => None,
-        ("ipmi", Some(owner)) => Some(format!("belongs to the MAAS user `{owner}`")),
-        (other, _) => Some(format!("its power type in MAAS is `{other}`")),
+    let refusal = match machine["power_type"].as_str().unwrap() {
+        "ipmi" if machine["locked"] == true => Some("locked in MAAS".to_owned()),
+        "ipmi" => None,
+        other => Some(format!("its power type in MAAS is `{other}`")),
     };
     match (client.identity(soon()).await, refusal) {
         (Ok(uuid), None) => assert_eq!(uuid.as_deref(), machine["hardware_uuid"].as_str()),
         (Err(error), Some(refusal)) => assert!(error.to_string().contains(&refusal), "{error}"),
         other => panic!("{other:?}"),
     }
+    assert_eq!(client.rights_doubt().is_some(), machine["owner"].as_str().is_some_and(|owner| owner != USER));
 }
 
 async fn replay_power(body: &Value) {

@@ -38,7 +38,6 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
     let mut client = lab.open().await.unwrap();
     for (field, value, expected) in [
         ("locked", json!(true), "locked in MAAS"),
-        ("owner", json!("somebody"), "belongs to the MAAS user `somebody`, and the API key to `apelora`"),
         ("power_type", json!("redfish"), "its power type in MAAS is `redfish`"),
         ("power_type", json!("virsh"), "`virsh`"),
         ("power_type", json!("apc"), "`apc`"),
@@ -59,16 +58,20 @@ async fn a_machine_that_maas_would_not_switch_off_is_refused_at_each_reading() {
         );
         let usual = match field {
             "locked" | "is_dpu" => json!(false),
-            "owner" => json!("apelora"),
             "power_type" => json!("ipmi"),
             "node_type" => json!(0),
             _ => json!(SYSTEM),
         };
         lab.maas().set_field(SYSTEM, field, usual);
     }
+    // An administrator of the pool may switch off another user's machine, and the API does not show who is one.
+    lab.maas().set_field(SYSTEM, "owner", json!("somebody"));
+    client.identity(soon()).await.unwrap();
+    assert!(client.rights_doubt().unwrap().contains("belongs to the MAAS user `somebody`"));
     // Any user may switch off a machine that has no owner.
     lab.maas().set_field(SYSTEM, "owner", Value::Null);
     client.identity(soon()).await.unwrap();
+    assert_eq!(client.rights_doubt(), None);
     for missing in [Value::Null, json!("")] {
         lab.maas().set_field(SYSTEM, "hardware_uuid", missing);
         assert_eq!(client.identity(soon()).await.unwrap(), None);
