@@ -1,5 +1,4 @@
-//! Checks BMCs for `apelora bmc check`. A check performs every step of a power-off except switching the
-//! power.
+//! Checks BMCs for `apelora bmc check`: identity, power state, speed, and the right to switch off.
 
 mod hardware;
 
@@ -8,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{Access, BmcMap, CipherSuite, MapEntry, Provider};
-use apelora_fencing::event::{BmcError, Target};
+use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
@@ -20,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, PrimitiveDateTime};
 use tokio::time::{Instant, timeout_at};
 
+pub use crate::provider::Unverified;
 use crate::provider::{Providers, SessionDetails, explain_maas};
 use crate::status::millis;
 pub use hardware::ReportedHardware;
@@ -27,11 +27,8 @@ pub use hardware::ReportedHardware;
 /// Number of BMCs that are checked at the same time.
 pub(crate) const CONCURRENT_CHECKS: usize = 8;
 
-/// Threshold above which a MAAS power query counts as too slow.
-///
-/// The worker has only 5 s from reading the member list to beginning a power-off. If the server is already
-/// off, a power query must fit into that time, because Off readings are never cached.
-const SLOW_QUERY: Duration = Duration::from_secs(3);
+/// A reading is slow if it takes more than this share of its time limit: 5 s of 35 s.
+const SLOW_READING_DIVISOR: u32 = 7;
 
 /// How many days before a certificate expires the BMC check starts to warn about it.
 const EXPIRES_SOON_DAYS: i64 = 30;
@@ -47,6 +44,9 @@ pub struct CheckRow {
     pub target: String,
     /// Why a power-off would fail; absent if the check succeeded.
     pub failure: Option<CheckFailure>,
+    /// What the check could not verify. `advice` gives the causes.
+    #[serde(default)]
+    pub unverified: Vec<Unverified>,
     /// Suggestions for improving the setup of this BMC.
     pub advice: Vec<String>,
     /// The server's vendor, if recognised. Set only for Redfish BMCs.
@@ -130,12 +130,18 @@ impl CheckRow {
         self.failure.is_none()
     }
 
+    fn add_unverified(&mut self, subject: Unverified, cause: impl Display) {
+        self.unverified.push(subject);
+        self.advice.push(format!("{subject}: {cause}"));
+    }
+
     fn new(target: &Target) -> Self {
         Self {
             member: target.member.clone(),
             provider: target.entry.provider(),
             target: target.entry.target(),
             failure: None,
+            unverified: Vec::new(),
             advice: Vec::new(),
             vendor: None,
             system: None,
@@ -203,7 +209,7 @@ pub fn targets(map: &BmcMap, selected: &[MemberName]) -> Result<Vec<Target>, Not
     let to_target = |member: &MemberName, entry: &Arc<MapEntry>| {
         // Remove the second provider, so that each provider is checked on its own.
         let entry = Arc::new(MapEntry { second: None, ..MapEntry::clone(entry) });
-        Target { member: member.clone(), entry, map: map.sha() }
+        Target { member: member.clone(), entry, map: map.sha(), mode: SessionMode::Check }
     };
     Ok(members
         .flat_map(|(member, entry)| entry.with_fallback().map(|entry| to_target(member, entry)))
@@ -238,7 +244,8 @@ pub struct NotMapped(pub Vec<String>);
 
 /// Checks the BMC of one member without changing the power state.
 ///
-/// Closing the session may take up to two seconds beyond `deadline`.
+/// Opening and reading each have the worker's time limit, and end by `deadline`. Closing the session may take
+/// up to two seconds beyond `deadline`.
 pub fn check_target<'a>(
     providers: &'a Providers,
     target: &'a Target,
@@ -250,20 +257,27 @@ pub fn check_target<'a>(
         let mut row = CheckRow::new(target);
         let timed_out = |step| CheckFailure::new(ReasonCode::Deadline, format_args!("{step} took too long"));
         // Any session id will do: the id is only checked before a power-off.
-        match timeout_at(deadline, providers.open(Ticket(0), target, deadline)).await {
+        let opened_by = deadline.min(began + providers.limits.open_deadline);
+        match timeout_at(opened_by, providers.open(Ticket(0), target, opened_by)).await {
             Err(_) => row.failure = Some(timed_out("opening the session")),
             Ok(Err(error)) => row.failure = Some(error.into()),
             Ok(Ok(mut session)) => {
                 let read_began = Instant::now();
-                let read = timeout_at(deadline, session.read(deadline)).await;
+                let read_by = deadline.min(read_began + providers.limits.read_deadline);
+                let read = timeout_at(read_by, session.read(read_by)).await;
+                let read_time = read_began.elapsed();
                 let details = session.details();
                 row.round_trip_ms =
-                    matches!(read, Ok(Ok(_))).then(|| millis(read_began.elapsed() / details.requests.max(1)));
+                    matches!(read, Ok(Ok(_))).then(|| millis(read_time / details.requests.max(1)));
                 match read {
                     Err(_) => row.failure = Some(timed_out("reading the BMC")),
                     Ok(Err(error)) => row.failure = Some(error.into()),
                     Ok(Ok(reported)) => {
                         evaluate_reading(&mut row, target, &reported, details.obstacle.clone());
+                        warn_if_slow(&mut row, read_time, providers.limits.read_deadline);
+                        for (subject, cause) in providers.unverified(target) {
+                            row.add_unverified(subject, cause);
+                        }
                     }
                 }
                 add_details(&mut row, target, details, now);
@@ -312,6 +326,17 @@ fn evaluate_reading(
     };
 }
 
+fn warn_if_slow(row: &mut CheckRow, read_time: Duration, limit: Duration) {
+    if read_time > limit / SLOW_READING_DIVISOR {
+        row.advice.push(format!(
+            "a reading took {} s of the {} s that the worker allows, and a power-off needs three or more: restart \
+             the BMC, or name a quicker provider as \"second\"",
+            read_time.as_secs(),
+            limit.as_secs()
+        ));
+    }
+}
+
 /// Adds details of the BMC session, and advice for the operator, to a check result.
 fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now: OffsetDateTime) {
     row.vendor = details.vendor.map(str::to_owned);
@@ -334,13 +359,6 @@ fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now
         && days < EXPIRES_SOON_DAYS
     {
         row.advice.push(format!("the BMC's certificate expires in {days} days: renew it"));
-    }
-    if let Some(time) = details.query_time.filter(|time| *time > SLOW_QUERY) {
-        row.advice.push(format!(
-            "MAAS needed {} s to ask the BMC: if the server is already off when it fails, it may not be proven off; put the \
-             BMC itself into the map, or make MAAS faster",
-            time.as_secs()
-        ));
     }
     if let ([_, _], Some(certificate)) = (pins, &details.certificate) {
         row.advice.push(format!(

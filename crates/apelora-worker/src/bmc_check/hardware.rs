@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::{CONCURRENT_CHECKS, CheckFailure, CheckRow};
+use super::{CONCURRENT_CHECKS, CheckFailure, CheckRow, Unverified};
 use crate::config::IncusConfig;
 
 /// Time limit for reading the member list, and for the request to each member.
@@ -69,29 +69,37 @@ impl ReportedHardware {
         for row in rows {
             let mapped = map.get(&row.member).and_then(|entry| entry.identity.uuid());
             let Some(mapped) = mapped else { continue };
-            match self.0.get(&row.member) {
-                None => {
-                    row.advice.push("no member of the cluster has this name: correct the BMC map".to_owned());
-                }
-                Some(None) => row.advice.push(
-                    "the server does not report its own hardware UUID, so it cannot be compared with the map"
-                        .to_owned(),
-                ),
-                Some(Some(own)) => {
-                    row.own_uuid = Some(own.to_string());
-                    match (self.mismatch(map, &row.member, *own, mapped), &row.failure) {
-                        (Some(failure), Some(_)) => row.advice.push(failure.detail),
-                        (failure @ Some(_), None) => row.failure = failure,
-                        (None, _) => {}
-                    }
-                }
+            let Some(own) = self.0.get(&row.member).copied() else {
+                row.advice.push("no member of the cluster has this name: correct the BMC map".to_owned());
+                continue;
+            };
+            row.own_uuid = own.map(|own| own.to_string());
+            let Some(own) = own else {
+                let cause =
+                    "the server does not report its own hardware UUID, so it cannot be compared with the map";
+                row.add_unverified(Unverified::HardwareUuid, cause);
+                continue;
+            };
+            if let Some(other) = self.other_member_with(own, &row.member) {
+                let cause = format!(
+                    "{} and {other} both report {own}, so exchanged entries go unnoticed, and \
+                     APELORA_BMC_REQUIRE_VERIFIED=1 prevents a power-off; give each board its own UUID",
+                    row.member
+                );
+                row.add_unverified(Unverified::HardwareUuid, cause);
+            }
+            match (self.mismatch(map, &row.member, own, mapped), &row.failure) {
+                (Some(failure), Some(_)) => row.advice.push(failure.detail),
+                (failure @ Some(_), None) => row.failure = failure,
+                (None, _) => {}
             }
         }
     }
 
     /// Compares the UUID that `member` reports (`own`) with the UUID in its map entry (`mapped`).
     ///
-    /// Returns a failure if they differ, or if another member reports the same UUID.
+    /// A UUID that several members report shows nothing. The entry is then wrong only if `mapped` identifies
+    /// another member.
     fn mismatch(
         &self,
         map: &BmcMap,
@@ -99,21 +107,16 @@ impl ReportedHardware {
         own: SystemUuid,
         mapped: SystemUuid,
     ) -> Option<CheckFailure> {
-        if let Some(duplicate) = self.other_member_with(own, member) {
-            return Some(CheckFailure {
-                reason: ReasonCode::HardwareUnverified,
-                sentence: "Two members report the same hardware UUID, so their BMCs cannot be distinguished."
-                    .to_owned(),
-                detail: format!("{member} and {duplicate} both report {own}"),
-                remedy: "Give each board a UUID of its own with the vendor's tool.".to_owned(),
-            });
-        }
-        if own.could_be(mapped) {
+        let is_cloned = |uuid, member| self.other_member_with(uuid, member).is_some();
+        let owner = self.other_member_with(mapped, member);
+        if own.could_be(mapped)
+            || (is_cloned(own, member) && owner.is_none_or(|owner| is_cloned(mapped, owner)))
+        {
             return None;
         }
         let entry =
             map.iter().find(|(_, entry)| entry.identity.uuid().is_some_and(|uuid| uuid.could_be(own)));
-        let (owner, entry) = (self.other_member_with(mapped, member), entry.map(|(name, _)| name));
+        let entry = entry.map(|(name, _)| name);
         let explanation = match (owner, entry) {
             (Some(owner), Some(entry)) if owner == entry => {
                 format!("which is {owner}: the entries of {member} and {owner} are exchanged")
@@ -205,9 +208,19 @@ mod tests {
 
     #[test]
     fn boards_with_the_same_uuid_and_silent_ones() {
-        let twins = mismatches(&[("s1", Some(1)), ("s2", Some(1))], &[("s1", 1), ("s2", 2)]);
-        for (i, expected) in ["s1 and s2 both report", "s2 and s1 both report"].into_iter().enumerate() {
-            assert!(twins[i].as_ref().unwrap().contains(expected), "{twins:?}");
+        let twins = [("s1", Some(1)), ("s2", Some(1)), ("s3", Some(3))];
+        assert_eq!(mismatches(&twins, &[("s1", 1), ("s2", 2), ("s3", 3)]), [None, None, None]);
+        let wrong = mismatches(&twins, &[("s1", 3), ("s2", 2)]);
+        assert!(wrong[0].as_ref().unwrap().contains("which is s3") && wrong[1].is_none(), "{wrong:?}");
+
+        let map = map(&[("s1", 1), ("s2", 2)]);
+        let targets = crate::bmc_check::targets(&map, &[]).unwrap();
+        let mut rows: Vec<_> = targets.iter().map(CheckRow::new).collect();
+        ReportedHardware(twins.map(|(member, own)| (member.into(), own.map(uuid))).into())
+            .compare(&map, &mut rows);
+        for (row, expected) in rows.iter().zip(["s1 and s2 both report", "s2 and s1 both report"]) {
+            assert!(row.passed() && row.advice[0].contains(expected), "{row:?}");
+            assert_eq!(row.unverified, [Unverified::HardwareUuid]);
         }
         assert_eq!(mismatches(&[("s1", None)], &[("s1", 1), ("s2", 2)]), [None, None]);
     }

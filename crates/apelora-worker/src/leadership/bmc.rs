@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::provider::{ProviderSession, Providers};
+use crate::provider::{ProviderSession, Providers, Unverified};
 
 /// Opens sessions with BMCs.
 pub(crate) trait BmcConnector: Send + Sync {
@@ -18,6 +18,10 @@ pub(crate) trait BmcConnector: Send + Sync {
         target: &'a Target,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Box<dyn BmcSession>, BmcError>>;
+    /// What the latest check of `target` could not verify, each with its cause.
+    fn unverified(&self, _target: &Target) -> Vec<(Unverified, String)> {
+        Vec::new()
+    }
 }
 
 /// An open session with one BMC.
@@ -49,6 +53,10 @@ impl BmcConnector for Providers {
     ) -> BoxFuture<'a, Result<Box<dyn BmcSession>, BmcError>> {
         async move { Ok(Box::new(Self::open(self, ticket, target, deadline).await?) as Box<dyn BmcSession>) }
             .boxed()
+    }
+
+    fn unverified(&self, target: &Target) -> Vec<(Unverified, String)> {
+        Self::unverified(self, target)
     }
 }
 

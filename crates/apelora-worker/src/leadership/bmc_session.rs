@@ -150,7 +150,7 @@ impl SessionTask {
             // The request may have been sent before it was cancelled.
             Err(_) => {
                 let (answer, detail) = (SendAnswer::Unanswered, deadline_error().detail);
-                SendReport { began, ended: clock.boot(), answer, detail }
+                SendReport { began, ended: clock.boot(), answer, retry_after: None, detail }
             }
         };
         let failure = match report.answer {

@@ -1,6 +1,7 @@
 //! The IPMI 2.0 provider: adapts [`apelora_ipmi`] to BMC map entries, reason codes and readings.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{Access, Address, CipherSuite};
@@ -16,12 +17,15 @@ use tokio::time::{Instant, timeout_at};
 use super::Providers;
 use super::error::{invalid_entry, invalid_secret, permanent_error, transient_error};
 use super::redact::Redactor;
-use super::send_gate::SendGate;
+use super::send_gate::{SendGate, SendOutcome};
 use super::session_details::SessionDetails;
 use crate::shared_state::lock;
 
 /// Maximum number of resolved addresses that are tried for one host name.
 const MAX_ADDRESSES: usize = 4;
+
+/// Time limit for resolving a host name.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An open IPMI session.
 #[derive(Debug)]
@@ -96,6 +100,7 @@ impl IpmiSession {
                 self.has_power_fault = reading.power == apelora_ipmi::PowerState::OffWithControlFault;
                 Ok(Reported {
                     identity: RawIdentity::Guid(reading.guid.0),
+                    obstacle: None,
                     power: power_state(reading.power),
                     detail: self.redactor.text(reading),
                 })
@@ -109,6 +114,7 @@ impl IpmiSession {
             // it to the state machine to refuse the mismatch.
             Err(IpmiError::OtherSystem { guid }) => Ok(Reported {
                 identity: RawIdentity::Guid(guid.0),
+                obstacle: None,
                 power: PowerState::Unknown,
                 detail: format!("{}, system GUID {guid}", self.client.suite()),
             }),
@@ -117,16 +123,12 @@ impl IpmiSession {
     }
 
     #[expect(clippy::disallowed_methods, reason = "the one caller of the IPMI client's power-off")]
-    pub(super) async fn force_off(
-        &mut self,
-        gate: &mut SendGate<'_>,
-        deadline: Instant,
-    ) -> (SendAnswer, String) {
+    pub(super) async fn force_off(&mut self, gate: &mut SendGate<'_>, deadline: Instant) -> SendOutcome {
         let Some(until) = gate.closes_at() else {
-            return (SendAnswer::NotSent(ReasonCode::PermitExpired), String::new());
+            return SendOutcome::not_sent(ReasonCode::PermitExpired);
         };
         let report = self.client.force_off(until.min(deadline), deadline).await;
-        (send_answer(report), self.redactor.answer(report))
+        SendOutcome::new(send_answer(report), self.redactor.answer(report))
     }
 
     pub(super) fn details(&self) -> SessionDetails {
@@ -157,6 +159,7 @@ async fn resolve(address: &Address, deadline: Instant) -> Result<Vec<SocketAddr>
     let unreachable = |detail| transient_error(ReasonCode::BmcUnreachable, Redactor::default().text(detail));
     let timed_out = |detail| transient_error(ReasonCode::Deadline, detail);
     let remedy = "check the name and the resolver of this host";
+    let deadline = deadline.min(Instant::now() + RESOLVE_TIMEOUT);
     let addresses = timeout_at(deadline, lookup_host((address.host(), address.port()))).await;
     let addresses: Vec<_> = match addresses {
         Err(_) => return Err(timed_out(format!("{address} was not resolved in time: {remedy}"))),
@@ -251,7 +254,8 @@ fn send_answer(report: SendReport) -> SendAnswer {
         SendReport::NotSent(NotSent::NoEntropy | NotSent::SessionExhausted | NotSent::Socket(_)) => {
             SendAnswer::NotSent(ReasonCode::BmcUnreachable)
         }
-        SendReport::MaybeSent(_) => SendAnswer::Unanswered,
+        // C3h and CEh say that the BMC has no result, not that it did nothing (IPMI 2.0, table 5-2).
+        SendReport::MaybeSent(_) | SendReport::Answered(Completion(0xc3 | 0xce)) => SendAnswer::Unanswered,
         SendReport::Answered(Completion::SUCCESS) => SendAnswer::Accepted,
         SendReport::Answered(INSUFFICIENT_PRIVILEGE) => SendAnswer::Rejected(ReasonCode::IpmiPrivilege),
         SendReport::Answered(_) => SendAnswer::Declined,
@@ -266,8 +270,6 @@ mod tests {
 
     #[tokio::test]
     async fn every_address_of_a_name_has_its_share_of_the_time() {
-        use std::time::Duration;
-
         use crate::tests::simulated_bmcs::{self as bmcs, PASSWORD, USER};
 
         let silent_socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -290,7 +292,7 @@ mod tests {
     #[tokio::test]
     async fn a_name_without_an_address_is_unreachable() {
         let address = Address::parse("bmc.invalid", 623).unwrap();
-        let deadline = Instant::now() + std::time::Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(10);
         let error = resolve(&address, deadline).await.unwrap_err();
         // If no DNS server answers, the lookup times out instead of failing.
         assert!([ReasonCode::BmcUnreachable, ReasonCode::Deadline].contains(&error.reason));
@@ -334,7 +336,10 @@ mod tests {
                 "only success is acceptance"
             );
         }
-        assert_eq!(send_answer(SendReport::Answered(Completion(0xd5))), SendAnswer::Declined);
+        for busy in [0xc0, 0xd1, 0xd2, 0xd5] {
+            assert_eq!(send_answer(SendReport::Answered(Completion(busy))), SendAnswer::Declined);
+        }
+        assert_eq!(send_answer(SendReport::Answered(Completion(0xc3))), SendAnswer::Unanswered);
         assert_eq!(
             send_answer(SendReport::Answered(Completion(0xd4))),
             SendAnswer::Rejected(ReasonCode::IpmiPrivilege)

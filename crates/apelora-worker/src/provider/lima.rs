@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::error::permanent_error;
 use super::redact::Redactor;
-use super::send_gate::SendGate;
+use super::send_gate::{SendGate, SendOutcome};
 use super::settings::ProviderSettings;
 
 /// Maximum size of the list of VMs, in bytes.
@@ -99,25 +99,22 @@ impl LimaSession {
             _ => PowerState::Unknown,
         };
         let detail = Redactor::default().text(format_args!("limactl lists {name} as {status}"));
-        Ok(Reported { identity: RawIdentity::LabName(name), power, detail })
+        Ok(Reported { identity: RawIdentity::LabName(name), power, obstacle: None, detail })
     }
 
-    pub(super) async fn force_off(
-        &mut self,
-        gate: &mut SendGate<'_>,
-        deadline: Instant,
-    ) -> (SendAnswer, String) {
+    pub(super) async fn force_off(&mut self, gate: &mut SendGate<'_>, deadline: Instant) -> SendOutcome {
         if !gate.is_open() {
-            return (SendAnswer::NotSent(ReasonCode::PermitExpired), String::new());
+            return SendOutcome::not_sent(ReasonCode::PermitExpired);
         }
         let detail =
             |result: &dyn fmt::Display| Redactor::default().answer(format_args!("limactl stop: {result}"));
-        match self.run(&["stop", "--force", "--", &self.vm], deadline).await {
+        let (answer, detail) = match self.run(&["stop", "--force", "--", &self.vm], deadline).await {
             Err(err @ LimactlError::Start(_)) => (SendAnswer::NotSent(ReasonCode::LabCommand), detail(&err)),
             Err(err) => (SendAnswer::Unanswered, detail(&err)),
             Ok(output) if output.status.success() => (SendAnswer::Accepted, detail(&output)),
             Ok(output) => (SendAnswer::Declined, detail(&output)),
-        }
+        };
+        SendOutcome::new(answer, detail)
     }
 
     /// Finds the VM by its exact name.

@@ -1,13 +1,12 @@
 //! The MAAS provider: adapts [`apelora_maas`] to BMC map entries, reason codes and readings.
 
 use std::fmt;
-use std::time::Duration;
 
+use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Access;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
-use apelora_fencing::{Limits, ReasonCode};
 use apelora_http::CertificateSummary;
 use apelora_maas::{Conversation, Endpoint, MaasError, NotSent, PowerOffAnswer, SendReport};
 use secrecy::{ExposeSecret as _, SecretString};
@@ -15,29 +14,14 @@ use tokio::time::Instant;
 
 use super::error::{invalid_entry, invalid_secret};
 use super::redact::Redactor;
-use super::send_gate::SendGate;
+use super::rights::{Rights, Unverified};
+use super::send_gate::{SendGate, SendOutcome};
 use super::session_details::SessionDetails;
 use crate::secret::SecretSource;
-
-/// How long an On reading is reused instead of asking MAAS again.
-///
-/// The reading must stay cached while the leader fetches the member list before a power-off, which can take
-/// 15 s.
-const ON_CACHE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// An open MAAS session for one machine.
 pub(super) struct MaasSession {
     client: Conversation,
-    /// When the cached On reading was taken; `None` if nothing is cached.
-    ///
-    /// A power-off must be sent within seconds of fetching the member list, and another BMC query through
-    /// MAAS could take too long. A stale On is harmless, because proofs use only Off readings, which are
-    /// never cached.
-    read_on_at: Option<Instant>,
-    /// Whether a power-off may have been sent. From then on, readings are not cached.
-    power_off_sent: bool,
-    /// How long the latest BMC query through MAAS took.
-    query_time: Duration,
     redactor: Redactor,
     certificate: Option<CertificateSummary>,
 }
@@ -56,34 +40,15 @@ impl MaasSession {
         let client =
             Conversation::open(&maas, &key, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::from_der);
-        let mut session = Self {
-            client,
-            read_on_at: None,
-            power_off_sent: false,
-            query_time: Duration::ZERO,
-            redactor,
-            certificate,
-        };
-        // Read once now, to detect early if MAAS is too slow to verify a power-off.
-        session.read(deadline.min(Instant::now() + Limits::PRODUCTION.read_deadline)).await?;
-        Ok(session)
+        Ok(Self { client, redactor, certificate })
     }
 
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
-        let uuid = self.client.identity(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
-        let age = self.read_on_at.map(|at| at.elapsed()).filter(|age| *age < ON_CACHE_LIFETIME);
-        let (power, raw_state) = if let Some(age) = age {
-            (apelora_maas::PowerState::On, format!("on {} s ago", age.as_secs()))
-        } else {
-            let began = Instant::now();
-            let read = self.client.power(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
-            self.query_time = began.elapsed();
-            self.read_on_at =
-                (read.0 == apelora_maas::PowerState::On && !self.power_off_sent).then_some(began);
-            read
-        };
+        let (uuid, (power, raw_state)) =
+            self.client.read(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
         Ok(Reported {
             identity: uuid.map_or(RawIdentity::Missing, |uuid| RawIdentity::Text(self.redactor.text(uuid))),
+            obstacle: None,
             power: match power {
                 apelora_maas::PowerState::On => PowerState::On,
                 apelora_maas::PowerState::Off => PowerState::Off,
@@ -98,25 +63,29 @@ impl MaasSession {
     }
 
     #[expect(clippy::disallowed_methods, reason = "the one caller of the MAAS client's power-off")]
-    pub(super) async fn force_off(
-        &mut self,
-        gate: &mut SendGate<'_>,
-        deadline: Instant,
-    ) -> (SendAnswer, String) {
-        self.read_on_at = None;
-        self.power_off_sent = true;
+    pub(super) async fn force_off(&mut self, gate: &mut SendGate<'_>, deadline: Instant) -> SendOutcome {
         let record = gate.permit.record().0;
         let report = self.client.power_off(record, &mut || gate.is_open(), deadline).await;
-        (send_answer(&report), self.redactor.answer(&report))
+        let retry_after = match &report {
+            SendReport::MaybeSent(PowerOffAnswer::Failed { retry_after, .. }) => *retry_after,
+            _ => None,
+        };
+        SendOutcome { answer: send_answer(&report), retry_after, detail: self.redactor.answer(&report) }
+    }
+
+    pub(super) async fn prepare_power_off(&mut self, deadline: Instant) {
+        self.client.prepare_power_off(deadline).await;
+    }
+
+    /// Compares the machine's owner with the key's user. MAAS does not query the BMC for this.
+    pub(super) async fn read_rights(&mut self, deadline: Instant) -> Result<Rights, BmcError> {
+        self.client.identity(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
+        let doubt = self.client.rights_doubt().map(|doubt| (Unverified::Role, self.redactor.text(doubt)));
+        Ok(Rights { unverified: doubt.into_iter().collect(), ..Rights::default() })
     }
 
     pub(super) fn details(&self) -> SessionDetails {
-        SessionDetails {
-            certificate: self.certificate.clone(),
-            requests: 1,
-            query_time: Some(self.query_time),
-            ..SessionDetails::default()
-        }
+        SessionDetails { certificate: self.certificate.clone(), requests: 1, ..SessionDetails::default() }
     }
 
     pub(super) async fn close(self, deadline: Instant) {
@@ -172,6 +141,8 @@ fn send_answer(report: &SendReport) -> SendAnswer {
         SendReport::NotSent(NotSent::Failed(err)) => SendAnswer::NotSent(reason_code(err)),
         SendReport::MaybeSent(answer) => match answer {
             PowerOffAnswer::Accepted => SendAnswer::Accepted,
+            // MAAS may still be working on the order. A 409 follows a database conflict, which can come after it.
+            PowerOffAnswer::Failed { status: 409 | 502 | 504, .. } => SendAnswer::Unanswered,
             PowerOffAnswer::Nothing | PowerOffAnswer::Failed { .. } => SendAnswer::Declined,
             PowerOffAnswer::Denied(_) => SendAnswer::Rejected(ReasonCode::Credential),
             PowerOffAnswer::Redirected(_) => SendAnswer::Rejected(ReasonCode::Redirect),
@@ -230,7 +201,7 @@ pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'stati
         ),
         ReasonCode::Deadline => (
             "MAAS did not answer in time.",
-            "Look at the load of MAAS and at the network from its rack controller to the BMC: a reading may take 10 s.",
+            "Look at the load of MAAS and at the network from its rack controller to the BMC: a reading may take 35 s.",
         ),
         ReasonCode::TlsExpired
         | ReasonCode::TlsNotYetValid

@@ -13,20 +13,21 @@ mod lima;
 mod maas;
 mod redact;
 mod redfish;
+mod rights;
 mod send_gate;
 mod session_details;
 mod settings;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::Access;
-use apelora_fencing::event::{BmcError, Target};
+use apelora_fencing::bmc_map::{Access, MapEntry};
+use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::MappedIdentity;
-use apelora_fencing::proof::{PowerState, Reading, Reported, SendAnswer, SendPermit, SendReport, SessionId};
-use apelora_fencing::{BootTime, Clock, MemberName, ReasonCode};
+use apelora_fencing::proof::{PowerState, Reading, Reported, SendPermit, SendReport, SessionId};
+use apelora_fencing::{BootTime, Clock, Limits, MemberName, ReasonCode};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
@@ -35,16 +36,21 @@ use self::ipmi::IpmiSession;
 use self::lima::LimaSession;
 use self::maas::MaasSession;
 use self::redfish::RedfishSession;
-use self::send_gate::SendGate;
+use self::rights::{Rights, RightsCache};
+use self::send_gate::{SendGate, SendOutcome};
 use crate::secret::SecretSource;
 pub(crate) use error::transient_error;
 pub(crate) use maas::explain as explain_maas;
 pub use redfish::fetch_certificate;
+pub use rights::Unverified;
 pub(crate) use session_details::SessionDetails;
 pub use settings::ProviderSettings;
 
 /// Time limit for closing a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the first provider may take to connect and answer before the second one is tried.
+const FALLBACK_AFTER: Duration = Duration::from_secs(10);
 
 /// Opens sessions with BMCs.
 pub struct Providers {
@@ -56,6 +62,13 @@ pub struct Providers {
     /// This prevents a downgrade: a BMC's refusal of suite 17 is not authenticated, so an attacker could
     /// forge it.
     used_suite_17: Mutex<BTreeSet<MemberName>>,
+    /// When the second provider of a member last refused the login.
+    second_refused_at: Mutex<BTreeMap<MemberName, Instant>>,
+    rights: RightsCache,
+    /// The worker's limits for opening and reading a BMC.
+    pub(crate) limits: Limits,
+    /// [`FALLBACK_AFTER`], unless a test shortens it.
+    pub(crate) fallback_after: Duration,
     /// The timeouts of IPMI sessions.
     pub(crate) timers: apelora_ipmi::Timers,
 }
@@ -64,13 +77,22 @@ impl Providers {
     /// Creates the providers. They read a password from `secrets` each time they open a session.
     #[must_use]
     pub fn new(settings: ProviderSettings, secrets: Arc<dyn SecretSource>) -> Self {
-        Self { settings, secrets, used_suite_17: Mutex::default(), timers: apelora_ipmi::Timers::DEFAULT }
+        Self {
+            settings,
+            secrets,
+            used_suite_17: Mutex::default(),
+            second_refused_at: Mutex::default(),
+            rights: RightsCache::default(),
+            limits: Limits::PRODUCTION,
+            fallback_after: FALLBACK_AFTER,
+            timers: apelora_ipmi::Timers::DEFAULT,
+        }
     }
 
     /// Opens a session with a BMC. The password is zeroed when the session ends.
     ///
-    /// If the BMC map entry has a second provider, that provider is used when the first one does not answer.
-    /// The session's readings are tagged with `id`.
+    /// If the BMC map entry has a second provider, that provider is used when the first one is silent or slow.
+    /// A check also reads the account's rights, unless they are cached. The session's readings are tagged with `id`.
     ///
     /// # Errors
     /// Fails if the password is missing, or if the BMC cannot be reached, cannot be trusted, or refuses the
@@ -81,11 +103,71 @@ impl Providers {
         target: &Target,
         deadline: Instant,
     ) -> Result<ProviderSession, BmcError> {
-        let (session, second) = match &target.entry.second {
+        let (mut session, second) = match &target.entry.second {
             Some(second) => self.open_with_fallback(target, second, deadline).await?,
             None => (self.open_protocol(target, deadline).await?, None),
         };
-        Ok(ProviderSession { id, target: target.clone(), latest: None, session, second })
+        let entry = second.as_ref().map_or(&target.entry, |second| &second.entry);
+        let mut first_error = None;
+        if target.mode == SessionMode::Check {
+            first_error = self.refresh_rights(&mut session, &target.member, entry, deadline).await.err();
+        }
+        let obstacle = self.rights.get(&target.member, entry).and_then(|(rights, _)| rights.obstacle);
+        let may_power_off = target.mode != SessionMode::Check;
+        Ok(ProviderSession {
+            id,
+            target: target.clone(),
+            latest: None,
+            session,
+            second,
+            first_error,
+            obstacle,
+            may_power_off,
+        })
+    }
+
+    /// Returns what the latest check of `target` could not verify, each with its cause.
+    pub(crate) fn unverified(&self, target: &Target) -> Vec<(Unverified, String)> {
+        self.rights
+            .get(&target.member, &target.entry)
+            .map(|(rights, _)| rights.unverified)
+            .unwrap_or_default()
+    }
+
+    /// Reads the account's rights, unless they are cached.
+    ///
+    /// # Errors
+    /// Fails only if a normal reading would have failed too.
+    async fn refresh_rights(
+        &self,
+        session: &mut ProtocolSession,
+        member: &MemberName,
+        entry: &Arc<MapEntry>,
+        deadline: Instant,
+    ) -> Result<(), BmcError> {
+        if self.rights.get(member, entry).is_some_and(|(_, is_fresh)| is_fresh) {
+            return Ok(());
+        }
+        // Leave time to spare, because a slow search must not make the opening fail.
+        let time = deadline.saturating_duration_since(Instant::now()) * 3 / 4;
+        let deadline = Instant::now() + time;
+        let found = match session {
+            ProtocolSession::Redfish(session) => session.read_rights(&entry.identity, deadline).await,
+            ProtocolSession::Maas(session) => session.read_rights(deadline).await.map(Some),
+            // An IPMI session has the operator level, or it would not be open.
+            ProtocolSession::Ipmi(_) | ProtocolSession::Lima(_) => Ok(None),
+        };
+        let rights = match found {
+            Ok(None) => return Ok(()),
+            Ok(Some(rights)) => rights,
+            Err(err) if err.reason == ReasonCode::Deadline && time < self.limits.read_deadline => {
+                let unverified = vec![(Unverified::Role, "the BMC is too slow".to_owned())];
+                Rights { unverified, is_partial: true, ..Rights::default() }
+            }
+            Err(err) => return Err(err),
+        };
+        self.rights.insert(member, entry, rights);
+        Ok(())
     }
 
     /// Opens a session with the BMC of `target`, without trying a fallback provider.
@@ -119,6 +201,12 @@ pub(crate) struct ProviderSession {
     session: ProtocolSession,
     /// Set if the session uses the fallback provider of the BMC map entry.
     second: Option<Fallback>,
+    /// The error of a reading during the opening. The first reading returns it without another login.
+    first_error: Option<BmcError>,
+    /// The obstacle that the latest check found in the account's rights.
+    obstacle: Option<(ReasonCode, String)>,
+    /// Whether a first power-off request may follow in this session.
+    may_power_off: bool,
 }
 
 #[derive(Debug)]
@@ -148,13 +236,28 @@ impl ProviderSession {
     /// Fails if the BMC does not answer or its answer is invalid.
     pub(crate) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
         self.latest = None;
+        if let Some(error) = self.first_error.take() {
+            return Err(error);
+        }
         let first = &self.target.entry.identity;
-        let reported = match &self.second {
+        let mut reported = match &self.second {
             None => self.session.read(first, deadline).await?,
             Some(second) => {
                 second.translate(first, self.session.read(&second.entry.identity, deadline).await?)?
             }
         };
+        if let Some((reason, cause)) = self.details().obstacle {
+            reported.obstacle = Some(reason);
+            reported.detail = format!("{}; {cause}", reported.detail);
+        }
+        // The permit comes after this reading, and is too short for a slow TLS handshake.
+        match &mut self.session {
+            ProtocolSession::Redfish(session) if self.may_power_off => {
+                session.prepare_power_off(deadline).await;
+            }
+            ProtocolSession::Maas(session) if self.may_power_off => session.prepare_power_off(deadline).await,
+            _ => {}
+        }
         self.latest = Some(reported.clone());
         Ok(reported)
     }
@@ -178,16 +281,24 @@ impl ProviderSession {
         let called_at = clock.boot();
         let latest = self.latest.take();
         let mut gate = SendGate { permit, clock, checked_at: None };
-        let (answer, detail) = match self.check_permit(permit, reading, latest.as_ref(), called_at) {
-            Err(reason) => (SendAnswer::NotSent(reason), String::new()),
-            Ok(()) => match &mut self.session {
-                ProtocolSession::Redfish(session) => session.force_off(&mut gate, deadline).await,
-                ProtocolSession::Ipmi(session) => session.force_off(&mut gate, deadline).await,
-                ProtocolSession::Maas(session) => session.force_off(&mut gate, deadline).await,
-                ProtocolSession::Lima(session) => session.force_off(&mut gate, deadline).await,
-            },
-        };
-        SendReport { began: gate.checked_at.unwrap_or(called_at), ended: clock.boot(), answer, detail }
+        self.may_power_off = false;
+        let SendOutcome { answer, retry_after, detail } =
+            match self.check_permit(permit, reading, latest.as_ref(), called_at) {
+                Err(reason) => SendOutcome::not_sent(reason),
+                Ok(()) => match &mut self.session {
+                    ProtocolSession::Redfish(session) => session.force_off(&mut gate, deadline).await,
+                    ProtocolSession::Ipmi(session) => session.force_off(&mut gate, deadline).await,
+                    ProtocolSession::Maas(session) => session.force_off(&mut gate, deadline).await,
+                    ProtocolSession::Lima(session) => session.force_off(&mut gate, deadline).await,
+                },
+            };
+        SendReport {
+            began: gate.checked_at.unwrap_or(called_at),
+            ended: clock.boot(),
+            answer,
+            retry_after,
+            detail,
+        }
     }
 
     /// Checks that `permit` and `reading` are valid for this BMC session.
@@ -215,12 +326,13 @@ impl ProviderSession {
 
     /// Returns details for `apelora bmc check`.
     pub(crate) fn details(&self) -> SessionDetails {
-        match &self.session {
+        let details = match &self.session {
             ProtocolSession::Redfish(session) => session.details(),
             ProtocolSession::Ipmi(session) => session.details(),
             ProtocolSession::Maas(session) => session.details(),
             ProtocolSession::Lima(_) => SessionDetails { requests: 1, ..SessionDetails::default() },
-        }
+        };
+        SessionDetails { obstacle: details.obstacle.or_else(|| self.obstacle.clone()), ..details }
     }
 
     /// Returns when the BMC's certificate expires, in seconds since the Unix epoch.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{Access, MapEntry};
 use apelora_fencing::event::{BmcError, Target};
-use apelora_fencing::identity::{ByteOrder, RawIdentity};
+use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_http::CertificateSummary;
 use apelora_redfish::{
-    Conversation, Endpoint, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport, SystemChoice,
-    SystemPath, Trust,
+    Conversation, Endpoint, Finding, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport,
+    SystemChoice, SystemPath, Trust,
 };
 use futures_util::future::BoxFuture;
 use secrecy::SecretString;
@@ -20,7 +20,8 @@ use uuid::Uuid;
 
 use super::error::{invalid_entry, invalid_secret};
 use super::redact::Redactor;
-use super::send_gate::SendGate;
+use super::rights::{Rights, Unverified};
+use super::send_gate::{SendGate, SendOutcome};
 use super::session_details::SessionDetails;
 use crate::secret::SecretSource;
 
@@ -52,6 +53,7 @@ impl RedfishSession {
         let reported = Reported {
             identity: identity(&reading.uuid, &self.redactor),
             power: PowerState::from_redfish(reading.power.as_str()),
+            obstacle: None,
             detail: self.redactor.text(format_args!(
                 "{}, PowerState {}, certificate sha256 {}",
                 reading.system,
@@ -64,16 +66,46 @@ impl RedfishSession {
     }
 
     #[expect(clippy::disallowed_methods, reason = "the one caller of the Redfish client's power-off")]
-    pub(super) async fn force_off(
-        &mut self,
-        gate: &mut SendGate<'_>,
-        deadline: Instant,
-    ) -> (SendAnswer, String) {
+    pub(super) async fn force_off(&mut self, gate: &mut SendGate<'_>, deadline: Instant) -> SendOutcome {
         let Some(latest) = self.latest.take() else {
-            return (SendAnswer::NotSent(ReasonCode::PermitExpired), String::new());
+            return SendOutcome::not_sent(ReasonCode::PermitExpired);
         };
         let report = self.client.force_off(&latest, &mut || gate.is_open(), deadline).await;
-        (send_answer(&report), self.redactor.answer(&report))
+        let retry_after = match &report {
+            SendReport::MaybeSent(ResetAnswer::Rejected { retry_after, .. }) => *retry_after,
+            _ => None,
+        };
+        SendOutcome { answer: send_answer(&report), retry_after, detail: self.redactor.answer(&report) }
+    }
+
+    pub(super) async fn prepare_power_off(&mut self, deadline: Instant) {
+        self.client.prepare_force_off(deadline).await;
+    }
+
+    /// Reads the account's role and the allowed reset types; `None` if another server answers.
+    ///
+    /// The system is read first, so that a later 401 or 403 cannot mean a wrong password.
+    pub(super) async fn read_rights(
+        &mut self,
+        mapped: &MappedIdentity,
+        deadline: Instant,
+    ) -> Result<Option<Rights>, BmcError> {
+        let is_mapped = mapped.check(&self.read(deadline).await?.identity).is_ok();
+        let Some(reading) = self.latest.take().filter(|_| is_mapped) else { return Ok(None) };
+        let found = self.client.reset_rights(&reading, deadline).await;
+        let mut rights =
+            Rights { was_refused: found.was_refused, is_partial: found.is_partial, ..Rights::default() };
+        for (finding, subject, reason) in [
+            (found.role, Unverified::Role, ReasonCode::Credential),
+            (found.reset_type, Unverified::ResetType, ReasonCode::ResetNotOffered),
+        ] {
+            match finding {
+                Finding::Allowed => {}
+                Finding::Denied(cause) => rights.obstacle = Some((reason, self.redactor.text(cause))),
+                Finding::Unverified(cause) => rights.unverified.push((subject, self.redactor.text(cause))),
+            }
+        }
+        Ok(Some(rights))
     }
 
     pub(super) fn details(&self) -> SessionDetails {
@@ -176,6 +208,8 @@ fn send_answer(report: &SendReport) -> SendAnswer {
     match report {
         SendReport::NotSent(err) => SendAnswer::NotSent(err.reason()),
         SendReport::MaybeSent(ResetAnswer::Accepted { .. }) => SendAnswer::Accepted,
+        // These come from the web server in front of the Redfish service, which may still carry out the reset.
+        SendReport::MaybeSent(ResetAnswer::Rejected { status: 502 | 504, .. }) => SendAnswer::Unanswered,
         SendReport::MaybeSent(ResetAnswer::Rejected { .. }) => SendAnswer::Declined,
         SendReport::MaybeSent(ResetAnswer::Denied { .. }) => SendAnswer::Rejected(ReasonCode::Credential),
         SendReport::MaybeSent(ResetAnswer::Redirected { .. }) => SendAnswer::Rejected(ReasonCode::Redirect),
@@ -231,8 +265,20 @@ mod tests {
             (SendReport::NotSent(NotSent::Withdrawn), SendAnswer::NotSent(ReasonCode::PermitExpired)),
             (SendReport::MaybeSent(ResetAnswer::Accepted { status: 204 }), SendAnswer::Accepted),
             (
-                SendReport::MaybeSent(ResetAnswer::Rejected { status: 409, message: None }),
+                SendReport::MaybeSent(ResetAnswer::Rejected {
+                    status: 409,
+                    message: None,
+                    retry_after: None,
+                }),
                 SendAnswer::Declined,
+            ),
+            (
+                SendReport::MaybeSent(ResetAnswer::Rejected {
+                    status: 504,
+                    message: None,
+                    retry_after: None,
+                }),
+                SendAnswer::Unanswered,
             ),
             (
                 SendReport::MaybeSent(ResetAnswer::Denied { status: 403, message: None }),

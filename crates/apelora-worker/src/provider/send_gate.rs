@@ -1,10 +1,28 @@
-//! The last check of the permit before a power-off leaves the worker.
+//! The last check of the permit before a power-off leaves the worker, and the outcome of the request.
 
 use std::time::Duration;
 
-use apelora_fencing::proof::SendPermit;
-use apelora_fencing::{BootTime, Clock};
+use apelora_fencing::proof::{SendAnswer, SendPermit};
+use apelora_fencing::{BootTime, Clock, ReasonCode};
 use tokio::time::Instant;
+
+/// The outcome of a provider's power-off request.
+pub(super) struct SendOutcome {
+    pub(super) answer: SendAnswer,
+    /// The pause that the BMC asks for.
+    pub(super) retry_after: Option<Duration>,
+    pub(super) detail: String,
+}
+
+impl SendOutcome {
+    pub(super) const fn new(answer: SendAnswer, detail: String) -> Self {
+        Self { answer, retry_after: None, detail }
+    }
+
+    pub(super) const fn not_sent(reason: ReasonCode) -> Self {
+        Self::new(SendAnswer::NotSent(reason), String::new())
+    }
+}
 
 /// Checks the permit directly before a power-off is sent.
 pub(super) struct SendGate<'a> {

@@ -1,7 +1,5 @@
 //! Diagnostic details about an open BMC session.
 
-use std::time::Duration;
-
 use apelora_fencing::ReasonCode;
 use apelora_http::CertificateSummary;
 
@@ -20,8 +18,6 @@ pub(crate) struct SessionDetails {
     pub(crate) privilege: Option<&'static str>,
     /// Number of requests in one reading.
     pub(crate) requests: u32,
-    /// How long MAAS took to query the BMC for the power state.
-    pub(crate) query_time: Option<Duration>,
     /// Why the server cannot be switched off, although its power state can be read.
     pub(crate) obstacle: Option<(ReasonCode, String)>,
 }

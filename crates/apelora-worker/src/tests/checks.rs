@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::SecretName;
+use apelora_fencing::event::SessionMode;
 use apelora_fencing::identity::ByteOrder;
 use apelora_fencing::proof::PowerState;
 use apelora_lab::redfish::{CertificatePlan, Personality, RedfishBmc, TlsIdentity, Validity};
@@ -17,7 +18,7 @@ use time::macros::datetime;
 
 use super::simulated_bmcs::{
     BmcFactory, OTHER_UUID, PASSWORD, Redfish, SECRET, USER, UUID, account, ipmi, map_of, providers,
-    providers_with, serve_ipmi, target, with_key, without_key,
+    providers_with, serve_ipmi, target, target_in, with_key, without_key,
 };
 use crate::bmc_check::{CONCURRENT_CHECKS, CheckRow, check, check_target};
 use crate::secret::{SecretError, SecretSource};
@@ -26,16 +27,16 @@ use crate::{ProviderSettings, Providers};
 const NOW: OffsetDateTime = datetime!(2026-11-30 9:00 UTC);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn row(entry: &Value) -> CheckRow {
+pub(super) async fn row(entry: &Value) -> CheckRow {
     let by = tokio::time::Instant::now() + CHECK_TIMEOUT;
-    let row = check_target(&providers(), &target(entry), by, NOW).await;
+    let row = check_target(&providers(), &target_in(SessionMode::Check, entry), by, NOW).await;
     let json = serde_json::to_string(&row).unwrap();
     assert_eq!(serde_json::from_str::<CheckRow>(&json).unwrap(), row);
     assert!(!json.contains(PASSWORD) && !json.contains("\"user\""), "{json}");
     row
 }
 
-fn assert_failure(row: &CheckRow, reason: ReasonCode, expected: &str) {
+pub(super) fn assert_failure(row: &CheckRow, reason: ReasonCode, expected: &str) {
     let failure = row.failure.as_ref().unwrap();
     assert_eq!(failure.reason, reason, "{row:?}");
     assert!(failure.detail.contains(expected), "{failure:?}");
@@ -59,7 +60,8 @@ async fn a_good_redfish_bmc() {
     assert_eq!(certificate.not_after.as_deref(), Some("2120-01-01T00:00:00+00:00"));
     assert_eq!(certificate.days_left, Some(33_998));
     assert!(row.round_trip_ms.is_some() && row.suite.is_none());
-    assert_eq!((bmc.bmc().resets(), bmc.server.stats().requests()), (0, 1));
+    // The system, the list of accounts, the account, and the system again.
+    assert_eq!((bmc.bmc().resets(), bmc.server.stats().requests()), (0, 4));
 }
 
 #[tokio::test]
@@ -285,7 +287,7 @@ async fn each_redfish_personality_passes_the_check() {
         let path = bmc.path(0).unwrap();
         let served = factory.serve(bmc, &path, &plan).await;
         let row = row(&served.entry).await;
-        assert!(row.passed(), "{personality:?}: {row:?}");
+        assert!(row.passed() && row.unverified.is_empty(), "{personality:?}: {row:?}");
         assert_eq!(row.power, Some(PowerState::On), "{personality:?}");
         assert_eq!(served.server.handler().resets(), 0, "{personality:?}");
         vendors.extend(row.vendor);
@@ -308,4 +310,21 @@ async fn a_secret_that_is_missing_and_a_lab_that_is_not_allowed_are_told() {
     );
     let lab = row(&json!({"provider": "lima", "address": "apelora-s1"})).await;
     assert_failure(&lab, ReasonCode::LabNotAllowed, "APELORA_BMC_ALLOW_LAB");
+}
+
+#[tokio::test]
+async fn the_limit_of_a_reading_applies_and_slowness_is_reported() {
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
+    let mut providers = providers();
+    let check = async |providers: &Providers| {
+        let by = tokio::time::Instant::now() + Duration::from_secs(600);
+        check_target(providers, &target(&bmc.entry), by, NOW).await
+    };
+    bmc.bmc().set_fault(Some(redfish::RedfishFault::Slow(Duration::from_millis(1100))));
+    providers.limits.read_deadline = Duration::from_secs(7);
+    let slow = check(&providers).await;
+    assert!(slow.passed() && slow.advice[0].contains("of the 7 s that the worker allows"), "{slow:?}");
+    providers.limits.read_deadline = Duration::from_millis(50);
+    assert_failure(&check(&providers).await, ReasonCode::Deadline, "");
 }

@@ -12,9 +12,10 @@ use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
 use apelora_fencing::decision_input::BmcPause;
 use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
+use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
 use apelora_fencing::ids::HolderId;
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::proof::{SendPermit, SendReport};
+use apelora_fencing::proof::{PowerState, Reported, SendPermit, SendReport};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::{FinalRecord, RecordOutcome};
 use apelora_fencing::{
@@ -78,7 +79,7 @@ pub(super) enum PowerOffEvent {
 }
 
 struct PowerOffRun<'a> {
-    /// If `None`, no BMC is contacted and opening a session always succeeds.
+    /// If `None`, no BMC is contacted and every session reads On.
     providers: Option<&'a Providers>,
     clock: Arc<ManualClock>,
     supervisor: Supervisor,
@@ -231,10 +232,11 @@ impl<'a> PowerOffRun<'a> {
             }
             Effect::Read(ticket, deadline) => {
                 let deadline = self.instant(deadline);
-                // There is no session in a run that stops at the permit.
-                let Some(session) = self.sessions.get_mut(&ticket) else { return };
                 let began = self.clock.boot();
-                let result = session.read(deadline).await;
+                let result = match self.sessions.get_mut(&ticket) {
+                    Some(session) => session.read(deadline).await,
+                    None => Ok(self.running_victim()),
+                };
                 if result.is_err() {
                     (self.on_event)(PowerOffEvent::BmcFailed);
                 }
@@ -264,6 +266,16 @@ impl<'a> PowerOffRun<'a> {
             Effect::Wake(instant) => self.wake_at = instant,
             Effect::StepDown(cause) => panic!("{cause:?}"),
         }
+    }
+
+    /// The reading of a run without providers.
+    fn running_victim(&self) -> Reported {
+        let identity = match &self.map.get(&VICTIM.into()).unwrap().identity {
+            MappedIdentity::Exact(uuid) => RawIdentity::Text(uuid.to_string()),
+            MappedIdentity::AnyOrder(uuid) => RawIdentity::Guid(uuid.encoded(ByteOrder::Rfc4122)),
+            MappedIdentity::LabName(name) => RawIdentity::LabName(name.clone()),
+        };
+        Reported { identity, power: PowerState::On, obstacle: None, detail: String::new() }
     }
 
     fn done(&mut self, ticket: Ticket, outcome: EffectOutcome) {
@@ -297,6 +309,7 @@ impl<'a> PowerOffRun<'a> {
             view: Ok(view("s2")),
             second: SecondView::Available(view("s3")),
             healing: Healing::Off,
+            shutdown_timeout: None,
             cluster: None,
             reports: BTreeMap::new(),
             leases: Vec::new(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{Access, MapEntry, MapSha};
-use apelora_fencing::event::{BmcError, Target};
+use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::MappedIdentity;
 use apelora_fencing::proof::{PowerState, Reading, SendAnswer};
 use apelora_fencing::write::RecordOutcome;
@@ -85,7 +85,12 @@ fn target(vm: &str) -> Target {
         node: None,
         second: None,
     };
-    Target { member: "s1".into(), entry: Arc::new(entry), map: MapSha::from_bytes([0; 32]) }
+    Target {
+        member: "s1".into(),
+        entry: Arc::new(entry),
+        map: MapSha::from_bytes([0; 32]),
+        mode: SessionMode::Normal,
+    }
 }
 
 #[tokio::test]

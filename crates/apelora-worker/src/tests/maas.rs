@@ -3,19 +3,22 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::event::SessionMode;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::write::{EvidenceKind, RecordOutcome};
-use apelora_lab::maas::MaasFault;
+use apelora_lab::https::{CertificatePlan, Handler, HttpReply, ReceivedRequest};
+use apelora_lab::maas::{Maas, MaasFault};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
 use super::harness::{PowerOffEvent, PowerOffResult, fence, fence_with_events, outcome_of};
 use super::simulated_bmcs::{
-    API_KEY, BmcFactory, OTHER_UUID, SECRET, SYSTEM_ID, UUID, map_of, providers_with, soon, target, with_key,
+    API_KEY, BmcFactory, OTHER_UUID, SECRET, SYSTEM_ID, UUID, map_of, providers_with, soon, target,
+    target_in, with_key, without_key,
 };
 use crate::Providers;
-use crate::bmc_check::{CheckRow, check_target};
+use crate::bmc_check::{CheckRow, Unverified, check_target};
 
 fn providers() -> Providers {
     providers_with(&[(SECRET, API_KEY)])
@@ -61,27 +64,16 @@ async fn a_server_that_is_off_gets_the_power_off_too() {
     assert_eq!(lab.maas().power_off_requests(), 1);
 }
 
-/// The provider queries the power state when the session opens, and caches the result if it is On.
-///
-/// This saves time: a power-off must begin within seconds after the member list was read. Off is never
-/// cached, because proofs need fresh readings.
 #[tokio::test]
-async fn an_on_may_come_from_the_opening_and_no_off_does() {
+async fn each_reading_is_one_query_of_the_bmc() {
     let factory = BmcFactory::new();
     let lab = factory.maas().await;
-    let target = target(&lab.entry);
-    let providers = providers();
-    let ticket = apelora_fencing::Ticket(1);
-    let mut session = providers.open(ticket, &target, soon()).await.unwrap();
-    lab.power.power_off(Instant::now(), Duration::ZERO);
-    let first = session.read(soon()).await.unwrap();
-    assert!(first.power == PowerState::On && first.detail.contains("power state on 0 s ago"), "{first:?}");
-    assert_eq!(lab.maas().queries(), 1);
-
-    let mut session = providers.open(ticket, &target, soon()).await.unwrap();
-    lab.power.power_on(Instant::now());
+    let target = target_in(SessionMode::Check, &lab.entry);
+    let mut session = providers().open(apelora_fencing::Ticket(1), &target, soon()).await.unwrap();
     assert_eq!(session.read(soon()).await.unwrap().power, PowerState::On);
-    assert_eq!(lab.maas().queries(), 3);
+    lab.power.power_off(Instant::now(), Duration::ZERO);
+    assert_eq!(session.read(soon()).await.unwrap().power, PowerState::Off);
+    assert_eq!(lab.maas().queries(), 2);
 }
 
 #[tokio::test]
@@ -93,6 +85,7 @@ async fn no_answer_of_maas_is_evidence() {
             refuses(500, "BMC is in the wrong power state"),
             (RecordOutcome::Failed, ReasonCode::ResetRejected, true),
         ),
+        (refuses(504, ""), (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
         (refuses(403, ""), (RecordOutcome::Failed, ReasonCode::Credential, true)),
         (refuses(503, API_KEY), (RecordOutcome::Failed, ReasonCode::ResetRejected, true)),
         (MaasFault::LosesAnswer, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
@@ -142,7 +135,9 @@ async fn a_machine_that_turns_into_another_is_an_alarm() {
 
 async fn row(entry: &Value, key: &str) -> CheckRow {
     let providers = providers_with(&[(SECRET, key)]);
-    let row = check_target(&providers, &target(entry), soon(), OffsetDateTime::UNIX_EPOCH).await;
+    let row =
+        check_target(&providers, &target_in(SessionMode::Check, entry), soon(), OffsetDateTime::UNIX_EPOCH)
+            .await;
     assert!(!format!("{row:?}").contains("tokensecret"), "{row:?}");
     row
 }
@@ -173,7 +168,6 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
     failed(row(&system, API_KEY).await, ReasonCode::NoSystem, "no machine with this system id");
     for (field, value, usual, found) in [
         ("locked", json!(true), json!(false), "unlock it"),
-        ("owner", json!("ann"), json!("apelora"), "use a key of `ann`"),
         ("power_type", json!("redfish"), json!("ipmi"), "only `ipmi` is accepted"),
     ] {
         lab.maas().set_field(SYSTEM_ID, field, value);
@@ -189,15 +183,37 @@ async fn a_check_says_in_its_own_words_what_would_prevent_a_power_off() {
 }
 
 #[tokio::test]
-async fn a_slow_maas_is_found_by_day() {
+async fn the_key_of_another_user_passes_with_a_warning() {
     let factory = BmcFactory::new();
     let lab = factory.maas().await;
-    lab.maas().set_fault(Some(MaasFault::Slow(Duration::from_millis(3200))));
-    let slow = row(&lab.entry, API_KEY).await;
-    assert!(slow.passed() && slow.advice[0].contains("MAAS needed 3 s"), "{slow:?}");
-    // This delay exceeds the timeout of a reading.
-    lab.maas().set_fault(Some(MaasFault::Slow(Duration::from_secs(60))));
+    lab.maas().set_field(SYSTEM_ID, "owner", json!("ann"));
     let row = row(&lab.entry, API_KEY).await;
-    assert_eq!(row.failure.unwrap().reason, ReasonCode::Deadline);
-    assert!(row.took_ms < 15_000, "{}", row.took_ms);
+    assert!(row.passed() && row.advice[0].contains("belongs to the MAAS user `ann`"), "{row:?}");
+    assert_eq!(row.unverified, [Unverified::Role]);
+}
+
+/// A MAAS that delays every answer by more than a second.
+struct SlowMaas(Maas);
+
+impl Handler for SlowMaas {
+    fn answer(&self, request: &ReceivedRequest) -> HttpReply {
+        HttpReply::Delayed(Duration::from_millis(1100), Box::new(self.0.answer(request)))
+    }
+}
+
+#[tokio::test]
+async fn a_slow_maas_gets_both_requests_of_a_reading_at_once_and_is_found_by_day() {
+    let (factory, maas) = (BmcFactory::new(), Maas::new(API_KEY));
+    maas.add_machine(SYSTEM_ID, UUID, std::sync::Arc::new(apelora_lab::power::Switch::new(true)));
+    let lab =
+        factory.serve(SlowMaas(maas), SYSTEM_ID, &CertificatePlan::for_address([127, 0, 0, 1].into())).await;
+    let target = target(&without_key(&with_key(&lab.entry, "provider", "maas"), "user"));
+    let mut providers = providers();
+    providers.limits.read_deadline = Duration::from_secs(7);
+    let slow = check_target(&providers, &target, soon(), OffsetDateTime::UNIX_EPOCH).await;
+    assert!(slow.passed() && slow.advice[0].contains("a reading took"), "{slow:?}");
+    assert_eq!(lab.server.stats().connections(), 2);
+    providers.limits.read_deadline = Duration::from_millis(50);
+    let late = check_target(&providers, &target, soon(), OffsetDateTime::UNIX_EPOCH).await;
+    assert_eq!(late.failure.unwrap().reason, ReasonCode::Deadline);
 }

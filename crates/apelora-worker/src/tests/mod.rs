@@ -11,6 +11,7 @@ mod power_off;
 mod real_hardware;
 mod real_ipmi;
 mod real_redfish;
+mod rights;
 mod second_provider;
 mod secrets;
 pub(crate) mod simulated_bmcs;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::event::Target;
+use apelora_fencing::event::{SessionMode, Target};
 use apelora_fencing::proof::{Reading, SendAnswer, SendPermit, SendReport};
 use apelora_fencing::{BootTime, Clock, ReasonCode, Ticket};
 use apelora_lab::ipmi::{IpmiBmc, Suite};
@@ -48,7 +48,12 @@ struct ReadySession {
 }
 
 fn target(map: &Arc<BmcMap>) -> Target {
-    Target { member: "s1".into(), entry: Arc::clone(map.get(&"s1".into()).unwrap()), map: map.sha() }
+    Target {
+        member: "s1".into(),
+        entry: Arc::clone(map.get(&"s1".into()).unwrap()),
+        map: map.sha(),
+        mode: SessionMode::Normal,
+    }
 }
 
 async fn read(session: &mut ProviderSession, id: Ticket, target: &Target, clock: &ManualClock) -> Reading {
@@ -209,8 +214,12 @@ async fn suite_3_is_not_accepted_from_a_bmc_that_spoke_17() {
     // A map that only allows suite 3 is accepted, and so is suite 3 from another member.
     assert_eq!(open(&with_key(&old.entry, "cipher_suites", vec![3])).await, Ok(Some(3)));
     let map = map_of([("s2", old.entry.clone())]);
-    let other =
-        Target { member: "s2".into(), entry: Arc::clone(map.get(&"s2".into()).unwrap()), map: map.sha() };
+    let other = Target {
+        member: "s2".into(),
+        entry: Arc::clone(map.get(&"s2".into()).unwrap()),
+        map: map.sha(),
+        mode: SessionMode::Normal,
+    };
     providers.open(Ticket(1), &other, soon()).await.unwrap().close().await;
 }
 

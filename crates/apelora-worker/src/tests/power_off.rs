@@ -212,12 +212,25 @@ async fn a_bmc_that_restarts_is_read_again_when_it_is_back() {
 }
 
 #[tokio::test]
+async fn a_busy_bmc_is_left_alone_as_long_as_it_asks() {
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
+    bmc.bmc().set_fault(Some(redfish::RedfishFault::Busy("45".to_owned())));
+    let ended = fence_entry(&bmc.entry).await;
+    assert_eq!(outcome_of(&ended), (RecordOutcome::Failed, ReasonCode::ResetRejected, true));
+    assert_eq!(ended.sends[0].retry_after, Some(Duration::from_secs(45)));
+    let pause = ended.pause.unwrap();
+    assert!((30..=45).contains(&pause.left.as_secs()), "{pause:?}");
+}
+
+#[tokio::test]
 async fn an_answer_is_no_evidence() {
     let factory = BmcFactory::new();
     let bmc = factory.redfish().await;
     for (fault, expected) in [
         (redfish::RedfishFault::Ignores, (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
         (redfish::RedfishFault::Rejects(409), (RecordOutcome::Failed, ReasonCode::ResetRejected, true)),
+        (redfish::RedfishFault::Rejects(504), (RecordOutcome::Failed, ReasonCode::NeverOff, true)),
         (redfish::RedfishFault::Rejects(403), (RecordOutcome::Failed, ReasonCode::Credential, true)),
         (redfish::RedfishFault::LosesAnswer, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),
         (redfish::RedfishFault::Tasks, (RecordOutcome::Success, ReasonCode::PoweredOff, true)),

@@ -1,8 +1,8 @@
-//! Tests of BMC map entries with a second provider, which is used only if the first provider does not answer.
+//! Tests of BMC map entries with a second provider, which is used if the first is silent, slow or refuses.
 
 use std::time::Duration;
 
-use apelora_fencing::event::BmcError;
+use apelora_fencing::event::{BmcError, SessionMode};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::{ReasonCode, Ticket};
 use apelora_lab::{ipmi, redfish};
@@ -10,8 +10,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::simulated_bmcs::{
-    BmcFactory, Ipmi, OTHER_UUID, PASSWORD, Redfish, SECRET, providers, target, with_key, without_key,
+    BmcFactory, Ipmi, OTHER_UUID, PASSWORD, Redfish, SECRET, providers, target, target_in, with_key,
+    without_key,
 };
+use crate::Providers;
 use crate::bmc_check::{check, targets};
 
 /// Starts a Redfish and an IPMI BMC for one server.
@@ -37,7 +39,7 @@ async fn read(entry: &Value) -> Result<Reported, BmcError> {
 }
 
 #[tokio::test]
-async fn the_second_is_used_only_if_the_first_does_not_answer() {
+async fn the_second_is_used_if_the_first_does_not_answer() {
     let factory = BmcFactory::new();
     for redfish_first in [true, false] {
         let (redfish, ipmi, entry) = bmcs_with_fallback(&factory, redfish_first).await;
@@ -66,6 +68,48 @@ async fn the_second_is_used_only_if_the_first_does_not_answer() {
         }
         assert!(requests(&redfish, &ipmi) > 0);
     }
+}
+
+/// Opens a session and reads once. Returns whether the second provider answered.
+async fn uses_second(providers: &Providers, mode: SessionMode, entry: &Value) -> Result<bool, ReasonCode> {
+    let soon = super::simulated_bmcs::soon;
+    let mut session =
+        providers.open(Ticket(1), &target_in(mode, entry), soon()).await.map_err(|err| err.reason)?;
+    Ok(session.read(soon()).await.map_err(|err| err.reason)?.detail.contains(", because "))
+}
+
+#[tokio::test]
+async fn after_refused_requests_the_second_is_asked_first() {
+    let factory = BmcFactory::new();
+    let (redfish, ipmi, entry) = bmcs_with_fallback(&factory, false).await;
+    assert_eq!(uses_second(&providers(), SessionMode::SecondFirst, &entry).await, Ok(true));
+    assert_eq!(ipmi.bmc.received(), 0);
+    for fault in [redfish::RedfishFault::Unreachable, redfish::RedfishFault::Impostor(OTHER_UUID.to_owned())]
+    {
+        redfish.bmc().set_fault(Some(fault));
+        assert_eq!(uses_second(&providers(), SessionMode::SecondFirst, &entry).await, Ok(false));
+    }
+}
+
+#[tokio::test]
+async fn a_slow_first_provider_is_used_if_the_second_fails() {
+    let factory = BmcFactory::new();
+    let (redfish, ipmi, entry) = bmcs_with_fallback(&factory, true).await;
+    redfish.bmc().set_fault(Some(redfish::RedfishFault::Slow(Duration::from_millis(200))));
+    let mut providers = providers();
+    providers.fallback_after = Duration::from_millis(50);
+    assert_eq!(uses_second(&providers, SessionMode::Normal, &entry).await, Ok(true));
+    ipmi.bmc.set_fault(Some(ipmi::IpmiFault::NoGuid));
+    assert_eq!(uses_second(&providers, SessionMode::Normal, &entry).await, Ok(false));
+
+    // A refused login ends the session. Later sessions do not repeat it while the first provider works.
+    let entry = with_key(&entry, "second", with_key(&entry["second"], "user", "nobody"));
+    assert_eq!(uses_second(&providers, SessionMode::Normal, &entry).await, Err(ReasonCode::IpmiAuth));
+    let received = ipmi.bmc.received();
+    for mode in [SessionMode::Normal, SessionMode::SecondFirst] {
+        assert_eq!(uses_second(&providers, mode, &entry).await, Ok(false));
+    }
+    assert_eq!(ipmi.bmc.received(), received);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::event::Target;
+use apelora_fencing::event::{SessionMode, Target};
 use apelora_lab::ipmi::{self, Account, Level};
 use apelora_lab::maas;
 use apelora_lab::power::Switch;
@@ -184,7 +184,17 @@ pub(crate) fn map_of<'a>(entries: impl IntoIterator<Item = (&'a str, Value)>) ->
 /// Creates a target for the member `s1`, with `entry` as its BMC map entry.
 pub(crate) fn target(entry: &Value) -> Target {
     let map = map_of([("s1", entry.clone())]);
-    Target { member: "s1".into(), entry: Arc::clone(map.get(&"s1".into()).unwrap()), map: map.sha() }
+    Target {
+        member: "s1".into(),
+        entry: Arc::clone(map.get(&"s1".into()).unwrap()),
+        map: map.sha(),
+        mode: SessionMode::Normal,
+    }
+}
+
+/// Like [`target`], for a session in `mode`.
+pub(crate) fn target_in(mode: SessionMode, entry: &Value) -> Target {
+    Target { mode, ..target(entry) }
 }
 
 pub(crate) fn providers() -> Providers {

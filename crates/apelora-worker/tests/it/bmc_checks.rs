@@ -219,3 +219,35 @@ async fn a_bmc_that_contradicts_the_cluster_is_not_believed_before_a_person_clea
     assert_eq!((harness.power_off_requests(), harness.proof("s3").await), (1, Some(ProofKind::PowerOff)));
     worker.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_status_shows_a_read_only_account_and_an_unverified_role() {
+    let pace = time_lapse(1);
+    let harness = Harness::start(|plan| {
+        plan.members = ["s1", "s2", "s3"].map(|m| MemberPlan::new(m, BmcKind::Redfish)).to_vec();
+    })
+    .await;
+    let mut user = serde_json::Value::Null;
+    harness.edit_map(|members| user = members["s2"]["user"].clone());
+    for (member, status) in [("s2", 200), ("s3", 403)] {
+        let account = serde_json::json!({"UserName": user, "RoleId": "ReadOnly"});
+        let bmc = harness.site.bmc(member).unwrap().redfish().unwrap();
+        bmc.set_resource("/redfish/v1/AccountService/Accounts/1", status, account);
+    }
+    pace.set(20);
+    let worker = harness.start_worker(harness.config()).await;
+    let status = harness
+        .wait_for_status("every BMC was read", |status| {
+            status.members.iter().filter(|member| member.check.is_some()).count() == 3
+        })
+        .await;
+    let metrics_text = worker.get("/metrics").await.1;
+    let expected = [(None, "reads On"), (Some("http_auth"), "the role ReadOnly"), (None, "not verified")];
+    for (member, (reason, words)) in status.members.iter().zip(expected) {
+        let check = member.check.as_ref().unwrap();
+        assert_eq!(check.reason.as_ref().map(OpenEnum::as_str), reason, "{check:?}");
+        assert!(check.detail.contains(words), "{check:?}");
+        assert_eq!(check_gauge(&metrics_text, member.member.as_str()), Some(reason.is_none()));
+    }
+    worker.stop().await;
+}

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::MemberName;
 use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::{Limits, MemberName};
 use apelora_worker::bmc_check::{CheckRow, ReportedHardware, check_all, targets};
 use apelora_worker::bmc_map::MapFile;
 use apelora_worker::{IncusConfig, Providers};
@@ -23,7 +23,8 @@ use crate::{logging, system};
 /// Timeout for opening a session with one BMC and reading the power state.
 ///
 /// The worker allows the same time for these steps during a power-off.
-const BMC_TIMEOUT: Duration = Duration::from_secs(30);
+const BMC_TIMEOUT: Duration =
+    Limits::PRODUCTION.open_deadline.saturating_add(Limits::PRODUCTION.read_deadline);
 
 pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let format = args.common.output.format;
@@ -86,8 +87,10 @@ fn render(rows: &[CheckRow]) -> String {
     let mut text = Table::new(rows)
         .column("Member", Fit::Full, |row| row.member.as_str())
         .column("Provider", Fit::Full, |row| row.provider.as_str())
-        .column("Result", Fit::Full, |row| {
-            row.failure.as_ref().map_or("ok", |failure| failure.reason.as_str())
+        .column("Result", Fit::Full, |row| match &row.failure {
+            Some(failure) => failure.reason.as_str(),
+            None if row.unverified.is_empty() => "ok",
+            None => "ok (unverified)",
         })
         .optional("Power", Fit::Full, |row| row.power.map(PowerState::as_str))
         .optional("Round trip", Fit::Full, |row| row.round_trip_ms.map(|ms| format!("{ms} ms")))

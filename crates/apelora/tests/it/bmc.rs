@@ -122,6 +122,19 @@ fn bmcs_that_are_right_are_shown_with_what_they_are() {
 }
 
 #[test]
+fn a_role_that_cannot_be_read_is_no_plain_ok_and_no_failure() {
+    let bmcs = Bmcs::start();
+    let bmc = bmcs.site.bmc("s1").unwrap().redfish().unwrap();
+    bmc.set_resource("/redfish/v1/AccountService/Accounts", 403, Value::Null);
+    let text = bmcs.check(&["s1"]);
+    assert_eq!(text.code, 0, "{text:?}");
+    for words in [" ok (unverified) ", "s1, advice: right to switch off not verified: ", "HTTP 403"] {
+        assert!(text.out.contains(words), "{words} in {}", text.out);
+    }
+    assert_eq!(bmcs.check(&["s1", "--format", "json"]).json()[0]["unverified"][0], "role");
+}
+
+#[test]
 fn each_common_mistake_has_its_remedy_and_is_exit_code_1() {
     let mut bmcs = Bmcs::start();
     bmcs.edit(|members| members["s2"]["uuid"] = "0d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27".into());
