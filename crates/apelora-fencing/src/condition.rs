@@ -300,7 +300,10 @@ impl Situation<'_> {
     fn describe_evacuated(&self, moved: EvacuationStatus) -> Condition {
         let lock = if self.facts.power_locked { format!("; {}", self.lock_clause()) } else { String::new() };
         if let Some(silent_for) = self.facts.silent_for.filter(|time| *time >= PROBE_TOLERANCE) {
+            let is_booting =
+                self.facts.boot_left.is_some() && self.row.is_some_and(|row| !row.boot.was_off());
             let outlook = match self.verdict.action {
+                _ if is_booting => "its power has come back, so it may be booting".to_owned(),
                 Action::Watch => "it counts as off once its BMC has read Off for a minute".to_owned(),
                 _ => format!("if it is off: `apelora member confirm-off {}`", self.facts.name),
             };

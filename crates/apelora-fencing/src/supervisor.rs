@@ -195,13 +195,19 @@ impl Supervisor {
             return false;
         }
         let Some(latest) = &self.latest else { return true };
-        let Some(view) = &latest.view else { return true };
+        let Some(view) = latest.view.as_ref().filter(|_| self.tracker.series_view_at.is_some()) else {
+            return true;
+        };
         let is_settled = |member: &MemberName| {
             let proof = latest.stored.members.get(member).and_then(MemberRow::valid_proof);
             view.status(member) == Some(&ListedStatus::Offline)
                 && proof.is_some_and(|proof| proof.age > self.limits.loop_guard)
         };
-        view.members().iter().any(|listed| !listed.status.is_alive() && !is_settled(&listed.name))
+        // The tracker also knows the member lists of passes that made no decision.
+        self.tracker
+            .members
+            .iter()
+            .any(|(member, tracked)| tracked.away_since.is_some() && !is_settled(member))
     }
 
     /// The BMC map entry of `member`; `None` if there is none or the settings forbid its protocol.

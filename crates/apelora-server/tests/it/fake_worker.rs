@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::bmc_backoff::Retries;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::condition::Situation;
@@ -15,6 +14,7 @@ use apelora_fencing::status::{
     CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
     SettingStatus, StatusDocument,
 };
+use apelora_fencing::supervisor::Retries;
 use apelora_fencing::write::{
     Check, CheckFinding, Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Observation,
     ObservedMember, OnlineDetails, RecordOutcome,

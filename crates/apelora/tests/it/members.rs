@@ -5,7 +5,6 @@ use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::bmc_backoff::Retries;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::condition::Situation;
@@ -16,6 +15,7 @@ use apelora_fencing::status::{
     PowerStatus, StatusDocument,
 };
 use apelora_fencing::stored_rows::BootSign;
+use apelora_fencing::supervisor::Retries;
 use apelora_fencing::write::{
     Check, CheckFinding, GuardValues, Intent, Observation, ObservedMember, OnlineDetails,
 };
