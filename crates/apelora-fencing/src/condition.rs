@@ -354,11 +354,16 @@ impl Situation<'_> {
             let first = mismatch.into_iter().chain(distrusted).chain(dry_run);
             first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
         };
+        let refused_account = self
+            .check
+            .and_then(|check| check.reason.as_ref()?.known())
+            .filter(|reason| reason.is_refused_login());
         let blocker = refusals()
             // Prefer the reason why the last power-off failed: it is more informative than
             // `PoweredOffRecently`.
             .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.last_failure.is_none())
             .chain(self.last_failure)
+            .chain(refused_account.filter(|_| !left.is_zero()))
             .filter(|reason| self.retries != Retries::Hopeful || !reason.is_refused_request())
             .find_map(|reason| match (reason, self.retries) {
                 (ReasonCode::PermitExpired, Retries::Failing) => Some((

@@ -128,7 +128,7 @@ reasons! {
         "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
     PowerLocked, "held", Guard,
         "This member's node has a power lock (a maintenance entry that prevents a power-off).",
-        "Release the entry if the server may be switched off.";
+        "Release the entry if the server may be switched off. The lock of a clean shutdown ends by itself, or with `apelora member end-boot MEMBER --reason TEXT`.";
     PowerOffDisabled, "disable_power_off", Guard,
         "This member's node has disable_power_off set.",
         "Clear the field if the server may be switched off; otherwise confirm it by hand once it is off.";
@@ -238,7 +238,7 @@ reasons! {
         "Name the system's path in the BMC map; report it to the vendor.";
     HttpStatus, "http_status", Bmc,
         "The BMC answered a read request with an error.",
-        "`apelora bmc check` shows the status; Redfish may be disabled on the BMC.";
+        "A busy BMC recovers by itself. Otherwise Redfish may be disabled on the BMC; `apelora bmc check` shows the status.";
     Redirect, "redirect", Bmc,
         "The BMC redirected the request, and Apelora never follows redirects.",
         "Put the final address and path into the BMC map.";

@@ -294,6 +294,13 @@ impl<P> MemberColumns<P> {
 }
 
 impl MemberRow {
+    /// Whether a power lock forbids a power-off.
+    ///
+    /// A shutdown lock does so only for `boot_time`, even if it cannot be released because Ironic holds its node.
+    pub fn is_kept_on(&self, boot_time: Duration) -> bool {
+        self.power_locked || self.shutdown_lock.is_some_and(|age| age < boot_time)
+    }
+
     /// The proof that is valid now.
     pub fn valid_proof(&self) -> Option<&ProofRow> {
         self.proof.as_ref().filter(|proof| is_proof_valid(proof.incarnation, self.incarnation, self.online))

@@ -112,6 +112,10 @@ impl fmt::Display for Blocker {
             BlockerReason::OtherProject(project) => {
                 write!(f, ", asserted by project {project}): not asserted by your project")
             }
+            BlockerReason::LockedBy(user, _) if *user == crate::CONDUCTOR => f.write_str(
+                "): the server took this lock when it shut down, and the lock ends by itself. If the server hangs: \
+                 `apelora member end-boot MEMBER --reason TEXT`",
+            ),
             BlockerReason::LockedBy(user, since) => write!(
                 f,
                 "): {user} keeps the server on with this lock, set at {}, and may be working on it. Ask {user} to release \

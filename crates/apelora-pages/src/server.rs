@@ -336,7 +336,8 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
                 (text_field(refused, "note", "How do you know that it is safe?", ""))
             }
             @if would_switch_off {
-                p { (member.name) " does not answer. Without the lock it is switched off at once, even while it boots." }
+                @let when = if member.is_shutting_down() { "when its boot time has passed" } else { "at once, even while it boots" };
+                p { (member.name) " does not answer. Without the lock it is switched off " (when) "." }
                 label.tick {
                     input type="checkbox" name="switch_off" value="true" required;
                     "It has failed and nobody works on it: switch it off."

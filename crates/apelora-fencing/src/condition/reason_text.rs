@@ -90,6 +90,9 @@ pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'stati
 pub(super) const fn inspection_hint(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::NotMinority | ReasonCode::FailureDomain => "Look at network and power first",
+        _ if reason.is_refused_login() => {
+            "Correct the account (`apelora bmc check` tests it), or look at the server"
+        }
         _ => "Look at the server",
     }
 }

@@ -124,12 +124,13 @@ impl StoredMember {
             Some(_) => return Some(ReasonCode::AlreadyFenced),
             None => {}
         }
+        let row = self.row(now);
         let flags = [
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
-            (self.is_locked(), ReasonCode::PowerLocked),
+            (row.is_kept_on(boot_time), ReasonCode::PowerLocked),
             (self.disable_power_off, ReasonCode::PowerOffDisabled),
             (self.distrusted, ReasonCode::Distrusted),
-            (self.boot.map(|at| now.saturating_sub(at)).time_left(boot_time).is_some(), ReasonCode::Booting),
+            (row.boot.time_left(boot_time).is_some(), ReasonCode::Booting),
         ];
         flags.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
     }

@@ -69,7 +69,10 @@ const MEMBER_GAUGES: [MemberGauge; 9] = [
         help: "Members that may be booting and whose instances are down meanwhile",
         matches: |snapshot, name| {
             let condition = condition::for_member(snapshot, name);
-            condition.state == MemberState::Booting && condition.needs_person
+            let is_rebooting = snapshot.stored_member(name).is_some_and(|stored| {
+                stored.row.shutdown_lock.is_some() && !stored.row.online && !stored.row.is_proven_off()
+            });
+            (condition.state == MemberState::Booting || is_rebooting) && condition.needs_person
         },
     },
 ];

@@ -100,6 +100,19 @@ async fn a_locked_member_says_for_whom_and_until_when() {
     let silent = metrics().await;
     has(&silent, "locked_offline", 1);
     has(&silent, "work_overdue", 0);
+    has(&silent, "boot_awaited", 0);
+
+    // A reboot raises the alert once the worker asks for a person.
+    lab.call("POST", &format!("{MEMBERS}/s2/shutdown-lock"), Some(json!({}))).await.expect(200);
+    worker.fail_members(&["s2"]).await;
+    for needs_person in [false, true] {
+        let mut status = report(&[("s1", "Online"), ("s2", "Offline"), ("s3", "Online")]);
+        let condition = status.members[1].condition.as_mut().unwrap();
+        (condition.state, condition.needs_person) =
+            (apelora_fencing::condition::MemberState::Locked, needs_person);
+        worker.publish(&status).await;
+        has(&metrics().await, "boot_awaited", needs_person.into());
+    }
 }
 
 /// The owner and the lessee of a member's node see that the machine failed, but no cluster details.

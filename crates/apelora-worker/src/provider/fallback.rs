@@ -16,6 +16,10 @@ use crate::shared_state::lock;
 
 /// How long a second provider that refused the login is used only if the first one fails altogether.
 const REFUSED_SECOND_PAUSE: Duration = Duration::from_mins(15);
+/// How long the second provider is asked first after it has stood in for a slow first one.
+///
+/// The slow answer is never seen. It may be a refused login, and too many of those lock the account.
+const SLOW_FIRST_PAUSE: Duration = Duration::from_mins(15);
 
 /// The provider that a session uses in place of the primary one, and why.
 #[derive(Debug)]
@@ -39,23 +43,31 @@ impl Providers {
     ) -> Result<(ProtocolSession, Option<Fallback>), BmcError> {
         let refused_at = lock(&self.second_refused_at).get(&target.member).copied();
         let avoids_second = refused_at.is_some_and(|at| at.elapsed() < REFUSED_SECOND_PAUSE);
+        let slow_at = lock(&self.first_slow_at).remove(&target.member);
+        let mut slow_at = slow_at.filter(|at| at.elapsed() < SLOW_FIRST_PAUSE && !avoids_second);
         let first = describe(&target.entry);
         // `may_work` says that the first provider is worth another attempt if the second one fails.
         let (reason, may_work) = if target.mode == SessionMode::SecondFirst && !avoids_second {
             (format!("{first} did not switch the server off"), true)
+        } else if slow_at.is_some() {
+            (format!("{first} was too slow a short while ago"), true)
         } else {
             let quick = halfway_to(deadline).min(Instant::now() + self.fallback_after);
             let until = if avoids_second { deadline } else { quick };
             match self.open_and_probe(target, until).await {
                 Err(err) if err.transient => {
-                    (format!("{first} did not answer: {}", err.detail), Instant::now() >= until)
+                    slow_at = Some(Instant::now()).filter(|now| *now >= until);
+                    (format!("{first} did not answer: {}", err.detail), slow_at.is_some())
                 }
                 opened => return opened.map(|(session, _)| (session, None)),
             }
         };
         let fallback = Fallback { entry: Arc::clone(second), reason };
         let error = match self.open_second(target, &fallback, may_work, deadline).await {
-            Ok(session) => return Ok((session, Some(fallback))),
+            Ok(session) => {
+                lock(&self.first_slow_at).extend(slow_at.map(|at| (target.member.clone(), at)));
+                return Ok((session, Some(fallback)));
+            }
             Err(err) => after(err, second, &fallback.reason),
         };
         if error.reason.is_refused_login() {

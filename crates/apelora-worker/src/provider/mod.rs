@@ -64,6 +64,8 @@ pub struct Providers {
     used_suite_17: Mutex<BTreeSet<MemberName>>,
     /// When the second provider of a member last refused the login.
     second_refused_at: Mutex<BTreeMap<MemberName, Instant>>,
+    /// When the first provider of each member was last too slow, if the second one has worked since.
+    first_slow_at: Mutex<BTreeMap<MemberName, Instant>>,
     rights: RightsCache,
     /// The worker's limits for opening and reading a BMC.
     pub(crate) limits: Limits,
@@ -82,6 +84,7 @@ impl Providers {
             secrets,
             used_suite_17: Mutex::default(),
             second_refused_at: Mutex::default(),
+            first_slow_at: Mutex::default(),
             rights: RightsCache::default(),
             limits: Limits::PRODUCTION,
             fallback_after: FALLBACK_AFTER,

@@ -99,6 +99,10 @@ async fn a_slow_first_provider_is_used_if_the_second_fails() {
     let mut providers = providers();
     providers.fallback_after = Duration::from_millis(50);
     assert_eq!(uses_second(&providers, SessionMode::Normal, &entry).await, Ok(true));
+    // The first provider is not asked again soon: its late answers might be refused logins.
+    providers.fallback_after = Duration::from_secs(10);
+    assert_eq!(uses_second(&providers, SessionMode::Normal, &entry).await, Ok(true));
+    providers.fallback_after = Duration::from_millis(50);
     ipmi.bmc.set_fault(Some(ipmi::IpmiFault::NoGuid));
     assert_eq!(uses_second(&providers, SessionMode::Normal, &entry).await, Ok(false));
 

@@ -98,7 +98,7 @@ fn warn_if_not_power_locked(client: &Client, nodes: &[String], format: Format) {
             candidates.iter().filter(|node| is_selected(node.text("uuid")) || is_selected(node.text("name")));
         let uuids: HashSet<_> = selected.filter_map(|node| node.text("uuid")).collect();
         let needs_warning = |member: &Member| {
-            !member.has_work_lock() && member.node_uuid.as_deref().is_some_and(|uuid| uuids.contains(uuid))
+            !member.held && member.node_uuid.as_deref().is_some_and(|uuid| uuids.contains(uuid))
         };
         Ok(members.into_iter().filter(needs_warning).map(|member| member.name).collect::<Vec<_>>())
     });

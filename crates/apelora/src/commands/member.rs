@@ -164,7 +164,8 @@ fn map_entry_text(entry: &MapEntry) -> String {
 
 fn check_details(check: &Check) -> String {
     let remedy = check.reason.as_ref().and_then(|reason| reason.remedy.clone()).unwrap_or_default();
-    format!("{}: {} {remedy}", check_summary(check), check.detail).trim_end().to_owned()
+    let stop = if remedy.is_empty() || check.detail.ends_with('.') { "" } else { "." };
+    format!("{}: {}{stop} {remedy}", check_summary(check), check.detail).trim_end().to_owned()
 }
 
 fn proof_table(proofs: &[StoredProof]) -> String {
@@ -247,7 +248,9 @@ fn end_boot(args: EndBootArgs, environment: EnvVars) -> Result<(), CommandError>
     let (client, format) = api_client::create(common, environment)?;
     let ended = api_client::block_on(client.end_boot(&member, &reason))?;
     let sentence = if ended.was_booting {
-        format!("{member} no longer counts as booting. If it stays silent, it is switched off.")
+        format!(
+            "{member} no longer counts as booting. If it stays silent, it is switched off, unless a person has locked it."
+        )
     } else {
         format!("{member} did not count as booting. Nothing was changed.")
     };

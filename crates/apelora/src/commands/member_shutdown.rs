@@ -67,9 +67,21 @@ pub(super) fn run(args: ShutdownLockArgs, environment: EnvVars) -> Result<(), Co
         }
     };
     let take = async {
-        match lock_in_database(&database, &target, &host).await? {
-            None if has_api => lock_through_api(&Client::new(client_config)?, &target).await,
-            lock => Ok(lock),
+        let in_database = lock_in_database(&database, &target, &host);
+        if !has_api {
+            return in_database.await;
+        }
+        let failure = match tokio::time::timeout(TIME_LIMIT / 2, in_database).await {
+            Ok(Ok(Some(lock))) => return Ok(Some(lock)),
+            Ok(Ok(None)) => None,
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(_) => Some("it did not answer in time".to_owned()),
+        };
+        match (lock_through_api(&Client::new(client_config)?, &target).await, failure) {
+            (Err(error), Some(failure)) => {
+                Err(CommandError::Failed(format!("{error}; the database was tried first: {failure}")))
+            }
+            (result, _) => result,
         }
     };
     let runtime = system::single_thread_runtime()?;

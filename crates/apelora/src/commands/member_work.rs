@@ -6,6 +6,7 @@ use std::time::Duration;
 use apelora_client::api::{MaintenanceEntry, MemberDetail, NewMaintenanceEntry, PowerLock};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
+use apelora_fencing::condition::MemberState;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_maintenance::json::format_iso;
@@ -173,10 +174,21 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
     let is_evacuated = before.is_evacuated();
     let would_be_switched_off = before.is_offline() && !before.fenced && before.has_work_lock();
     if would_be_switched_off && !switch_off {
-        let when = if before.is_shutting_down() { "when its boot time has passed" } else { "at once" };
+        let when = if before.is_shutting_down() {
+            "when its boot time has passed"
+        } else {
+            "at once, even while it boots"
+        };
         return Err(CommandError::Failed(format!(
-            "{member} is not Online: without its lock, Apelora switches it off {when}, even while it boots. Wait until \
+            "{member} is not Online: without its lock, Apelora switches it off {when}. Wait until \
              `apelora member list` says Online, and repeat this. If it has failed and nobody works on it, add --switch-off"
+        )));
+    }
+    if is_evacuated && before.condition.state == MemberState::Silent && before.has_work_lock() && !switch_off
+    {
+        return Err(CommandError::Failed(format!(
+            "{member} does not answer, so its instances cannot come back yet. Wait until `apelora member list` no longer \
+             calls it silent, and repeat this. To release the lock anyway, add --switch-off"
         )));
     }
     let locks: Vec<_> = before.work_locks().cloned().collect();

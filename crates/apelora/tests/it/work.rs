@@ -207,6 +207,11 @@ fn a_shutdown_lock_does_not_get_in_the_way_of_planned_work() {
     assert_eq!(before[0]["shutdown"], true, "{before}");
     // Another host renews the same lock through the API.
     site.ok("ben", &[&shut_down[..], &["--database-url", "sqlite://none.db"]].concat());
+    // So does a host whose database is unusable.
+    std::fs::write(elsewhere.path().join("broken.db"), "This file is no database of any kind.").unwrap();
+    let broken = format!("sqlite://{}", elsewhere.path().join("broken.db").display());
+    let renewed = site.ok("ben", &[&shut_down[..], &["--database-url", &broken]].concat()).out;
+    assert!(renewed.starts_with("s2 is not switched off until"), "{renewed}");
     let audit = site.ok("ben", &["audit", "list", "--action", "cluster.member.shutdown_began"]).out;
     assert!(audit.contains("system:shutdown") && audit.contains("ben"), "{audit}");
 

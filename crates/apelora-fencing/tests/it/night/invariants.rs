@@ -269,9 +269,14 @@ impl Invariants {
                 let sent = Sent { at: now, db_at: db_now, answered: false, is_refused: None };
                 self.open_record = Some(request.record());
                 let row = &store.members[&member];
-                self.check("SEND-LOCKED", !row.is_locked() && !row.disable_power_off, || {
-                    format!("{member} at {now}")
-                });
+                // No simulated site with shutdown locks has a shorter boot time.
+                let is_rebooting =
+                    row.shutdown_lock.is_some_and(|at| db_now < at.as_millis() as u64 + 300_000);
+                self.check(
+                    "SEND-LOCKED",
+                    !row.power_locked && !is_rebooting && !row.disable_power_off,
+                    || format!("{member} at {now}"),
+                );
                 if let Some(before) = self.permits.insert(member.clone(), sent) {
                     let n = site.index(&member);
                     let heartbeat = site.servers[n].heartbeat;

@@ -212,7 +212,7 @@ fn a_clean_reboot_that_hangs_is_ended_after_the_boot_time() {
             it.during(590, |it| it.is_spared() && !it.needs_person());
             it.wait(20);
             it.during(590, |it| it.is_spared() && it.needs_person());
-            it.within(20, Incident::is_switched_off);
+            it.within(20, |it| it.is_switched_off() && !it.has_shutdown_lock());
             it.within(60, Incident::is_recovered);
         },
     );

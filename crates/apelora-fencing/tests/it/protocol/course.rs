@@ -598,3 +598,15 @@ fn one_member_at_a_time() {
     assert_eq!(of("send").len(), 2);
     assert!(of("intent")[1] >= of("final")[0], "the second waits for the first's final outcome");
 }
+
+#[test]
+fn a_shutdown_lock_that_cannot_be_released_ends_with_the_boot_time() {
+    let mut rig = with_failed_member(on_until_sent(0));
+    let (name, at) = (rig.names[0].clone(), rig.db());
+    rig.before =
+        Some(Box::new(move |store, _| store.members.get_mut(&name).unwrap().shutdown_lock = Some(at)));
+    rig.run(1_199_000);
+    assert!(rig.call_times("send").is_empty());
+    rig.run(1_220_000);
+    assert!(rig.is_fenced(0));
+}
