@@ -124,6 +124,11 @@ impl Fixture {
         proven
     }
 
+    /// Lets the failed member's BMC answer as it did at the start.
+    pub(crate) fn repair_bmc(&self) {
+        self.site.bmc(VICTIM).unwrap().set_fault(Some(&BmcFault::Slow(BMC_RESPONSE_DELAY)));
+    }
+
     /// The number of power-off requests that the failed member's BMC received.
     pub(crate) fn power_off_requests(&self) -> u32 {
         self.site.bmc(VICTIM).unwrap().power_off_requests()

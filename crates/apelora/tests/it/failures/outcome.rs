@@ -242,8 +242,11 @@ async fn assert_records_closed_once(fixture: &Fixture, records: &[FenceRecord]) 
             let (_, evidence) = fixture.store.fence_record(record.id).await.unwrap().unwrap();
             let off: Vec<_> = evidence.iter().filter(|row| row.outcome == "Off").collect();
             assert!(off.len() >= 2 && off[off.len() - 1].at > off[off.len() - 2].at, "{evidence:?}");
-            let sends = evidence.iter().filter(|row| row.kind.as_str() == "send").count();
-            assert!(sends <= 1, "{evidence:?}");
+            let sends = evidence.iter().filter(|row| row.kind.as_str() == "send");
+            let answers: Vec<_> = sends.map(|row| row.outcome.as_str()).collect();
+            // A request is repeated only if it was lost on its way to the BMC.
+            let was_lost = matches!(answers[..], ["unanswered", _]) && fixture.power_off_requests() == 1;
+            assert!(answers.len() <= 1 || was_lost, "{evidence:?}");
         }
     }
 }

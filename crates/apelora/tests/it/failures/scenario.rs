@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_lab::incus::ApiFault;
-use apelora_lab::site::BmcKind;
+use apelora_lab::site::{BmcFault, BmcKind};
 use apelora_store::Engine;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -22,9 +22,9 @@ pub(crate) enum Step {
     Grace,
     /// The intent to power off is committed, and the BMC session is being opened.
     Intent,
-    /// The BMC session is open, and the cluster is being checked again.
+    /// The BMC has been read, and the cluster is being checked again.
     Open,
-    /// The worker has committed the permit to power off, and is reading the BMC's identity and power state.
+    /// The worker has committed the permit to power off, and its request has not reached the BMC.
     Permit,
     /// The BMC has answered the power-off request but still reports On.
     Sent,
@@ -170,7 +170,7 @@ async fn reach_step(fixture: &Fixture, step: Step) -> Option<DatabaseLock> {
             return None;
         }
         Step::Intent => drop(leader.wait_for_log("the decision to switch s3 off is stored").await),
-        Step::Open => {
+        Step::Open | Step::Permit => {
             leader.wait_for_log("the decision to switch s3 off is stored").await;
             fixture.set_api_fault(Some(&ApiFault::Slow(Duration::from_millis(1_500))));
             let bmc = fixture.site.bmc(VICTIM).unwrap();
@@ -182,8 +182,13 @@ async fn reach_step(fixture: &Fixture, step: Step) -> Option<DatabaseLock> {
                 }
                 sleep(Duration::from_millis(10)).await;
             }
+            if step == Step::Permit {
+                // The request follows the permit at once, so the network to the BMC has to lose it.
+                bmc.set_fault(Some(&BmcFault::Unreachable));
+                fixture.set_api_fault(None);
+                leader.wait_for_log("The power-off of s3 is permitted").await;
+            }
         }
-        Step::Permit => drop(leader.wait_for_log("The power-off of s3 is permitted").await),
         Step::Sent => drop(leader.wait_for_log("s3's BMC accepted the power-off").await),
         Step::Off => drop(leader.wait_for_log("s3's BMC reads Off").await),
         Step::Final => {
@@ -242,4 +247,5 @@ async fn unblock(fixture: &Fixture, step_lock: Option<DatabaseLock>) {
         step_lock.release().await;
     }
     fixture.set_api_fault(None);
+    fixture.repair_bmc();
 }

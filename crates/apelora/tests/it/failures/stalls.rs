@@ -133,6 +133,7 @@ pub(super) async fn server_restarts(engine: Engine, step: Step) -> Result<String
     let step_lock = reach_step_as_leader(&fixture, step).await?;
     lab_server(engine, "stop", &lab).await;
     drop(step_lock);
+    fixture.repair_bmc();
     sleep(Duration::from_secs(3)).await;
     lab_server(engine, "start", &lab).await;
     let summary = wait_for_any_outcome(&fixture).await;
