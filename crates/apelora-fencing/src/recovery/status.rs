@@ -46,8 +46,11 @@ impl Recovery {
                 statuses.insert(&key.instance, restart_status(&restart.row, sentence, needs_person));
             }
         }
+        // An evacuated member that is back is not listed as alive.
+        let is_back = supervisor.is_up(member)
+            || (proof.is_none() && matches!(supervisor.listed_status(member), Some(ListedStatus::Moved(_))));
         for (key, restart) in self.restarts.iter().filter(|(key, _)| key.member == *member) {
-            if !(restart.row.moved && restart.row.may_run_on_old_server() && supervisor.is_up(member)) {
+            if !(restart.row.moved && restart.row.may_run_on_old_server() && is_back) {
                 continue;
             }
             for partner in self.partners_down(key) {
