@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apelora_lab::site::Site;
 use apelora_maintenance::Stamp;
-use apelora_nights::{Case, Command, Setup, WorkerEvent};
+use apelora_nights::{Case, Command, ServerEvent, Setup, Step, WorkerEvent};
 use apelora_store::{Engine, NodeColumn, NodePatch, Store};
 use rustix::process::Signal;
 use sqlx::{Connection as _, Executor as _, SqliteConnection};
@@ -112,7 +112,10 @@ impl Harness {
                 .map_err(|error| format!("line {}: {error}", line.number))?;
         }
         harness.control_worker(0, WorkerEvent::Start).await?;
-        harness.wait_until_known(&store).await?;
+        // Commands find a server's node by the hardware UUID, which the worker learns after the member list.
+        let needs_nodes =
+            commands && setup.nodes && !case.before.iter().any(|line| changes_uuid(&line.parsed));
+        harness.wait_until_known(&store, needs_nodes).await?;
         store.close().await;
         if setup.workers > 1 {
             harness.control_worker(1, WorkerEvent::Start).await?;
@@ -140,7 +143,7 @@ impl Harness {
         Ok(())
     }
 
-    async fn wait_until_known(&self, store: &Store) -> Result<(), String> {
+    async fn wait_until_known(&self, store: &Store, needs_nodes: bool) -> Result<(), String> {
         let well = |server: &&String| {
             self.site.cluster().is_alive(server).unwrap_or_default()
                 && self.site.cluster().is_connected(server).unwrap_or_default()
@@ -155,7 +158,12 @@ impl Harness {
             let online = |server: &&&String| {
                 members.iter().any(|member| member.row.online && member.member.as_str() == server.as_str())
             };
-            if servers.iter().filter(online).count() == servers.len() && stored.len() >= instances.len() {
+            let nodes = store.member_nodes().await.map_err(|error| error.to_string())?;
+            let bound = nodes.values().filter(|member| member.node.is_some()).count();
+            if servers.iter().filter(online).count() == servers.len()
+                && stored.len() >= instances.len()
+                && (!needs_nodes || bound >= servers.len())
+            {
                 return Ok(());
             }
             if began.elapsed_without_cpu_wait() > START {
@@ -320,6 +328,11 @@ async fn make_nodes(store: &Store, site: &Site) -> Result<(), String> {
         store.create_node(&stamp, node, None).await.map_err(|error| format!("{error:?}"))?;
     }
     Ok(())
+}
+
+fn changes_uuid(step: &Step) -> bool {
+    use ServerEvent::{ReportSwappedUuid, ReportUuid, ReportUuidOf};
+    matches!(step, Step::Servers(_, ReportUuid(_) | ReportUuidOf(_) | ReportSwappedUuid))
 }
 
 async fn start_site(setup: &Setup, folder: PathBuf, seed: u64) -> Result<Site, String> {
