@@ -86,6 +86,12 @@ impl Fixture {
             (members.len() == MEMBERS.len() && members.iter().all(|m| m.row.online)).then_some(())
         })
         .await;
+        // On a busy machine, the first request for the hardware UUID can time out.
+        until("the victim to be bound to its node", async || {
+            let nodes = fixture.store.member_nodes().await.unwrap();
+            nodes.iter().any(|(name, member)| name.as_str() == VICTIM && member.node.is_some()).then_some(())
+        })
+        .await;
         until("what runs where to be stored", async || {
             let stored = fixture.store.inventory().await.unwrap();
             let of_victim = stored.iter().filter(|i| i.instance.member.as_str() == VICTIM).count();
