@@ -18,6 +18,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 pub use address::{Address, AddressError};
+pub use parse::parse_fingerprint;
 
 use crate::identity::MappedIdentity;
 use crate::ids::MemberName;

@@ -475,7 +475,7 @@ impl Situation<'_> {
 
     /// The age of the member's shutdown lock, if that is its only power lock.
     fn shutdown_age(&self) -> Option<Duration> {
-        self.row.filter(|row| !row.power_locked)?.shutdown_lock
+        self.row?.sole_shutdown_lock()
     }
 
     /// Returns the part of the summary sentence that says who set the power lock, why and when.

@@ -25,6 +25,7 @@ pub mod condition;
 pub mod decide;
 pub mod decision_input;
 pub mod event;
+mod event_context;
 pub mod guard;
 pub mod identity;
 pub mod ids;

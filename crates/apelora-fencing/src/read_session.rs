@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use crate::bmc_map::MapEntry;
 use crate::event::{BmcError, Effect, ReadDone, Target};
+use crate::event_context::EventContext;
 use crate::ids::{MemberName, Ticket};
-use crate::power_off::EventContext;
 use crate::proof::Reading;
 use crate::reason::ReasonCode;
 use crate::time::BootTime;

@@ -291,6 +291,11 @@ impl<P> MemberColumns<P> {
     pub const fn is_locked(&self) -> bool {
         self.power_locked || self.shutdown_lock.is_some()
     }
+
+    /// The member's shutdown lock, if that is its only power lock.
+    pub const fn sole_shutdown_lock(&self) -> Option<Duration> {
+        if self.power_locked { None } else { self.shutdown_lock }
+    }
 }
 
 impl MemberRow {

@@ -9,7 +9,8 @@ use apelora_fencing::time::format_duration;
 use maud::{Markup, html};
 
 use crate::member_state::{
-    Tone, has_failed, is_alive, is_evacuated, is_only_shutting_down, is_urgent, still_runs, was_switched_off,
+    Tone, has_failed, is_alive, is_in_evacuation, is_only_shutting_down, is_urgent, still_runs,
+    was_switched_off,
 };
 use crate::text::{count, join, prose, sentence, truncate};
 
@@ -143,7 +144,7 @@ fn urgent_title(members: &[&Member]) -> String {
 
 /// Whether a title may say that the member failed.
 fn is_unplanned_failure(member: &Member) -> bool {
-    has_failed(member) && !still_runs(member) && !is_evacuated(member) && !member.is_shutting_down()
+    has_failed(member) && !still_runs(member) && !is_in_evacuation(member) && !member.is_shutting_down()
 }
 
 fn failure_title(members: &[&Member]) -> (Tone, String) {
@@ -155,10 +156,10 @@ fn failure_title(members: &[&Member]) -> (Tone, String) {
         Some(MemberState::ProvenOff | MemberState::RestartingElsewhere) if !all(is_unplanned_failure) => {
             (Tone::Wait, format!("{names} {is} off. {NO_ACTION_NEEDED}"))
         }
-        Some(MemberState::Silent) if all(|member| is_evacuated(member) && member.held) => {
+        Some(MemberState::Silent) if all(|member| is_in_evacuation(member) && member.held) => {
             (Tone::Wait, format!("{names} {is} silent during planned work. {NO_ACTION_NEEDED}"))
         }
-        Some(MemberState::Silent) if all(is_evacuated) => {
+        Some(MemberState::Silent) if all(is_in_evacuation) => {
             (Tone::Wait, format!("{names} {is} evacuated and silent. Look at it unless that is planned."))
         }
         Some(MemberState::ProvenOff | MemberState::RestartingElsewhere) => {

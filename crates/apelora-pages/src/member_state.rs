@@ -46,7 +46,7 @@ pub(crate) fn tone_and_label(member: &Member) -> (Tone, &'static str) {
         MemberState::ProvenOff | MemberState::RestartingElsewhere => (Tone::Off, off),
         MemberState::BeingSwitchedOff => (Tone::Wait, "Being switched off"),
         MemberState::Silent if still_runs(member) => (Tone::Wrong, "Offline, still runs"),
-        MemberState::Silent if is_evacuated(member) => (Tone::Wait, "Silent, evacuated"),
+        MemberState::Silent if is_in_evacuation(member) => (Tone::Wait, "Silent, evacuated"),
         MemberState::Silent if condition.will_be_switched_off => (Tone::Wait, "Silent"),
         MemberState::Silent => (Tone::Wrong, "Silent"),
         MemberState::Booting => (Tone::Wait, "Booting"),
@@ -72,12 +72,12 @@ pub(crate) fn is_urgent(member: &Member) -> bool {
 /// storage lease.
 pub(crate) fn was_switched_off(member: &Member) -> bool {
     // A BMC's readings alone give the same kind of proof. Apelora never switches these members off.
-    let is_spared = is_evacuated(member) || member.is_shutting_down();
+    let is_spared = is_in_evacuation(member) || member.is_shutting_down();
     !is_spared && member.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::PowerOff)
 }
 
 /// Whether the cluster lists the member as Evacuated, Evacuating or Restoring.
-pub(crate) const fn is_evacuated(member: &Member) -> bool {
+pub(crate) const fn is_in_evacuation(member: &Member) -> bool {
     matches!(member.status, Some(ListedStatus::Moved(_)))
 }
 

@@ -54,7 +54,9 @@ pub(crate) async fn read(
     ResetRights { role, reset_type, was_refused: search.was_refused, is_partial: search.is_partial }
 }
 
-/// The requests of one search. An error says why something stays unverified, and never names the user.
+/// Reads the account's role and the reset types from one BMC.
+///
+/// Its methods fail with the reason why a right stays unverified. That text never contains the user name.
 struct RightsSearch<'a> {
     connection: &'a mut BmcConnection,
     deadline: Instant,

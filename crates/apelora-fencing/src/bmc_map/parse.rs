@@ -192,7 +192,7 @@ impl EntryChecker<'_> {
 }
 
 /// Parses a SHA-256 fingerprint, as `openssl x509 -fingerprint -sha256` and BMCs print it.
-fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
+pub fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
     let digits = match text.len() {
         64 => text.to_owned(),
         95 if text.split(':').all(|byte| byte.len() == 2) => text.replace(':', ""),

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use crate::bmc_map::MapState;
 use crate::event::{Effect, EffectOutcome, Event, SessionMode, StepDownCause, Target};
+use crate::event_context::EventContext;
 use crate::ids::Ticket;
-use crate::power_off::{EventContext, PowerOff};
+use crate::power_off::PowerOff;
 use crate::proof::PowerState;
 use crate::read_session::ReadPurpose;
 use crate::reason::ReasonCode;

@@ -88,7 +88,7 @@ fn is_unproven(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {
     snapshot.is_current()
         && snapshot.cluster_status(name) == Some(ListedStatus::Offline)
         && !is_fenced(snapshot, name)
-        && !snapshot.stored_member(name).is_some_and(|m| m.row.shutdown_lock.is_some() && !m.row.power_locked)
+        && snapshot.stored_member(name).is_none_or(|stored| stored.row.sole_shutdown_lock().is_none())
 }
 
 fn has_hardware_mismatch(snapshot: &ClusterSnapshot, name: &MemberName) -> bool {

@@ -50,7 +50,7 @@ pub(crate) trait ClusterSource: Send + Sync {
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>>;
     /// Converts an instance, using the pools and networks that were read with the latest list.
     fn describe(&self, instance: &apelora_incus::Instance) -> ListedInstance;
-    /// Asks the members of `view` for their hardware and uptime, and for what `request` adds.
+    /// Asks the members of `view` for their hardware and uptime. With `request.probe_all`, also probes them.
     fn member_reports<'a>(
         &'a self,
         clock: &'a Arc<dyn Clock>,

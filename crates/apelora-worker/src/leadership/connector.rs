@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apelora_fencing::bmc_map::parse_fingerprint;
 use apelora_http::{ClientIdentity, Dial, Endpoint, Trust};
 use apelora_incus::Client;
 
@@ -23,9 +24,7 @@ impl Connector {
     ///
     /// An invalid fingerprint changes nothing.
     pub(super) fn pin(&mut self, fingerprint: &str) {
-        let byte = |at: usize| u8::from_str_radix(fingerprint.get(at..at + 2)?, 16).ok();
-        let bytes: Option<Vec<u8>> = (0..fingerprint.len()).step_by(2).map(byte).collect();
-        if let Some(digest) = bytes.and_then(|bytes| bytes.try_into().ok()) {
+        if let Some(digest) = parse_fingerprint(fingerprint) {
             self.trust = Trust::PinnedLeaf(vec![digest]);
         }
     }

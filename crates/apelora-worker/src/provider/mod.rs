@@ -69,7 +69,7 @@ pub struct Providers {
     rights: RightsCache,
     /// The worker's limits for opening and reading a BMC.
     pub(crate) limits: Limits,
-    /// [`FALLBACK_AFTER`], unless a test shortens it.
+    /// How long the first provider may take before the second is tried. Only tests change it.
     pub(crate) fallback_after: Duration,
     /// The timeouts of IPMI sessions.
     pub(crate) timers: apelora_ipmi::Timers,

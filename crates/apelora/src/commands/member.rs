@@ -81,10 +81,11 @@ fn verdict_text(member: &Member) -> String {
     if member.distrusted {
         parts.push("distrusted".to_owned());
     }
-    parts.extend(lock_texts(member));
-    if member.held && lock_texts(member).is_empty() {
+    let locks = lock_texts(member);
+    if member.held && locks.is_empty() {
         parts.push("locked".to_owned());
     }
+    parts.extend(locks);
     match (&member.action, &member.last_judged) {
         (Some(action), Some(decision)) if decision.reasons.is_empty() => parts.push(action.to_string()),
         (Some(action), Some(decision)) => {
