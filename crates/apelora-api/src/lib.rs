@@ -16,6 +16,7 @@ mod member_detail;
 mod service;
 mod settings;
 mod state_history;
+mod status;
 
 pub use apelora_fencing::OpenEnum;
 pub use apelora_fencing::stored_rows::VoidReason;
@@ -28,6 +29,7 @@ pub use member_detail::*;
 pub use service::*;
 pub use settings::*;
 pub use state_history::*;
+pub use status::*;
 
 #[cfg(test)]
 mod tests {

@@ -3,8 +3,8 @@
 //! The routes are specified by the server's `/openapi.json`.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, MemberDetail, Members, RecordWorld, Settings,
-    ShutdownLock, TakeShutdownLock, TrustAgain, Trusted,
+    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, Instances, MemberDetail, Members, RecordWorld,
+    Settings, ShutdownLock, Status, TakeShutdownLock, TrustAgain, Trusted,
 };
 use apelora_http::Method;
 use serde::Serialize;
@@ -16,6 +16,24 @@ use crate::{Client, ClientError};
 const MEMBERS: &str = "/apelora/v1/members";
 
 impl Client {
+    /// Reads the verdict on the cluster.
+    ///
+    /// # Errors
+    /// The error is [`ClientError::Unsupported`] if the server is too old to give a verdict.
+    pub async fn status(&self) -> Result<Status, ClientError> {
+        let status = self.get_json("/apelora/v1/status".to_owned()).await;
+        status.map_err(|error| error.unsupported_if_404("a verdict on the cluster"))
+    }
+
+    /// Reads all instances of the cluster.
+    ///
+    /// # Errors
+    /// The error is [`ClientError::Unsupported`] if the server is too old to list them.
+    pub async fn instances(&self) -> Result<Instances, ClientError> {
+        let instances = self.get_json("/apelora/v1/instances".to_owned()).await;
+        instances.map_err(|error| error.unsupported_if_404("a list of the cluster's instances"))
+    }
+
     /// Reads the members of the cluster.
     ///
     /// # Errors

@@ -124,6 +124,9 @@ pub struct MemberStatus {
     /// The member's power state, if the latest reading returned one.
     #[serde(default)]
     pub power: Option<PowerStatus>,
+    /// The health that the member's BMC last reported, if it reports any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<OpenEnum<Health>>,
     /// Whether the member answers requests sent directly to its address.
     #[serde(default)]
     pub answers: bool,
@@ -162,6 +165,20 @@ pub struct PowerStatus {
     pub age_ms: u64,
     /// `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
     pub state: OpenEnum<PowerState>,
+}
+
+/// A server's health in the opinion of its BMC. The variants are ordered from good to bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Health {
+    /// The BMC knows of no problem.
+    Ok,
+    /// Something needs attention.
+    Warning,
+    /// Something needs attention at once. Many servers that run well report this.
+    Critical,
 }
 
 /// The restart plan for one instance, or the progress of its restart.
@@ -226,6 +243,7 @@ impl MemberStatus {
             guards: verdict.findings.iter().map(GuardStatus::from_finding).collect(),
             check: None,
             power: None,
+            health: None,
             answers: false,
             instances: Vec::new(),
         }

@@ -115,6 +115,17 @@ pub(super) fn add_shutdown_locks_and_worlds(engine: Engine) -> Vec<String> {
     statements
 }
 
+/// One row for each running worker, whether or not it leads.
+pub(super) fn worker() -> TableDef {
+    let columns = vec![
+        ColumnDef::new("holder", Varchar(36)),
+        ColumnDef::new("at", BigInt),
+        // A JSON object.
+        ColumnDef::new("report", LongText),
+    ];
+    TableDef { primary_key: Some("holder"), ..table("apelora_worker", columns) }
+}
+
 fn insert_if_empty(table: &str, columns: &str, values: &str) -> String {
     format!("INSERT INTO {table} ({columns}) SELECT {values} WHERE NOT EXISTS (SELECT 1 FROM {table})")
 }

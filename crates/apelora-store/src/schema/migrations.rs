@@ -93,6 +93,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         additive: true,
         statements: fencing_tables::add_shutdown_locks_and_worlds,
     },
+    Migration {
+        version: 11,
+        name: "the workers, and messages to people",
+        additive: true,
+        statements: |engine| create_tables(engine, &[fencing_tables::worker()]),
+    },
 ];
 
 /// The first schema version that supports sharing the database with a running Ironic.

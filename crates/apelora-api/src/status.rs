@@ -1,0 +1,169 @@
+//! The verdict on the cluster: `GET /apelora/v1/status`, and its instances: `GET /apelora/v1/instances`.
+
+use apelora_fencing::condition::MemberState;
+use apelora_fencing::status::Health;
+use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
+use utoipa::ToSchema;
+
+use crate::OpenEnum;
+
+/// How the cluster is doing. The variants are ordered from good to bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, IntoStaticStr, VariantArray)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Level {
+    /// Nothing is down, and the cluster would survive the loss of any one server.
+    Protected,
+    /// Nothing is down, but some failure would need a person.
+    AtRisk,
+    /// Something is down, or a person is needed now.
+    Down,
+    /// This Apelora server cannot tell.
+    Unknown,
+}
+
+impl Level {
+    /// All levels, from good to bad.
+    pub const ALL: &[Self] = Self::VARIANTS;
+
+    /// The level's stable name.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// The exit code of `apelora status`.
+    pub const fn exit_code(self) -> u8 {
+        match self {
+            Self::Protected => 0,
+            Self::AtRisk => 1,
+            Self::Down => 2,
+            Self::Unknown => 3,
+        }
+    }
+}
+
+/// The verdict: whether anything is down, and whether the cluster would survive the loss of any one server.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Status {
+    /// `protected`, `at_risk`, `down` or `unknown`: the worst level of the findings.
+    #[schema(value_type = String)]
+    pub level: OpenEnum<Level>,
+    /// Whether some finding lasts until a person acts. That is urgent if the finding's level is `down`.
+    pub needs_person: bool,
+    /// The verdict in one to four sentences.
+    pub headline: String,
+    /// How many of `servers` are protected.
+    pub protected: usize,
+    /// The members of the cluster, sorted by name.
+    pub servers: Vec<ServerStatus>,
+    /// What is wrong or worth knowing, most urgent first.
+    pub findings: Vec<Finding>,
+    /// How many instances the cluster has.
+    pub instances: usize,
+    /// The instances that should run and do not. Outside the project `default`, a name is `project/name`.
+    pub down: Vec<String>,
+}
+
+impl Status {
+    /// The level. One from a newer version counts as [`Level::Unknown`].
+    pub fn level(&self) -> Level {
+        self.level.known().unwrap_or(Level::Unknown)
+    }
+
+    /// Returns what the verdict says about the member `name`.
+    pub fn server(&self, name: &str) -> Option<&ServerStatus> {
+        self.servers.iter().find(|server| server.name == name)
+    }
+
+    /// Returns the findings that name the member `name`.
+    pub fn findings_about<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Finding> {
+        self.findings.iter().filter(move |finding| finding.members.iter().any(|member| member == name))
+    }
+}
+
+/// What the verdict says about one member.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ServerStatus {
+    /// The member's name.
+    pub name: String,
+    /// The member's state, as in its `condition`.
+    #[schema(value_type = String)]
+    pub state: MemberState,
+    /// Whether its movable instances would run again without a person if it alone failed now.
+    pub protected: bool,
+    /// Why it is not protected, in a few words. The findings that name the member say more.
+    pub cause: Option<String>,
+    /// Whether it is locked, evacuated or rebooting on purpose.
+    pub planned_work: bool,
+    /// How many instances are on it now. Each instance counts for one member.
+    pub instances: usize,
+    /// Its instances that can never move, such as those with a local disk.
+    pub immovable: Vec<String>,
+    /// The health that its BMC reports: `ok`, `warning` or `critical`. Null if the BMC reports none.
+    #[schema(value_type = Option<String>)]
+    pub health: Option<OpenEnum<Health>>,
+}
+
+/// One thing that is wrong or worth knowing.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Finding {
+    /// A stable name for the kind of finding, such as `not_mapped`. It does not change as time passes.
+    pub code: String,
+    /// The level that this finding alone would give. A finding with `protected` is only a note.
+    #[schema(value_type = String)]
+    pub level: OpenEnum<Level>,
+    /// Whether the finding lasts until a person acts.
+    pub needs_person: bool,
+    /// The members that the finding is about. Empty if it is about none in particular.
+    pub members: Vec<String>,
+    /// The cause and its remedy, in whole sentences. Commands stand between backticks.
+    pub sentence: String,
+    /// The next command to run, if there is one.
+    pub command: Option<String>,
+}
+
+/// All instances of the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Instances {
+    /// Whether the leader's latest pass is recent. If not, this is the last known state.
+    pub current: bool,
+    /// The instances, sorted by project and name.
+    pub instances: Vec<PlacedInstance>,
+}
+
+/// What an instance is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Activity {
+    /// It runs.
+    Running,
+    /// It is stopped on purpose.
+    Stopped,
+    /// It should run and does not.
+    Down,
+    /// The cluster does not show it.
+    Unknown,
+}
+
+/// Where an instance is, and where it would go.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct PlacedInstance {
+    /// The instance's project.
+    pub project: String,
+    /// The instance's name.
+    pub name: String,
+    /// The member that it is on.
+    pub member: String,
+    /// `running`, `stopped` (on purpose), `down` (it should run and does not) or `unknown`.
+    #[schema(value_type = String)]
+    pub activity: OpenEnum<Activity>,
+    /// Whether it would be moved without a person if its member failed now.
+    pub protected: bool,
+    /// The member that it would go to, or is going to. Null if it stays.
+    pub target: Option<String>,
+    /// Its plan or the progress of its restart, in whole sentences.
+    pub sentence: String,
+}
