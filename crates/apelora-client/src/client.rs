@@ -399,7 +399,8 @@ impl Client {
 }
 
 fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<BaseUrl, ClientError> {
-    Ok(BaseUrl::parse(setting, url, plain_http)?.without_version("v1"))
+    // People also copy the address of the pages.
+    Ok(BaseUrl::parse(setting, url, plain_http)?.without_version("v1").without_version("ui"))
 }
 
 /// Whether it is certain that a refused request changed nothing.

@@ -142,6 +142,12 @@ impl Refusal {
     pub fn is_node_locked(&self) -> bool {
         self.status == 409 && self.message.contains(" is locked by host ")
     }
+
+    /// Whether a new node was refused because its owner is not the caller's project.
+    #[must_use]
+    pub fn is_foreign_owner(&self) -> bool {
+        self.status == 400 && self.message.contains("with an owner other than your own project")
+    }
 }
 
 impl fmt::Display for Refusal {

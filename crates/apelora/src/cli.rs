@@ -4,8 +4,10 @@ mod audit;
 mod common_args;
 #[cfg(feature = "demo")]
 mod demo;
+mod examples;
 mod member;
 mod node;
+mod parser;
 mod policy;
 mod worker;
 
@@ -27,6 +29,7 @@ pub(crate) use node::{
     NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs, NodeListArgs,
     NodeSelectionArgs, NodeSetArgs,
 };
+pub(crate) use parser::{public_command, try_parse};
 pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
 pub(crate) use worker::{
     BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, LeaseCommand, MapProvider, WorkerArgs,
@@ -36,7 +39,7 @@ use crate::config::{GatewayOptions, ServerOptions};
 
 /// Keeps a fleet of servers safe to work on and safe to lose.
 #[derive(Debug, Parser)]
-#[command(name = "apelora", version, disable_help_subcommand = true)]
+#[command(name = "apelora", version)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -98,6 +101,11 @@ pub(crate) enum Command {
     Version {
         #[command(flatten)]
         output: OutputArgs,
+    },
+    /// Print the script that makes a shell complete commands and options.
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
     },
     /// Generate the sample configuration, manual pages and shell completions for packaging.
     #[command(hide = true)]
@@ -165,7 +173,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_sound() {
-        super::Cli::command().debug_assert();
+        super::parser::command().debug_assert();
     }
 
     /// Checks that `docs/commands.md` contains the generated table of commands.

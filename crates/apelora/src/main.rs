@@ -25,10 +25,8 @@ mod table;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
-
 fn main() -> ExitCode {
-    let cli = cli::Cli::parse();
+    let cli = cli::try_parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match commands::run(cli, system::environment()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -105,10 +105,15 @@ pub(super) async fn explain(
 pub(super) async fn find(app: &App, name: &str) -> Result<(ClusterSnapshot, MemberName), ApiError> {
     let name = member_name(name)?;
     let snapshot = app.snapshot().await?;
-    if snapshot.member_names().contains(&name) {
+    let names = snapshot.member_names();
+    if names.contains(&name) {
         return Ok((snapshot, name));
     }
-    Err(ApiError::not_found(format!("Member {name} could not be found.")))
+    // People type a name in capitals, or with its domain.
+    let host = |name: &MemberName| name.as_str().split('.').next().unwrap_or_default().to_lowercase();
+    let similar = names.iter().find(|known| host(known) == host(&name));
+    let hint = similar.map(|known| format!(" Did you mean {known}?")).unwrap_or_default();
+    Err(ApiError::not_found(format!("Member {name} could not be found.{hint}")))
 }
 
 fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {

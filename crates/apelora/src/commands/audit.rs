@@ -15,6 +15,9 @@ use crate::printable::{printable, whole_seconds};
 use crate::system::single_thread_runtime;
 use crate::table::{Fit, Table};
 
+/// On a narrower terminal, the table omits the codes of action and reason to make room for the summary.
+const WIDE_TERMINAL: usize = 160;
+
 pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), CommandError> {
     let AuditCommand::List(args) = command;
     let AuditListArgs {
@@ -34,7 +37,9 @@ pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Com
     let (client, _) =
         api_client::create(ClientArgs { config, output: OutputArgs { format: Format::Text } }, environment)?;
     match format {
-        AuditOutputFormat::Text => print(Format::Text, &table(&fetch_rows(&client, &filter, limit)?), &()),
+        AuditOutputFormat::Text => {
+            print(Format::Text, &table(&fetch_rows(&client, &filter, limit)?, terminal_width()), &())
+        }
         AuditOutputFormat::Json => print(Format::Json, "", &fetch_rows(&client, &filter, limit)?),
         AuditOutputFormat::Jsonl => stream(&client, &filter, AuditTextFormat::Lines, limit),
         AuditOutputFormat::Csv => stream(&client, &filter, AuditTextFormat::Csv, limit),
@@ -126,21 +131,26 @@ fn escape_for_terminal(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn table(rows: &[AuditRow]) -> String {
-    Table::new(&merge_repeats(rows))
+fn table(rows: &[AuditRow], width: Option<usize>) -> String {
+    let runs = merge_repeats(rows);
+    if width.is_some_and(|width| width < WIDE_TERMINAL) {
+        return Table::new(&runs)
+            .column("When (UTC)", Fit::Full, |run| {
+                whole_seconds(&run.row.at).trim_end_matches("+00:00").replace('T', " ")
+            })
+            .optional("About", Fit::Full, RowRun::subject)
+            .column("What", Fit::Wrap, RowRun::full_summary)
+            .render(width);
+    }
+    Table::new(&runs)
         .column("When", Fit::Full, |run| whole_seconds(&run.row.at))
         .column("Action", Fit::Full, |run| &run.row.action)
         .column("Outcome", Fit::Full, |run| &run.row.outcome)
         .optional("Reason", Fit::Full, |run| run.row.reason_code.as_ref())
-        .optional("Member or node", Fit::Full, |RowRun { row, .. }| {
-            row.member.as_ref().or(row.node_name.as_ref()).or(row.node_uuid.as_ref())
-        })
+        .optional("Member or node", Fit::Full, RowRun::subject)
         .column("Who", Fit::Truncate, |run| &run.row.user)
-        .column("Summary", Fit::Truncate, |RowRun { row, count, last }| match count {
-            1 => row.summary.clone(),
-            _ => format!("{count} times until {}: {}", whole_seconds(&last.at), row.summary),
-        })
-        .render(terminal_width())
+        .column("Summary", Fit::Wrap, RowRun::summary)
+        .render(width)
 }
 
 /// A group of `count` repeated audit rows. `row` is the oldest and `last` the newest.
@@ -148,6 +158,27 @@ struct RowRun<'a> {
     row: &'a AuditRow,
     count: usize,
     last: &'a AuditRow,
+}
+
+impl RowRun<'_> {
+    /// The member or node that the rows are about.
+    fn subject(&self) -> Option<&String> {
+        self.row.member.as_ref().or(self.row.node_name.as_ref()).or(self.row.node_uuid.as_ref())
+    }
+
+    fn summary(&self) -> String {
+        match self.count {
+            1 => self.row.summary.clone(),
+            count => format!("{count} times until {}: {}", whole_seconds(&self.last.at), self.row.summary),
+        }
+    }
+
+    /// The summary with the outcome, unless that is a success, and with the user.
+    fn full_summary(&self) -> String {
+        let AuditRow { outcome, user, .. } = self.row;
+        let outcome = if *outcome == RecordOutcome::Success { String::new() } else { format!("{outcome}: ") };
+        format!("{outcome}{} (by {user})", self.summary())
+    }
 }
 
 /// Merges audit rows that repeat the same refusal to switch a member off.
@@ -222,7 +253,7 @@ mod tests {
         ];
         let counts: Vec<_> = merge_repeats(&rows).iter().map(|repeated| repeated.count).collect();
         assert_eq!(counts, [3, 1, 1, 1, 1, 1]);
-        let text = table(&rows);
+        let text = table(&rows, None);
         assert!(text.contains("3 times until 2026-11-30T02:04:00+00:00: s4 is not switched off."), "{text}");
 
         let newest_first: Vec<_> = rows.into_iter().rev().collect();

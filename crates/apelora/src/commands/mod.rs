@@ -6,6 +6,7 @@ mod audit;
 mod bmc_certificate;
 mod bmc_check;
 mod bmc_map;
+mod completion;
 mod db;
 #[cfg(feature = "demo")]
 mod demo;
@@ -63,6 +64,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Audit(command) => audit::run(command, environment),
         Command::Settings(command) => settings::run(*command, environment),
         Command::Version { output } => version::print(output.format),
+        Command::Completion { shell } => completion::print(shell),
         Command::PackageFiles { folder } => package_files::write(&folder),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use apelora_client::{Node, NodeSearch, PatchOp};
+use apelora_client::{Auth, Client, ClientError, Node, NodeSearch, PatchOp};
 use serde_json::{Map, Value, json};
 
 use super::{api_client, maintenance};
@@ -11,15 +11,18 @@ use crate::cli::{
     NodeSetArgs,
 };
 use crate::command_error::CommandError;
-use crate::config::EnvVars;
+use crate::config::{EnvVars, openstack_env};
 use crate::output::{Format, print, terminal_width};
 use crate::printable::printable;
 use crate::prompt;
+use crate::system::single_thread_runtime;
 use crate::table::{Fit, Table, render_fields};
 
 /// The fields that `node list` shows by default.
 const DEFAULT_FIELDS: [&str; 7] =
     ["uuid", "name", "provision_state", "maintenance", "maintenance_reason", "owner", "lessee"];
+/// On a narrower terminal, `node list` omits the UUIDs of named nodes to make room for the reasons.
+const WIDE_TERMINAL: usize = 100;
 
 pub(super) fn run(command: NodeCommand, environment: EnvVars) -> Result<(), CommandError> {
     match command {
@@ -50,17 +53,45 @@ pub(super) fn query(filter: NodeFilterArgs, fields: Vec<String>) -> NodeSearch {
 }
 
 fn default_table(nodes: &[Node]) -> String {
+    let width = terminal_width();
+    if width.is_some_and(|width| width < WIDE_TERMINAL) {
+        return narrow_table(nodes).render(width);
+    }
     Table::new(nodes)
         .optional("UUID", Fit::Full, |node| node.text("uuid"))
         .optional("Name", Fit::Full, |node| node.text("name"))
         .optional("State", Fit::Truncate, |node| node.text("provision_state"))
-        .optional("Maintenance", Fit::Truncate, |node| {
-            let reason = node.text("maintenance_reason").filter(|reason| !reason.is_empty());
-            node.maintenance().then_some(reason.unwrap_or("(no reason given)"))
-        })
+        .optional("Maintenance", Fit::Truncate, maintenance_reason)
         .optional("Owner", Fit::Truncate, |node| node.text("owner"))
         .optional("Lessee", Fit::Truncate, |node| node.text("lessee"))
-        .render(terminal_width())
+        .render(width)
+}
+
+/// Builds a table with whole reasons. Owner and lessee get a column only if some node has one.
+fn narrow_table(nodes: &[Node]) -> Table<'_, Node> {
+    let mut table = Table::new(nodes)
+        .optional("Node", Fit::Full, |node| node.text("name").or_else(|| node.text("uuid")))
+        .optional("State", Fit::Full, |node| node.text("provision_state"));
+    for (heading, field) in [("Owner", "owner"), ("Lessee", "lessee")] {
+        if nodes.iter().any(|node| node.text(field).is_some()) {
+            table = table.optional(heading, Fit::Truncate, |node| node.text(field).map(shorten_project));
+        }
+    }
+    table.optional("Maintenance", Fit::Wrap, maintenance_reason)
+}
+
+/// Shortens a project's id, which has 32 digits in Keystone.
+fn shorten_project(project: &str) -> String {
+    const SHOWN: usize = 9;
+    match project.char_indices().nth(SHOWN) {
+        Some((end, _)) if project.chars().count() > SHOWN + 1 => format!("{}…", &project[..end]),
+        _ => project.to_owned(),
+    }
+}
+
+fn maintenance_reason(node: &Node) -> Option<&str> {
+    let reason = node.text("maintenance_reason").filter(|reason| !reason.is_empty());
+    node.maintenance().then_some(reason.unwrap_or("(no reason given)"))
 }
 
 fn field_table(nodes: &[Node], names: &[String]) -> String {
@@ -111,8 +142,34 @@ fn create(args: NodeCreateArgs, environment: EnvVars) -> Result<(), CommandError
     for (name, members) in object_fields(args.fields) {
         fields.insert(name.to_owned(), members.into());
     }
+    let has_no_project = matches!(openstack_env(&environment)?.auth, Auth::None | Auth::HttpBasic { .. });
     let (client, format) = api_client::create(args.common, environment)?;
-    print_node(format, &api_client::block_on(client.create_node(&fields))?)
+    let node = single_thread_runtime()?.block_on(async {
+        match client.create_node(&fields).await {
+            Err(ClientError::Refused(refusal)) if has_no_project && refusal.is_foreign_owner() => {
+                create_then_set_owner(&client, fields).await
+            }
+            result => Ok(result?),
+        }
+    })?;
+    print_node(format, &node)
+}
+
+/// Creates a node without its owner, and then sets the owner.
+///
+/// Without Keystone, the Bare Metal API refuses any owner for a new node, but lets everybody change it.
+async fn create_then_set_owner(
+    client: &Client,
+    mut fields: Map<String, Value>,
+) -> Result<Node, CommandError> {
+    let value = fields.remove("owner").unwrap_or_default();
+    let node = client.create_node(&fields).await?;
+    let uuid = node.text("uuid").unwrap_or_default();
+    client.update_node(uuid, &[PatchOp::Add { path: "/owner".to_owned(), value }]).await.map_err(|error| {
+        CommandError::escaped(format_args!(
+            "the node was created without its owner: {error}. Run `apelora node set {uuid} --owner PROJECT`"
+        ))
+    })
 }
 
 fn set(args: NodeSetArgs, environment: EnvVars) -> Result<(), CommandError> {

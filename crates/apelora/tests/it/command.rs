@@ -99,6 +99,26 @@ fn help_is_on_the_standard_output_and_names_every_verb() {
 }
 
 #[test]
+fn help_says_where_to_begin_and_has_examples() {
+    let dir = folder();
+    let first = run(dir.path(), &[], &["help"]);
+    assert!(first.code == 0 && first.out.contains("Where to begin:\n  apelora status "), "{first:?}");
+    let start = run(dir.path(), &[], &["help", "member", "work", "start"]).out;
+    assert!(start.contains("\n  apelora member work start s3 --reason \"new disk\"\n"), "{start}");
+    assert!(!start.contains("apelora member work stop s3"), "{start}");
+}
+
+#[test]
+fn completions_are_printed_for_each_shell() {
+    let dir = folder();
+    for shell in ["bash", "zsh", "fish"] {
+        let script = run(dir.path(), &[], &["completion", shell]);
+        assert_eq!((script.code, script.err.as_str()), (0, ""), "{shell}");
+        assert!(script.out.contains("confirm-off") && !script.out.contains("package-files"), "{shell}");
+    }
+}
+
+#[test]
 fn wrong_usage_is_exit_code_2_on_the_standard_error() {
     let dir = folder();
     for arguments in [

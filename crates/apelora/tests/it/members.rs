@@ -241,6 +241,9 @@ fn members_are_listed_shown_and_explained() {
     assert!(again.out.contains("not_mapped"), "{again:?}");
 
     assert!(server.refused(&["member", "show", "s9"]).contains("Member s9 could not be found. (HTTP 404)"));
+    for name in ["S1", "s1.example.org"] {
+        assert!(server.refused(&["member", "show", name]).contains("found. Did you mean s1?"), "{name}");
+    }
     assert!(server.refused(&["fence", "explain", "s9"]).contains("(HTTP 404)"));
 }
 

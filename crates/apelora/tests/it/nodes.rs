@@ -174,3 +174,25 @@ fn a_refused_keystone_and_a_missing_variable_are_told_by_name() {
     let unscoped = run(dir.path(), &keystone[..3], &["node", "list"]);
     assert!(unscoped.code == 2 && unscoped.err.contains("OS_PROJECT_NAME"), "{unscoped:?}");
 }
+
+#[test]
+fn a_new_node_gets_its_owner_without_keystone() {
+    let server = TestServer::start(&[]);
+    let create =
+        ["node", "create", "--driver", "fake-hardware", "--name", "n1", "--owner", "p1", "-f", "json"];
+    assert_eq!(server.ok(&create).json()["owner"], "p1");
+    assert!(server.refused(&create).contains("already exists"));
+    assert_eq!(
+        server.ok(&["node", "list", "--owner", "p1", "-f", "json"]).json().as_array().unwrap().len(),
+        1
+    );
+}
+
+#[test]
+fn the_address_of_the_pages_is_an_endpoint() {
+    let server = TestServer::start(&[]);
+    for path in ["/ui/", "/ui"] {
+        let endpoint = format!("{}{path}", server.url);
+        assert_eq!(server.ok(&["audit", "list", "--endpoint", &endpoint, "-f", "json"]).json(), json!([]));
+    }
+}

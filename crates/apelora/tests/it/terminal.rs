@@ -76,3 +76,26 @@ fn a_table_fits_the_terminal_and_keeps_its_identifiers() {
     assert!(widest(&shown) <= 100, "{shown}");
     assert!(shown.contains(&uuid) && shown.contains("electrical work") && shown.contains('…'), "{shown}");
 }
+
+#[test]
+fn lists_are_readable_at_80_columns() {
+    let server = TestServer::start(&[]);
+    let owner = "9c84d2e0f1a34b5c8d7e6f5a4b3c2d1e";
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "rack1-n1", "--owner", owner]);
+    let hold = ["node", "maintenance", "add", "rack1-n1", "--type", "operator_hold"];
+    server
+        .ok(&[&hold[..], &["--reason", "-5 V rail low, waits for a new power supply from the vendor"]]
+            .concat());
+    let environment = [("APELORA_ENDPOINT", server.url.as_str())];
+    let shown = |list| {
+        let shown = run_in_terminal(80, apelora(server.dir.path(), &environment, &[list, "ls"]));
+        assert!(widest(&shown) <= 80, "{shown}");
+        shown.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let nodes = shown("node");
+    assert!(nodes.contains("-5 V rail low, waits for a new power supply from the vendor"), "{nodes}");
+    assert!(nodes.contains("rack1-n1 enroll 9c84d2e0f…") && !nodes.contains("Lessee"), "{nodes}");
+    let rows = server.ok(&["audit", "list", "-f", "json"]).json();
+    let (summary, audit) = (rows[0]["summary"].as_str().unwrap(), shown("audit"));
+    assert!(audit.contains(&format!("rack1-n1 {summary} (by noauth)")), "{audit}");
+}

@@ -1,0 +1,134 @@
+//! The examples at the end of each help screen.
+
+/// Maximum number of examples on the help screen of a group of commands.
+const GROUP_MAX: usize = 4;
+
+/// The end of the first help screen.
+const FIRST_SCREEN: &str = "\
+Where to begin:
+  apelora status             Is anything down, and is every server protected?
+  apelora demo               Try Apelora on a simulated cluster
+  apelora help COMMAND       The options of a command, with examples";
+
+/// What each example does, and its command line without `apelora`. The most common ones of a group come first.
+const EXAMPLES: &[(&str, &str)] = &[
+    ("Start with a configuration file", "server --config /etc/apelora/apelora.toml"),
+    ("Start with a configuration file", "gateway --config /etc/apelora/apelora.toml"),
+    ("Only watch, and record what would be done", "worker --config /etc/apelora/apelora.toml --dry-run"),
+    ("See whether the schema is up to date", "db status --config /etc/apelora/apelora.toml"),
+    ("After installing a new version", "db upgrade --config /etc/apelora/apelora.toml"),
+    ("After restoring a backup, before a worker starts", "db restored --config /etc/apelora/apelora.toml"),
+    (
+        "After Ironic changed flags while Apelora was stopped",
+        "db backfill --config /etc/apelora/apelora.toml",
+    ),
+    ("See what would change in Ironic's database", "adopt --ironic-url http://127.0.0.1:6385 --dry-run"),
+    ("Start the demo", "demo"),
+    ("In a second terminal: crash s3", "demo break s3"),
+    ("Repair s3", "demo heal s3"),
+    ("Freeze s3", "demo hang s3"),
+    ("Pull the network cable of s3", "demo cut s3"),
+    ("Which nodes are out of service?", "node list --maintenance"),
+    ("Take a node out of service", "node maintenance add n1 --type hardware_failure --reason \"disk 3\""),
+    ("Why are nodes out of service?", "node maintenance list --all-nodes"),
+    ("Release the holds with this reason", "node maintenance remove n1 --reason \"disk 3\""),
+    ("Release all holds of a node", "node maintenance remove n1 --all"),
+    ("Hold the nodes that a file lists", "node maintenance add --nodes-from row-c.txt --type operator_hold"),
+    ("Set the plain flag", "node maintenance set n1 --reason \"new firmware\""),
+    ("Return a node to service", "node maintenance unset n1"),
+    ("Chosen fields, for a program", "node list --fields name,owner -f json"),
+    ("All fields of a node", "node show n1"),
+    ("A node for a server outside the cluster", "node create --driver fake-hardware --name n1"),
+    ("Change one field and clear another", "node set n1 --extra rack=r1 --unset lessee"),
+    ("Delete a node, after a confirmation", "node delete n1"),
+    ("What happened to a node?", "history list n1"),
+    ("Check a policy file before you install it", "policy check --policy-file policy.yaml"),
+    (
+        "May a member of the project p1 add a hold to n1?",
+        "policy check baremetal:node:maintenance:add --role member --project p1 --node n1",
+    ),
+    ("Begin a policy file", "policy sample >policy.yaml"),
+    ("Evaluate the cases in a file", "policy eval <cases.jsonl"),
+    ("The state of every server", "member list"),
+    ("The state, protection and instances of s3", "member show s3"),
+    ("Before you reboot s3 or work on it", "member work start s3 --reason \"new disk\""),
+    ("When s3 runs again", "member work stop s3"),
+    ("Move its instances away first", "member work start s3 --reason \"BIOS 2.19\" --evacuate"),
+    ("End another person's work", "member work stop s3 --note \"Ada says that she is done\""),
+    (
+        "Only if you know that s3 has no power. If it runs, data can be destroyed",
+        "member confirm-off s3 --reason \"both power cables pulled\"",
+    ),
+    ("You see that s3 hangs", "member end-boot s3 --reason \"its console shows a firmware error\""),
+    ("After s3 is repaired: see the plan", "member move-back s3 --dry-run"),
+    ("Carry it out", "member move-back s3"),
+    ("What a host runs as it shuts down", "member shutdown-lock --config /etc/apelora/apelora.toml"),
+    ("Check all BMCs", "bmc check --config /etc/apelora/apelora.toml"),
+    ("Begin a BMC map", "bmc map --address \"bmc-{member}.example.org\" >bmc.json"),
+    ("Pin the certificate of a BMC", "bmc certificate s3 --bmc-map /etc/apelora/bmc.json"),
+    ("After you corrected the cause", "bmc trust s3 --reason \"two cables were swapped\""),
+    ("Why is s3 not switched off?", "fence explain s3"),
+    ("Save the input of a past power-off", "fence world 2b44cba9-173c-43a4-8f4f-6013fa5bf50a >world.jsonl"),
+    ("Repeat its decision", "fence replay <world.jsonl"),
+    ("Could the leases prove a server off?", "lease check --config /etc/apelora/apelora.toml"),
+    ("What happened last?", "audit list --newest-first --limit 20"),
+    ("What happened to s3?", "audit list --member s3"),
+    ("Export a month", "audit list --from 2026-11-01 --until 2026-12-01 -f csv >november.csv"),
+    ("What is in force, and where does it come from?", "settings show"),
+    ("For a program", "version -f json"),
+    ("For bash", "completion bash >~/.local/share/bash-completion/completions/apelora"),
+    ("For fish", "completion fish >~/.config/fish/completions/apelora.fish"),
+];
+
+/// Returns the end of the help screen of the command `path`, such as `member work`. The empty path is the program.
+pub(super) fn for_command(path: &str, is_group: bool) -> Option<String> {
+    if path.is_empty() {
+        return Some(FIRST_SCREEN.to_owned());
+    }
+    let runs_command =
+        |line: &str| line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
+    let examples: Vec<_> = EXAMPLES
+        .iter()
+        .filter(|(_, line)| runs_command(line))
+        .take(if is_group { GROUP_MAX } else { usize::MAX })
+        .map(|(purpose, line)| format!("  # {purpose}\n  apelora {line}"))
+        .collect();
+    (!examples.is_empty()).then(|| format!("Examples:\n{}", examples.join("\n\n")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::parser::{command, try_parse};
+
+    /// Splits a command line as a shell does, and drops redirections.
+    fn words(line: &str) -> Vec<&str> {
+        let parts = line.split('"').enumerate();
+        let words = parts
+            .flat_map(|(i, part)| if i % 2 == 1 { vec![part] } else { part.split_whitespace().collect() });
+        words.filter(|word| !word.starts_with(['<', '>'])).collect()
+    }
+
+    #[test]
+    fn every_example_parses() {
+        for (_, line) in EXAMPLES {
+            let arguments = ["apelora"].into_iter().chain(words(line)).map(Into::into);
+            if let Err(error) = try_parse(arguments) {
+                panic!("{line}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_help_screen_has_an_example() {
+        let mut open: Vec<_> = command().get_subcommands().cloned().collect();
+        let mut without = Vec::new();
+        while let Some(command) = open.pop() {
+            if command.get_after_help().is_none() && !command.is_hide_set() {
+                without.push(command.get_name().to_owned());
+            }
+            open.extend(command.get_subcommands().cloned());
+        }
+        assert!(without.is_empty(), "add these commands to EXAMPLES: {without:?}");
+    }
+}

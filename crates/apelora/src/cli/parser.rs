@@ -1,0 +1,148 @@
+//! Parses the command line, with the conventions that all commands share.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
+
+use super::{Cli, examples};
+
+/// Commands, and other names by which people try to call them.
+const ALIASES: [(&str, &str); 4] =
+    [("list", "ls"), ("show", "info"), ("check", "test"), ("status", "doctor")];
+/// The options whose value is a person's own text.
+const TEXT_OPTIONS: [&str; 3] = ["--reason", "--note", "--description"];
+/// How similar an unknown command must be to a known one to count as a typing error, from 0 to 1.
+const TYPO_SIMILARITY: f64 = 0.7;
+
+/// Returns the definition of the command line.
+pub(super) fn command() -> Command {
+    with_conventions(Cli::command(), "")
+}
+
+/// Returns the definition without its hidden commands, for manual pages and completions.
+pub(crate) fn public_command() -> Command {
+    let all = command();
+    Command::new("apelora")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about(all.get_about().cloned().unwrap_or_default())
+        .after_help(all.get_after_help().cloned().unwrap_or_default())
+        .disable_help_subcommand(true)
+        .subcommand_required(true)
+        .subcommands(all.get_subcommands().filter(|command| !command.is_hide_set()).cloned())
+}
+
+/// Adds examples, aliases and `-f` to the command at `path` and to all commands below it.
+fn with_conventions(mut command: Command, path: &str) -> Command {
+    if let Some(examples) = examples::for_command(path, command.has_subcommands()) {
+        command = command.after_help(examples);
+    }
+    if let Some((_, alias)) = ALIASES.iter().find(|(name, _)| *name == command.get_name()) {
+        command = command.alias(alias);
+    }
+    command
+        .mut_args(|arg| if arg.get_long() == Some("format") { arg.short('f') } else { arg })
+        .mut_subcommands(|below| {
+            let path = format!("{path} {}", below.get_name());
+            with_conventions(below, path.trim_start())
+        })
+}
+
+/// Parses a command line that begins with the program's name.
+///
+/// # Errors
+/// Fails on wrong usage, and if the arguments ask for help or for the version.
+pub(crate) fn try_parse(arguments: impl Iterator<Item = OsString>) -> Result<Cli, clap::Error> {
+    let matches = command().try_get_matches_from(attach_texts(arguments)).map_err(suggest_only_for_typos)?;
+    Cli::from_arg_matches(&matches)
+}
+
+/// Rewrites `--reason "-5 V"` as `--reason="-5 V"`, which clap accepts.
+///
+/// clap's `allow_hyphen_values` would also take the option in `--reason --evacuate` as the reason.
+fn attach_texts(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut attached: Vec<OsString> = Vec::new();
+    for argument in arguments {
+        match attached.last_mut() {
+            Some(option)
+                if TEXT_OPTIONS.iter().any(|name| option == name)
+                    && argument.to_str().is_some_and(is_text_with_dash) =>
+            {
+                option.push("=");
+                option.push(argument);
+            }
+            _ => attached.push(argument),
+        }
+    }
+    attached
+}
+
+/// Whether `argument` begins with a dash, but cannot be the name of an option.
+fn is_text_with_dash(argument: &str) -> bool {
+    let name = argument.split('=').next().unwrap_or_default();
+    name.starts_with('-')
+        && (name.contains(char::is_whitespace)
+            || name.trim_start_matches('-').starts_with(|c: char| !c.is_ascii_alphabetic()))
+}
+
+/// Removes suggested commands that only share some letters with what was typed.
+///
+/// clap answers `member off` with `confirm-off`, for example. Following such a tip can do harm.
+fn suggest_only_for_typos(mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand).cloned() else {
+        return error;
+    };
+    if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
+        names.retain(|name| strsim::normalized_damerau_levenshtein(&typed, name) > TYPO_SIMILARITY);
+        if !names.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+        }
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses the arguments, and returns the result or the error as text.
+    fn parsed(arguments: &[&str]) -> Result<String, String> {
+        let arguments = ["apelora"].iter().chain(arguments).map(Into::into);
+        try_parse(arguments).map(|cli| format!("{cli:?}")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn familiar_spellings_run_the_same_command() {
+        for (familiar, full) in [
+            ("member ls -f json", "member list --format json"),
+            ("node maintenance ls n1", "node maintenance list n1"),
+            ("audit ls -f csv", "audit list --format csv"),
+            ("member info s1", "member show s1"),
+            ("bmc test", "bmc check"),
+        ] {
+            let run = |line: &str| parsed(&line.split(' ').collect::<Vec<_>>()).unwrap();
+            assert_eq!(run(familiar), run(full));
+        }
+    }
+
+    #[test]
+    fn only_a_typing_error_gets_a_suggestion() {
+        for arguments in [&["member", "config"][..], &["bmc", "reset"], &["node", "get"], &["about"]] {
+            let error = parsed(arguments).unwrap_err();
+            assert!(error.contains("unrecognized subcommand") && !error.contains("similar"), "{error}");
+        }
+        assert!(parsed(&["member", "lsit"]).unwrap_err().contains("'list'"));
+        assert!(parsed(&["members"]).unwrap_err().contains("'member'"));
+    }
+
+    #[test]
+    fn a_reason_may_begin_with_a_dash_but_is_never_an_option() {
+        let start = |reason| parsed(&["member", "work", "start", "s1", "--reason", reason]);
+        for reason in ["-5 V rail low", "-12V", "-fan broken", "--force did not help", "- a=b"] {
+            assert!(start(reason).unwrap().contains(&format!("reason: {reason:?}")), "{reason}");
+        }
+        for option in ["--evacuate", "--until=2026-11-30 16:00"] {
+            assert!(start(option).unwrap_err().contains("--reason"), "{option}");
+        }
+    }
+}
