@@ -165,7 +165,7 @@ impl ClusterState {
             return;
         }
         let (outcome, progress) = match action {
-            OperationKind::Move { instance, to } => (self.move_instance(at, &instance, to), None),
+            OperationKind::Move { instance, to } => (self.move_stopped(at, &instance, to), None),
             OperationKind::LiveMove { instance, to } => (self.move_live(at, &instance, to), None),
             OperationKind::Start { instance, stateful } => {
                 (self.start(at, &instance, location, stateful), None)
@@ -195,6 +195,22 @@ impl ClusterState {
             }
         };
         self.instance(name).is_some_and(|instance| instance.fault.as_ref() == Some(&fault))
+    }
+
+    /// Moves an instance that the cluster takes for stopped. It may still run if its member is Offline.
+    ///
+    /// Only that member can copy a local pool, and it knows better.
+    fn move_stopped(&mut self, at: UnixNanos, name: &InstanceName, to: usize) -> OperationResult {
+        let refuses = self.instance(name).is_some_and(|instance| {
+            !self.is_shared(&instance.plan.pool)
+                && instance.runs_on.contains(&instance.location)
+                && self.machines.get(instance.location).is_some_and(Machine::is_connected)
+        });
+        if refuses {
+            let error = "Instance must be stopped to be moved statelessly".to_owned();
+            return Err(OperationFailure { code: 400, error });
+        }
+        self.move_instance(at, name, to)
     }
 
     /// Moves a running virtual machine without stopping it. If that fails, it keeps running where it is.

@@ -167,6 +167,18 @@ async fn run_actions(
     state.events.into_iter().map(|event| (event.at - started, event.kind)).collect()
 }
 
+/// A member whose daemon stops is Offline and still answers. Its instance on a local pool has no storage lock.
+#[tokio::test(start_paused = true)]
+async fn a_running_instance_is_not_copied_from_its_local_pool() {
+    let actions = [
+        (30_000, RandomAction::Daemon(3, Daemon::Stopping)),
+        (5_000, RandomAction::Move { instance: 3, to: 0 }),
+        (5_000, RandomAction::Start(3)),
+    ];
+    let events = run_actions(&actions, VolumeLocking::Exclusive(Duration::ZERO), 1).await;
+    assert!(!events.iter().any(|(_, event)| matches!(event, EventKind::Started { .. })), "{events:?}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
