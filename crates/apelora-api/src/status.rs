@@ -1,6 +1,7 @@
 //! The verdict on the cluster: `GET /apelora/v1/status`, and its instances: `GET /apelora/v1/instances`.
 
 use apelora_fencing::condition::MemberState;
+pub use apelora_fencing::status::Activity;
 use apelora_fencing::status::Health;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
@@ -18,10 +19,10 @@ pub enum Level {
     Protected,
     /// Nothing is down, but some failure would need a person.
     AtRisk,
-    /// Something is down, or a person is needed now.
-    Down,
     /// This Apelora server cannot tell.
     Unknown,
+    /// Something is down, or a person is needed now.
+    Down,
 }
 
 impl Level {
@@ -131,21 +132,6 @@ pub struct Instances {
     pub current: bool,
     /// The instances, sorted by project and name.
     pub instances: Vec<PlacedInstance>,
-}
-
-/// What an instance is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
-#[serde(rename_all = "snake_case")]
-#[strum(serialize_all = "snake_case")]
-pub enum Activity {
-    /// It runs.
-    Running,
-    /// It is stopped on purpose.
-    Stopped,
-    /// It should run and does not.
-    Down,
-    /// The cluster does not show it.
-    Unknown,
 }
 
 /// Where an instance is, and where it would go.

@@ -3,9 +3,10 @@
 //! It finds a wrong address, UUID or password before a member fails.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bmc_map::{BmcMap, Provider};
+use crate::bmc_map::{BmcMap, MapEntry, Provider};
 use crate::ids::MemberName;
 use crate::limits::Limits;
 use crate::proof::{PowerState, Reading};
@@ -21,8 +22,10 @@ pub(crate) struct Drill {
 }
 
 /// What the drill knows about one member.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct DrillState {
+    /// The entry of the BMC map that was read.
+    entry: Option<Arc<MapEntry>>,
     pub(crate) read_at: Option<BootTime>,
     pub(crate) finding: Option<CheckFinding>,
     /// When the BMC first read Off while the cluster listed the member as Online.
@@ -30,12 +33,17 @@ pub(crate) struct DrillState {
 }
 
 impl Drill {
+    /// Returns what is known about the member's BMC, unless its entry has changed since it was read.
+    pub(crate) fn state_for(&self, member: &MemberName, entry: &Arc<MapEntry>) -> Option<&DrillState> {
+        self.members.get(member).filter(|state| state.entry.as_ref() == Some(entry))
+    }
+
     /// Chooses the member whose BMC is read next. The candidates are, in order of priority:
     ///
     /// * An Online member whose BMC read Off at least `distrust_after` ago. A second Off reading would show
     ///   that the BMC contradicts the cluster.
     /// * A member that fell silent since its BMC was last read.
-    /// * The member whose BMC was read least recently.
+    /// * The member whose BMC was read least recently. A changed entry counts as never read.
     ///
     /// Each query makes MAAS run a workflow, so a machine that passed its check is left out for half a round.
     pub(crate) fn next_member(
@@ -46,8 +54,9 @@ impl Drill {
         is_available: impl Fn(&MemberName) -> bool,
         away_since: impl Fn(&MemberName) -> Option<BootTime>,
     ) -> Option<MemberName> {
+        let unread = DrillState::default();
         let key = |member: &MemberName| {
-            let state = self.members.get(member).copied().unwrap_or_default();
+            let state = map.get(member).and_then(|entry| self.state_for(member, entry)).unwrap_or(&unread);
             let is_overdue =
                 state.off_while_online_since.is_some_and(|since| now.since(since) >= limits.distrust_after);
             let needs_second_reading = is_overdue && state.finding != Some(CheckFinding::Contradiction);
@@ -72,9 +81,11 @@ impl Drill {
     }
 
     /// The pause between two BMC readings, short enough to read every BMC within `Limits::drill_round`.
-    pub(crate) fn pause(map: &BmcMap, limits: &Limits) -> Duration {
+    ///
+    /// No member counts as protected before its first check, so the pause is a tenth while one waits for it.
+    pub(crate) fn pause(map: &BmcMap, limits: &Limits, is_one_unread: bool) -> Duration {
         let members = u32::try_from(map.len()).unwrap_or(u32::MAX).max(1);
-        limits.drill_pause.min(limits.drill_round / members)
+        limits.drill_pause.min(limits.drill_round / members) / if is_one_unread { 10 } else { 1 }
     }
 
     /// Records the result of a BMC reading. Returns a [`Check`] to store if there is a new finding.
@@ -84,14 +95,14 @@ impl Drill {
     /// nothing is stored and the previous finding remains.
     pub(crate) fn on_result(
         &mut self,
-        member: &MemberName,
+        (member, entry): (&MemberName, &Arc<MapEntry>),
         result: &Result<Reading, ReasonCode>,
         context: &DrillContext,
         now: BootTime,
         limits: &Limits,
     ) -> Option<Check> {
         let state = self.members.entry(member.clone()).or_default();
-        state.read_at = Some(now);
+        (state.entry, state.read_at) = (Some(Arc::clone(entry)), Some(now));
         let first = state.off_while_online_since.take();
         let finding = match (result, context.cluster) {
             (Err(reason), _) => CheckFinding::Bad(*reason),

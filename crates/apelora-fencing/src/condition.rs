@@ -24,12 +24,13 @@ use crate::stored_rows::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
 use crate::supervisor::{Obstacle, Retries};
 use crate::time::format_duration;
 
-use reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
+pub use reason_text::persistent_reason_text;
+use reason_text::{inspection_hint, transient_reason_text};
 use restarts::{RestartSummary, describe_instances_in_need};
 
 /// How long a member must leave probes unanswered before people are told. A busy member can miss one.
 const PROBE_TOLERANCE: Duration = Duration::from_secs(10);
-/// How long a clean reboot may keep instances down before a person is told.
+/// How long a locked member may keep instances down before a person is told.
 const LONG_REBOOT: Duration = Duration::from_secs(600);
 
 /// The state of a member. The variants are ordered by urgency, most urgent first.
@@ -331,8 +332,8 @@ impl Situation<'_> {
         let name = &self.facts.name;
         if self.facts.power_locked {
             let locked = Condition::new(MemberState::Locked, format!("{silent}; {}", self.lock_clause()));
-            let needs_person = left.is_zero()
-                && self.shutdown_age().is_none_or(|age| age >= LONG_REBOOT && self.has_waiting_instances());
+            let away_for = self.shutdown_age().unwrap_or_else(|| heartbeat.max(offline_for));
+            let needs_person = away_for >= LONG_REBOOT && self.has_waiting_instances();
             return locked.with_needs_person(needs_person).with_reason(ReasonCode::PowerLocked.as_str());
         }
         if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use crate::decision_input::World;
+use crate::decision_input::{MemberFacts, World};
 use crate::guard::{Finding, GUARDS, Guard, GuardInput, MemberCounts};
 use crate::ids::MemberName;
 use crate::limits::Limits;
@@ -90,23 +90,27 @@ impl Decision {
 /// with ties broken by name. The other members wait until that power-off has ended.
 pub fn decide(world: &World, limits: &Limits) -> Decision {
     let counts = MemberCounts::new(world);
-    let verdicts: Vec<_> = world
-        .members
-        .iter()
-        .map(|member| {
-            let input = GuardInput { world, member, counts: &counts, limits };
-            let findings = GUARDS.map(|(guard, evaluate)| {
-                let (refusal, measured) = evaluate(&input);
-                Finding { guard, refusal, measured }
-            });
-            Verdict { member: member.name.clone(), action: choose_action(&findings, &input), findings }
-        })
-        .collect();
+    let verdicts: Vec<_> = world.members.iter().map(|member| judge(world, member, &counts, limits)).collect();
     let chosen = (0..verdicts.len()).filter(|i| verdicts[*i].action == Action::Intent).min_by(|a, b| {
         let key = |i: usize| (std::cmp::Reverse(world.members[i].offline_for), &world.members[i].name);
         key(*a).cmp(&key(*b))
     });
     Decision { verdicts, chosen }
+}
+
+/// Evaluates every guard for one member.
+pub(crate) fn judge(
+    world: &World,
+    member: &MemberFacts,
+    counts: &MemberCounts<'_>,
+    limits: &Limits,
+) -> Verdict {
+    let input = GuardInput { world, member, counts, limits };
+    let findings = GUARDS.map(|(guard, evaluate)| {
+        let (refusal, measured) = evaluate(&input);
+        Finding { guard, refusal, measured }
+    });
+    Verdict { member: member.name.clone(), action: choose_action(&findings, &input), findings }
 }
 
 fn choose_action(findings: &[Finding], input: &GuardInput<'_>) -> Action {

@@ -26,6 +26,7 @@ pub mod decide;
 pub mod decision_input;
 pub mod event;
 mod event_context;
+pub mod forecast;
 pub mod guard;
 pub mod identity;
 pub mod ids;
@@ -49,6 +50,7 @@ pub mod stored_rows;
 mod strict_json;
 pub mod supervisor;
 pub mod time;
+pub mod worker_report;
 pub mod write;
 mod write_queue;
 

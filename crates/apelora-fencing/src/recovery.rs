@@ -12,6 +12,7 @@
 //! Moving an instance away from an Offline member only changes the cluster's database, so it succeeds
 //! regardless of the old server's state. Most storage has no lock that would then prevent a second start.
 
+mod activity;
 mod begin;
 mod context;
 mod event;

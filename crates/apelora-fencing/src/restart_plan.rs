@@ -189,7 +189,8 @@ pub struct Capacity {
 }
 
 /// Why an instance is not moved.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum StayReason {
     /// One of the instance's volumes is on storage that other members cannot use.
@@ -197,6 +198,7 @@ pub enum StayReason {
     /// A device binds the instance to its server.
     LocalDevice,
     /// The instance's `cluster.evacuate` setting forbids a move.
+    #[serde(rename = "evacuate_stop")]
     #[strum(serialize = "evacuate_stop")]
     Evacuate,
     /// The instance has backups, so Incus refuses to move it.

@@ -9,11 +9,12 @@ use crate::bmc_map::Provider;
 use crate::condition::Condition;
 use crate::decide::{Action, Decision, Verdict};
 use crate::decision_input::World;
+use crate::forecast::Forecast;
 use crate::guard::{Finding, Guard};
 use crate::ids::{MemberName, RecordId};
 use crate::proof::PowerState;
 use crate::recovery::RestartStep;
-use crate::restart_plan::PlanKind;
+use crate::restart_plan::{PlanKind, StayReason};
 use crate::{OpenEnum, ReasonCode};
 
 /// The status document, which the leader publishes in the database.
@@ -132,6 +133,9 @@ pub struct MemberStatus {
     pub answers: bool,
     /// The instances that the member ran, and what happens to them.
     pub instances: Vec<InstanceStatus>,
+    /// What would happen if the member failed now; `None` if it does not run, or the leader's version is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forecast: Option<Forecast>,
 }
 
 /// The result of one guard.
@@ -200,6 +204,30 @@ pub struct InstanceStatus {
     /// Whether the instance is down, or would stay down after a failure, until a person acts.
     #[serde(default)]
     pub needs_person: bool,
+    /// The member that the instance is on now; `None` if it was deleted, or the leader's version is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub location: Option<MemberName>,
+    /// What the instance is doing; `None` if the leader's version is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub activity: Option<OpenEnum<Activity>>,
+    /// Why the plan leaves the instance on its member. Once the restart has begun, only `sentence` says that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stays_because: Option<OpenEnum<StayReason>>,
+}
+
+/// What an instance is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Activity {
+    /// It runs.
+    Running,
+    /// It is stopped on purpose.
+    Stopped,
+    /// It should run and does not, or its member is silent.
+    Down,
+    /// The cluster does not show it.
+    Unknown,
 }
 
 /// A setting and its effective value.
@@ -246,6 +274,7 @@ impl MemberStatus {
             health: None,
             answers: false,
             instances: Vec::new(),
+            forecast: None,
         }
     }
 }

@@ -112,7 +112,9 @@ impl StatusBuilder {
     pub(crate) fn build(&self, input: &StatusInput<'_>) -> StatusDocument {
         let StatusInput { now, config, supervisor, .. } = *input;
         let mut members = supervisor.decision().map(MemberStatus::from_decision).unwrap_or_default();
+        let mut forecasts = input.recovery.forecasts(now, supervisor);
         for status in &mut members {
+            status.forecast = forecasts.remove(&status.member);
             status.check = self.checks.get(&status.member).map(|check| check.status(now));
             status.power = self.powers.get(&status.member).map(|(at, power)| PowerStatus {
                 age_ms: millis(now.since(*at)),
@@ -247,6 +249,7 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
         let power = member.power.as_ref().map(|power| &power.state);
+        let _ = write!(change_key, "{:?} ", member.forecast);
         // During a failure, the condition's sentence counts seconds, so the key changes with every pass.
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(

@@ -9,6 +9,7 @@ mod member;
 mod node;
 mod parser;
 mod policy;
+mod status;
 mod worker;
 
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ pub(crate) use node::{
 };
 pub(crate) use parser::{public_command, try_parse};
 pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
+pub(crate) use status::{InstanceCommand, StatusArgs};
 pub(crate) use worker::{
     BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, LeaseCommand, MapProvider, WorkerArgs,
 };
@@ -48,6 +50,10 @@ pub(crate) struct Cli {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Say whether anything is down, which servers are protected, and what to do.
+    ///
+    /// Exit codes: 0 protected, 1 at risk, 2 something is down or a person is needed, 3 it cannot tell.
+    Status(StatusArgs),
     /// Serve the Bare Metal API and the cluster API.
     Server(ConfigArgs<ServerOptions>),
     /// Add typed maintenance to the API of a running Ironic, as a proxy in front of it.
@@ -82,6 +88,9 @@ pub(crate) enum Command {
     /// Show the cluster's members, lock them for planned work, and confirm that one is off.
     #[command(subcommand)]
     Member(Box<MemberCommand>),
+    /// Show the cluster's instances.
+    #[command(subcommand)]
+    Instance(InstanceCommand),
     /// Check the management controllers (BMCs) of the servers.
     #[command(subcommand)]
     Bmc(Box<BmcCommand>),

@@ -23,6 +23,9 @@ pub(crate) enum CommandError {
     /// The command was refused, and its output already says so: exit code 1.
     #[error("refused")]
     AlreadyReported,
+    /// The command has printed its result, which has this exit code.
+    #[error("exit code {0}")]
+    Exit(u8),
     /// Standard output was closed early, for example by `head`. The process exits with code 1 and prints no
     /// message.
     #[error("the output was closed")]
@@ -49,6 +52,7 @@ impl CommandError {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) => ExitCode::from(2),
+            Self::Exit(code) => ExitCode::from(*code),
             Self::Failed(_) | Self::AlreadyReported | Self::OutputClosed => ExitCode::FAILURE,
         }
     }

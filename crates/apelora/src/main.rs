@@ -1,7 +1,7 @@
 //! The `apelora` binary: command line, configuration and startup of all processes.
 //!
 //! Results go to standard output, everything else to standard error. Exit codes: 0 success, 1 refused or failed, 2
-//! wrong usage or an invalid setting.
+//! wrong usage or an invalid setting. `apelora status` has exit codes of its own.
 
 mod cleanup;
 mod cli;

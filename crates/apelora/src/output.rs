@@ -64,7 +64,8 @@ pub(crate) fn print_message(message: &str) {
 
 /// Prints the error of a command that failed.
 pub(crate) fn print_error(failure: &CommandError) {
-    if !matches!(failure, CommandError::OutputClosed | CommandError::AlreadyReported) {
+    if !matches!(failure, CommandError::OutputClosed | CommandError::AlreadyReported | CommandError::Exit(_))
+    {
         print_message(&format!("apelora: {failure}"));
     }
 }

@@ -8,7 +8,7 @@ use crate::reason::ReasonCode;
 use crate::supervisor::Obstacle;
 
 /// Returns the text for `reason` if the problem persists until someone fixes it; otherwise `None`.
-pub(super) const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> {
+pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> {
     use ReasonCode as R;
     Some(match reason {
         R::BadConfiguration => "the worker's settings forbid it (APELORA_BMC_FENCE_AFTER_SECS is too short)",

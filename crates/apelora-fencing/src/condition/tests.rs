@@ -108,6 +108,9 @@ impl MemberCase {
             target: target.map(MemberName::from),
             step: step.map(|step| step.as_str().into()),
             sentence: sentence.to_owned(),
+            location: None,
+            activity: None,
+            stays_because: None,
             needs_person: step
                 .is_some_and(|step| step.is_failure() || (step == RestartStep::Planned && target.is_none())),
         });
@@ -247,9 +250,12 @@ fn somebody_works_on_it() {
     let since = NOW.checked_sub(secs(294 * 60)).unwrap();
     case.lock = Some(PowerLock { set_by: "ada".to_owned(), reason: Some("new disk".to_owned()), since });
     let locked = "silent for 4 min; it stays on: locked by ada for \"new disk\" since 21:03 UTC";
-    assert_condition(&case, MemberState::Locked, true, locked);
-    case.facts().offline_for = Some(secs(5));
-    assert!(!case.condition().needs_person, "a reboot is no alarm");
+    case = case.with_instance("web", None, Some("s2"), "It would be moved to s2 and started there.");
+    assert_condition(&case, MemberState::Locked, false, locked);
+    case.facts().offline_for = Some(secs(600));
+    assert!(case.condition().needs_person, "its instance has been down for longer than a reboot takes");
+    case.instances.clear();
+    assert!(!case.condition().needs_person, "nothing is down");
     case.lock =
         Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });
     assert!(case.condition().sentence.ends_with("locked by ada for 2 days"));

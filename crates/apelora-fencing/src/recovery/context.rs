@@ -49,7 +49,7 @@ impl Supervisor {
     }
 
     /// Whether the member is listed as alive and has no valid proof.
-    pub(super) fn is_up(&self, member: &MemberName) -> bool {
+    pub(crate) fn is_up(&self, member: &MemberName) -> bool {
         self.listed_status(member).is_some_and(ListedStatus::is_alive)
             && !self.stored_row(member).is_some_and(MemberRow::is_proven_off)
     }

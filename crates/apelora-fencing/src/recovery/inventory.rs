@@ -47,12 +47,39 @@ pub(super) struct Entry {
     pub(super) settings: Option<Arc<Instance>>,
     /// `None` until the cluster has shown the instance to this leader.
     pub(super) sighting: Option<Sighting>,
+    /// Set while the instance is stopped although nobody seems to have stopped it.
+    pub(super) awaited_start: Option<AwaitedStart>,
+}
+
+/// The start that an instance needs after its member shut down or failed, and came back.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AwaitedStart {
+    /// When the instance was first seen stopped.
+    pub(super) since: BootTime,
+    /// Whether the instance ran until its member stopped answering.
+    is_after_outage: bool,
 }
 
 impl Entry {
     pub(super) fn member(&self) -> Option<&MemberName> {
         let stored = || self.settings.as_ref().map(|settings| &settings.member);
         self.sighting.as_ref().map(|sighting| &sighting.member).or_else(stored)
+    }
+
+    /// Returns the value of `awaited_start` after the cluster has shown the instance as `listed`.
+    ///
+    /// A stop by its owner clears the last power state. So does a failed start, which is why that state does not
+    /// count after an outage. An instance that was moved is left to its restart.
+    fn awaited_start_after(&self, now: BootTime, listed: &ListedInstance) -> Option<AwaitedStart> {
+        let before = self.settings.as_ref().filter(|before| before.member == listed.member)?;
+        let Ok(after) = &listed.settings else { return self.awaited_start };
+        let was_away = self.sighting.as_ref().is_some_and(|sighting| sighting.problem.is_some());
+        let first = before.is_running.then_some(AwaitedStart { since: now, is_after_outage: was_away });
+        let awaited = self.awaited_start.or(first)?;
+        let is_awaited = listed.state != InstanceState::Running
+            && after.autostart != Some(false)
+            && (after.was_running || awaited.is_after_outage);
+        is_awaited.then_some(awaited)
     }
 }
 
@@ -65,6 +92,8 @@ pub(super) struct Inventory {
     ended_at: BootTime,
     /// The ticket of the latest list that could be read.
     pub(super) listed: Option<Ticket>,
+    /// When that list arrived.
+    pub(super) listed_at: Option<BootTime>,
     /// Why the latest list failed.
     pub(super) failure: Option<String>,
     /// Since when some instances have been unreadable, and whether that was reported.
@@ -80,8 +109,12 @@ impl Inventory {
     pub(super) fn load(&mut self, stored: Vec<Instance>) {
         for instance in stored {
             let id = InstanceId::new(&instance.project, &instance.name);
-            self.entries.insert(id, Entry { settings: Some(Arc::new(instance)), sighting: None });
+            self.entries.insert(id, Entry { settings: Some(Arc::new(instance)), ..Entry::default() });
         }
+    }
+
+    pub(super) fn entry(&self, id: &InstanceId) -> Option<&Entry> {
+        self.entries.get(id)
     }
 
     pub(super) fn settings(&self, id: &InstanceId) -> Option<&Arc<Instance>> {
@@ -175,6 +208,7 @@ impl Inventory {
         listing: Listing,
     ) -> Option<String> {
         let mut problem = listing.unnamed.first().cloned();
+        self.listed_at = Some(cx.now);
         if self.listed.replace(request.0).is_none() {
             // Earlier leaders may have stored an instance under two members.
             let view = cx.supervisor.latest.as_ref().and_then(|latest| latest.view.as_ref());
@@ -209,11 +243,12 @@ impl Inventory {
         (ticket, requested_at): (Ticket, BootTime),
         listed: ListedInstance,
     ) {
-        let ListedInstance { id, member, state, settings } = listed;
-        let entry = self.entries.entry(id).or_default();
+        let entry = self.entries.entry(listed.id.clone()).or_default();
         if entry.sighting.as_ref().is_some_and(|newer| newer.ticket > ticket) {
             return;
         }
+        entry.awaited_start = entry.awaited_start_after(now, &listed);
+        let ListedInstance { member, state, settings, .. } = listed;
         let missing_since = entry.sighting.as_ref().and_then(|seen| Some(seen.problem.as_ref()?.1));
         let problem =
             settings.as_ref().err().map(|problem| (Arc::clone(problem), missing_since.unwrap_or(now)));

@@ -52,6 +52,11 @@ impl CapacityCache {
         self.latest = result.ok().map(|capacity| (requested_at, capacity)).or(self.latest.take());
     }
 
+    /// When the latest reading was requested.
+    pub(super) fn read_at(&self) -> Option<BootTime> {
+        self.latest.as_ref().map(|(at, _)| *at)
+    }
+
     fn is_in_maintenance(&self, member: &MemberName) -> bool {
         let mut members = self.latest.iter().flat_map(|(_, capacity)| &capacity.members);
         members.any(|capacity| capacity.member == *member && capacity.in_maintenance)

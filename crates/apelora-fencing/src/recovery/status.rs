@@ -63,6 +63,9 @@ impl Recovery {
                 }
             }
         }
+        for (id, status) in &mut statuses {
+            self.describe_activity((now, supervisor), (member, id), status);
+        }
         statuses.into_values().collect()
     }
 
@@ -216,6 +219,10 @@ impl Recovery {
 
 /// Describes a plan. `plan` is `None` while the members' capacity is unknown.
 fn plan_status(id: &InstanceId, entry: &Entry, plan: Option<RestartPlan>) -> InstanceStatus {
+    let stays_because = match plan {
+        Some(RestartPlan::Stay(reason)) => Some(OpenEnum::Known(reason)),
+        _ => None,
+    };
     let (kind, target, sentence) = match plan {
         Some(RestartPlan::Restart(target)) => {
             let sentence = format!("It would be moved to {target} and started there.");
@@ -240,6 +247,9 @@ fn plan_status(id: &InstanceId, entry: &Entry, plan: Option<RestartPlan>) -> Ins
         step: None,
         sentence,
         needs_person: false,
+        location: None,
+        activity: None,
+        stays_because,
     }
 }
 
@@ -257,5 +267,8 @@ fn restart_status(row: &RecoveryRow, sentence: String, needs_person: bool) -> In
         step: Some(OpenEnum::Known(row.step)),
         sentence,
         needs_person,
+        location: None,
+        activity: None,
+        stays_because: None,
     }
 }

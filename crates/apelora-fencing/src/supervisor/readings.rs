@@ -144,7 +144,9 @@ impl Supervisor {
                 let context = DrillContext { cluster, distrusted, obstacle };
                 let result =
                     if is_wrong_server { result.and(Err(ReasonCode::HardwareMismatch)) } else { result };
-                if let Some(check) = self.drill.on_result(member, &result, &context, now, &self.limits) {
+                if let Some(check) =
+                    self.drill.on_result((member, &session.entry), &result, &context, now, &self.limits)
+                {
                     // Only the latest finding counts.
                     self.writes.pending.checks.retain(|c| c.member != *member);
                     self.writes.pending.checks.push(check);
@@ -206,7 +208,12 @@ impl Supervisor {
         }
         let away_since = |member: &MemberName| self.tracker.members.get(member)?.away_since;
         let due = self.drill.next_member(now, map, &self.limits, is_available, away_since);
-        self.drill.next_read_at = now + Drill::pause(map, &self.limits);
+        let is_one_unread = map.iter().any(|(member, entry)| {
+            due.as_ref() != Some(member)
+                && self.drill.state_for(member, entry).is_none()
+                && is_available(member)
+        });
+        self.drill.next_read_at = now + Drill::pause(map, &self.limits, is_one_unread);
         if let Some(member) = due
             && let Some(entry) = map.get(&member)
         {

@@ -155,12 +155,21 @@ impl Supervisor {
         member: &MemberName,
         latest: &'a LatestPass,
     ) -> Option<&'a MemberName> {
+        self.swap_suspect(member, latest.stored.members.get(member)?.valid_proof()?.age, latest)
+    }
+
+    /// Like [`Self::possibly_swapped_with`], for a proof of the given age.
+    pub(crate) fn swap_suspect<'a>(
+        &self,
+        member: &MemberName,
+        proof_age: Duration,
+        latest: &'a LatestPass,
+    ) -> Option<&'a MemberName> {
         let unverified =
             || latest.world.members.iter().filter(|facts| facts.hardware != HardwareMatch::Verified);
         if !unverified().any(|facts| facts.name == *member) {
             return None;
         }
-        let proof_age = latest.stored.members.get(member)?.valid_proof()?.age;
         let suspect = unverified().find(|other| {
             let reads_off = other.proof == Some(ProofKind::PowerOff)
                 && self.tracker.members.get(&other.name).is_some_and(|tracked| tracked.off_at.is_some());

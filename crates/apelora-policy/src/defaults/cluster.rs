@@ -13,6 +13,8 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
         SYSTEM_READER,
         "See the cluster's members, the decisions about them, their proofs and their fence records.",
         &[
+            ("GET", "/apelora/v1/status"),
+            ("GET", "/apelora/v1/instances"),
             ("GET", "/apelora/v1/members"),
             ("GET", "/apelora/v1/members/{member}"),
             ("GET", "/apelora/v1/members/{member}/explain"),

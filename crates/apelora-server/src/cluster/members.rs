@@ -50,6 +50,9 @@ impl App {
         let snapshot = self.snapshot().await?;
         let mut hasher = DefaultHasher::new();
         (snapshot.has_leader(), snapshot.is_current()).hash(&mut hasher);
+        let status = snapshot.status();
+        status.headline.hash(&mut hasher);
+        status.findings.iter().for_each(|finding| finding.sentence.hash(&mut hasher));
         for name in snapshot.member_names() {
             let condition = condition::for_member(&snapshot, &name);
             (condition.state.as_str(), condition.sentence, snapshot.cluster_status(&name)).hash(&mut hasher);

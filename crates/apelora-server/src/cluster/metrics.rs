@@ -107,6 +107,12 @@ pub(crate) struct ClusterGauges {
     has_leader: Gauge,
     /// The age of the leader's report. Absent before the first report.
     status_age: Family<NoLabels, Gauge<f64, AtomicU64>>,
+    /// The exit code of `apelora status`.
+    verdict: Gauge,
+    needs_person: Gauge,
+    servers: Gauge,
+    protected: Gauge,
+    instances_down: Gauge,
     /// One gauge for each row of [`MEMBER_GAUGES`].
     members: [Gauge; MEMBER_GAUGES.len()],
 }
@@ -119,6 +125,17 @@ impl ClusterGauges {
         registry.register("cluster_leader", help, gauges.has_leader.clone());
         let help = "Time since a leader published its status; missing before the first one";
         registry.register_with_unit("cluster_status_age", help, Unit::Seconds, gauges.status_age.clone());
+        let help =
+            "The verdict, as the exit code of `apelora status`: 0 protected, 1 at risk, 2 down, 3 unknown";
+        registry.register("cluster_verdict", help, gauges.verdict.clone());
+        let help = "1 while a finding of the verdict's own level lasts until a person acts, else 0";
+        registry.register("cluster_needs_person", help, gauges.needs_person.clone());
+        registry.register("cluster_members", "Members of the cluster", gauges.servers.clone());
+        let help =
+            "Members whose movable instances would run again without a person if the member failed now";
+        registry.register("cluster_members_protected", help, gauges.protected.clone());
+        let help = "Instances that should run and do not";
+        registry.register("cluster_instances_down", help, gauges.instances_down.clone());
         for (definition, gauge) in MEMBER_GAUGES.iter().zip(&gauges.members) {
             registry.register(definition.name, definition.help, gauge.clone());
         }
@@ -132,10 +149,18 @@ impl ClusterGauges {
         if let Some(age) = snapshot.report_age() {
             self.status_age.get_or_create(&NoLabels {}).set(age.as_secs_f64());
         }
+        let to_i64 = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        let status = snapshot.status();
+        self.verdict.set(status.level().exit_code().into());
+        let mut worst = status.findings.iter().filter(|finding| finding.level == status.level());
+        self.needs_person.set(worst.any(|finding| finding.needs_person).into());
+        self.servers.set(to_i64(status.servers.len()));
+        self.protected.set(to_i64(status.protected));
+        self.instances_down.set(to_i64(status.down.len()));
         let names = snapshot.member_names();
         for (MemberGauge { matches, .. }, gauge) in MEMBER_GAUGES.iter().zip(&self.members) {
             let count = names.iter().filter(|name| matches(snapshot, name)).count();
-            gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
+            gauge.set(to_i64(count));
         }
     }
 }

@@ -16,6 +16,7 @@ mod past_states;
 mod routes;
 mod settings;
 mod snapshot;
+mod status;
 
 pub(crate) use metrics::ClusterGauges;
 pub(crate) use routes::routes;

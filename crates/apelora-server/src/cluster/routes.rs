@@ -13,7 +13,7 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
 use super::extractors::RouteAccess;
-use super::{audit, confirmations, fence_records, maintenance, members, past_states, settings};
+use super::{audit, confirmations, fence_records, maintenance, members, past_states, settings, status};
 use crate::app::App;
 use crate::auth::Caller;
 use crate::authorise::{self, RuleName, VisibleNodes, authorise};
@@ -24,6 +24,8 @@ use crate::request::AuthenticatedRequest;
 /// Returns all routes of the cluster API.
 pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
     Routes::default()
+        .add(authorise::MEMBER_GET, routes!(status::show))
+        .add(authorise::MEMBER_GET, routes!(status::instances))
         .add(authorise::MEMBER_GET, routes!(members::list))
         .add(authorise::MEMBER_GET, routes!(members::show))
         .add(authorise::MEMBER_GET, routes!(members::explain))

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use apelora_api::{Leader, LeaderState, OpenEnum};
 use apelora_fencing::cluster_view::ListedStatus;
-use apelora_fencing::ids::MemberName;
+use apelora_fencing::ids::{HolderId, MemberName};
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
 use apelora_fencing::time::format_duration;
+use apelora_fencing::worker_report::WorkerReport;
 use apelora_store::{
     EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow,
 };
@@ -38,6 +39,8 @@ pub(crate) struct ClusterSnapshot {
     /// The power-off in progress.
     open: Option<FenceRecord>,
     lease: LeaseState,
+    /// The reports of the workers that run.
+    workers: Vec<(HolderId, WorkerReport)>,
     row: Option<StatusRow>,
     report: Option<Report>,
     /// Why the leader's status report could not be parsed, if parsing failed.
@@ -60,11 +63,18 @@ impl App {
         let open = store.fence_records(&open).await.map_err(store_error)?.pop();
         let stored = store.stored_members().await.map_err(store_error)?;
         let nodes = store.member_nodes().await.map_err(store_error)?;
+        let workers = store.worker_reports().await.map_err(store_error)?;
         let has_end =
             nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
         let now = has_end.then(|| self.now());
         let has_majority = self.has_majority();
-        Ok(ClusterSnapshot { now, nodes, has_majority, ..ClusterSnapshot::new(stored, open, lease, row) })
+        Ok(ClusterSnapshot {
+            now,
+            nodes,
+            workers,
+            has_majority,
+            ..ClusterSnapshot::new(stored, open, lease, row)
+        })
     }
 }
 
@@ -88,6 +98,7 @@ impl ClusterSnapshot {
             nodes: BTreeMap::new(),
             open,
             lease,
+            workers: Vec::new(),
             row,
             report,
             parse_error,
@@ -180,6 +191,22 @@ impl ClusterSnapshot {
     /// Whether a worker holds the leader lease.
     pub(super) const fn has_leader(&self) -> bool {
         self.has_majority && self.lease.expires_in.is_some()
+    }
+
+    /// Whether this server cannot know if a worker watches: it is cut off, or cannot read the leader's report.
+    pub(super) const fn is_in_doubt(&self) -> bool {
+        !self.has_majority || (self.has_leader() && self.parse_error.is_some())
+    }
+
+    /// Returns the reports of all workers that run.
+    pub(super) fn workers(&self) -> impl Iterator<Item = &WorkerReport> {
+        self.workers.iter().map(|(_, report)| report)
+    }
+
+    /// Returns the report of the worker that wrote the status document, if it still holds the leader lease.
+    pub(super) fn leading_worker(&self) -> Option<&WorkerReport> {
+        let row = self.row.as_ref().filter(|row| self.has_leader() && row.epoch == self.lease.epoch)?;
+        self.workers.iter().find(|(holder, _)| *holder == row.holder).map(|(_, report)| report)
     }
 
     /// Describes the leader and the age of its report.
@@ -276,7 +303,7 @@ fn ago(age: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use apelora_fencing::ids::{Epoch, HolderId};
+    use apelora_fencing::ids::Epoch;
     use serde_json::json;
     use uuid::Uuid;
 

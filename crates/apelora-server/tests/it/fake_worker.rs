@@ -184,6 +184,9 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             target: Some("s3".into()),
             step: None,
             sentence: "It restarts on s3.".to_owned(),
+            location: None,
+            activity: None,
+            stays_because: None,
         }];
         let situation = Situation {
             world: &world,

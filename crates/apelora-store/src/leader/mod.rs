@@ -33,6 +33,7 @@ mod run_under_lease;
 mod shutdown_lock;
 mod status_tables;
 mod transaction;
+mod workers;
 mod write_steps;
 
 use std::collections::BTreeMap;
@@ -62,6 +63,7 @@ pub use row_types::{
     StatusRow, StoredCheck, StoredInstance, StoredRecovery, Warning, WriteResult,
 };
 pub use shutdown_lock::TakenShutdownLock;
+pub use workers::DatabaseSite;
 
 use transaction::{LeaderTx, lock_lease};
 

@@ -1,5 +1,6 @@
 //! BMC access: the traits through which the leader uses the providers.
 
+use apelora_fencing::bmc_map::MapEntry;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{Reading, Reported, SendPermit, SendReport};
 use apelora_fencing::{Clock, Ticket};
@@ -21,6 +22,10 @@ pub(crate) trait BmcConnector: Send + Sync {
     /// What the latest check of `target` could not verify, each with its cause.
     fn unverified(&self, _target: &Target) -> Vec<(Unverified, String)> {
         Vec::new()
+    }
+    /// Whether the worker has what it needs to log in with `entry`. The BMC is not asked.
+    fn has_access(&self, _entry: &MapEntry) -> bool {
+        true
     }
 }
 
@@ -57,6 +62,10 @@ impl BmcConnector for Providers {
 
     fn unverified(&self, target: &Target) -> Vec<(Unverified, String)> {
         Self::unverified(self, target)
+    }
+
+    fn has_access(&self, entry: &MapEntry) -> bool {
+        Self::has_access(self, entry)
     }
 }
 

@@ -68,6 +68,10 @@ pub(crate) trait ClusterSource: Send + Sync {
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool>;
     /// Returns a new client for the endpoint that answered most recently.
     fn client(&self) -> Option<Client>;
+    /// Returns the member of the latest list that has the name or the IP address `host`.
+    fn member_at(&self, _host: &str) -> Option<MemberName> {
+        None
+    }
 }
 
 /// Reads the member list from two members, within a time limit.
@@ -95,6 +99,8 @@ struct EndpointTable {
     endpoints: Vec<KnownEndpoint>,
     /// The member that answers at this host's Unix socket.
     socket_member: Option<MemberName>,
+    /// The members of the latest list, with their IP addresses.
+    members: Vec<(MemberName, Option<IpAddr>)>,
 }
 
 #[derive(Clone)]
@@ -236,16 +242,22 @@ impl IncusCluster {
     }
 
     fn own_host(&self, list: &View) -> Option<MemberName> {
-        let socket_member = lock(&self.table).socket_member.clone();
-        let members: Vec<_> =
+        let mut table = lock(&self.table);
+        table.members =
             list.members.iter().map(|m| (m.name.as_str().into(), cluster_view::address(&m.url))).collect();
-        cluster_view::own_host(socket_member.as_ref(), &members, &self.host_names, is_own_address)
+        cluster_view::own_host(table.socket_member.as_ref(), &table.members, &self.host_names, is_own_address)
     }
 }
 
 impl ClusterSource for IncusCluster {
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading> {
         self.read_members(clock).boxed()
+    }
+
+    fn member_at(&self, host: &str) -> Option<MemberName> {
+        let address = host.parse().ok();
+        let names = Vec::from_iter(address.is_none().then(|| host.to_owned()));
+        cluster_view::own_host(None, &lock(&self.table).members, &names, |other| Some(other) == address)
     }
 
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>> {

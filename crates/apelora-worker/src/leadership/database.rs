@@ -10,10 +10,11 @@ use apelora_fencing::proof::{PermitRequest, SendPermit};
 use apelora_fencing::recovery::{RecoveryRow, StoredRestart};
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::StoredState;
+use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
 use apelora_maintenance::Entry;
-use apelora_store::{LeaderConfig, LeaderHandle, Store, StoredRecovery};
+use apelora_store::{DatabaseSite, LeaderConfig, LeaderHandle, Store, StoredRecovery};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -50,6 +51,10 @@ pub(crate) trait DatabaseReader: Send + Sync {
         &'a self,
         members: &'a BTreeSet<MemberName>,
     ) -> ReadFuture<'a, BTreeSet<MemberName>>;
+    /// Asks the database server where it runs.
+    fn site(&self) -> ReadFuture<'_, DatabaseSite>;
+    /// Replaces the worker's report about itself. `None` deletes it.
+    fn report<'a>(&'a self, holder: HolderId, report: Option<&'a WorkerReport>) -> ReadFuture<'a, ()>;
 }
 
 /// A held leader lease. It provides the writes that only the leader may make.
@@ -152,6 +157,14 @@ impl DatabaseReader for StoreDatabase {
         members: &'a BTreeSet<MemberName>,
     ) -> ReadFuture<'a, BTreeSet<MemberName>> {
         async move { self.store.members_in_maintenance(members).await.map_err(|e| e.to_string()) }.boxed()
+    }
+
+    fn site(&self) -> ReadFuture<'_, DatabaseSite> {
+        async move { self.store.database_site().await.map_err(|e| e.to_string()) }.boxed()
+    }
+
+    fn report<'a>(&'a self, holder: HolderId, report: Option<&'a WorkerReport>) -> ReadFuture<'a, ()> {
+        async move { self.store.set_worker_report(holder, report).await.map_err(|e| e.to_string()) }.boxed()
     }
 }
 

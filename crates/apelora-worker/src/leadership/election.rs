@@ -16,6 +16,7 @@ use super::database::LeaderLease;
 use super::leader_loop::LeaderLoop;
 use super::member_reports::ReportRequest;
 use super::reporter::Reporter;
+use super::self_report::{self, Standing};
 use crate::notice::{Notice, StepDownReason};
 use crate::status::millis;
 
@@ -42,10 +43,22 @@ struct Follower {
 }
 
 /// Competes for the leader lease, and leads while holding it. Returns when `stop` becomes true.
-pub(crate) async fn run(context: Arc<WorkerContext>, mut stop: watch::Receiver<bool>) {
+pub(crate) async fn run(context: Arc<WorkerContext>, stop: watch::Receiver<bool>) {
+    let holder = HolderId((context.new_id)());
+    let (standing, standings) = watch::channel(Standing::default());
+    let reports = self_report::run(Arc::clone(&context), holder, standings, stop.clone());
+    tokio::join!(compete(context, holder, &standing, stop), reports);
+}
+
+async fn compete(
+    context: Arc<WorkerContext>,
+    holder: HolderId,
+    standing: &watch::Sender<Standing>,
+    mut stop: watch::Receiver<bool>,
+) {
     let mut reporter = Reporter::default();
     let mut follower = Follower {
-        holder: HolderId((context.new_id)()),
+        holder,
         // Until the cluster can be read, assume that the member with this host's name is the worker's own
         // host.
         own_host: Some(context.config.host.as_str().into()),
@@ -61,6 +74,7 @@ pub(crate) async fn run(context: Arc<WorkerContext>, mut stop: watch::Receiver<b
             _ = stop.wait_for(|stop| *stop) => return,
             lease = follower.campaign() => lease,
         };
+        follower.publish(standing, lease.is_some());
         let Some(lease) = lease else {
             follower.pause(&mut stop).await;
             continue;
@@ -77,6 +91,16 @@ pub(crate) async fn run(context: Arc<WorkerContext>, mut stop: watch::Receiver<b
 }
 
 impl Follower {
+    /// Passes the worker's part in the election on to its report, if that has changed.
+    fn publish(&self, standing: &watch::Sender<Standing>, is_leading: bool) {
+        let new = Standing {
+            own_host: self.own_host.clone().filter(|_| self.knows_own_host),
+            competes: !self.own_host_offline && !self.is_foreign_database,
+            is_leading,
+        };
+        standing.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
+    }
+
     /// Tries to acquire the leader lease, if this worker may become leader.
     async fn campaign(&mut self) -> Option<Arc<dyn LeaderLease>> {
         if self.own_host_offline || !self.knows_own_host {

@@ -22,6 +22,7 @@ mod messages;
 mod pass;
 mod probe;
 mod reporter;
+mod self_report;
 mod status_publisher;
 mod term;
 #[cfg(test)]

@@ -92,6 +92,11 @@ impl Providers {
         }
     }
 
+    /// Whether the password of the entry's first provider is at hand.
+    pub(crate) fn has_access(&self, entry: &MapEntry) -> bool {
+        entry.access.secrets().all(|name| self.secrets.reveal(name).is_ok())
+    }
+
     /// Opens a session with a BMC. The password is zeroed when the session ends.
     ///
     /// If the BMC map entry has a second provider, that provider is used when the first one is silent or slow.

@@ -3,21 +3,22 @@
 use std::time::Duration;
 
 use apelora_client::api::{
-    Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail,
+    Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail, Status,
     StoredProof,
 };
+use apelora_client::{Client, ClientError};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::time::format_duration;
 use serde_json::Value;
 
 use super::{
     api_client, evidence_table, member_confirm_off, member_list, member_move_back, member_shutdown,
-    member_work,
+    member_work, status,
 };
 use crate::cli::{BmcTrustArgs, ClientArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::output::{print, print_raw, terminal_width};
+use crate::output::{Format, print, print_raw, terminal_width};
 use crate::printable::{printable, printable_json, whole_seconds};
 use crate::prompt;
 use crate::table::{Fit, Table, hanging_indent, render_fields};
@@ -36,8 +37,20 @@ pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), Co
 
 fn list(common: ClientArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(common, environment)?;
-    let members = api_client::block_on(client.members())?;
-    print(format, &member_list::render(&members, terminal_width()), &members)
+    let (members, status) =
+        api_client::block_on(async { Ok((client.members().await?, verdict(&client, format).await?)) })?;
+    print(format, &member_list::render(&members, status.as_ref(), terminal_width()), &members)
+}
+
+/// Reads the verdict for a text. Returns `None` for JSON, which lacks it, and if the server is too old for it.
+async fn verdict(client: &Client, format: Format) -> Result<Option<Status>, ClientError> {
+    if format == Format::Json {
+        return Ok(None);
+    }
+    match client.status().await {
+        Err(ClientError::Unsupported { .. }) => Ok(None),
+        status => status.map(Some),
+    }
 }
 
 /// Formats the heading: the member's condition, the leading worker, and the age of that worker's last report.
@@ -73,33 +86,6 @@ fn lock_texts(member: &Member) -> Vec<String> {
     member.work_locks().map(member_work::describe_lock).chain(shutdown).collect()
 }
 
-fn verdict_text(member: &Member) -> String {
-    let mut parts = Vec::new();
-    if let Some(open) = &member.in_progress {
-        parts.push(format!("being switched off ({})", open.status));
-    }
-    if member.distrusted {
-        parts.push("distrusted".to_owned());
-    }
-    let locks = lock_texts(member);
-    if member.held && locks.is_empty() {
-        parts.push("locked".to_owned());
-    }
-    parts.extend(locks);
-    match (&member.action, &member.last_judged) {
-        (Some(action), Some(decision)) if decision.reasons.is_empty() => parts.push(action.to_string()),
-        (Some(action), Some(decision)) => {
-            let reasons: Vec<_> = decision.reasons.iter().map(ToString::to_string).collect();
-            parts.push(format!("{action}: {}", reasons.join(", ")));
-        }
-        (None, Some(decision)) => {
-            parts.push(format!("not known (was {} {})", decision.action, ago(decision.age_secs)));
-        }
-        _ => parts.push("not known".to_owned()),
-    }
-    parts.join("; ")
-}
-
 /// Summarizes the latest reading of a BMC.
 pub(super) fn check_summary(check: &Check) -> String {
     match &check.reason {
@@ -116,42 +102,69 @@ pub(super) fn ago(secs: f64) -> String {
 
 fn show(args: MemberShowArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
-    let detail = api_client::block_on(client.member(&args.member))?;
-    print(format, &detail_text(&detail), &detail)
+    let (detail, status) = api_client::block_on(async {
+        Ok((client.member(&args.member).await?, verdict(&client, format).await?))
+    })?;
+    print(format, &detail_text(&detail, status.as_ref()), &detail)
 }
 
-fn detail_text(detail: &MemberDetail) -> String {
+fn detail_text(detail: &MemberDetail, status: Option<&Status>) -> String {
     let member = &detail.member;
-    let sentence = member.last_judged.as_ref().map(|decision| decision.sentence.clone());
+    let server = status.and_then(|status| status.server(&member.name));
     let mut text = heading(&member.name, &member.condition, &detail.leader);
-    text.push_str(&render_fields(
-        [
-            ("member", member.name.clone()),
-            ("status", status_text(member)),
-            ("verdict", verdict_text(member)),
-            ("sentence", sentence.unwrap_or_default()),
-            ("incarnation", member.incarnation.to_string()),
-            ("last Online", member.last_online_secs.map(ago).unwrap_or_default()),
-            ("fenced", fenced_text(member)),
-            ("power lock", lock_texts(member).join("; ")),
-            ("distrusted", if member.distrusted { "yes" } else { "no" }.to_owned()),
-            ("BMC", detail.mapped.as_ref().map(map_entry_text).unwrap_or_default()),
-            ("last check", member.check.as_ref().map(check_details).unwrap_or_default()),
-            ("node", member.node_uuid.clone().unwrap_or_default()),
-        ],
-        terminal_width(),
-    ));
-    push_section(&mut text, "Guards", &guards_text(&detail.guards));
+    let summary = [
+        ("state", Some(status::state_text(member.condition.state).to_owned())),
+        ("protected", server.map(status::protection_text)),
+        ("instances", server.map(|server| server.instances.to_string())),
+    ];
+    text.push_str(&render_known_fields(summary));
+    // The heading is the finding about a failure.
+    let findings = status.iter().flat_map(|status| &status.findings).filter(|finding| {
+        finding.members.contains(&member.name) && finding.code != member.condition.state.as_str()
+    });
+    for section in status::render_findings(findings, terminal_width()) {
+        text.push_str(&format!("\n\n{section}"));
+    }
+    if !detail.instances.is_empty() {
+        push_section(&mut text, "Instances", &instance_table(&detail.instances));
+    }
+    push_section(
+        &mut text,
+        "Details",
+        &details_text(detail, server.and_then(|server| server.health.as_ref())),
+    );
     if !detail.proofs.is_empty() {
         push_section(&mut text, "Proofs", &proof_table(&detail.proofs));
     }
     for record in &detail.records {
         push_section(&mut text, &format!("Record {}", printable(&record.id)), &record_text(record));
     }
-    if !detail.instances.is_empty() {
-        push_section(&mut text, "Instances", &instance_table(&detail.instances));
-    }
-    text
+    let name = printable(&member.name);
+    format!("{text}\n\n`apelora fence explain {name}` shows the guards of a power-off.")
+}
+
+fn details_text(detail: &MemberDetail, health: Option<&impl ToString>) -> String {
+    let member = &detail.member;
+    let locks = Some(lock_texts(member).join("; ")).filter(|locks| !locks.is_empty());
+    render_known_fields([
+        ("status", Some(status_text(member))),
+        ("came Online", member.last_online_secs.map(ago)),
+        ("incarnation", Some(member.incarnation.to_string())),
+        ("fenced", Some(fenced_text(member))),
+        ("power-off", member.in_progress.as_ref().map(|open| format!("in progress ({})", open.status))),
+        ("power lock", locks.or_else(|| member.held.then(|| "yes".to_owned()))),
+        ("BMC", Some(detail.mapped.as_ref().map_or_else(|| "not in the BMC map".to_owned(), map_entry_text))),
+        ("distrusted", member.distrusted.then(|| "yes".to_owned())),
+        ("last check", member.check.as_ref().map(check_details)),
+        ("health", health.map(ToString::to_string)),
+        ("hardware UUID", detail.hardware_uuid.clone()),
+        ("node", Some(member.node_uuid.clone().unwrap_or_else(|| "none".to_owned()))),
+    ])
+}
+
+/// Formats the fields that have a value.
+fn render_known_fields<'a>(fields: impl IntoIterator<Item = (&'a str, Option<String>)>) -> String {
+    render_fields(fields.into_iter().filter_map(|(name, value)| Some((name, value?))), terminal_width())
 }
 
 fn push_section(text: &mut String, heading: &str, body: &str) {

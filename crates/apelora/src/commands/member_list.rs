@@ -1,13 +1,12 @@
 //! Formats the output of `apelora member list`.
 //!
-//! The output starts with a one-sentence summary. Members that need an operator are listed first, then other
-//! unhealthy members, then healthy ones.
+//! The output is the verdict, with the leader and each member's condition. Members that need an operator come
+//! first.
 
-use apelora_client::api::{Condition, Member, Members};
+use apelora_client::api::{Condition, Level, Member, Members, Status};
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::status::MapCondition;
 
-use super::member_work;
+use super::{member_work, status};
 use crate::printable::printable;
 use crate::table::hanging_indent;
 
@@ -17,75 +16,55 @@ struct Group<'a> {
     condition: &'a Condition,
 }
 
-impl Group<'_> {
-    /// Formats the group as the member names, a colon and their condition's explanation. Wrapped lines are
-    /// indented.
-    fn render(&self, max_width: Option<usize>) -> String {
-        let text = format!("{}: {}.", self.members.join(", "), self.condition.sentence);
-        let lines = hanging_indent("  ", &text, max_width.map(|max_width| max_width.saturating_sub(2)));
-        lines.replace('\n', "\n  ")
-    }
+/// Formats a paragraph of a section. Wrapped lines are indented further.
+fn item(text: &str, max_width: Option<usize>) -> String {
+    hanging_indent("  ", text, max_width.map(|max_width| max_width.saturating_sub(2))).replace('\n', "\n  ")
 }
 
 /// Formats the member list. `max_width` is the width of the terminal, if there is one.
-pub(super) fn render(list: &Members, max_width: Option<usize>) -> String {
-    let title = hanging_indent("", &printable(&apelora_pages::headline(list).title), max_width);
-    let mut text = format!("{title}\n{}\n", printable(&list.leader.sentence));
-    if let Some(map) = &list.map {
-        if let Some(problem) = &map.problem {
-            text.push_str(&format!(
-                "The BMC map is invalid, so nothing is switched off: {}\n",
-                printable(problem)
-            ));
-        }
-        if map.condition == MapCondition::None {
-            text.push_str("There is no BMC map: nothing is ever switched off.\n");
-        }
-    }
-    let is_healthy =
-        |condition: &Condition| condition.state == MemberState::Healthy && !condition.needs_person;
-    let healthy: Vec<_> = list.members.iter().filter(|member| is_healthy(&member.condition)).collect();
-    // A healthy member is listed here too if its sentence says more, as for one that is Blocked.
-    let others: Vec<_> = list
-        .members
-        .iter()
-        .filter(|member| member.condition.sentence != MemberState::Healthy.as_str())
-        .collect();
-    let (urgent, others): (Vec<_>, Vec<_>) =
-        groups(&others).into_iter().partition(|group| group.condition.needs_person);
-    for (heading, groups) in [("Somebody is needed:", urgent), ("In progress, no action needed:", others)] {
-        if !groups.is_empty() {
-            let lines: Vec<_> = groups.iter().map(|group| group.render(max_width)).collect();
-            text.push_str(&format!("\n{heading}\n{}\n", lines.join("\n")));
-        }
-    }
-    let mut locked = Vec::new();
-    for member in &list.members {
-        for lock in member.work_locks() {
-            locked.push(hanging_indent(
-                "  ",
-                &format!("{} {}", member.name, member_work::describe_lock(lock)),
-                max_width,
-            ));
+///
+/// `status` is `None` if the server is too old to give a verdict.
+pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<usize>) -> String {
+    let title = status
+        .map_or("This server is too old to say which servers are protected.", |status| &status.headline);
+    let mut parts =
+        vec![format!("{}\n{}", hanging_indent("", title, max_width), printable(&list.leader.sentence))];
+    parts.extend(
+        status
+            .filter(|status| !status.servers.is_empty())
+            .map(|status| status::server_table(&status.servers, max_width)),
+    );
+    // A healthy member is listed too if its sentence says more, as for one that is Blocked.
+    let says_more =
+        |member: &&Member| status.is_none() || member.condition.sentence != MemberState::Healthy.as_str();
+    let (urgent, others): (Vec<_>, Vec<_>) = groups(list.members.iter().filter(says_more))
+        .into_iter()
+        .partition(|group| group.condition.needs_person);
+    let describe = |group: &Group<'_>| format!("{}: {}.", group.members.join(", "), group.condition.sentence);
+    let locks = list.members.iter().flat_map(|member| {
+        member.work_locks().map(|lock| format!("{} {}", member.name, member_work::describe_lock(lock)))
+    });
+    for (heading, items) in [
+        ("Somebody is needed:", urgent.iter().map(describe).collect::<Vec<_>>()),
+        ("Other states:", others.iter().map(describe).collect()),
+        ("Locked for planned work:", locks.collect()),
+    ] {
+        if !items.is_empty() {
+            let items: Vec<_> = items.iter().map(|text| item(text, max_width)).collect();
+            parts.push(format!("{heading}\n{}", items.join("\n")));
         }
     }
-    if !locked.is_empty() {
-        text.push_str(&format!("\nLocked for planned work:\n{}\n", locked.join("\n")));
+    if let Some(problem) = list.map.as_ref().and_then(|map| map.problem.as_ref()) {
+        parts.push(format!("The BMC map is invalid, so nothing is switched off: {}", printable(problem)));
     }
-    if !healthy.is_empty() {
-        let names: Vec<_> = healthy.iter().map(|member| member.name.as_str()).collect();
-        text.push('\n');
-        text.push_str(&hanging_indent(
-            "",
-            &format!("{} healthy: {}", healthy.len(), names.join(", ")),
-            max_width,
-        ));
+    if status.is_some_and(|status| status.needs_person && status.level() == Level::AtRisk) {
+        parts.push("`apelora status` says what to do.".to_owned());
     }
-    text.trim_end().to_owned()
+    parts.join("\n\n")
 }
 
 /// Groups members by condition, starting with the most urgent one.
-fn groups<'a>(members: &[&'a Member]) -> Vec<Group<'a>> {
+fn groups<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Group<'a>> {
     let mut groups: Vec<Group<'a>> = Vec::new();
     for member in members {
         match groups.iter_mut().find(|group| *group.condition == member.condition) {

@@ -28,6 +28,7 @@ mod package_files;
 mod policy;
 mod server;
 mod settings;
+mod status;
 mod version;
 mod worker;
 
@@ -38,6 +39,8 @@ use crate::config::EnvVars;
 /// Runs a command. `environment` is the complete environment of the process.
 pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
     match cli.command {
+        Command::Status(args) => status::run(args, environment),
+        Command::Instance(command) => status::run_instance(command, environment),
         Command::Server(args) => server::run(args, environment),
         Command::Gateway(args) => gateway::run(args, environment),
         Command::Worker(args) => worker::run(*args, &environment),

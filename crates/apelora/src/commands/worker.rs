@@ -131,6 +131,7 @@ pub(super) fn worker_config(
         providers,
         failure_domain_rule: settings.worker.failure_domain_rule,
         verified_only: settings.worker.bmc_require_verified,
+        database_fails_over: settings.worker.database_fails_over,
         leases,
         dry_run,
         effective_settings: provenance.effective,

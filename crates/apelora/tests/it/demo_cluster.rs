@@ -193,7 +193,7 @@ fn a_person_confirms_one_of_two_lost_servers_and_reads_what_became_of_it() {
     assert!(explained.contains(reason.as_str()) && explained.contains(reason.remedy()), "{explained}");
     assert!(explained.contains("2 of 4"), "the numbers: {explained}");
     let list = demo.api_command(&["member", "list"]).out;
-    assert!(list.contains("\nSomebody is needed:\n") && list.contains("\n2 healthy: s1, s3\n"), "{list}");
+    assert!(list.contains("\nSomebody is needed:\n") && list.matches(" running ").count() == 2, "{list}");
     for member in ["s2", "s4"] {
         let begin = format!("  {member}: NOT PROVEN OFF, silent for ");
         let line = list.lines().find(|line| line.starts_with(&begin)).unwrap_or_else(|| panic!("{list}"));

@@ -90,6 +90,9 @@ fn report(age: Duration) -> StatusDocument {
         target: Some("s4".into()),
         step: None,
         sentence: "It restarts on s4.".to_owned(),
+        location: None,
+        activity: None,
+        stays_because: None,
     }];
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
@@ -198,14 +201,18 @@ fn members_are_listed_shown_and_explained() {
     let server = &fixture.server;
     let list = server.ok(&["member", "list"]).out;
     let (title, list) = list.split_once('\n').unwrap();
-    assert_eq!(title, "s3 is silent and was not switched off. You are needed.");
+    assert_eq!(
+        title,
+        "s3 is silent and was not switched off. s2 failed and is being switched off. You are needed."
+    );
     assert!(list.starts_with("Worker w1 leads (epoch 1); its last pass was "), "{list}");
-    let (_, conditions) = list.split_once('\n').unwrap();
+    assert!(line(list, "s2 ").ends_with("being switched off  1          no: it is silent"), "{list}");
+    let conditions = &list[list.find("\nSomebody").unwrap()..];
     assert_eq!(
         conditions,
         "\nSomebody is needed:\n  s3: NOT PROVEN OFF, silent for 65 s: the BMC map does not name it. Look at the server; if \
-         it is off: `apelora member confirm-off s3`.\n\nIn progress, no action needed:\n  s2: silent for 65 s; it is being \
-         switched off now.\n\n3 healthy: s1, s4, s5\n"
+         it is off: `apelora member confirm-off s3`.\n\nOther states:\n  s2: silent for 65 s; it is being switched off \
+         now.\n"
     );
     let settings = server.ok(&["settings", "show"]).out;
     assert!(settings.contains(r"s9: the cluster lists no such member\u{1b}[2J"), "{settings}");
@@ -220,13 +227,15 @@ fn members_are_listed_shown_and_explained() {
     for part in [
         "\nincarnation  1\n",
         "\nBMC          redfish at https://s2.bmc (no UUID; APELORA_BMC_SECRET_S2)\n",
-        "\nGuards\n",
+        "\nprotected  no: it is silent\n",
         "\nInstances\n",
         "no route",
     ] {
         assert!(shown.contains(part), "{part:?} in {shown}");
     }
-    assert_eq!(shown.lines().filter(|line| line.starts_with("yes  ")).count(), 22, "{shown}");
+    assert!(shown.find("\nInstances\n") < shown.find("\nDetails\n") && !shown.contains("Guards"), "{shown}");
+    let guards = server.ok(&["fence", "explain", "s2"]).out;
+    assert_eq!(guards.lines().filter(|line| line.starts_with("yes  ")).count(), 22, "{guards}");
 
     let explained = server.ok(&["fence", "explain", "s3"]).out;
     assert!(explained.starts_with("s3: NOT PROVEN OFF, silent for 65 s: "), "{explained}");
@@ -251,8 +260,11 @@ fn members_are_listed_shown_and_explained() {
 fn on_a_terminal_what_was_found_goes_on_below_itself_and_is_not_cut() {
     let fixture = LeaderFixture::begin();
     let environment = [("APELORA_ENDPOINT", fixture.server.url.as_str())];
-    let remedy = apelora_fencing::ReasonCode::NotMapped.remedy();
-    for command in [["member", "show", "s3"], ["fence", "explain", "s3"]] {
+    for (command, reason) in [
+        (["member", "show", "s2"], apelora_fencing::ReasonCode::BmcUnreachable),
+        (["fence", "explain", "s3"], apelora_fencing::ReasonCode::NotMapped),
+    ] {
+        let remedy = reason.remedy();
         let text = run_in_terminal(90, apelora(fixture.server.dir.path(), &environment, &command));
         assert!(widest(&text) <= 90, "{text}");
         let words: Vec<_> = text.split_whitespace().collect();
@@ -265,7 +277,7 @@ fn an_old_report_is_shown_as_what_it_is() {
     let fixture = LeaderFixture::begin();
     fixture.report(Duration::from_secs(240));
     let list = fixture.server.ok(&["member", "list"]).out;
-    let first = "Nobody watches the servers. They were last checked 4 min ago.\n";
+    let first = "Nobody watches the servers, so none is protected. You are needed.\n";
     let leader = "A worker leads (epoch 1), and its last pass was 4 min ago";
     assert!(list.strip_prefix(first).unwrap().starts_with(leader), "{list}");
     let s2 = line(&list, "  s2: ");

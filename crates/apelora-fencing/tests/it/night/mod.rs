@@ -10,6 +10,7 @@ mod instances;
 mod invariants;
 mod leases;
 mod power_rules;
+mod promises;
 mod recovery_effects;
 mod rng;
 mod scenarios;
@@ -42,11 +43,8 @@ const SETTLE_TIME: u64 = 2_000_000;
 /// The maximum time that a power-off record may stay open under one leader, in milliseconds.
 const LONGEST_RECORD: u64 = 200_000;
 
-/// Runs one simulation ("night") with the given random seed.
-///
-/// Returns the final state, and whether exactly one fault was simulated. If `verbose` is set, the events are
-/// logged.
-fn night(seed: u64, verbose: bool) -> (Night, bool) {
+/// Creates the site and the script of a night. Also returns whether the script has exactly one fault.
+fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>, bool) {
     let mut rng = Rng::new(seed);
     let clean = rng.once_in(5);
     // Prefer small clusters: faults overlap more often there, and the simulation is faster.
@@ -84,6 +82,15 @@ fn night(seed: u64, verbose: bool) -> (Night, bool) {
     night.log(|| format!("{members} members, own hosts: {own_hosts}"));
     let (capabilities, rotated) = (night.site.capabilities, night.site.rotated.clone());
     night.log(|| format!("{capabilities:?}, exchanged {rotated:?}"));
+    (night, script, clean)
+}
+
+/// Runs one simulation ("night") with the given random seed.
+///
+/// Returns the final state, and whether exactly one fault was simulated. If `verbose` is set, the events are
+/// logged.
+fn night(seed: u64, verbose: bool) -> (Night, bool) {
+    let (mut night, script, clean) = prepare(seed, verbose);
     play(&mut night, script);
     let store = night.store.clone();
     night.invariants.check_at_end(&store);

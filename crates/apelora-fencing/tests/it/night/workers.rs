@@ -79,7 +79,7 @@ pub(crate) struct Worker {
     pub(crate) away_until: u64,
     sessions: BTreeMap<Ticket, (MemberName, SessionMode)>,
     permit: Option<SendPermit>,
-    barred: bool,
+    pub(super) barred: bool,
 }
 
 pub(crate) struct Night {

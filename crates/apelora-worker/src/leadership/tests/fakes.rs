@@ -147,6 +147,18 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
+    fn site(&self) -> ReadFuture<'_, apelora_store::DatabaseSite> {
+        async move { Ok(apelora_store::DatabaseSite { host: None, copies: 1 }) }.boxed()
+    }
+
+    fn report<'a>(
+        &'a self,
+        _: HolderId,
+        _: Option<&'a apelora_fencing::worker_report::WorkerReport>,
+    ) -> ReadFuture<'a, ()> {
+        async move { Ok(()) }.boxed()
+    }
+
     fn persisted(&self) -> ReadFuture<'_, StoredState> {
         async move {
             self.answer().await?;

@@ -1,0 +1,122 @@
+//! Tells from the inventory what each instance is doing, and whether the inventory is fresh.
+
+use std::time::Duration;
+
+use super::Recovery;
+use super::event::{InstanceId, InstanceState};
+use super::inventory::{Entry, UNREADABLE_LIMIT};
+use super::row::RestartStep;
+use crate::OpenEnum;
+use crate::cluster_view::ListedStatus;
+use crate::forecast::Doubt;
+use crate::ids::MemberName;
+use crate::status::{Activity, InstanceStatus};
+use crate::stored_rows::MemberRow;
+use crate::supervisor::Supervisor;
+use crate::time::BootTime;
+
+/// For how long a list of instances, or a reading of the members' room, counts as fresh.
+const FRESH_FOR: Duration = Duration::from_secs(75);
+/// How long a member that is back may need to start its instances, without their start delays.
+const AUTOSTART_TIME: Duration = Duration::from_secs(120);
+/// What each instance of the member adds to [`AUTOSTART_TIME`], because Incus starts them in turn.
+const TIME_PER_START: Duration = Duration::from_secs(5);
+
+impl Recovery {
+    /// Fills in where the instance is and what it is doing. `member` is the member that lists it.
+    pub(super) fn describe_activity(
+        &self,
+        at: (BootTime, &Supervisor),
+        (member, id): (&MemberName, &InstanceId),
+        status: &mut InstanceStatus,
+    ) {
+        let Some((entry, location)) =
+            self.inventory.entry(id).and_then(|entry| Some((entry, entry.member()?)))
+        else {
+            let activity = if self.inventory.lacks(id) { Activity::Stopped } else { Activity::Unknown };
+            status.activity = Some(OpenEnum::Known(activity));
+            return;
+        };
+        let activity = self.activity(at.1, id, (entry, location));
+        (status.location, status.activity) = (Some(location.clone()), Some(OpenEnum::Known(activity)));
+        if location == member && !status.needs_person && self.is_start_overdue(at, entry, location) {
+            status.needs_person = true;
+            status.sentence = format!(
+                "It ran before {location} was away, and has not started since. Start it, or set its boot.autostart to \
+                 false."
+            );
+        }
+    }
+
+    fn activity(
+        &self,
+        supervisor: &Supervisor,
+        id: &InstanceId,
+        (entry, location): (&Entry, &MemberName),
+    ) -> Activity {
+        let listed = supervisor.listed_status(location);
+        let is_off = supervisor.stored_row(location).is_some_and(MemberRow::is_proven_off);
+        let is_offline = listed == Some(&ListedStatus::Offline);
+        let state = entry.sighting.as_ref().filter(|_| !is_off && !is_offline).map(|seen| seen.state);
+        if state == Some(InstanceState::Running) {
+            return Activity::Running;
+        }
+        let is_restarted = self.restarts_of(id).any(|(_, restart)| {
+            restart.row.start && (!restart.row.step.is_final() || restart.row.is_unresolved())
+        });
+        let is_evacuated = matches!(listed, Some(ListedStatus::Moved(_)));
+        let is_expected = is_restarted
+            || (entry.awaited_start.is_some() && !is_evacuated)
+            || entry.settings.as_ref().is_none_or(|settings| settings.is_running)
+            || (is_off && self.should_start(id) == Some(true) && !self.is_parked(supervisor, location, id));
+        let is_silent = is_off
+            || (is_offline && !supervisor.answers(location))
+            || (is_evacuated && supervisor.tracker.silent_since(location).is_some());
+        match (is_expected, is_silent || state == Some(InstanceState::Stopped)) {
+            (false, _) => Activity::Stopped,
+            (true, true) => Activity::Down,
+            (true, false) => Activity::Unknown,
+        }
+    }
+
+    /// Whether the instance's member is back and has had the time to start it.
+    fn is_start_overdue(
+        &self,
+        (now, supervisor): (BootTime, &Supervisor),
+        entry: &Entry,
+        member: &MemberName,
+    ) -> bool {
+        let Some(awaited) = entry.awaited_start else { return false };
+        let online_since = supervisor.tracker.members.get(member).and_then(|tracked| tracked.online_since);
+        let settings = self.inventory.on_member(member).filter_map(|(_, other)| other.settings.as_ref());
+        let starts = settings.filter(|other| other.should_run()).map(|other| other.delay + TIME_PER_START);
+        let limit = starts.fold(AUTOSTART_TIME, Duration::saturating_add);
+        online_since.is_some_and(|since| now.since(since.max(awaited.since)) >= limit)
+    }
+
+    /// Whether a restart has a target and has not ended.
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.restarts
+            .values()
+            .any(|restart| restart.row.step < RestartStep::Done && restart.row.target.is_some())
+    }
+
+    /// Returns why the restart plan of `member` may be out of date; `None` if it is fresh.
+    pub(crate) fn inventory_doubt(
+        &self,
+        now: BootTime,
+        supervisor: &Supervisor,
+        member: &MemberName,
+    ) -> Option<Doubt> {
+        let sightings = self.inventory.on_member(member).filter_map(|(_, entry)| entry.sighting.as_ref());
+        let unreadable_since = sightings.filter_map(|seen| Some(seen.problem.as_ref()?.1)).min();
+        let read_at = self.inventory.listed_at.min(self.capacity.read_at());
+        if unreadable_since.is_none() && read_at.is_some_and(|at| now.since(at) <= FRESH_FOR) {
+            return None;
+        }
+        // The instances of a member that has just come back were unreadable for a good reason.
+        let online_since = supervisor.tracker.members.get(member).and_then(|tracked| tracked.online_since);
+        let since = unreadable_since.or(read_at).max(online_since).unwrap_or(now);
+        Some(if now.since(since) >= UNREADABLE_LIMIT { Doubt::InventoryStale } else { Doubt::NotListedYet })
+    }
+}

@@ -1,0 +1,382 @@
+//! Checks at random moments that the verdict keeps its promises.
+//!
+//! * PROTECTED: if a member is called protected and then crashes alone, its movable instances run again without a
+//!   person.
+//! * RED: if an instance that should run has been down for longer than a recovery takes, the level is `down`.
+//! * GREEN: a healthy cluster is called protected.
+//!
+//! An exception that a known limit explains is counted. To print a night's events, run `APELORA_NIGHT=<seed> cargo
+//! test -p apelora-fencing --test it promises::one -- --ignored --nocapture`.
+
+use std::collections::BTreeMap;
+
+use apelora_api::{Level, Status};
+use apelora_fencing::status::{MapCondition, MapStatus, MemberStatus};
+use apelora_fencing::stored_rows::MemberRow;
+use apelora_fencing::worker_report::{Host, WorkerReport};
+use apelora_verdict::{Facts, Leading, Server, Watch, verdict};
+
+use super::instance_rules::Excuse;
+use super::script::{Fault, ScriptEvent};
+use super::server::{BmcBehaviour, Partition};
+use super::site::ms;
+use super::workers::{Action, Night};
+use super::{END, perform, prepare};
+
+/// The time between two looks at the instances. All times are in milliseconds.
+const TICK: u64 = 5_000;
+/// Longer than a recovery takes on storage with locks.
+const RECOVERY_TIME: u64 = 240_000;
+/// How long a locked server may be away before that is more than planned work.
+const PLANNED_REBOOT: u64 = 600_000;
+/// How long the cluster and the leader may need to notice that something has changed.
+const TIME_TO_NOTICE: u64 = 60_000;
+/// How long the instances of a protected member get. It covers slow BMCs, refusals and start delays.
+const PATIENCE: u64 = 1_500_000;
+/// The first fault of a script that is not a story comes after this time.
+const FIRST_FAULT: u64 = 50_000;
+
+/// A night, and what the promises need to remember.
+struct Watched {
+    night: Night,
+    /// Since when each instance that should run has been down.
+    down_since: BTreeMap<usize, u64>,
+    /// When the latest scripted event happened.
+    event_at: u64,
+    /// When each server was last seen with a power lock while it was away, and since when it had been away.
+    locked_away: BTreeMap<usize, (u64, u64)>,
+}
+
+impl Watched {
+    /// Returns the verdict that an Apelora server would give; `None` if it cannot read its database.
+    fn verdict(&self) -> Option<Status> {
+        let night = &self.night;
+        if !night.db_is_up() {
+            return None;
+        }
+        let report = |w: usize| {
+            let worker = &night.workers[w];
+            let is_connected =
+                worker.host.as_ref().is_none_or(|host| night.site.is_connected(night.site.index(host)));
+            (worker.away_until <= night.now).then(|| WorkerReport {
+                host: Host { name: format!("w{w}"), member: worker.host.clone() },
+                may_lead: !worker.barred && is_connected,
+                bmcs: night.site.servers.iter().map(|server| server.name.clone()).collect(),
+                database_copies: 1,
+                ..WorkerReport::default()
+            })
+        };
+        let workers = [report(0), report(1)];
+        let leader = (0..workers.len()).find_map(|w| {
+            let supervisor = night.workers[w]
+                .supervisor
+                .as_ref()
+                .filter(|_| night.workers[w].epoch == night.store.lease.epoch)?;
+            (night.boot(w).since(supervisor.decided_at()?) <= ms(30_000)).then_some((w, supervisor))
+        });
+        let members = leader.map(|(w, _)| self.member_statuses(w)).unwrap_or_default();
+        let world = leader.and_then(|(_, supervisor)| supervisor.world());
+        let stored = night.store.read(night.db_now());
+        let servers =
+            members.iter().zip(world.iter().flat_map(|world| &world.members)).map(|(status, facts)| Server {
+                name: &status.member,
+                listed: facts.status.clone(),
+                condition: status.condition.clone().expect("the leader describes every member"),
+                status: Some(status),
+                is_locked: stored.members.get(&status.member).is_some_and(MemberRow::is_locked),
+                is_overdue: false,
+                node: Some("node"),
+                is_in_maintenance: false,
+            });
+        let map = MapStatus {
+            condition: MapCondition::Valid,
+            sha256: None,
+            problem: None,
+            warnings: Vec::new(),
+            members: Vec::new(),
+        };
+        let watch = match leader.zip(world) {
+            Some(((w, _), world)) => Watch::Current(Leading {
+                worker: workers[w].as_ref(),
+                problem: (!world.view.readable).then_some("no answer"),
+                map: &map,
+            }),
+            None => Watch::Stale(String::new()),
+        };
+        Some(verdict(&Facts {
+            watch,
+            servers: servers.collect(),
+            workers: workers.iter().flatten().collect(),
+            failing_targets: Vec::new(),
+            has_targets: true,
+        }))
+    }
+
+    /// Returns what worker `w` would publish about the members.
+    fn member_statuses(&self, w: usize) -> Vec<MemberStatus> {
+        let (night, worker) = (&self.night, &self.night.workers[w]);
+        let supervisor = worker.supervisor.as_ref().expect("a leader");
+        let mut forecasts = worker.recovery.forecasts(night.boot(w), supervisor);
+        let mut members = supervisor.decision().map(MemberStatus::from_decision).unwrap_or_default();
+        for status in &mut members {
+            let (condition, instances) =
+                night.status(w, night.site.index(&status.member)).expect("a listed member");
+            (status.condition, status.instances) = (Some(condition), instances);
+            status.forecast = forecasts.remove(&status.member);
+        }
+        members
+    }
+
+    /// Lets time pass until `end`, and checks RED. Scripted events happen only if `is_scripted` is set.
+    fn play_until(&mut self, end: u64, is_scripted: bool) {
+        while self.night.now < end {
+            let tick = end.min(self.night.now + TICK);
+            while let Some(action) = self.night.step(tick) {
+                if matches!(action, Action::Script(_)) {
+                    if !is_scripted {
+                        continue;
+                    }
+                    self.event_at = self.night.now;
+                }
+                perform(&mut self.night, action);
+            }
+            self.night.advance_to(tick);
+            self.check_red();
+        }
+    }
+
+    fn check_red(&mut self) {
+        let (night, now) = (&self.night, self.night.now);
+        let down = night.instances_down();
+        self.down_since.retain(|g, _| down.contains(g));
+        for g in down {
+            self.down_since.entry(g).or_insert(now);
+        }
+        for (n, server) in night.site.servers.iter().enumerate() {
+            if !night.site.is_connected(n)
+                && night.store.members.get(&server.name).is_some_and(MemberRow::is_locked)
+            {
+                self.locked_away.insert(n, (now, server.heartbeat));
+            }
+        }
+        let overdue: Vec<_> = self
+            .down_since
+            .iter()
+            .filter(|(_, since)| now > **since + RECOVERY_TIME)
+            .map(|(g, _)| *g)
+            .collect();
+        if overdue.is_empty() || !self.night.rng.once_in(12) {
+            return;
+        }
+        let Some(status) = self.verdict() else {
+            return self.night.invariants.count("RED limit: the database is away");
+        };
+        if status.level() == Level::Down {
+            return self.night.invariants.count("RED kept");
+        }
+        for g in overdue {
+            match self.red_excuse(g) {
+                Some(limit) => self.night.invariants.count(limit),
+                None => {
+                    let guest = &self.night.guests.all[g];
+                    let detail = || {
+                        format!(
+                            "{} on s{:02} at {now}: {} {:?}",
+                            guest.id, guest.location, status.headline, status.findings
+                        )
+                    };
+                    self.night.invariants.check("RED", false, detail);
+                }
+            }
+        }
+    }
+
+    /// Returns the known limit that explains why instance `g` does not make the verdict red.
+    fn red_excuse(&self, g: usize) -> Excuse {
+        let (night, now) = (&self.night, self.night.now);
+        let n = night.guests.all[g].location;
+        let is_planned = self
+            .locked_away
+            .get(&n)
+            .is_some_and(|(at, since)| *at == now && now < since + PLANNED_REBOOT + TIME_TO_NOTICE);
+        match () {
+            () if night.looks_stopped(g).is_some() => {
+                Some("RED limit: it looks as if its owner had stopped it")
+            }
+            () if is_planned => Some("RED limit: a locked server has been away for less than ten minutes"),
+            () => None,
+        }
+    }
+
+    fn check_green(&mut self) {
+        let status = self.verdict().expect("a healthy database");
+        let is_green =
+            status.level() == Level::Protected && status.protected == self.night.site.servers.len();
+        self.night.invariants.check("GREEN", is_green, || format!("{status:#?}"));
+        self.night.invariants.count("GREEN kept");
+    }
+
+    /// Crashes a member that is called protected, if there is one, and checks PROTECTED.
+    fn check_protected(&mut self) {
+        let Some(status) = self.verdict() else { return };
+        let protected: Vec<_> = status.servers.iter().filter(|server| server.protected).collect();
+        if protected.is_empty() {
+            return self.night.invariants.count("no member is called protected");
+        }
+        let victim = &protected[self.night.rng.index(protected.len())];
+        let n = self.night.site.index(&victim.name.as_str().into());
+        let guests = &self.night.guests.all;
+        let is_movable = |g: &usize| {
+            let own = &guests[*g].settings;
+            own.shared_storage
+                && guests
+                    .iter()
+                    .all(|other| other.settings.shared_storage || !other.settings.shares_volume_with(own))
+        };
+        let movable: Vec<_> = (0..guests.len())
+            .filter(|g| guests[*g].is_wanted && guests[*g].location == n)
+            .filter(is_movable)
+            .collect();
+        let (crashed_at, excuse) = (self.night.now, self.protected_excuse(n));
+        let fault = self.night.rng.pick(&[
+            Fault::PowerLoss { with_bmc: false },
+            Fault::Hang,
+            Fault::Partition(Partition::Cluster),
+            Fault::Partition(Partition::ClusterAndWorkers),
+        ]);
+        self.night.calm = true;
+        perform(&mut self.night, Action::Script(ScriptEvent::Fault(fault, n)));
+        let left = |night: &Night| -> Vec<usize> {
+            let runs_elsewhere = |g: &usize| night.guests.all[*g].runs_on.iter().any(|other| *other != n);
+            movable.iter().copied().filter(|g| !runs_elsewhere(g)).collect()
+        };
+        while !left(&self.night).is_empty() && self.night.now < crashed_at + PATIENCE {
+            self.play_until(self.night.now + TICK, false);
+        }
+        let left = left(&self.night);
+        let is_refused = |g: &usize| {
+            let guests = &self.night.guests.all;
+            let mut group = guests.iter().filter(|other| {
+                other.id == guests[*g].id || other.settings.shares_volume_with(&guests[*g].settings)
+            });
+            group.any(|guest| guest.refused_by.or(guest.fails_on).is_some())
+        };
+        let refusal = left
+            .iter()
+            .all(is_refused)
+            .then_some("PROTECTED limit: the only targets refuse or fail the start");
+        match excuse.or(refusal) {
+            _ if left.is_empty() => self.night.invariants.count("PROTECTED kept"),
+            Some(limit) => self.night.invariants.count(limit),
+            None => {
+                let now = self.verdict().map(|status| (status.headline, status.findings.into_iter().next()));
+                let detail = || {
+                    format!(
+                        "{} had {fault:?} at {crashed_at}, and instances {left:?} are down: {now:?}",
+                        victim.name
+                    )
+                };
+                self.night.invariants.check("PROTECTED", false, detail);
+            }
+        }
+    }
+
+    /// Returns the known limit that may keep member `n` from being recovered if it crashes now.
+    fn protected_excuse(&self, n: usize) -> Excuse {
+        let (site, now) = (&self.night.site, self.night.now);
+        let server = &site.servers[n];
+        let has_bmc_fault = now < server.bmc_away_until.max(server.wrong_password_until);
+        match () {
+            () if site.controlled_server(n) != n && !site.capabilities.reports_hardware => {
+                Some("PROTECTED limit: exchanged entries, and members that do not tell their hardware")
+            }
+            () if server.bmc == BmcBehaviour::Ignores => {
+                Some("PROTECTED limit: the BMC passes its check and ignores the power-off")
+            }
+            () if has_bmc_fault => Some("PROTECTED limit: the BMC failed after its latest check"),
+            () if now < self.event_at + TIME_TO_NOTICE => {
+                Some("PROTECTED limit: another fault began in the last minute")
+            }
+            () => None,
+        }
+    }
+}
+
+fn night(seed: u64, verbose: bool) -> Night {
+    let (mut night, script, clean) = prepare(seed, verbose);
+    // The rules about single faults do not expect a second one.
+    night.is_single_fault = false;
+    if clean && night.rng.once_in(2) {
+        for (worker, server) in night.workers.iter_mut().zip(&night.site.servers) {
+            worker.host = Some(server.name.clone());
+        }
+    }
+    for (at, event) in script {
+        night.schedule(at, Action::Script(event));
+    }
+    let (healthy_at, crash_at) = (night.rng.range(30_000..FIRST_FAULT), night.rng.range(FIRST_FAULT..END));
+    let mut watched =
+        Watched { night, down_since: BTreeMap::new(), event_at: 0, locked_away: BTreeMap::new() };
+    watched.play_until(healthy_at, true);
+    if clean {
+        watched.check_green();
+    }
+    watched.play_until(crash_at, true);
+    watched.check_protected();
+    watched.night
+}
+
+/// Simulates `seeds` on two threads.
+fn run(seeds: std::ops::Range<u64>) {
+    let half = |parity: u64| {
+        let (mut counts, mut violations) = (Vec::new(), Vec::new());
+        for seed in seeds.clone().filter(|seed| seed % 2 == parity) {
+            let invariants = night(seed, false).invariants;
+            counts.extend(
+                invariants.counts.into_iter().filter(|(name, _)| name.starts_with(char::is_uppercase)),
+            );
+            violations.extend(invariants.violations.into_iter().take(1).map(|violation| (seed, violation)));
+        }
+        (counts, violations)
+    };
+    let halves = std::thread::scope(|scope| {
+        let other = scope.spawn(|| half(1));
+        [half(0), other.join().expect("the nights of the other thread")]
+    });
+    let mut counts = BTreeMap::new();
+    for (name, count) in halves.iter().flat_map(|(counts, _)| counts) {
+        *counts.entry(*name).or_insert(0) += count;
+    }
+    println!("nights {seeds:?}: {counts:#?}");
+    let violations: Vec<_> = halves.iter().flat_map(|(_, violations)| violations).collect();
+    violations.iter().for_each(|(seed, violation)| println!("seed {seed}: {violation}"));
+    assert_eq!(violations.len(), 0, "broken promises");
+    for promise in ["PROTECTED kept", "RED kept", "GREEN kept"] {
+        assert!(
+            counts.get(promise) > Some(&((seeds.end - seeds.start) / 10)),
+            "{promise}: too rarely checked"
+        );
+    }
+}
+
+#[test]
+fn the_verdict_keeps_its_promises() {
+    run(0..2_000);
+}
+
+#[test]
+#[ignore = "100,000 nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
+fn the_verdict_keeps_its_promises_for_long() {
+    let number = |name, default| crate::data::setting(name).and_then(|n| n.parse().ok()).unwrap_or(default);
+    let first = number("APELORA_NIGHT", 0);
+    run(first..first + number("APELORA_NIGHTS", 100_000));
+}
+
+#[test]
+#[ignore = "tells the story of the night that APELORA_NIGHT names"]
+fn one() {
+    let night =
+        night(crate::data::setting("APELORA_NIGHT").and_then(|seed| seed.parse().ok()).unwrap_or(0), true);
+    night.event_log.iter().flatten().for_each(|line| println!("{line}"));
+    assert!(night.invariants.violations.is_empty(), "{:#?}", night.invariants.violations);
+}

@@ -1,0 +1,91 @@
+//! Handlers for the verdict on the cluster, and for the list of all instances.
+
+use apelora_api::{Instances, Status};
+use apelora_fencing::MemberName;
+use apelora_verdict::{Facts, Leading, Server, Watch};
+
+use super::condition;
+use super::extractors::{AllowedRequest, Json};
+use super::snapshot::ClusterSnapshot;
+use crate::app::App;
+use crate::error::ApiError;
+
+/// Says whether anything is down, and whether the cluster would survive the loss of any one server.
+#[utoipa::path(
+    get,
+    path = "/apelora/v1/status",
+    operation_id = "ShowStatus",
+    responses((status = 200, description = "The verdict", body = Status))
+)]
+pub(super) async fn show(call: AllowedRequest) -> Result<Json<Status>, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    call.app.status().await.map(Json)
+}
+
+/// Lists all instances: where each is, and where it would go if its server failed.
+#[utoipa::path(
+    get,
+    path = "/apelora/v1/instances",
+    operation_id = "ListInstances",
+    responses((status = 200, description = "The instances", body = Instances))
+)]
+pub(super) async fn instances(call: AllowedRequest) -> Result<Json<Instances>, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    Ok(Json(call.app.snapshot().await?.judge(apelora_verdict::instances)))
+}
+
+impl App {
+    /// Returns the verdict on the cluster.
+    ///
+    /// # Errors
+    /// Fails only on a database error.
+    pub(crate) async fn status(&self) -> Result<Status, ApiError> {
+        Ok(self.snapshot().await?.status())
+    }
+}
+
+impl ClusterSnapshot {
+    /// Returns the verdict on the cluster.
+    pub(crate) fn status(&self) -> Status {
+        self.judge(apelora_verdict::verdict)
+    }
+
+    /// Calls `judge` with the facts of this snapshot.
+    fn judge<T>(&self, judge: impl FnOnce(&Facts<'_>) -> T) -> T {
+        let names = self.member_names();
+        judge(&Facts {
+            watch: self.watch(),
+            servers: names.iter().map(|name| self.server(name)).collect(),
+            workers: self.workers().collect(),
+            failing_targets: Vec::new(),
+            has_targets: false,
+        })
+    }
+
+    fn watch(&self) -> Watch<'_> {
+        match self.report() {
+            Some(report) if self.is_current() => Watch::Current(Leading {
+                worker: self.leading_worker(),
+                problem: report.pass.as_ref().and_then(|pass| pass.problem.as_deref()),
+                map: &report.map,
+            }),
+            _ if self.is_in_doubt() => Watch::Unknown(self.leader().sentence),
+            _ => Watch::Stale(self.leader().sentence),
+        }
+    }
+
+    fn server<'a>(&'a self, name: &'a MemberName) -> Server<'a> {
+        let node = self.node(name);
+        let bound = node.and_then(|node| node.node.as_ref());
+        Server {
+            name,
+            listed: self.cluster_status(name),
+            condition: condition::for_member(self, name),
+            status: self.verdict(name),
+            is_locked: self.stored_member(name).is_some_and(|stored| stored.row.is_locked()),
+            is_overdue: self.power_locks(name).iter().any(|lock| self.is_overdue(lock)),
+            node: bound.map(|node| node.name.as_deref().unwrap_or(&node.uuid)),
+            is_in_maintenance: node.is_some_and(|node| node.in_maintenance),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The table `apelora_worker`: what each worker reports about itself, and where the database runs.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use apelora_fencing::ids::HolderId;
+use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
+use futures_util::future::BoxFuture;
+use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
+
+use super::transaction::insert_row;
+use crate::engine::clock::micros;
+use crate::engine::{DbError, Sql};
+use crate::{CellKind, Engine, Store, StoreError};
+
+const TABLE: &str = "apelora_worker";
+/// Time limit for each statement that stores a report.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The rows of workers that were killed are deleted after this time.
+const KEPT_FOR: Duration = Duration::from_secs(3_600);
+
+/// Where the database server runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DatabaseSite {
+    /// The server's host name or IP address; `None` if it is the caller's own host.
+    pub host: Option<String>,
+    /// How many Galera servers have the data. It is 1 for any other database.
+    pub copies: usize,
+}
+
+impl Store {
+    /// Asks the database server where it runs. The URL would not show that behind a proxy.
+    pub fn database_site(&self) -> BoxFuture<'_, Result<DatabaseSite, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            Ok(match conn.engine() {
+                Engine::Sqlite => DatabaseSite { host: None, copies: 1 },
+                Engine::Postgres => {
+                    // The address is null on a Unix socket.
+                    let sql = Sql::plain("SELECT COALESCE(host(inet_server_addr()), '')");
+                    let is_remote = |host: &String| host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback());
+                    DatabaseSite { host: conn.fetch_texts(sql).await?.pop().filter(is_remote), copies: 1 }
+                }
+                Engine::MariaDb => {
+                    let host = conn.fetch_texts(Sql::plain("SELECT @@hostname")).await?.pop();
+                    let sql = "SELECT variable_value FROM information_schema.global_status \
+                               WHERE variable_name = 'WSREP_CLUSTER_SIZE'";
+                    let size =
+                        conn.fetch_texts(Sql::plain(sql)).await?.pop().and_then(|size| size.parse().ok());
+                    DatabaseSite { host, copies: size.filter(|size| *size > 0).unwrap_or(1) }
+                }
+            })
+        })
+    }
+
+    /// Replaces a worker's report about itself. `None` deletes it. The worker needs no leader lease.
+    pub fn set_worker_report<'a>(
+        &'a self,
+        holder: HolderId,
+        report: Option<&'a WorkerReport>,
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.pools().writer(Some(TIMEOUT)).await?;
+            let (now, holder) = (conn.engine().now(self.clock_offset()), holder.0.to_string());
+            let Some(report) = report else {
+                let is_gone =
+                    Expr::col("holder").eq(holder).or(Expr::col("at").lt(now.sub(micros(KEPT_FOR))));
+                conn.execute(&Query::delete().from_table(TABLE).and_where(is_gone).to_owned()).await?;
+                return Ok(());
+            };
+            let report =
+                serde_json::to_string(report).map_err(|error| DbError::corrupt(error.to_string()))?;
+            let mut insert =
+                insert_row(TABLE, [("holder", holder.into()), ("at", now), ("report", report.into())])?;
+            insert.on_conflict(OnConflict::column("holder").update_columns(["at", "report"]).to_owned());
+            conn.execute(&insert).await?;
+            Ok(())
+        })
+    }
+
+    /// Reads the reports of the workers that still run. Leaves out those that this version cannot read.
+    pub fn worker_reports(&self) -> BoxFuture<'_, Result<Vec<(HolderId, WorkerReport)>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let (now, lifetime) = (conn.engine().now(self.clock_offset()), micros(REPORT_LIFETIME));
+            // A row from the future was written before the database's clock was set back.
+            let select = Query::select()
+                .columns(["holder", "report"])
+                .from(TABLE)
+                .and_where(Expr::col("at").between(now.clone().sub(lifetime), now.add(lifetime)))
+                .order_by("holder", Order::Asc)
+                .take();
+            let mut reports = Vec::new();
+            for mut row in conn.fetch_rows(TABLE, &select, &[CellKind::Text, CellKind::Text]).await? {
+                let holder = HolderId(row.uuid()?);
+                reports.extend(serde_json::from_str(&row.text()?).ok().map(|report| (holder, report)));
+            }
+            Ok(reports)
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! The input of the verdict.
+
+use apelora_api::Level;
+use apelora_fencing::MemberName;
+use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::condition::{Condition, MemberState};
+use apelora_fencing::status::{InstanceStatus, MapStatus, MemberStatus};
+use apelora_fencing::worker_report::WorkerReport;
+
+/// Everything that the verdict depends on.
+#[derive(Clone, Debug)]
+pub struct Facts<'a> {
+    /// Whether a leader watches the cluster.
+    pub watch: Watch<'a>,
+    /// The members, and the names that only the BMC map or the database has, sorted by name.
+    pub servers: Vec<Server<'a>>,
+    /// The workers that run, with the leader.
+    pub workers: Vec<&'a WorkerReport>,
+    /// Describes each target for messages that keeps failing.
+    pub failing_targets: Vec<String>,
+    /// Whether any target for messages exists.
+    pub has_targets: bool,
+}
+
+/// Whether a leader watches the cluster. The texts explain the problem and its remedy in whole sentences.
+#[derive(Clone, Debug)]
+pub enum Watch<'a> {
+    /// The leader's latest pass is recent.
+    Current(Leading<'a>),
+    /// No worker has finished a pass lately.
+    Stale(String),
+    /// The leader's report cannot be read, or the database of this host has lost its majority.
+    Unknown(String),
+}
+
+/// What the leader's latest pass says about the cluster as a whole.
+#[derive(Clone, Debug)]
+pub struct Leading<'a> {
+    /// The leader's report about itself; `None` if there is none yet, or it has given up the leader lease.
+    pub worker: Option<&'a WorkerReport>,
+    /// Why the member list could not be read.
+    pub problem: Option<&'a str>,
+    /// The leader's BMC map.
+    pub map: &'a MapStatus,
+}
+
+/// What is known about one member.
+#[derive(Clone, Debug)]
+pub struct Server<'a> {
+    /// Its name.
+    pub name: &'a MemberName,
+    /// Its status in the cluster; `None` if the cluster does not list it.
+    pub listed: Option<ListedStatus>,
+    /// Its condition.
+    pub condition: Condition,
+    /// What the leader reports about it.
+    pub status: Option<&'a MemberStatus>,
+    /// Whether it has a power lock, be it a person's or that of a clean shutdown.
+    pub is_locked: bool,
+    /// Whether a power lock is past its planned end.
+    pub is_overdue: bool,
+    /// The name of its node, or else the node's UUID; `None` if it is bound to no node.
+    pub node: Option<&'a str>,
+    /// Whether its node is out of service.
+    pub is_in_maintenance: bool,
+}
+
+/// Why nothing can be said about the members.
+pub(crate) struct Blind {
+    pub(crate) code: &'static str,
+    pub(crate) level: Level,
+    pub(crate) headline: &'static str,
+    pub(crate) sentence: String,
+}
+
+impl<'a> Watch<'a> {
+    /// Returns the leader's pass, if it shows the members as they are now.
+    pub(crate) fn usable(&self) -> Result<&Leading<'a>, Blind> {
+        let blind = |code, level, headline, sentence| Err(Blind { code, level, headline, sentence });
+        match self {
+            Self::Current(Leading { problem: Some(problem), .. }) => blind(
+                "cluster_unreadable",
+                Level::Down,
+                "The cluster does not answer, so no server is protected. You are needed.",
+                format!(
+                    "Nothing is switched off or restarted while the member list cannot be read. Look at the servers, \
+                     their network and APELORA_INCUS_URL. The worker says: {}.",
+                    problem.trim_end_matches('.')
+                ),
+            ),
+            Self::Current(leading) => Ok(leading),
+            Self::Stale(sentence) => blind(
+                "no_leader",
+                Level::Down,
+                "Nobody watches the servers, so none is protected. You are needed.",
+                sentence.clone(),
+            ),
+            Self::Unknown(sentence) => blind(
+                "cannot_tell",
+                Level::Unknown,
+                "This host cannot tell how the servers are.",
+                sentence.clone(),
+            ),
+        }
+    }
+}
+
+impl<'a> Facts<'a> {
+    /// Returns the servers that belong to the cluster.
+    pub(crate) fn members(&self) -> impl Iterator<Item = &Server<'a>> + Clone {
+        self.servers.iter().filter(|server| server.condition.state != MemberState::NotAMember)
+    }
+}
+
+impl<'a> Server<'a> {
+    /// Whether the cluster lists the member as alive, and no power-off of it is under way.
+    pub(crate) fn runs(&self) -> bool {
+        self.listed.as_ref().is_some_and(ListedStatus::is_alive)
+            && self.condition.state != MemberState::BeingSwitchedOff
+            && !self.is_off()
+    }
+
+    /// Whether the member is proven off.
+    pub(crate) fn is_off(&self) -> bool {
+        matches!(self.condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere)
+    }
+
+    pub(crate) fn is_evacuated(&self) -> bool {
+        matches!(self.listed, Some(ListedStatus::Moved(_)))
+    }
+
+    /// Whether the member is locked, or is evacuated and answers.
+    pub(crate) fn is_in_planned_work(&self) -> bool {
+        self.is_locked || self.condition.state == MemberState::Evacuated
+    }
+
+    /// The instances that are on the member, and those that its recovery has moved away.
+    pub(crate) fn instances(&self) -> &'a [InstanceStatus] {
+        self.status.map_or(&[], |status| &status.instances)
+    }
+}

@@ -1,0 +1,122 @@
+//! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
+
+use apelora_api::{Finding, Level};
+use apelora_fencing::condition::MemberState;
+
+use crate::facts::{Facts, Server};
+use crate::findings::{Draft, finding};
+use crate::instances::{Placed, is_restarting, label};
+use crate::text::Names;
+
+pub(crate) fn findings(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for server in &facts.servers {
+        let name = Names::from_iter([server.name]);
+        let is_own =
+            |instance: &&Placed<'_>| instance.member == server.name && !is_restarting(instance.status);
+        let down: Names =
+            placed.iter().filter(is_own).filter(|own| own.is_down()).map(Placed::label).collect();
+        let drafts =
+            [about_server(server, &down), about_instances(server, &down), about_overdue_work(server)];
+        let command = || format!("apelora member show {}", server.name);
+        findings.extend(
+            drafts.into_iter().flatten().map(|draft| draft.about(&name).with_command(command()).into()),
+        );
+    }
+    findings
+}
+
+/// Describes a server that does not simply run. `down` names the instances that are down on it.
+fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
+    let (name, condition) = (server.name, &server.condition);
+    let explanation = format!("{name}: {}.", condition.sentence.trim_start_matches("NOT PROVEN OFF, "));
+    let is_recovering =
+        condition.state == MemberState::RestartingElsewhere || server.instances().iter().any(is_restarting);
+    let (level, sentence) = match condition.state {
+        MemberState::NotAMember => return None,
+        _ if server.is_off() => {
+            let has_down = condition.needs_person || is_recovering || (!down.is_empty() && !server.is_locked);
+            if server.is_locked && !has_down {
+                return Some(planned_work(server, down));
+            }
+            let level = if has_down { Level::Down } else { Level::AtRisk };
+            let advice = if is_recovering { "" } else { " Repair it and switch it on: Apelora never does." };
+            let draft = finding(condition.state.as_str(), level, format!("{explanation}{advice}"));
+            return Some(draft.needing_person_if(condition.needs_person || !has_down));
+        }
+        MemberState::BeingSwitchedOff => (Level::Down, explanation),
+        _ if server.is_in_planned_work() => return Some(planned_work(server, down)),
+        _ if server.runs() => return None,
+        // The cluster never lists an evacuated server as Offline, and such servers are often switched off.
+        MemberState::Silent if server.is_evacuated() && down.is_empty() && !condition.needs_person => {
+            let sentence = format!("{explanation} Look at it unless that is planned.");
+            return Some(finding("evacuated_and_silent", Level::AtRisk, sentence).needing_person());
+        }
+        _ => (Level::Down, explanation),
+    };
+    Some(finding(condition.state.as_str(), level, sentence).needing_person_if(condition.needs_person))
+}
+
+/// Describes planned work without the reason that a person gave, which is not Apelora's text.
+fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
+    let name = server.name;
+    let waiting =
+        if down.is_empty() { String::new() } else { format!(" {down} {} down meanwhile.", down.is()) };
+    if server.condition.state == MemberState::Locked && !server.runs() && server.condition.needs_person {
+        let sentence = format!(
+            "{name} has been silent for longer than a reboot takes, and a power lock keeps it on.{waiting} Ask who works \
+             there. If nobody does: `apelora member work stop {name} --switch-off`, or after a clean shutdown `apelora \
+             member end-boot {name}`."
+        );
+        return finding("locked_and_silent", Level::Down, sentence).needing_person();
+    }
+    let state = match server.condition.state {
+        _ if server.is_off() => "is off",
+        MemberState::Evacuated => "is evacuated",
+        _ if server.runs() => "has a power lock, so it would not be switched off",
+        _ => "does not answer",
+    };
+    // The instances of an evacuated server are not expected to be on it.
+    let level = if server.is_evacuated() && !server.is_off() && !down.is_empty() {
+        Level::Down
+    } else {
+        Level::AtRisk
+    };
+    finding("planned_work", level, format!("{name} is in planned work and {state}.{waiting}"))
+}
+
+/// Describes the instances that are down or in trouble although their server's own finding does not say so.
+fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
+    let is_explained = server.is_off() || !(server.runs() || server.is_in_planned_work());
+    if is_explained && server.condition.state != MemberState::NotAMember {
+        return None;
+    }
+    let in_need: Vec<_> = server.instances().iter().filter(|instance| instance.needs_person).collect();
+    if let Some(first) = in_need.first() {
+        let names: Names = in_need.iter().map(|instance| label(instance)).collect();
+        let (need, example) = (names.pick("needs", "need"), names.pick("", names.first()));
+        let colon = names.pick("", ": ");
+        let sentence = format!("{names} {need} you. {example}{colon}{}", first.sentence);
+        return Some(finding("instances_down", Level::Down, sentence).needing_person());
+    }
+    let restarting: Names = server.instances().iter().filter(|own| is_restarting(own)).map(label).collect();
+    if !restarting.is_empty() {
+        let sentence = format!("{restarting} left {} and {} being restarted.", server.name, restarting.is());
+        return Some(finding("instances_restarting", Level::Down, sentence));
+    }
+    (server.runs() && !down.is_empty()).then(|| {
+        let sentence = format!("{down} {} not started yet on {}.", down.pick("has", "have"), server.name);
+        finding("instances_starting", Level::AtRisk, sentence)
+    })
+}
+
+fn about_overdue_work(server: &Server<'_>) -> Option<Draft> {
+    let name = server.name;
+    server.is_overdue.then(|| {
+        let sentence = format!(
+            "The planned work on {name} should be over, and its power is still locked. End it with `apelora member work \
+             stop {name}`, or give it more time with `apelora member work start {name} --until TIME`."
+        );
+        finding("work_overdue", Level::AtRisk, sentence).needing_person()
+    })
+}

@@ -1,0 +1,159 @@
+//! Sums the verdict up in a few sentences. They contain no running times, so they change only with the facts.
+
+use apelora_api::{Activity, Level, Status};
+use apelora_fencing::ReasonCode;
+use apelora_fencing::condition::MemberState;
+use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::PlanKind;
+use apelora_fencing::status::InstanceStatus;
+
+use crate::facts::{Facts, Server};
+use crate::instances::{Placed, has_activity, is_restarting, label, step};
+use crate::text::Names;
+
+/// Composes the headline of `status`, which is complete otherwise.
+pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status) -> String {
+    let has_code = |code: &str| status.findings.iter().any(|finding| finding.code == code);
+    let is_planned = |server: &Server<'_>| {
+        status.findings_about(server.name.as_str()).any(|finding| finding.code == "planned_work")
+    };
+    let failed: Vec<_> = facts.members().filter(|server| !server.runs() && !is_planned(server)).collect();
+    let off: Names = failed.iter().filter(|server| server.is_off()).map(|server| server.name).collect();
+    let outcome = Outcome::of(&failed, placed);
+    let mut sentences = describe_servers(&failed);
+    sentences.extend(outcome.describe(&off));
+    let is_settled =
+        off.0.len() == failed.len() && !has_code("other_failure") && outcome.restarting.is_empty();
+    match (off.is_empty(), status.protected) {
+        _ if !is_settled => {}
+        (false, 0) if outcome.waiting.is_empty() => {
+            sentences.push(format!("Until you switch {off} on, a second failure needs you."));
+        }
+        (false, 0) => sentences.push("Until then, a second failure needs you.".to_owned()),
+        (true, _) if status.level() == Level::Unknown => {
+            sentences.push("This host cannot tell whether the servers are protected.".to_owned());
+        }
+        (_, protected) => {
+            let total = status.servers.len();
+            let servers = if total == 1 { "server" } else { "servers" };
+            let is = if protected == 1 || total == 1 { "is" } else { "are" };
+            sentences.push(format!("{protected} of {total} {servers} {is} protected."));
+        }
+    }
+    let planned: Names =
+        facts.members().filter(|server| is_planned(server)).map(|server| server.name).collect();
+    if !planned.is_empty() {
+        sentences.push(format!("{planned} {} in planned work.", planned.is()));
+    }
+    if has_code("target_failing") {
+        sentences.push("Messages do not reach a target.".to_owned());
+    }
+    let mut urgent =
+        status.findings.iter().filter(|finding| finding.needs_person && finding.level == Level::Down);
+    // "Until you switch it on" asks for a person already.
+    let is_said = !outcome.waiting.is_empty() && outcome.stuck.is_empty();
+    if urgent.any(|finding| !is_said || finding.members.iter().any(|member| !off.0.contains(member))) {
+        sentences.push("You are needed.".to_owned());
+    } else if status.level() == Level::Protected {
+        sentences.push("Nothing is needed from you.".to_owned());
+    }
+    sentences.join(" ")
+}
+
+/// Says what has happened to the failed servers. Those in the same state share a sentence.
+fn describe_servers(failed: &[&Server<'_>]) -> Vec<String> {
+    let mut groups: Vec<((&str, &str), Names)> = Vec::new();
+    let mut failed = failed.to_vec();
+    failed.sort_by_key(|server| server.condition.state);
+    for server in failed {
+        let predicate = predicate(server);
+        match groups.iter_mut().find(|(other, _)| *other == predicate) {
+            Some((_, names)) => names.0.push(server.name.to_string()),
+            None => groups.push((predicate, Names::from_iter([server.name]))),
+        }
+    }
+    groups
+        .iter()
+        .map(|((singular, plural), names)| format!("{names} {}.", names.pick(singular, plural)))
+        .collect()
+}
+
+/// What is said about a failed server, in the singular and in the plural.
+fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
+    let condition = &server.condition;
+    match condition.state {
+        _ if server.is_off() => ("is off", "are off"),
+        MemberState::NotProvenOff => {
+            ("is silent and was not switched off", "are silent and were not switched off")
+        }
+        MemberState::BeingSwitchedOff => {
+            ("failed and is being switched off", "failed and are being switched off")
+        }
+        MemberState::Booting => ("may be booting", "may be booting"),
+        MemberState::Locked => {
+            ("is silent, and a power lock keeps it on", "are silent, and power locks keep them on")
+        }
+        MemberState::Unknown => ("is in an unknown state", "are in an unknown state"),
+        _ if server.is_evacuated() => ("is evacuated and silent", "are evacuated and silent"),
+        _ if condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str()) => {
+            ("is Offline in the cluster, but still runs", "are Offline in the cluster, but still run")
+        }
+        _ if condition.will_be_switched_off => (
+            "is silent, and is switched off unless it comes back",
+            "are silent, and are switched off unless they come back",
+        ),
+        _ => ("is silent and cannot be switched off", "are silent and cannot be switched off"),
+    }
+}
+
+/// The instances that a failure concerns, by what has become of them.
+#[derive(Default)]
+struct Outcome {
+    /// They run on another server.
+    restarted: Names,
+    restarting: Names,
+    /// They cannot move, and their server is off.
+    waiting: Names,
+    /// They are down for any other reason.
+    stuck: Names,
+}
+
+impl Outcome {
+    fn of(failed: &[&Server<'_>], placed: &[Placed<'_>]) -> Self {
+        let off = || failed.iter().filter(|server| server.is_off());
+        let runs_again = |instance: &&InstanceStatus| {
+            step(instance) == Some(RestartStep::Done) && has_activity(instance, Activity::Running)
+        };
+        let restarted = off().flat_map(|server| server.instances()).filter(runs_again).map(label);
+        let mut outcome = Self { restarted: restarted.collect(), ..Self::default() };
+        for instance in placed.iter().filter(|instance| instance.is_down()) {
+            let server = failed.iter().find(|server| server.name == instance.member);
+            let (status, is_off) = (instance.status, server.is_some_and(|server| server.is_off()));
+            let is_blocked = server.is_some_and(|server| server.condition.state == MemberState::ProvenOff);
+            let list = match () {
+                () if is_off && status.plan == PlanKind::Stay && instance.is_immovable() => {
+                    &mut outcome.waiting
+                }
+                () if status.needs_person || is_blocked => &mut outcome.stuck,
+                () if is_off || is_restarting(status) => &mut outcome.restarting,
+                () if server.is_some() => &mut outcome.stuck,
+                // Planned work, or a server that is starting its instances.
+                () => continue,
+            };
+            list.0.push(instance.label());
+        }
+        outcome
+    }
+
+    /// `off` names the servers that are off.
+    fn describe(&self, off: &Names) -> Vec<String> {
+        let Self { restarted, restarting, waiting, stuck } = self;
+        let sentences = [
+            (restarted, format!("{restarted} {} again.", restarted.pick("runs", "run"))),
+            (restarting, format!("{restarting} {} being restarted.", restarting.is())),
+            (stuck, format!("{stuck} {} down.", stuck.is())),
+            (waiting, format!("{waiting} {} down until you switch {off} on.", waiting.is())),
+        ];
+        sentences.into_iter().filter(|(names, _)| !names.is_empty()).map(|(_, sentence)| sentence).collect()
+    }
+}

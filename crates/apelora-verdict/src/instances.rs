@@ -1,0 +1,89 @@
+//! Gives each instance one place.
+//!
+//! The leader lists an instance that it has moved under two members: the restart under the old one, and the plan
+//! for the next failure under the new one.
+
+use std::collections::BTreeMap;
+
+use apelora_api::{Activity, OpenEnum};
+use apelora_fencing::MemberName;
+use apelora_fencing::recovery::RestartStep;
+use apelora_fencing::restart_plan::StayReason;
+use apelora_fencing::status::InstanceStatus;
+
+use crate::facts::Server;
+
+/// An instance, and the member that it is on.
+pub(crate) struct Placed<'a> {
+    pub(crate) member: &'a MemberName,
+    /// The instance's restart while that matters, and otherwise its plan.
+    pub(crate) status: &'a InstanceStatus,
+}
+
+/// Returns all instances, sorted by project and name.
+pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Vec<Placed<'a>> {
+    let mut placed = BTreeMap::new();
+    for server in servers {
+        for status in server.instances() {
+            let is_done = step(status) == Some(RestartStep::Done);
+            let is_from_older_leader = status.activity.is_none() && !is_done;
+            let Some(member) = status.location.as_ref().or(is_from_older_leader.then_some(server.name))
+            else {
+                continue;
+            };
+            let rank = (status.needs_person, is_restarting(status), member == server.name);
+            let key = (&status.project, &status.name);
+            if placed.get(&key).is_none_or(|(other, _)| *other < rank) {
+                placed.insert(key, (rank, Placed { member, status }));
+            }
+        }
+    }
+    placed.into_values().map(|(_, instance)| instance).collect()
+}
+
+pub(crate) fn step(status: &InstanceStatus) -> Option<RestartStep> {
+    status.step.as_ref().and_then(OpenEnum::known)
+}
+
+/// Whether the instance's restart has begun and has not ended.
+pub(crate) fn is_restarting(status: &InstanceStatus) -> bool {
+    step(status).is_some_and(|step| !step.is_final())
+}
+
+pub(crate) fn has_activity(status: &InstanceStatus, activity: Activity) -> bool {
+    status.activity.as_ref().is_some_and(|own| *own == activity)
+}
+
+/// The instance's name for people. It includes the project, unless that is `default`.
+pub(crate) fn label(status: &InstanceStatus) -> String {
+    match status.project.as_str() {
+        "default" => status.name.clone(),
+        project => format!("{project}/{}", status.name),
+    }
+}
+
+impl Placed<'_> {
+    pub(crate) fn label(&self) -> String {
+        label(self.status)
+    }
+
+    pub(crate) fn is_down(&self) -> bool {
+        has_activity(self.status, Activity::Down)
+    }
+
+    /// Why the plan leaves the instance on its member, unless it is stopped on purpose.
+    pub(crate) fn stay_reason(&self) -> Option<StayReason> {
+        let reason = self.status.stays_because.as_ref()?.known();
+        reason.filter(|_| !has_activity(self.status, Activity::Stopped))
+    }
+
+    /// Whether the instance's own settings keep it on its member.
+    pub(crate) fn is_immovable(&self) -> bool {
+        use StayReason::{Backups, Evacuate, LocalDevice, LocalStorage, SharedVolume};
+        step(self.status) == Some(RestartStep::Stays)
+            || matches!(
+                self.stay_reason(),
+                Some(LocalStorage | LocalDevice | Evacuate | Backups | SharedVolume)
+            )
+    }
+}

@@ -1,0 +1,113 @@
+//! The verdict on a cluster: whether anything is down, and whether it would survive the loss of any one server.
+//!
+//! [`verdict()`] is a pure function. It does not judge power-offs or restarts itself: the leader publishes what
+//! its guards and its restart plan say about each member ([`apelora_fencing::forecast`]). This crate adds what
+//! the leader cannot know, such as who would lead next, and puts the result into words. `docs/status.md` lists
+//! the findings.
+
+mod facts;
+mod failures;
+mod findings;
+mod headline;
+mod instances;
+mod notes;
+mod protection;
+mod succession;
+mod text;
+
+use apelora_api::{Activity, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
+
+pub use facts::{Facts, Leading, Server, Watch};
+
+use crate::findings::finding;
+use crate::instances::Placed;
+use crate::protection::Cause;
+
+/// Returns the verdict on the cluster.
+pub fn verdict(facts: &Facts<'_>) -> Status {
+    let placed = instances::place(&facts.servers);
+    let mut findings = Vec::new();
+    let (causes, headline) = match facts.watch.usable() {
+        Ok(leading) => {
+            let causes = protection::causes(facts, leading, &placed);
+            findings.extend(failures::findings(facts, &placed));
+            findings.extend(protection::findings(facts, leading, &causes));
+            findings.extend(notes::about_cluster(facts, leading, &placed));
+            (Some(causes), None)
+        }
+        Err(blind) => {
+            findings.push(finding(blind.code, blind.level, blind.sentence).needing_person().into());
+            (None, Some(blind.headline))
+        }
+    };
+    findings.extend(notes::about_messages(facts));
+    findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level.known()), !finding.needs_person));
+    let servers: Vec<_> = facts
+        .members()
+        .map(|server| {
+            let causes = causes.as_ref().and_then(|causes| causes.get(server.name));
+            server_status(server, causes.map(Vec::as_slice), &placed)
+        })
+        .collect();
+    let level = findings.iter().filter_map(|finding| finding.level.known()).max().unwrap_or(Level::Protected);
+    let mut status = Status {
+        level: OpenEnum::Known(level),
+        needs_person: findings.iter().any(|finding| finding.needs_person),
+        headline: String::new(),
+        protected: servers.iter().filter(|server| server.protected).count(),
+        servers,
+        findings,
+        instances: placed.len(),
+        down: placed.iter().filter(|instance| instance.is_down()).map(Placed::label).collect(),
+    };
+    status.headline = headline.map_or_else(|| headline::compose(facts, &placed, &status), str::to_owned);
+    status
+}
+
+/// Lists all instances with the members that they are on and would go to.
+pub fn instances(facts: &Facts<'_>) -> Instances {
+    let (status, current) = (verdict(facts), facts.watch.usable().is_ok());
+    let placed = instances::place(&facts.servers);
+    let causes = facts.watch.usable().ok().map(|leading| protection::causes(facts, leading, &placed));
+    let describe = |instance: &Placed<'_>| {
+        // Another instance's lack of room does not keep this one from moving.
+        let causes = causes.as_ref().and_then(|causes| causes.get(instance.member));
+        let is_recovered =
+            causes.is_some_and(|causes| causes.iter().all(|cause| matches!(cause, Cause::Stays(..))));
+        let activity = instance.status.activity.clone().filter(|_| current);
+        PlacedInstance {
+            project: instance.status.project.clone(),
+            name: instance.status.name.clone(),
+            member: instance.member.to_string(),
+            activity: activity.unwrap_or(OpenEnum::Known(Activity::Unknown)),
+            protected: is_recovered && instance.status.step.is_none() && instance.status.target.is_some(),
+            target: instance.status.target.as_ref().map(ToString::to_string),
+            sentence: match status.server(instance.member.as_str()).and_then(|server| server.cause.as_ref()) {
+                Some(cause) if !is_recovered && instance.status.step.is_none() => {
+                    format!("{} But {} is not protected: {cause}.", instance.status.sentence, instance.member)
+                }
+                _ => instance.status.sentence.clone(),
+            },
+        }
+    };
+    Instances { current, instances: placed.iter().map(describe).collect() }
+}
+
+/// `causes` is `None` if nobody watches the server.
+fn server_status(server: &Server<'_>, causes: Option<&[Cause]>, placed: &[Placed<'_>]) -> ServerStatus {
+    let own = || placed.iter().filter(|instance| instance.member == server.name);
+    ServerStatus {
+        name: server.name.to_string(),
+        state: server.condition.state,
+        protected: causes.is_some_and(<[Cause]>::is_empty),
+        cause: causes
+            .map_or(Some("it is not watched".to_owned()), |causes| causes.first().map(Cause::summary)),
+        planned_work: server.is_in_planned_work(),
+        instances: own().count(),
+        immovable: own().filter(|instance| instance.is_immovable()).map(Placed::label).collect(),
+        health: server.status.and_then(|status| status.health.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,102 @@
+//! Findings that do not depend on a failure: instances that cannot move, nodes, hardware health and messages.
+
+use apelora_api::{Finding, Level};
+use apelora_fencing::condition::MemberState;
+use apelora_fencing::status::Health;
+
+use crate::facts::{Facts, Leading, Server};
+use crate::findings::{Draft, finding};
+use crate::instances::Placed;
+use crate::text::Names;
+
+/// Returns notes, which leave a protected cluster protected.
+pub(crate) fn about_cluster(facts: &Facts<'_>, leading: &Leading<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
+    let is_mapped =
+        |server: &&Server<'_>| leading.map.members.iter().any(|entry| entry.member == *server.name);
+    let strangers = facts.servers.iter().filter(|server| server.condition.state == MemberState::NotAMember);
+    let notes = facts
+        .members()
+        .filter_map(health)
+        .chain(strangers.filter(is_mapped).map(|server| stranger(server, facts)));
+    notes.chain(unbound(facts)).chain(immovable(facts, placed)).map(Finding::from).collect()
+}
+
+pub(crate) fn about_messages(facts: &Facts<'_>) -> Option<Finding> {
+    if !facts.has_targets {
+        let sentence =
+            "Apelora sends no message when this verdict changes, because it has no target.".to_owned();
+        let note = finding("no_message_target", Level::Protected, sentence);
+        return Some(note.with_command("apelora notify add --help".to_owned()).into());
+    }
+    (!facts.failing_targets.is_empty()).then(|| {
+        let sentence =
+            format!("Messages do not arrive: {}.", facts.failing_targets.join("; ").trim_end_matches('.'));
+        let draft = finding("target_failing", Level::AtRisk, sentence).needing_person();
+        draft.with_command("apelora notify list".to_owned()).into()
+    })
+}
+
+fn health(server: &Server<'_>) -> Option<Draft> {
+    let word = match server.status?.health.as_ref()?.known()? {
+        Health::Ok => return None,
+        Health::Warning => "Warning",
+        Health::Critical => "Critical",
+    };
+    let node = server.node.filter(|_| !server.is_in_maintenance);
+    let offer =
+        if node.is_some() { " Look at the BMC's log. If hardware has failed, place a hold." } else { "" };
+    let sentence = format!(
+        "The BMC of {} reports the health {word}, so the server is the last choice for restarts.{offer}",
+        server.name
+    );
+    let command = node.map(|node| {
+        format!("apelora node maintenance add {node} --type hardware_failure --reason \"The BMC reports the health {word}\"")
+    });
+    Some(
+        finding("health", Level::Protected, sentence)
+            .about(&Names::from_iter([server.name]))
+            .with_command(command),
+    )
+}
+
+/// Describes an entry of the BMC map that names no member.
+fn stranger(server: &Server<'_>, facts: &Facts<'_>) -> Draft {
+    let name = server.name;
+    let short = |name: &str| name.trim().split('.').next().unwrap_or_default().to_lowercase();
+    let similar = facts.members().find(|member| short(member.name.as_str()) == short(name.as_str()));
+    let advice = similar.map_or("Correct or remove the entry.".to_owned(), |member| {
+        format!("The cluster spells it {}.", member.name)
+    });
+    let sentence = format!("The BMC map names {name}, which is not a member of the cluster. {advice}");
+    finding("not_a_member", Level::Protected, sentence).with_command("apelora bmc check".to_owned())
+}
+
+fn unbound(facts: &Facts<'_>) -> Option<Draft> {
+    let names: Names =
+        facts.members().filter(|server| server.node.is_none()).map(|server| server.name).collect();
+    (!names.is_empty()).then(|| {
+        let sentence = format!(
+            "{names} {} bound to no node, so no hold or power lock applies to {}. Name a member's node in the BMC map, \
+             as \"node\": \"UUID\".",
+            names.is(),
+            names.it()
+        );
+        let command = format!("apelora member show {}", names.first());
+        finding("no_node", Level::Protected, sentence).about(&names).with_command(command)
+    })
+}
+
+/// Names the instances that a failure would leave down. Those that are down already have their own finding.
+fn immovable(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
+    let runs = |instance: &&Placed<'_>| {
+        facts.members().any(|server| server.name == instance.member && server.runs())
+    };
+    let stuck = placed.iter().filter(|instance| instance.is_immovable()).filter(runs);
+    let names: Names =
+        stuck.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
+    (!names.is_empty()).then(|| {
+        let (is, its) = (names.is(), names.pick("its", "their"));
+        let sentence = format!("{names} cannot move, and {is} down whenever {its} server is.");
+        finding("immovable", Level::Protected, sentence).with_command("apelora instance list".to_owned())
+    })
+}

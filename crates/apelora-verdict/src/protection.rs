@@ -1,0 +1,310 @@
+//! Answers whether the cluster would survive the loss of each member, and says what to do if not.
+
+use std::collections::BTreeMap;
+
+use apelora_api::{Finding, Level, OpenEnum};
+use apelora_fencing::condition::{MemberState, persistent_reason_text};
+use apelora_fencing::forecast::Doubt;
+use apelora_fencing::reason::ReasonKind;
+use apelora_fencing::restart_plan::StayReason;
+use apelora_fencing::status::MapCondition;
+use apelora_fencing::{MemberName, ReasonCode};
+
+use crate::facts::{Facts, Leading, Server};
+use crate::findings::finding;
+use crate::instances::Placed;
+use crate::succession;
+use crate::text::Names;
+
+/// Why a member is not protected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The member does not run, or is in planned work. Another finding says more.
+    Away(&'static str),
+    /// The leader is too old to publish a forecast, or is newer and names a cause that this version lacks.
+    OtherVersion,
+    /// The leader has not reported about itself, or has given up the leader lease.
+    LeaderChanges,
+    /// A guard would refuse the power-off, or the BMC has failed its check.
+    Refused(ReasonCode),
+    /// The leader does not know enough.
+    Doubt(Doubt),
+    DryRun,
+    /// No worker would be left.
+    OnlyWorker,
+    /// The workers that are left would have no database.
+    Database,
+    /// The named worker could lead next, and cannot use the member's BMC.
+    SuccessorLacksBmc(String),
+    /// The named instances would find no target.
+    Stays(StayReason, Names),
+}
+
+/// The causes of each member, the most important first. A protected member has none.
+pub(crate) type Causes<'a> = BTreeMap<&'a MemberName, Vec<Cause>>;
+
+pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &Leading<'_>, placed: &[Placed<'_>]) -> Causes<'a> {
+    let of_server = |server: &Server<'_>| match server.condition.state {
+        _ if server.is_in_planned_work() => vec![Cause::Away("it is in planned work")],
+        _ if server.is_off() => vec![Cause::Away("it is off")],
+        MemberState::Unknown if server.runs() => vec![Cause::OtherVersion],
+        MemberState::Unknown => vec![Cause::Away("its state is not known")],
+        _ if !server.runs() => vec![Cause::Away("it is silent")],
+        _ => of_running_server(server, facts, leading, placed),
+    };
+    facts.members().map(|server| (server.name, of_server(server))).collect()
+}
+
+fn of_running_server(
+    server: &Server<'_>,
+    facts: &Facts<'_>,
+    leading: &Leading<'_>,
+    placed: &[Placed<'_>],
+) -> Vec<Cause> {
+    let Some(forecast) = server.status.and_then(|status| status.forecast.as_ref()) else {
+        let is_older = leading.worker.is_none();
+        return vec![if is_older { Cause::OtherVersion } else { Cause::Doubt(Doubt::NotListedYet) }];
+    };
+    // Without a majority there is no second member to ask either.
+    let lacks_majority = forecast.refusals.contains(&OpenEnum::Known(ReasonCode::NotMinority));
+    let refusals =
+        forecast.refusals.iter().filter(|reason| !lacks_majority || **reason != ReasonCode::ViewDisagrees);
+    let mut causes: Vec<_> =
+        refusals.map(|reason| reason.known().map_or(Cause::OtherVersion, Cause::Refused)).collect();
+    causes.extend(match leading.worker {
+        Some(leader) => succession::obstacle(server.name, leader, &facts.workers, placed),
+        None => Some(Cause::LeaderChanges),
+    });
+    let mut stays: BTreeMap<StayReason, Names> = BTreeMap::new();
+    for instance in
+        placed.iter().filter(|instance| instance.member == server.name && !instance.is_immovable())
+    {
+        if let Some(reason) = instance.stay_reason().filter(|reason| reason.is_temporary()) {
+            stays.entry(reason).or_default().0.push(instance.label());
+        }
+    }
+    causes.extend(stays.into_iter().map(|(reason, names)| Cause::Stays(reason, names)));
+    causes
+        .extend(forecast.doubts.iter().map(|doubt| doubt.known().map_or(Cause::OtherVersion, Cause::Doubt)));
+    causes
+}
+
+/// Returns one finding for each cause, with all the members that have it.
+pub(crate) fn findings(facts: &Facts<'_>, leading: &Leading<'_>, causes: &Causes<'_>) -> Vec<Finding> {
+    let mut groups: Vec<(&Cause, Names)> = Vec::new();
+    for (member, cause) in
+        causes.iter().flat_map(|(member, all)| all.iter().map(move |cause| (member, cause)))
+    {
+        match groups.iter_mut().find(|(other, _)| *other == cause) {
+            Some((_, members)) => members.0.push(member.to_string()),
+            None => groups.push((cause, Names::from_iter([member]))),
+        }
+    }
+    let away: Names = facts.members().filter(|server| !server.runs()).map(|server| server.name).collect();
+    let has_planned_work = facts.members().any(Server::is_in_planned_work);
+    let context = Context { leading, away, has_planned_work };
+    let mut findings: Vec<_> =
+        groups.iter().filter_map(|(cause, members)| cause.finding(members, &context)).collect();
+    if causes.is_empty() {
+        let sentence = "The worker has not listed any member yet.".to_owned();
+        findings.push(finding("not_listed_yet", Level::AtRisk, sentence).into());
+    }
+    findings
+}
+
+/// What the remedy of a cause depends on.
+struct Context<'a> {
+    leading: &'a Leading<'a>,
+    /// The members that do not run, or are evacuated.
+    away: Names,
+    has_planned_work: bool,
+}
+
+/// The remedy of a cause.
+enum Remedy {
+    /// The cause passes by itself, or is intended. The text says so.
+    None(String),
+    /// A person must do what the text says, and may begin with the command.
+    Person(String, Option<String>),
+}
+
+impl Cause {
+    /// The cause in a few words, with the member as "it".
+    pub(crate) fn summary(&self) -> String {
+        let text = match self {
+            Self::Away(text) => text,
+            Self::OtherVersion => "the leading worker has another version",
+            Self::LeaderChanges => "the workers are choosing a leader",
+            Self::Refused(ReasonCode::NotMinority) => {
+                "after its failure, half of the servers or more would be silent"
+            }
+            Self::Refused(ReasonCode::ViewDisagrees) => "no second member would confirm that it is silent",
+            Self::Refused(ReasonCode::ViewUnreadable) => "the worker reads the cluster through it alone",
+            Self::Refused(ReasonCode::FailureDomain) => "its whole failure domain would be silent",
+            Self::Refused(ReasonCode::NeverOnline) => "the worker has only just found it",
+            Self::Refused(ReasonCode::HistoryLost) => "the database was restored recently",
+            Self::Refused(reason) => {
+                persistent_reason_text(*reason).unwrap_or("a guard would refuse its power-off")
+            }
+            Self::Doubt(Doubt::NotCheckedYet) => "its BMC has not passed a check yet",
+            Self::Doubt(Doubt::CheckOverdue) => "its BMC has not been checked for a long time",
+            Self::Doubt(Doubt::NotListedYet) => "its restart plan is not up to date yet",
+            Self::Doubt(Doubt::InventoryStale) => "its instances or the other members' room cannot be read",
+            Self::Doubt(Doubt::OtherFailure) => "another server's failure is not dealt with yet",
+            Self::Doubt(Doubt::MayBeSwapped) => "its BMC could be that of a server that does not answer",
+            Self::DryRun => "a worker runs with --dry-run",
+            Self::OnlyWorker => "no other worker could lead",
+            Self::Database => "it runs Apelora's database",
+            Self::SuccessorLacksBmc(worker) => {
+                return format!("worker {worker} would lead, and cannot use its BMC");
+            }
+            Self::Stays(StayReason::NoRoom, instances) => {
+                return format!("no other server has room for {instances}");
+            }
+            Self::Stays(_, instances) => return format!("no other server can take {instances}"),
+        };
+        text.to_owned()
+    }
+
+    fn code(&self) -> &'static str {
+        match self {
+            Self::Away(_) => "away",
+            Self::OtherVersion => "other_version",
+            Self::LeaderChanges => "leader_changes",
+            Self::Refused(reason) => reason.as_str(),
+            Self::Doubt(doubt) => doubt.into(),
+            Self::DryRun => ReasonCode::DryRun.as_str(),
+            Self::OnlyWorker => "only_worker",
+            Self::Database => "only_database",
+            Self::SuccessorLacksBmc(_) => "successor_lacks_bmc",
+            Self::Stays(StayReason::NoRoom, _) => "no_room",
+            Self::Stays(..) => "no_restart_target",
+        }
+    }
+
+    fn finding(&self, members: &Names, context: &Context<'_>) -> Option<Finding> {
+        let (text, needs_person, command) = match self.remedy(members.first(), context)? {
+            Remedy::None(text) => (text, false, None),
+            Remedy::Person(text, command) => (text, true, command),
+        };
+        let (is, each) = (members.is(), members.pick("", " For each,"));
+        let sentence = match members.0.len() {
+            1 => format!("{members} {is} not protected: {}. {text}", self.summary()),
+            _ if self.is_about_cluster() => {
+                format!("{members} {is} not protected: {}. {text}", self.summary())
+            }
+            _ => format!("{members} {is} not protected.{each} {}. {text}", self.summary()),
+        };
+        let level = if *self == Self::OtherVersion { Level::Unknown } else { Level::AtRisk };
+        let draft = finding(self.code(), level, sentence).about(members);
+        Some(draft.needing_person_if(needs_person).with_command(command).into())
+    }
+
+    /// Whether the summary does not refer to the member.
+    fn is_about_cluster(&self) -> bool {
+        !self.summary().split(' ').any(|word| matches!(word, "it" | "its"))
+    }
+
+    /// `member` is one of the members that have this cause. Returns `None` if another finding has the remedy.
+    fn remedy(&self, member: &str, context: &Context<'_>) -> Option<Remedy> {
+        let passes = || Remedy::None("That passes by itself.".to_owned());
+        let person = |text: &str, command: Option<String>| Remedy::Person(text.to_owned(), command);
+        Some(match self {
+            Self::Away(_) => return None,
+            Self::OtherVersion => {
+                person("Run the same version of server and worker.", Some("apelora version".into()))
+            }
+            Self::LeaderChanges | Self::Doubt(Doubt::NotCheckedYet | Doubt::NotListedYet) => passes(),
+            Self::Doubt(Doubt::OtherFailure) => Remedy::None("A second failure now may need you.".to_owned()),
+            Self::Refused(reason) => refusal_remedy(*reason, member, context).unwrap_or_else(passes),
+            Self::Doubt(Doubt::CheckOverdue) => person(
+                "Look at the worker's log, and try the BMC on its host.",
+                Some(format!("apelora bmc check {member}")),
+            ),
+            Self::Doubt(Doubt::InventoryStale) => person(
+                "Look at Incus and at the worker's log, which says what cannot be read.",
+                Some(format!("apelora member show {member}")),
+            ),
+            Self::Doubt(Doubt::MayBeSwapped) => person(
+                "Neither server reports a hardware UUID of its own. Bring the other server back, or remove it from \
+                 the BMC map if it has left the cluster.",
+                Some("apelora bmc check".into()),
+            ),
+            Self::DryRun => person(
+                "Such a worker switches nothing off. When `apelora bmc check` passes, start every worker without \
+                 --dry-run.",
+                Some("apelora bmc check".into()),
+            ),
+            Self::OnlyWorker => Remedy::Person(
+                format!(
+                    "A failure of {member} would end the leading worker too. Run a second worker on another host, with \
+                     a database that both reach, or move Apelora to a host outside the cluster. A worker that runs \
+                     already must get the member list from two members."
+                ),
+                None,
+            ),
+            Self::Database => person(
+                "Move the database to a host outside the cluster, or run it on three servers with Galera. If it fails \
+                 over by itself, set APELORA_DATABASE_FAILS_OVER=1.",
+                None,
+            ),
+            Self::SuccessorLacksBmc(worker) => Remedy::Person(
+                format!(
+                    "Give {worker} the same BMC map and passwords as the leading worker, and try them there."
+                ),
+                Some(format!("apelora bmc check {member}")),
+            ),
+            Self::Stays(StayReason::NoRoom | StayReason::NoTarget, _)
+                if context.has_planned_work || !context.away.is_empty() =>
+            {
+                Remedy::None("That may pass when all servers are back in service.".to_owned())
+            }
+            Self::Stays(reason, _) => {
+                let advice = match reason {
+                    StayReason::NoRoom => "Free memory on the other servers, or add some.",
+                    other => other.sentence(),
+                };
+                let text =
+                    format!("{advice} If an instance need not move, set its cluster.evacuate to stop.");
+                Remedy::Person(text, Some(format!("apelora member show {member}")))
+            }
+        })
+    }
+}
+
+/// Returns `None` if the refusal passes by itself.
+fn refusal_remedy(reason: ReasonCode, member: &str, context: &Context<'_>) -> Option<Remedy> {
+    use ReasonCode as R;
+    let (away, map) = (&context.away, context.leading.map);
+    let check = || Some(format!("apelora bmc check {member}"));
+    let own_remedy = reason.remedy().replace("MEMBER", member);
+    Some(match reason {
+        R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => {
+            Remedy::None(format!("Until {away} {} back, a failure needs you.", away.is()))
+        }
+        R::NotMinority => {
+            Remedy::Person("Fencing needs at least three servers: add one to the cluster.".into(), None)
+        }
+        R::ViewUnreadable => Remedy::Person(
+            "Name several members in APELORA_INCUS_URL, and give the worker a client certificate.".into(),
+            None,
+        ),
+        R::NotMapped if map.condition == MapCondition::None => Remedy::Person(
+            "There is no BMC map. Write one, and name it in APELORA_BMC_MAP.".into(),
+            Some("apelora bmc map".into()),
+        ),
+        R::NotMapped => {
+            Remedy::Person("Add an entry to the BMC map, and try it on the worker's host.".into(), check())
+        }
+        R::MappingInvalid => {
+            let problem = map.problem.as_deref().unwrap_or("see its log").trim_end_matches('.');
+            Remedy::Person(format!("The worker says: {problem}."), Some("apelora bmc check".into()))
+        }
+        R::PowerOffDisabled => Remedy::None("A failure needs you, unless that field is cleared.".to_owned()),
+        R::NeverOnline => return None,
+        R::BmcUnreachable => Remedy::Person("Check its address and the management network.".into(), check()),
+        R::HardwareMismatch | R::HardwareUnverified | R::Distrusted => Remedy::Person(own_remedy, check()),
+        _ if reason.kind() == ReasonKind::Bmc => Remedy::Person(own_remedy, check()),
+        _ => persistent_reason_text(reason).map(|_| Remedy::Person(own_remedy, None))?,
+    })
+}

@@ -1,0 +1,372 @@
+//! Tests the verdict on small, written-out clusters. The simulation of `apelora-fencing` tests its promises.
+
+use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::condition::{Condition, MemberState};
+use apelora_fencing::forecast::Forecast;
+use apelora_fencing::status::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
+use apelora_fencing::worker_report::{Host, WorkerReport};
+
+use super::*;
+
+struct Member {
+    status: MemberStatus,
+    listed: Option<&'static str>,
+    is_locked: bool,
+    has_node: bool,
+}
+
+/// Four healthy servers, with one worker and its database outside the cluster.
+struct Cluster {
+    members: Vec<Member>,
+    workers: Vec<WorkerReport>,
+    failing_targets: Vec<String>,
+}
+
+const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
+
+fn condition(state: MemberState, needs_person: bool) -> Option<Condition> {
+    let sentence = state.as_str().replace('_', " ");
+    Some(Condition { state, needs_person, will_be_switched_off: false, reason: None, sentence })
+}
+
+fn host(name: &str) -> Host {
+    Host { name: name.to_owned(), member: NAMES.contains(&name).then(|| name.into()) }
+}
+
+fn worker(on: &str, database: &str, database_copies: usize) -> WorkerReport {
+    let bmcs = NAMES.map(Into::into).into();
+    WorkerReport {
+        host: host(on),
+        may_lead: true,
+        bmcs,
+        database: host(database),
+        database_copies,
+        ..WorkerReport::default()
+    }
+}
+
+fn member(name: &str) -> Member {
+    let status = MemberStatus {
+        member: name.into(),
+        condition: condition(MemberState::Healthy, false),
+        action: "refuse".into(),
+        sentence: String::new(),
+        guards: Vec::new(),
+        check: None,
+        power: None,
+        health: None,
+        answers: true,
+        instances: Vec::new(),
+        forecast: Some(Forecast::default()),
+    };
+    Member { status, listed: Some("Online"), is_locked: false, has_node: true }
+}
+
+/// An instance that runs on `location`, and would go to s1.
+fn instance(name: &str, location: &str) -> InstanceStatus {
+    InstanceStatus {
+        project: "default".to_owned(),
+        name: name.to_owned(),
+        plan: "restart".into(),
+        target: Some("s1".into()),
+        step: None,
+        sentence: "It would move.".to_owned(),
+        needs_person: false,
+        location: Some(location.into()),
+        activity: Some("running".into()),
+        stays_because: None,
+    }
+}
+
+fn staying(name: &str, location: &str, reason: &str) -> InstanceStatus {
+    InstanceStatus {
+        plan: "stay".into(),
+        target: None,
+        stays_because: Some(reason.into()),
+        ..instance(name, location)
+    }
+}
+
+impl Cluster {
+    fn new() -> Self {
+        Self {
+            members: NAMES.map(member).into(),
+            workers: vec![worker("ops", "ops", 1)],
+            failing_targets: Vec::new(),
+        }
+    }
+
+    fn member(&mut self, name: &str) -> &mut Member {
+        self.members.iter_mut().find(|member| member.status.member.as_str() == name).unwrap()
+    }
+
+    fn refuse(&mut self, names: &[&str], reason: &str) {
+        for name in names {
+            self.member(name).status.forecast.as_mut().unwrap().refusals.push(reason.into());
+        }
+    }
+
+    /// Lists a member as Offline. The others then lack a majority for a second failure.
+    fn fail(&mut self, name: &str, state: MemberState, needs_person: bool) -> &mut Member {
+        self.refuse(&NAMES, "not_minority");
+        let member = self.member(name);
+        (member.listed, member.status.forecast) = (Some("Offline"), None);
+        member.status.condition = condition(state, needs_person);
+        member
+    }
+
+    fn judge<T>(&self, watch: Option<Watch<'_>>, judge: fn(&Facts<'_>) -> T) -> T {
+        let entry = |member: &Member| MappedStatus {
+            member: member.status.member.clone(),
+            provider: "redfish".into(),
+            target: String::new(),
+            uuid: None,
+            secrets: Vec::new(),
+        };
+        let members = self.members.iter().map(entry).collect();
+        let map = MapStatus {
+            condition: MapCondition::Valid,
+            sha256: None,
+            problem: None,
+            warnings: Vec::new(),
+            members,
+        };
+        let servers = self.members.iter().map(|member| Server {
+            name: &member.status.member,
+            listed: member.listed.map(ListedStatus::from_name),
+            condition: member.status.condition.clone().unwrap(),
+            status: Some(&member.status),
+            is_locked: member.is_locked,
+            is_overdue: false,
+            node: member.has_node.then(|| member.status.member.as_str()),
+            is_in_maintenance: false,
+        });
+        judge(&Facts {
+            watch: watch.unwrap_or(Watch::Current(Leading {
+                worker: self.workers.first(),
+                problem: None,
+                map: &map,
+            })),
+            servers: servers.collect(),
+            workers: self.workers.iter().collect(),
+            failing_targets: self.failing_targets.clone(),
+            has_targets: true,
+        })
+    }
+
+    fn verdict(&self) -> Status {
+        self.judge(None, verdict)
+    }
+
+    /// Returns each finding as its code and its members.
+    fn findings(&self) -> Vec<String> {
+        let findings = self.verdict().findings.into_iter();
+        findings
+            .map(|finding| format!("{} {}", finding.code, finding.members.join(",")).trim().to_owned())
+            .collect()
+    }
+
+    #[track_caller]
+    fn assert(&self, exit_code: u8, needs_person: bool, headline: &str) {
+        let status = self.verdict();
+        assert_eq!(
+            (status.level().exit_code(), status.needs_person, &*status.headline),
+            (exit_code, needs_person, headline)
+        );
+    }
+}
+
+#[test]
+fn a_healthy_cluster_is_protected() {
+    let cluster = Cluster::new();
+    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+    assert!(cluster.findings().is_empty());
+}
+
+#[test]
+fn servers_that_the_map_lacks_are_counted_and_get_a_command() {
+    let mut cluster = Cluster::new();
+    cluster.refuse(&["s2", "s3", "s4"], "not_mapped");
+    cluster.assert(1, true, "1 of 4 servers is protected.");
+    let status = cluster.verdict();
+    assert_eq!(cluster.findings(), ["not_mapped s2,s3,s4"]);
+    assert_eq!(status.findings[0].command.as_deref(), Some("apelora bmc check s2"));
+    assert_eq!(status.servers[1].cause.as_deref(), Some("the BMC map does not name it"));
+}
+
+#[test]
+fn a_misspelt_name_in_the_map_is_no_fifth_server() {
+    let mut cluster = Cluster::new();
+    cluster.refuse(&["s3"], "not_mapped");
+    let mut stranger = member("S3");
+    (stranger.listed, stranger.status.condition) = (None, condition(MemberState::NotAMember, false));
+    cluster.members.insert(0, stranger);
+    cluster.assert(1, true, "3 of 4 servers are protected.");
+    assert!(cluster.verdict().findings[1].sentence.ends_with("The cluster spells it s3."));
+}
+
+#[test]
+fn the_worker_and_its_database_must_outlive_a_member() {
+    let dry = |worker| WorkerReport { dry_run: true, ..worker };
+    let galera = |copies| ["s1", "s2", "s3"].map(|on| worker(on, on, copies))[..copies].to_vec();
+    for (workers, expected) in [
+        (vec![worker("s1", "s1", 1)], &["only_worker s1"][..]),
+        (vec![worker("s1", "db", 1), worker("s2", "db", 1)], &[]),
+        (vec![worker("s1", "s1", 1), worker("s2", "s1", 1)], &["only_database s1"]),
+        // The second worker reaches the database at an address that the cluster does not list.
+        (vec![worker("s1", "s1", 1), worker("s2", "10.9.0.1", 1)], &["only_database s1"]),
+        (vec![worker("ops", "s4", 1)], &["only_database s4"]),
+        (vec![WorkerReport { database_fails_over: true, ..worker("ops", "s4", 1) }], &[]),
+        (galera(3), &[]),
+        (galera(2), &["only_database s1,s2"]),
+        (
+            vec![worker("s1", "db", 1), WorkerReport { may_lead: false, ..worker("s2", "db", 1) }],
+            &["only_worker s1"],
+        ),
+        (vec![worker("s1", "db", 1), worker("s2", "db", 1), dry(worker("s3", "db", 1))], &["dry_run s1"]),
+        (vec![dry(worker("ops", "ops", 1))], &["dry_run s1,s2,s3,s4"]),
+        (
+            vec![worker("s1", "db", 1), WorkerReport { bmcs: Vec::new(), ..worker("s2", "db", 1) }],
+            &["successor_lacks_bmc s1"],
+        ),
+        (vec![worker("tools.example.org", "tools.example.org", 1)], &["only_worker s2"]),
+        (Vec::new(), &["leader_changes s1,s2,s3,s4"]),
+    ] {
+        let mut cluster = Cluster { workers, ..Cluster::new() };
+        cluster.member("s2").status.instances = vec![instance("tools", "s2")];
+        assert_eq!(cluster.findings(), expected, "{:?}", cluster.workers);
+    }
+}
+
+#[test]
+fn an_instance_without_room_is_a_risk_and_one_on_a_local_disk_is_a_note() {
+    let mut cluster = Cluster::new();
+    let stopped = InstanceStatus { activity: Some("stopped".into()), ..staying("old", "s3", "no_target") };
+    cluster.member("s3").status.instances =
+        vec![staying("cache", "s3", "local_storage"), instance("web", "s3"), stopped];
+    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+    assert_eq!(cluster.verdict().servers[2].immovable, ["cache"]);
+    cluster.member("s3").status.instances.push(staying("db1", "s3", "no_room"));
+    cluster.assert(1, true, "3 of 4 servers are protected.");
+    assert_eq!(cluster.findings(), ["no_room s3", "immovable"]);
+    assert_eq!(cluster.verdict().servers[2].cause.as_deref(), Some("no other server has room for db1"));
+    let listed = cluster.judge(None, instances).instances;
+    let protected: Vec<_> = listed.iter().map(|instance| (&*instance.name, instance.protected)).collect();
+    assert_eq!(protected, [("cache", false), ("db1", false), ("old", false), ("web", true)]);
+}
+
+#[test]
+fn after_a_failure_each_instance_is_named_and_counted_once() {
+    let mut cluster = Cluster::new();
+    let moved = |name| InstanceStatus { step: Some("done".into()), ..instance(name, "s4") };
+    let down = |name| InstanceStatus {
+        step: Some("stays".into()),
+        activity: Some("down".into()),
+        needs_person: true,
+        ..staying(name, "s3", "local_storage")
+    };
+    let deleted = InstanceStatus { location: None, activity: Some("stopped".into()), ..moved("scratch") };
+    cluster.fail("s3", MemberState::ProvenOff, true).status.instances =
+        vec![down("cache"), moved("db2"), down("licence"), moved("queue"), deleted];
+    cluster.member("s4").status.instances = vec![instance("db2", "s4"), instance("queue", "s4")];
+    cluster.assert(
+        2,
+        true,
+        "s3 is off. db2 and queue run again. cache and licence are down until you switch s3 on. Until then, a second \
+         failure needs you.",
+    );
+    let status = cluster.verdict();
+    assert_eq!(status.servers.iter().map(|server| server.instances).collect::<Vec<_>>(), [0, 0, 2, 2]);
+    assert_eq!((status.instances, &status.down[..]), (4, &["cache".to_owned(), "licence".to_owned()][..]));
+
+    let s3 = &mut cluster.member("s3").status;
+    s3.instances.retain(|instance| !instance.needs_person);
+    s3.condition = condition(MemberState::ProvenOff, false);
+    cluster.assert(
+        1,
+        true,
+        "s3 is off. db2 and queue run again. Until you switch s3 on, a second failure needs you.",
+    );
+}
+
+#[test]
+fn a_failure_that_apelora_handles_is_down_and_needs_nobody() {
+    let mut cluster = Cluster::new();
+    let web = InstanceStatus {
+        step: Some("moving".into()),
+        activity: Some("down".into()),
+        ..instance("web", "s3")
+    };
+    cluster.fail("s3", MemberState::RestartingElsewhere, false).status.instances = vec![web];
+    cluster.assert(2, false, "s3 is off. web is being restarted.");
+    cluster.member("s3").status.instances[0].step = None;
+    cluster.member("s3").status.condition = condition(MemberState::NotProvenOff, true);
+    cluster.assert(2, true, "s3 is silent and was not switched off. web is down. You are needed.");
+}
+
+#[test]
+fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
+    let mut cluster = Cluster::new();
+    let s2 = cluster.fail("s2", MemberState::Locked, false);
+    s2.is_locked = true;
+    s2.status.instances = vec![InstanceStatus { activity: Some("down".into()), ..instance("web", "s2") }];
+    cluster.assert(1, false, "0 of 4 servers are protected. s2 is in planned work.");
+    assert!(cluster.verdict().findings[0].sentence.ends_with("does not answer. web is down meanwhile."));
+    cluster.member("s2").status.condition = condition(MemberState::Locked, true);
+    cluster.assert(2, true, "s2 is silent, and a power lock keeps it on. web is down. You are needed.");
+}
+
+#[test]
+fn an_instance_that_needs_a_person_counts_on_a_running_server_too() {
+    let mut cluster = Cluster::new();
+    let web =
+        InstanceStatus { activity: Some("down".into()), project: "shop".to_owned(), ..instance("web", "s2") };
+    cluster.member("s2").status.instances = vec![web];
+    assert_eq!(
+        (cluster.verdict().level(), cluster.findings()),
+        (Level::AtRisk, vec!["instances_starting s2".to_owned()])
+    );
+    cluster.member("s2").status.instances[0].needs_person = true;
+    cluster.assert(2, true, "shop/web is down. 4 of 4 servers are protected. You are needed.");
+}
+
+#[test]
+fn without_a_view_of_the_cluster_nothing_is_protected() {
+    let cluster = Cluster::new();
+    for (watch, exit_code) in [(Watch::Stale(String::new()), 2), (Watch::Unknown(String::new()), 3)] {
+        let status = cluster.judge(Some(watch.clone()), verdict);
+        assert_eq!((status.level().exit_code(), status.protected, status.needs_person), (exit_code, 0, true));
+        assert!(!cluster.judge(Some(watch), instances).current);
+    }
+}
+
+#[test]
+fn an_older_worker_cannot_vouch_for_anything() {
+    let mut cluster = Cluster { workers: Vec::new(), ..Cluster::new() };
+    cluster.members.iter_mut().for_each(|member| member.status.forecast = None);
+    cluster.assert(3, true, "This host cannot tell whether the servers are protected.");
+}
+
+#[test]
+fn notes_leave_the_cluster_protected_and_a_failing_target_does_not() {
+    let mut cluster = Cluster::new();
+    cluster.member("s1").status.health = Some("critical".into());
+    cluster.member("s2").has_node = false;
+    assert_eq!(
+        (cluster.verdict().level(), cluster.findings()),
+        (Level::Protected, vec!["health s1".into(), "no_node s2".into()])
+    );
+    let offer = "apelora node maintenance add s1 --type hardware_failure --reason \"The BMC reports the health Critical\"";
+    assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some(offer));
+    cluster.failing_targets.push("ntfy at ntfy.example.org: HTTP 403".to_owned());
+    cluster.assert(1, true, "4 of 4 servers are protected. Messages do not reach a target.");
+}
+
+#[test]
+fn long_lists_are_shortened() {
+    let names = |count| (1..=count).map(|n| format!("i{n}")).collect::<text::Names>().to_string();
+    assert_eq!(
+        [names(1), names(2), names(5), names(40)],
+        ["i1", "i1 and i2", "i1, i2, i3, i4 and i5", "i1, i2, i3, i4 and 36 others"]
+    );
+}

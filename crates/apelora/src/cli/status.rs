@@ -1,0 +1,23 @@
+//! Options of `status` and `instance`.
+
+use clap::{Args, Subcommand};
+
+use super::ClientArgs;
+
+/// Options of `status`.
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Keep running, and print the verdict again whenever it changes
+    #[arg(long)]
+    pub(crate) watch: bool,
+    #[command(flatten)]
+    pub(crate) common: ClientArgs,
+}
+
+/// Show the cluster's instances.
+#[derive(Debug, Subcommand)]
+pub(crate) enum InstanceCommand {
+    /// List all instances: where each runs, and where it would go if its server failed.
+    #[command(visible_alias = "ls")]
+    List(ClientArgs),
+}

@@ -1,0 +1,172 @@
+//! Implements `apelora status` and `apelora instance list`.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use apelora_client::Client;
+use apelora_client::api::{Finding, Instances, Level, ServerStatus, Status};
+use apelora_fencing::condition::MemberState;
+
+use super::api_client;
+use crate::cli::{ClientArgs, InstanceCommand, StatusArgs};
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::output::{Format, print, print_error, print_raw, terminal_width};
+use crate::printable::printable;
+use crate::system::single_thread_runtime;
+use crate::table::{Fit, Table, hanging_indent};
+
+/// The time between two requests of `status --watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+/// Moves the cursor home and clears the terminal.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+/// Runs `apelora status`. Whatever keeps it from getting a verdict ends with the exit code 3.
+pub(super) fn run(args: StatusArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let level = show(args, environment).unwrap_or_else(|failure| {
+        print_error(&failure);
+        Level::Unknown
+    });
+    match level.exit_code() {
+        0 => Ok(()),
+        code => Err(CommandError::Exit(code)),
+    }
+}
+
+fn show(args: StatusArgs, environment: EnvVars) -> Result<Level, CommandError> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    if args.watch {
+        return single_thread_runtime()?.block_on(watch(&client, format));
+    }
+    let status = api_client::block_on(client.status())?;
+    match print(format, &render(&status, terminal_width()), &status) {
+        // A script that reads only the headline still gets the verdict's exit code.
+        Ok(()) | Err(CommandError::OutputClosed) => Ok(status.level()),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Prints the verdict whenever it changes, and goes on after errors. Returns only if the output fails.
+async fn watch(client: &Client, format: Format) -> Result<Level, CommandError> {
+    let clears = format == Format::Text && std::io::stdout().is_terminal();
+    let mut shown = None;
+    loop {
+        let answer = client.status().await.map_err(CommandError::from);
+        let text =
+            answer.as_ref().map_or_else(ToString::to_string, |status| render(status, terminal_width()));
+        if shown.as_ref() != Some(&text) {
+            if format == Format::Text && (clears || shown.is_some()) {
+                print_raw(if clears { CLEAR_SCREEN } else { "\n" })?;
+            }
+            match &answer {
+                Ok(status) => print(format, &text, status)?,
+                Err(failure) => print_error(failure),
+            }
+            shown = Some(text);
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+fn render(status: &Status, max_width: Option<usize>) -> String {
+    let mut parts = vec![hanging_indent("", &status.headline, max_width)];
+    if !status.servers.is_empty() {
+        parts.push(server_table(&status.servers, max_width));
+    }
+    parts.extend(render_findings(status.findings.iter(), max_width));
+    parts.join("\n\n")
+}
+
+/// Formats one row for each server.
+pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -> String {
+    let table = Table::new(servers)
+        .column("Server", Fit::Full, |server| &server.name)
+        .column("State", Fit::Full, |server| state_text(server.state))
+        .column("Instances", Fit::Full, |server| server.instances);
+    let table = match servers.iter().any(|server| server.health.is_some()) {
+        true => table.optional("Health", Fit::Full, |server| server.health.as_ref()),
+        false => table,
+    };
+    table.column("Protected", Fit::Wrap, protection_text).render(max_width)
+}
+
+/// Says whether a server is protected, and if not, why.
+pub(super) fn protection_text(server: &ServerStatus) -> String {
+    match (&server.cause, server.immovable.as_slice()) {
+        (Some(cause), _) => format!("no: {cause}"),
+        (None, []) => "yes".to_owned(),
+        (None, immovable) => format!("yes, except {}", immovable.join(", ")),
+    }
+}
+
+pub(super) const fn state_text(state: MemberState) -> &'static str {
+    match state {
+        MemberState::Healthy | MemberState::Unprotected => "running",
+        MemberState::NotProvenOff | MemberState::Silent => "silent",
+        MemberState::ProvenOff | MemberState::RestartingElsewhere => "off",
+        MemberState::BeingSwitchedOff => "being switched off",
+        MemberState::Booting => "booting",
+        MemberState::Locked => "locked",
+        MemberState::Evacuated => "evacuated",
+        MemberState::NotAMember => "not a member",
+        MemberState::Unknown => "not known",
+    }
+}
+
+/// Formats the findings as up to three sections: what needs a person, what goes on without one, and notes.
+pub(super) fn render_findings<'a>(
+    findings: impl Iterator<Item = &'a Finding>,
+    max_width: Option<usize>,
+) -> Vec<String> {
+    const HEADINGS: [&str; 3] = ["What to do:", "Meanwhile:", "Notes:"];
+    let heading_of = |finding: &Finding| match finding.needs_person {
+        true => HEADINGS[0],
+        false if finding.level == Level::Protected => HEADINGS[2],
+        false => HEADINGS[1],
+    };
+    let item = |finding: &Finding| {
+        // A command is not wrapped, so that it can be copied.
+        let command = finding.command.as_ref().map(|command| format!("\n    {}", printable(command)));
+        format!("{}{}", hanging_indent("* ", &finding.sentence, max_width), command.unwrap_or_default())
+    };
+    let findings: Vec<_> = findings.collect();
+    let section = |heading| {
+        let items: Vec<_> =
+            findings.iter().copied().filter(|finding| heading_of(finding) == heading).map(item).collect();
+        (!items.is_empty()).then(|| format!("{heading}\n{}", items.join("\n")))
+    };
+    HEADINGS.into_iter().filter_map(section).collect()
+}
+
+/// Runs `apelora instance`.
+pub(super) fn run_instance(command: InstanceCommand, environment: EnvVars) -> Result<(), CommandError> {
+    let InstanceCommand::List(common) = command;
+    list_instances(common, environment)
+}
+
+fn list_instances(common: ClientArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let (client, format) = api_client::create(common, environment)?;
+    let list = api_client::block_on(client.instances())?;
+    print(format, &instance_table(&list, terminal_width()), &list)
+}
+
+fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
+    let warning = if list.current {
+        ""
+    } else {
+        "This is the last known state, and may be old: `apelora status` says why.\n"
+    };
+    if list.instances.is_empty() {
+        return format!("{warning}No instance is known.");
+    }
+    let table = Table::new(&list.instances)
+        .column("Project", Fit::Truncate, |instance| &instance.project)
+        .column("Instance", Fit::Full, |instance| &instance.name)
+        .column("State", Fit::Full, |instance| &instance.activity)
+        .column("On", Fit::Full, |instance| &instance.member)
+        .column("If that server fails", Fit::Wrap, |instance| match &instance.target {
+            Some(target) if instance.protected => format!("It goes to {target}."),
+            _ => instance.sentence.clone(),
+        });
+    format!("{warning}{}", table.render(max_width))
+}
