@@ -14,6 +14,7 @@ use strum::IntoStaticStr;
 
 use self::packing::{Demand, Room};
 use crate::ids::MemberName;
+use crate::status::Health;
 
 /// The instance's `cluster.evacuate` setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -168,6 +169,8 @@ pub struct MemberCapacity {
     pub scheduler: Scheduler,
     /// The member's free memory; `None` if the member did not report it.
     pub free: Option<FreeMemory>,
+    /// The health that the member's BMC reports, if any. A bad health never excludes the member.
+    pub health: Option<Health>,
 }
 
 /// The memory that a member has left, in bytes.
@@ -320,9 +323,8 @@ impl<'a> Targets<'a> {
     pub fn new(capacity: &'a Capacity, instances_on: impl Fn(&MemberName) -> Option<usize>) -> Self {
         let mut members: Vec<_> = capacity.members.iter().filter(|member| !member.in_maintenance).collect();
         members.sort_by_key(|member| &member.member);
-        let room = |member: &'a MemberCapacity| {
-            Some((member, Room::new(member.free, instances_on(&member.member)?)))
-        };
+        let room =
+            |member: &'a MemberCapacity| Some((member, Room::new(member, instances_on(&member.member)?)));
         let (members, rooms) = members.into_iter().filter_map(room).unzip();
         Self { members, rooms, project_groups: &capacity.project_groups }
     }

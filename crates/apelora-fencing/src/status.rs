@@ -185,6 +185,17 @@ pub enum Health {
     Critical,
 }
 
+impl Health {
+    /// The health as Redfish and the BMC's own pages spell it.
+    pub const fn redfish_name(self) -> &'static str {
+        match self {
+            Self::Ok => "OK",
+            Self::Warning => "Warning",
+            Self::Critical => "Critical",
+        }
+    }
+}
+
 /// The restart plan for one instance, or the progress of its restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceStatus {

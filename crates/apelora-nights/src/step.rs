@@ -78,6 +78,8 @@ pub enum BmcEvent {
     SwitchTime(Duration),
     SwitchesOnAfter(Duration),
     WiredTo(String),
+    /// It reports this text as `Status.Health`.
+    ReportsHealth(String),
 }
 
 #[derive(Debug, Clone)]
@@ -157,6 +159,7 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     ("the BMC of SERVER needs N s to switch off", |f| bmcs(f, BmcEvent::SwitchTime(f.seconds()))),
     ("the BMC of SERVER switches it on again after N s", |f| bmcs(f, BmcEvent::SwitchesOnAfter(f.seconds()))),
     ("the BMC of SERVER is wired to SERVER", |f| bmcs(f, BmcEvent::WiredTo(f.servers[1].single()?))),
+    ("the BMC of SERVER reports the health TEXT", |f| bmcs(f, BmcEvent::ReportsHealth(f.text()))),
     ("INSTANCE moves to SERVER", |f| instance(f, InstanceEvent::MoveTo(f.servers[0].single()?))),
     ("INSTANCE is started by hand", |f| instance(f, InstanceEvent::Start)),
     ("INSTANCE is stopped by hand", |f| instance(f, InstanceEvent::Stop)),

@@ -1,6 +1,7 @@
 //! Parses Redfish resources strictly. The properties that fencing relies on must have the right type and
 //! occur only once.
 
+use apelora_fencing::status::Health;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use uuid::Uuid;
@@ -21,6 +22,8 @@ pub struct SystemReading {
     ///
     /// The text is `null` or `missing` if the BMC reports no power state.
     pub power_state: String,
+    /// The system's `Status.Health`; `None` if it is missing, null or not a known value.
+    pub health: Option<Health>,
     /// The URI of the system's reset action, or the reason why the system cannot be reset.
     pub(crate) reset: Result<String, NoReset>,
     /// Where the BMC lists the allowed reset types.
@@ -212,9 +215,27 @@ pub(crate) fn parse_system(body: &[u8], system: &SystemPath) -> Result<SystemRea
         uuid: ReportedUuid::parse(found.uuid),
         power,
         power_state,
+        health: parse_health(body),
         reset: reset_target(found.actions, system, power),
         reading: ReadingId::default(),
     })
+}
+
+/// Parses `Status.Health` (Redfish schema `Resource.Health`).
+///
+/// No power-off depends on it. It is parsed on its own, so that an odd `Status` cannot fail the reading.
+fn parse_health(body: &[u8]) -> Option<Health> {
+    #[derive(Deserialize)]
+    struct WithStatus {
+        #[serde(rename = "Status")]
+        status: serde_json::Value,
+    }
+    match serde_json::from_slice::<WithStatus>(body).ok()?.status.get("Health")?.as_str()? {
+        "OK" => Some(Health::Ok),
+        "Warning" => Some(Health::Warning),
+        "Critical" => Some(Health::Critical),
+        _ => None,
+    }
 }
 
 fn reset_target(actions: Option<Actions>, system: &SystemPath, power: PowerState) -> Result<String, NoReset> {
@@ -278,6 +299,27 @@ mod tests {
 
     fn reported(body: &str) -> Result<SystemReading, RedfishError> {
         parse_system(body.as_bytes(), &SystemPath::parse("/redfish/v1/Systems/1").unwrap())
+    }
+
+    #[test]
+    fn health_is_read_and_an_odd_status_is_no_error() {
+        for (status, health) in [
+            (r#""Status":{"State":"Enabled","Health":"OK","HealthRollup":"Critical"}"#, Some(Health::Ok)),
+            (r#""Status":{"Health":"Warning"}"#, Some(Health::Warning)),
+            (r#""Status":{"Health":"Critical"}"#, Some(Health::Critical)),
+            (r#""Status":{"Health":null}"#, None),
+            (r#""Status":{"Health":"Unknown"}"#, None),
+            (r#""Status":{"Health":3}"#, None),
+            (r#""Status":{}"#, None),
+            (r#""Status":null"#, None),
+            (r#""Status":"OK""#, None),
+            (r#""Status":{"Health":"OK"},"Status":{"Health":"Critical"}"#, None),
+            (r#""Name":"no status""#, None),
+        ] {
+            let body = format!(r#"{{"@odata.id":"/redfish/v1/Systems/1","PowerState":"On",{status}}}"#);
+            let reading = reported(&body).unwrap();
+            assert_eq!((reading.power, reading.health), (PowerState::On, health), "{status}");
+        }
     }
 
     #[test]

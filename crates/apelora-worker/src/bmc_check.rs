@@ -10,6 +10,7 @@ use apelora_fencing::bmc_map::{Access, BmcMap, CipherSuite, MapEntry, Provider};
 use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported};
+use apelora_fencing::status::Health;
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
 use apelora_maintenance::json::format_iso;
@@ -66,6 +67,9 @@ pub struct CheckRow {
     ///
     /// The value is `On`, `Off`, `PoweringOn`, `PoweringOff`, `Paused` or `Unknown`.
     pub power: Option<PowerState>,
+    /// The server's health, if the BMC reports one (Redfish). It never fails the check.
+    #[serde(default)]
+    pub health: Option<Health>,
     /// The BMC's certificate (Redfish).
     pub certificate: Option<CertificateRow>,
     /// The cipher suite of the IPMI session.
@@ -130,6 +134,14 @@ impl CheckRow {
         self.failure.is_none()
     }
 
+    /// Fails the check. If it has already failed, what `failure` found becomes advice.
+    fn add_failure(&mut self, failure: CheckFailure) {
+        match self.failure {
+            Some(_) => self.advice.push(failure.detail),
+            None => self.failure = Some(failure),
+        }
+    }
+
     fn add_unverified(&mut self, subject: Unverified, cause: impl Display) {
         self.unverified.push(subject);
         self.advice.push(format!("{subject}: {cause}"));
@@ -149,6 +161,7 @@ impl CheckRow {
             own_uuid: None,
             byte_order: None,
             power: None,
+            health: None,
             certificate: None,
             suite: None,
             privilege: None,
@@ -340,6 +353,14 @@ fn warn_if_slow(row: &mut CheckRow, read_time: Duration, limit: Duration) {
 /// Adds details of the BMC session, and advice for the operator, to a check result.
 fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now: OffsetDateTime) {
     row.vendor = details.vendor.map(str::to_owned);
+    // The power state is absent if the reading is of another server.
+    row.health = row.power.and(details.health);
+    if let Some(health) = row.health.filter(|health| *health > Health::Ok) {
+        row.advice.push(format!(
+            "the BMC reports the health {}: look at its event log. Restarts choose this server last",
+            health.redfish_name()
+        ));
+    }
     row.suite = details.suite;
     row.privilege = details.privilege.map(str::to_owned);
     let pins: &[[u8; 32]] = match &target.entry.access {

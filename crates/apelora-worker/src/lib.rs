@@ -10,6 +10,7 @@ pub mod bmc_map;
 mod cluster_view;
 mod config;
 pub mod evacuation;
+mod hardware_health;
 mod health;
 mod iso_volumes;
 mod leadership;

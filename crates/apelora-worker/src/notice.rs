@@ -9,6 +9,7 @@ use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::Condition;
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::{PowerState, SendAnswer};
+use apelora_fencing::status::Health;
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
@@ -75,6 +76,12 @@ pub enum Notice {
         reason: ReasonCode,
         /// The error message, truncated and without secrets.
         detail: String,
+    },
+    /// A member's BMC reports a hardware problem, another one, or none any more.
+    HealthChanged {
+        member: MemberName,
+        /// The new health; absent if the BMC has stopped reporting one.
+        health: Option<Health>,
     },
     /// A member is proven off. Its instances may start elsewhere.
     Fenced {
@@ -240,6 +247,7 @@ impl Notice {
             Self::PowerOffSent { .. } => ("sent", Level::WARN),
             Self::PowerRead { .. } => ("power_read", Level::INFO),
             Self::BmcFailed { .. } => ("bmc_trouble", Level::WARN),
+            Self::HealthChanged { health, .. } => ("health", warn_if(*health > Some(Health::Ok))),
             Self::Fenced { .. } => ("fenced", Level::WARN),
             Self::PowerOffEnded { outcome: RecordOutcome::Failed, .. } => ("ended", Level::ERROR),
             Self::PowerOffEnded { outcome, .. } => ("ended", warn_if(*outcome == RecordOutcome::Refused)),

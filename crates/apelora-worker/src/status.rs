@@ -254,8 +254,8 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(
             change_key,
-            "{} {} {reasons:?} {check:?} {power:?} {condition:?} {:?};",
-            member.member, member.action, member.instances
+            "{} {} {reasons:?} {check:?} {power:?} {condition:?} {:?} {:?};",
+            member.member, member.action, member.health, member.instances
         );
     }
     change_key

@@ -12,6 +12,7 @@ use tracing::info;
 
 use crate::bmc_map::MapFile;
 use crate::config::{WorkerConfig, WorkerError};
+use crate::hardware_health::HardwareHealth;
 use crate::health::{self, Health};
 use crate::leadership::{self, IdSource, IncusCluster, StoreDatabase, WallClock, WorkerContext};
 use crate::metrics::Metrics;
@@ -66,6 +67,7 @@ pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Wo
         cluster: Box::new(cluster),
         bmcs: Box::new(Providers::new(config.providers.clone(), dependencies.secrets)),
         bmc_map,
+        hardware_health: HardwareHealth::default(),
         storage_leases: if config.leases.lockspaces.is_empty() {
             LeaseSource::None
         } else {

@@ -5,11 +5,14 @@
 //! and larger instances go first within a priority. Each instance goes to the member with the most memory
 //! left. Ties are broken by fewest instances, then by name. Members whose free memory is not known come last.
 //!
+//! A member whose BMC reports Warning or Critical is chosen only if no healthier member has the memory left.
+//!
 //! If a virtual machine does not fit, the ones before it are rearranged to make room.
 
 use std::cmp::Reverse;
 
-use super::{FreeMemory, Instance, Request};
+use super::{FreeMemory, Instance, MemberCapacity, Request};
+use crate::status::Health;
 
 /// The memory booked for a running instance without a limit, so that such instances are spread too.
 const NOMINAL_MEMORY: u64 = 256 << 20;
@@ -59,11 +62,13 @@ impl Demand {
 pub(super) struct Room {
     free: Option<FreeMemory>,
     booked: Demand,
+    health: Health,
 }
 
 impl Room {
-    pub(super) fn new(free: Option<FreeMemory>, instances: usize) -> Self {
-        Self { free, booked: Demand { instances, ..Demand::default() } }
+    pub(super) fn new(member: &MemberCapacity, instances: usize) -> Self {
+        let booked = Demand { instances, ..Demand::default() };
+        Self { free: member.free, booked, health: member.health.unwrap_or(Health::Ok) }
     }
 
     pub(super) const fn book(&mut self, demand: &Demand) {
@@ -78,10 +83,11 @@ impl Room {
         })
     }
 
-    /// Orders rooms by preference; the greatest is the best.
-    fn rank(&self) -> impl Ord + use<> {
+    /// Orders rooms by preference for `demand`; the greatest is the best.
+    fn rank(&self, demand: &Demand) -> impl Ord + use<> {
         let left = self.free.map(|free| i128::from(free.ordinary) - i128::from(self.booked.expected));
-        (left, Reverse(self.booked.instances))
+        let has_enough = left.map(|left| left >= i128::from(demand.expected));
+        (has_enough, Reverse(self.health), left, Reverse(self.booked.instances))
     }
 }
 
@@ -105,7 +111,7 @@ impl Unit {
     fn fitting(&self, rooms: &[Room]) -> Vec<usize> {
         let mut fitting = self.candidates.clone();
         fitting.retain(|index| rooms[*index].fits(&self.demand));
-        fitting.sort_by_key(|index| Reverse(rooms[*index].rank()));
+        fitting.sort_by_key(|index| Reverse(rooms[*index].rank(&self.demand)));
         fitting
     }
 }
@@ -154,8 +160,11 @@ impl Search<'_> {
     fn place_all(&mut self, indices: &[usize]) -> bool {
         let Some((&index, rest)) = indices.split_first() else { return true };
         let unit = &self.units[index];
-        // The fullest member first: that leaves the largest gaps for the others.
-        for room in unit.fitting(&self.rooms).into_iter().rev() {
+        // Among equally healthy members, the fullest first: that leaves the largest gaps for the others.
+        let mut fitting = unit.fitting(&self.rooms);
+        fitting.reverse();
+        fitting.sort_by_key(|room| self.rooms[*room].health);
+        for room in fitting {
             let Some(steps) = self.steps.checked_sub(1) else { return false };
             *self.steps = steps;
             let before = self.rooms[room];

@@ -18,7 +18,12 @@ fn member(name: &str, free_gib: u64) -> MemberCapacity {
         groups: vec!["default".into()],
         scheduler: Scheduler::All,
         free: Some(FreeMemory { ordinary: free_gib * GIB, hugepages: 0 }),
+        health: None,
     }
+}
+
+fn member_with_health(name: &str, free_gib: u64, health: Health) -> MemberCapacity {
+    MemberCapacity { health: Some(health), ..member(name, free_gib) }
 }
 
 fn capacity(members: &[MemberCapacity]) -> Capacity {
@@ -142,6 +147,29 @@ fn virtual_machines_are_rearranged_if_only_that_makes_room() {
     );
     let important = Instance { priority: 1, ..vm("a", 2) };
     assert_eq!(plan(&[important, vm("b", 8)], &[member("s2", 8), member("s3", 2)]), ["s3", "s2"]);
+}
+
+#[test]
+fn a_member_with_a_bad_health_is_chosen_last_and_never_excluded() {
+    let members = [
+        member_with_health("s2", 64, Health::Critical),
+        member_with_health("s3", 5, Health::Warning),
+        member_with_health("s4", 4, Health::Ok),
+        member("s5", 4),
+    ];
+    let names = ["a", "b", "c", "d"];
+    assert_eq!(plan(&names.map(|name| vm(name, 4)), &members), ["s4", "s5", "s3", "s2"]);
+    assert_eq!(plan(&names.map(container), &members), ["s4", "s5", "s3", "s2"]);
+    assert_eq!(plan(&[vm("a", 4)], &members[..1]), ["s2"]);
+    let oversized = Instance { memory: Some(100 * GIB), ..container("a") };
+    assert_eq!(plan(&[oversized], &members), ["s4"]);
+}
+
+#[test]
+fn a_rearrangement_spares_a_member_with_a_bad_health() {
+    let important = [vm("a", 2), vm("b", 2)].map(|vm| Instance { priority: 1, ..vm });
+    let members = [member("s2", 8), member("s3", 4), member_with_health("s4", 2, Health::Warning)];
+    assert_eq!(plan(&[&important[..], &[vm("c", 8)]].concat(), &members), ["s3", "s3", "s2"]);
 }
 
 #[test]

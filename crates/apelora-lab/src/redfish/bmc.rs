@@ -167,6 +167,13 @@ impl RedfishBmc {
         }
     }
 
+    /// Sets `Status.Health` of the system `index`, such as `Warning`. Does nothing if there is no such system.
+    pub fn set_health(&self, index: usize, health: &str) {
+        if let Some(system) = self.lock().systems.get_mut(index) {
+            system.body["Status"]["Health"] = Value::from(health);
+        }
+    }
+
     /// Sets the power state of the system `index` directly, bypassing the BMC. Does nothing if there is no
     /// such system.
     pub fn set_power(&self, index: usize, power: RedfishPower) {

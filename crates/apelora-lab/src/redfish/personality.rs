@@ -57,6 +57,7 @@ impl Personality {
                 reset["ResetType@Redfish.AllowableValues"] = json!(["On", "ForceOff"]);
             }
             let mut body = properties;
+            body["Status"] = json!({ "State": "Enabled", "Health": "OK" });
             body["Actions"] = json!({ "#ComputerSystem.Reset": reset });
             (path, body)
         };

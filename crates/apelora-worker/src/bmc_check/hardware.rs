@@ -68,11 +68,11 @@ impl ReportedHardware {
     pub fn compare(&self, map: &BmcMap, rows: &mut [CheckRow]) {
         for row in rows {
             let mapped = map.get(&row.member).and_then(|entry| entry.identity.uuid());
-            let Some(mapped) = mapped else { continue };
             let Some(own) = self.0.get(&row.member).copied() else {
-                row.advice.push("no member of the cluster has this name: correct the BMC map".to_owned());
+                row.add_failure(self.not_a_member(&row.member, mapped));
                 continue;
             };
+            let Some(mapped) = mapped else { continue };
             row.own_uuid = own.map(|own| own.to_string());
             let Some(own) = own else {
                 let cause =
@@ -88,12 +88,37 @@ impl ReportedHardware {
                 );
                 row.add_unverified(Unverified::HardwareUuid, cause);
             }
-            match (self.mismatch(map, &row.member, own, mapped), &row.failure) {
-                (Some(failure), Some(_)) => row.advice.push(failure.detail),
-                (failure @ Some(_), None) => row.failure = failure,
-                (None, _) => {}
+            if let Some(failure) = self.mismatch(map, &row.member, own, mapped) {
+                row.add_failure(failure);
             }
         }
+    }
+
+    /// Returns the cluster members that `map` does not name.
+    pub fn unmapped<'a>(&'a self, map: &'a BmcMap) -> impl Iterator<Item = &'a MemberName> {
+        self.0.keys().filter(|member| map.get(member).is_none())
+    }
+
+    /// Describes a map entry whose `name` is no member's, and names the member that was probably meant.
+    fn not_a_member(&self, name: &MemberName, mapped: Option<SystemUuid>) -> CheckFailure {
+        let reports_mapped =
+            |own: &Option<SystemUuid>| own.zip(mapped).is_some_and(|(own, mapped)| own.could_be(mapped));
+        let by_uuid: Vec<_> =
+            self.0.iter().filter(|(_, own)| reports_mapped(own)).map(|(name, _)| name).collect();
+        let by_name: Vec<_> = self.0.keys().filter(|member| short_name(member) == short_name(name)).collect();
+        // The quotes make a stray space visible.
+        let found = format!("no member is called \"{name}\"");
+        let (detail, meant) = match (by_uuid.as_slice(), by_name.as_slice()) {
+            ([member], _) => (format!("{found}; its hardware UUID is that of {member}"), member),
+            (_, [member]) => (format!("{found}; did you mean {member}?"), member),
+            _ => {
+                let members: Vec<_> = self.0.keys().map(MemberName::as_str).collect();
+                let detail = format!("{found}; the members are {}", members.join(", "));
+                return CheckFailure::new(ReasonCode::NotAMember, detail);
+            }
+        };
+        let remedy = format!("Write \"{meant}\" instead of \"{name}\" in the BMC map.");
+        CheckFailure { remedy, ..CheckFailure::new(ReasonCode::NotAMember, detail) }
     }
 
     /// Compares the UUID that `member` reports (`own`) with the UUID in its map entry (`mapped`).
@@ -139,6 +164,11 @@ impl ReportedHardware {
         let mut others = self.0.iter().filter(|(name, _)| *name != member);
         others.find(|(_, own)| own.is_some_and(|own| own.could_be(uuid))).map(|(name, _)| name)
     }
+}
+
+/// Returns a name in lower case, without surrounding spaces and without a domain.
+fn short_name(name: &MemberName) -> String {
+    name.as_str().trim().split('.').next().unwrap_or_default().to_lowercase()
 }
 
 #[cfg(test)]
@@ -204,6 +234,21 @@ mod tests {
         }
         let stranger = mismatches(&REPORTED, &[("s1", 9), ("s2", 2), ("s3", 3)]);
         assert!(stranger[0].as_ref().unwrap().ends_with("which is not a member"), "{stranger:?}");
+    }
+
+    #[test]
+    fn a_name_that_is_no_member_gets_a_suggestion() {
+        let cluster = ReportedHardware(REPORTED.map(|(member, own)| (member.into(), own.map(uuid))).into());
+        for (name, server, detail, remedy) in [
+            ("rack1", 2, "its hardware UUID is that of s2", r#"Write "s2" instead of "rack1""#),
+            ("S3", 9, "did you mean s3?", r#"Write "s3" instead of "S3""#),
+            ("s3 ", 9, "did you mean s3?", r#"instead of "s3 ""#),
+            ("s1.example.org", 9, "did you mean s1?", r#"Write "s1""#),
+            ("s7", 9, "the members are s1, s2, s3", "remove it from the BMC map"),
+        ] {
+            let failure = cluster.not_a_member(&name.into(), Some(uuid(server)));
+            assert!(failure.detail.ends_with(detail) && failure.remedy.contains(remedy), "{failure:?}");
+        }
     }
 
     #[test]

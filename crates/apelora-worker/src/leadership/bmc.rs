@@ -3,6 +3,7 @@
 use apelora_fencing::bmc_map::MapEntry;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{Reading, Reported, SendPermit, SendReport};
+use apelora_fencing::status::Health;
 use apelora_fencing::{Clock, Ticket};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -45,6 +46,10 @@ pub(crate) trait BmcSession: Send {
     fn certificate_expiry(&self) -> Option<i64> {
         None
     }
+    /// The server's health in the latest reading, if the BMC reports one.
+    fn health(&self) -> Option<Health> {
+        None
+    }
     /// Logs out and disconnects.
     fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
 }
@@ -72,6 +77,10 @@ impl BmcConnector for Providers {
 impl BmcSession for ProviderSession {
     fn certificate_expiry(&self) -> Option<i64> {
         Self::certificate_expiry(self)
+    }
+
+    fn health(&self) -> Option<Health> {
+        self.details().health
     }
 
     fn read(&mut self, deadline: Instant) -> BoxFuture<'_, Result<Reported, BmcError>> {

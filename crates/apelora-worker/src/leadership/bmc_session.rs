@@ -132,7 +132,7 @@ impl SessionTask {
         let ended = self.context.clock.boot();
         let failure = result.as_ref().err().map(|error| error.reason);
         self.record_request(BmcOperation::Read, failure, ended.since(began));
-        LoopMessage::BmcRead(self.ticket, ReadDone { began, ended, result })
+        LoopMessage::BmcRead(self.ticket, ReadDone { began, ended, result }, session.health())
     }
 
     async fn power_off(

@@ -13,6 +13,7 @@ use super::cluster::ClusterSource;
 use super::database::DatabaseReader;
 use crate::bmc_map::MapFile;
 use crate::config::WorkerConfig;
+use crate::hardware_health::HardwareHealth;
 use crate::health::Health;
 use crate::metrics::Metrics;
 use crate::notice::NoticeSender;
@@ -33,6 +34,7 @@ pub(crate) struct WorkerContext {
     pub(crate) cluster: Box<dyn ClusterSource>,
     pub(crate) bmcs: Box<dyn BmcConnector>,
     pub(crate) bmc_map: MapFile,
+    pub(crate) hardware_health: HardwareHealth,
     pub(crate) storage_leases: LeaseSource,
     pub(crate) notices: NoticeSender,
     pub(crate) metrics: Metrics,

@@ -88,7 +88,7 @@ impl LeaderLoop {
             let now = self.context.clock.boot();
             let result =
                 Err(transient_error(ReasonCode::BmcUnreachable, "the session with the BMC has ended"));
-            self.sender.send(LoopMessage::BmcRead(ticket, ReadDone { began: now, ended: now, result }));
+            self.sender.send(LoopMessage::BmcRead(ticket, ReadDone { began: now, ended: now, result }, None));
         }
     }
 

@@ -23,7 +23,7 @@ use super::database::LeaderLease;
 use super::lease_renewal::{self, LoopProgress};
 use super::messages::{LoopMessage, LoopSender};
 use super::pass::PassReading;
-use super::reporter::Reporter;
+use super::reporter::{Reporter, report_health};
 use super::status_publisher::StatusPublisher;
 use super::term::LeaderTerm;
 use crate::notice::{Notice, StepDownReason};
@@ -252,10 +252,13 @@ impl LeaderLoop {
                 }
                 self.handle_event(Event::Done(ticket, EffectOutcome::Opened(result)));
             }
-            LoopMessage::BmcRead(ticket, done) => {
+            LoopMessage::BmcRead(ticket, done, health) => {
                 if let Some(session) = self.sessions.get(&ticket) {
                     let result = done.result.as_ref();
                     self.reporter.on_bmc_read(&self.context, &self.supervisor, &session.target, result);
+                    if let Ok(reported) = result {
+                        report_health(&self.context, &self.supervisor, &session.target, reported, health);
+                    }
                 }
                 self.handle_event(Event::Done(ticket, EffectOutcome::Read(done)));
             }

@@ -3,6 +3,7 @@
 use apelora_fencing::event::{BmcError, ReadDone};
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::recovery::RecoveryEvent;
+use apelora_fencing::status::Health;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Ticket};
 use tokio::sync::mpsc;
@@ -21,8 +22,8 @@ pub(crate) enum LoopMessage {
     PermitEnded(Ticket, Result<SendPermit, CommitError>, Vec<AuditRow>),
     /// A BMC session was opened, or failed to open.
     BmcOpened(Ticket, Result<(), BmcError>),
-    /// An attempt to read identity and power ended.
-    BmcRead(Ticket, ReadDone),
+    /// An attempt to read identity and power ended. The last field is the health in that reading.
+    BmcRead(Ticket, ReadDone, Option<Health>),
     /// The power-off request has finished. This message hands the permit back to the leader loop.
     PowerOffEnded(Ticket, SendReport, SendPermit),
     /// No power-off was sent: there was no valid permit, or the session had ended.

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::bmc_map::{MapState, Provider};
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
-use apelora_fencing::status;
+use apelora_fencing::status::{self, Health};
 use apelora_fencing::stored_rows::{ProofKind, StoredState};
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, NewProof, RecordOutcome, Write,
 };
-use apelora_fencing::{BootTime, Incarnation, MemberName, ReasonCode, Recovery, Supervisor};
+use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, Recovery, Supervisor};
 
 use super::context::WorkerContext;
 use super::pass::PassReading;
@@ -66,8 +66,9 @@ impl Reporter {
             power_off_sent: self.power_off_sent_at.is_some(),
             recovery,
         };
-        let status = self.status.build(&input);
-        for member in &status.members {
+        let mut status = self.status.build(&input);
+        for member in &mut status.members {
+            member.health = context.hardware_health.get(&member.member).map(OpenEnum::Known);
             if let Some(condition) = &member.condition {
                 self.report_condition(context, &member.member, condition);
             }
@@ -178,7 +179,10 @@ impl Reporter {
             return;
         }
         match &map {
-            Ok(MapState::Valid(map)) => context.notices.send(Notice::MapValid { members: map.len() }),
+            Ok(MapState::Valid(map)) => {
+                context.hardware_health.retain_mapped(map);
+                context.notices.send(Notice::MapValid { members: map.len() });
+            }
             Err(problem) => {
                 let problem = problem.clone().unwrap_or_else(|| "it cannot be read".into());
                 context.notices.send(Notice::MapInvalid { problem });
@@ -375,6 +379,26 @@ impl Reporter {
                 Notice::BmcFailed { member, provider: target.entry.provider(), reason, detail }
             }
         });
+    }
+}
+
+/// Records the health in a BMC reading, unless the reading is of another server. Reports a change.
+pub(super) fn report_health(
+    context: &WorkerContext,
+    supervisor: &Supervisor,
+    target: &Target,
+    reported: &Reported,
+    health: Option<Health>,
+) {
+    let member = &target.member;
+    let facts = supervisor.world().and_then(|w| w.members.iter().find(|m| m.name == *member));
+    let is_other_server = target.entry.identity.check(&reported.identity).is_err()
+        || facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different);
+    // Only Redfish reports a health. A reading through the entry's other provider must not erase it.
+    let has_redfish = target.entry.with_fallback().any(|entry| entry.provider() == Provider::Redfish);
+    let may_be_other_provider = health.is_none() && has_redfish && target.entry.second.is_some();
+    if !is_other_server && !may_be_other_provider && context.hardware_health.record(member, health) {
+        context.notices.send(Notice::HealthChanged { member: member.clone(), health });
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::SendAnswer;
+use apelora_fencing::status::Health;
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{ReasonCode, RecordId};
@@ -95,6 +96,15 @@ impl fmt::Display for Notice {
                 }
                 write!(f, " {}", reason.remedy())
             }
+            Self::HealthChanged { member, health } => match health {
+                None => write!(f, "{member}'s BMC no longer reports a health."),
+                Some(Health::Ok) => write!(f, "{member}'s BMC reports the health OK again."),
+                Some(health) => write!(
+                    f,
+                    "{member}'s BMC reports the health {}: look at its event log. Restarts choose {member} last.",
+                    health.redfish_name()
+                ),
+            },
             Self::Fenced { member, kind } => {
                 let source = match kind {
                     Some(ProofKind::PowerOff) => " by its power",

@@ -121,6 +121,7 @@ impl RedfishSession {
             vendor: self.client.vendor(),
             system: Some(self.redactor.text(self.client.system())),
             certificate: self.certificate.clone(),
+            health: self.latest.as_ref().and_then(|reading| reading.health),
             requests: 1,
             obstacle,
             ..SessionDetails::default()

@@ -1,6 +1,7 @@
 //! Diagnostic details about an open BMC session.
 
 use apelora_fencing::ReasonCode;
+use apelora_fencing::status::Health;
 use apelora_http::CertificateSummary;
 
 /// The details of a BMC session that `apelora bmc check` shows.
@@ -10,6 +11,8 @@ pub(crate) struct SessionDetails {
     pub(crate) vendor: Option<&'static str>,
     /// The Redfish path of the system.
     pub(crate) system: Option<String>,
+    /// The server's health in the latest reading (Redfish).
+    pub(crate) health: Option<Health>,
     /// The BMC's certificate.
     pub(crate) certificate: Option<CertificateSummary>,
     /// The IPMI cipher suite.

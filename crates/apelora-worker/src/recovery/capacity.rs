@@ -41,6 +41,7 @@ pub(super) async fn read(context: &WorkerContext) -> Result<Capacity, String> {
         groups: member.groups.clone(),
         scheduler: Scheduler::from_setting(member.scheduler.as_deref()),
         free: free.get(&name(member)).copied(),
+        health: context.hardware_health.get(&name(member)),
     };
     Ok(Capacity { members: listed.iter().map(capacity).collect(), project_groups: project_groups.collect() })
 }

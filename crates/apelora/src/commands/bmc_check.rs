@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::status::Health;
 use apelora_fencing::{Limits, MemberName};
 use apelora_worker::bmc_check::{CheckRow, ReportedHardware, check_all, targets};
 use apelora_worker::bmc_map::MapFile;
@@ -15,7 +16,7 @@ use super::worker;
 use crate::cli::BmcCheckArgs;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, UsageError};
-use crate::output::{print, print_message, progress_bar, terminal_width};
+use crate::output::{Format, print, print_message, progress_bar, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
 use crate::{logging, system};
@@ -42,30 +43,63 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Comma
         let now = system::now().assume_utc();
         let mut rows = check_all(&providers, targets, BMC_TIMEOUT, now, || bar.inc(1)).await;
         bar.finish_and_clear();
-        compare_hardware_uuids(incus, &map, &mut rows).await;
-        Ok::<_, CommandError>(rows)
+        let unmapped = compare_with_cluster(incus, &map, &mut rows).await;
+        Ok::<_, CommandError>((rows, unmapped))
     });
     // A thread that reads from a hanging file system cannot be stopped. It must not keep the process alive.
     runtime.shutdown_background();
-    let rows = result?;
-    print(format, &render(&rows), &rows)?;
+    let (rows, unmapped) = result?;
+    let names = printable(&unmapped.join(", ")).into_owned();
+    if rows.is_empty() {
+        let servers = if unmapped.is_empty() { "any server" } else { &names };
+        if format == Format::Json {
+            print(format, "", &rows)?;
+        }
+        return Err(CommandError::Failed(format!(
+            "the BMC map is empty: there is no BMC to switch off {servers}. `apelora bmc map` prints an entry for each member"
+        )));
+    }
+    let mut text = render(&rows);
+    if only.is_none() && !unmapped.is_empty() {
+        let note = format!(
+            "not in the map: {names}. Apelora does not switch off a server that the map does not name; `apelora bmc map` \
+             prints its entry"
+        );
+        if format == Format::Text {
+            text.push_str(&format!("\n\n{note}"));
+        } else {
+            print_message(&format!("warning: {note}"));
+        }
+    }
+    print(format, &text, &rows)?;
     if rows.iter().all(CheckRow::passed) { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
 
-/// Compares the BMC map with the hardware UUIDs that the members report. If the cluster is unavailable,
-/// prints a warning.
-async fn compare_hardware_uuids(incus: Result<IncusConfig, UsageError>, map: &BmcMap, rows: &mut [CheckRow]) {
+/// Compares the BMC map with the members' names and hardware UUIDs. Returns the members that it lacks.
+///
+/// If the cluster is unavailable, prints a warning.
+async fn compare_with_cluster(
+    incus: Result<IncusConfig, UsageError>,
+    map: &BmcMap,
+    rows: &mut [CheckRow],
+) -> Vec<String> {
     let hardware = match incus {
         Ok(incus) => ReportedHardware::read(&incus).await,
         Err(error) => Err(error.to_string()),
     };
     match hardware {
-        Ok(hardware) => hardware.compare(map, rows),
-        Err(error) => print_message(&format!(
-            "warning: the hardware UUIDs of the map were not compared with those that the members report, because the \
-             cluster cannot be read: {}",
-            printable(&error)
-        )),
+        Ok(hardware) => {
+            hardware.compare(map, rows);
+            hardware.unmapped(map).map(ToString::to_string).collect()
+        }
+        Err(error) => {
+            print_message(&format!(
+                "warning: the hardware UUIDs of the map were not compared with those that the members report, nor its names \
+                 with theirs, because the cluster cannot be read: {}",
+                printable(&error)
+            ));
+            Vec::new()
+        }
     }
 }
 
@@ -93,6 +127,7 @@ fn render(rows: &[CheckRow]) -> String {
             None => "ok (unverified)",
         })
         .optional("Power", Fit::Full, |row| row.power.map(PowerState::as_str))
+        .optional("Health", Fit::Full, |row| row.health.map(Health::redfish_name))
         .optional("Round trip", Fit::Full, |row| row.round_trip_ms.map(|ms| format!("{ms} ms")))
         .optional("Certificate", Fit::Full, |row| match row.certificate.as_ref()? {
             // The dates of a pinned certificate do not matter. Some BMCs make one before their clock is set.

@@ -192,6 +192,50 @@ fn entries_that_were_exchanged_are_found_although_each_bmc_is_as_mapped() {
 }
 
 #[test]
+fn a_name_that_is_no_member_fails_and_missing_members_are_listed() {
+    let bmcs = Bmcs::start();
+    bmcs.edit(|members| *members = serde_json::json!({ "s1": members["s1"], "S3": members["s3"] }));
+    let text = bmcs.check(&[]);
+    assert_eq!((text.code, text.err.as_str()), (1, ""), "{text:?}");
+    for words in [
+        " not_a_member ",
+        r#"found: no member is called "S3"; its hardware UUID is that of s3"#,
+        r#"to do: Write "s3" instead of "S3" in the BMC map."#,
+        "not in the map: s2, s3, s4.",
+    ] {
+        assert!(text.out.contains(words), "{words} in {}", text.out);
+    }
+
+    // The guides start with one server, so missing members alone are no failure.
+    bmcs.edit(|members| *members = serde_json::json!({ "s1": members["s1"] }));
+    let json = bmcs.check(&["--format", "json"]);
+    assert_eq!((json.code, json.json().as_array().unwrap().len()), (0, 1), "{json:?}");
+    assert!(json.err.contains("not in the map: s2, s3, s4."), "{json:?}");
+    assert!(!bmcs.check(&["s1"]).out.contains("not in the map"));
+
+    bmcs.edit(|members| *members = serde_json::json!({}));
+    let empty = bmcs.check(&[]);
+    assert_eq!((empty.code, empty.out.as_str()), (1, ""), "{empty:?}");
+    assert!(empty.err.contains("there is no BMC to switch off s1, s2, s3, s4."), "{empty:?}");
+    assert_eq!(bmcs.check_with("https://127.0.0.1:1", &[]).code, 1);
+}
+
+#[test]
+fn a_bad_health_is_shown_and_is_no_failure() {
+    let bmcs = Bmcs::start();
+    for (member, health) in [("s2", "Critical"), ("s3", "Unknown")] {
+        bmcs.site.bmc(member).unwrap().redfish().unwrap().set_health(0, health);
+    }
+    let text = bmcs.check(&[]);
+    assert_eq!(text.code, 0, "{text:?}");
+    assert!(text.out.lines().any(|line| line.starts_with("s2 ") && line.contains(" Critical ")), "{text:?}");
+    assert!(text.out.contains("s2, advice: the BMC reports the health Critical"), "{text:?}");
+    let rows = bmcs.check(&["--format", "json"]).json();
+    let health: Vec<_> = rows.as_array().unwrap().iter().map(|row| row["health"].as_str()).collect();
+    assert_eq!(health, [Some("ok"), Some("critical"), None, None]);
+}
+
+#[test]
 fn without_the_cluster_it_is_said_what_was_not_compared() {
     let bmcs = Bmcs::start();
     // Nothing listens at these addresses.

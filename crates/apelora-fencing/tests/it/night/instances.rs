@@ -284,6 +284,7 @@ impl Guests {
             groups: Vec::new(),
             scheduler: if self.placement.manual.contains(&n) { Scheduler::Manual } else { Scheduler::All },
             free: site.is_connected(n).then(|| FreeMemory { ordinary: self.free_memory(n), hugepages: 0 }),
+            health: None,
         });
         Capacity { members: members.collect(), ..Capacity::default() }
     }

@@ -20,6 +20,7 @@ use uuid::Uuid;
 use super::fakes::{FakeBmcs, FakeCluster, FakeDatabase, VirtualClock};
 use crate::bmc_map::MapFile;
 use crate::config::WorkerConfig;
+use crate::hardware_health::HardwareHealth;
 use crate::health::Health;
 use crate::leadership::{self, WorkerContext};
 use crate::metrics::Metrics;
@@ -96,6 +97,7 @@ impl Harness {
             cluster: Box::new(Arc::clone(&self.cluster)),
             bmcs: Box::new(Arc::clone(&self.bmcs)),
             bmc_map: MapFile::new(Some(self.map_path()), Vec::new()),
+            hardware_health: HardwareHealth::default(),
             storage_leases: LeaseSource::None,
             notices: NoticeSender::new(Some(sender)),
             metrics: Metrics::new(),

@@ -120,6 +120,9 @@ pub(super) fn change_bmc(site: &Site, server: &str, event: &BmcEvent) -> Result<
         BmcEvent::SwitchTime(time) => bmc.set_delay(*time),
         BmcEvent::SwitchesOnAfter(time) => site.cluster().switch(server)?.set_restore_delay(Some(*time)),
         BmcEvent::WiredTo(other) => site.wire_bmc(server, other)?,
+        BmcEvent::ReportsHealth(health) => {
+            bmc.redfish().expect("only Redfish has a health").set_health(0, health);
+        }
     }
     Ok(())
 }
