@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use apelora_api::{Level, Status};
 use apelora_fencing::status::{MapCondition, MapStatus, MemberStatus};
-use apelora_fencing::stored_rows::MemberRow;
+use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 use apelora_verdict::{Facts, Leading, Server, Watch, verdict};
 
@@ -83,7 +83,7 @@ impl Watched {
                 listed: facts.status.clone(),
                 condition: status.condition.clone().expect("the leader describes every member"),
                 status: Some(status),
-                is_locked: stored.members.get(&status.member).is_some_and(MemberRow::is_locked),
+                is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
                 is_overdue: false,
                 node: Some("node"),
                 is_in_maintenance: false,
@@ -154,7 +154,7 @@ impl Watched {
         }
         for (n, server) in night.site.servers.iter().enumerate() {
             if !night.site.is_connected(n)
-                && night.store.members.get(&server.name).is_some_and(MemberRow::is_locked)
+                && night.store.members.get(&server.name).is_some_and(MemberColumns::is_locked)
             {
                 self.locked_away.insert(n, (now, server.heartbeat));
             }
