@@ -3,6 +3,7 @@ watched to its end, what a person changes, and the keyboard alone.
 
 Pictures of all pages are in .work/pages/. To renew those of the documents: cp .work/pages/*.webp docs/images/
 """
+import re
 import signal
 
 from playwright.sync_api import expect
@@ -12,8 +13,10 @@ from demo import Demo
 from harness import ROOT, equal, eventually, report
 
 SHOTS = ROOT / '.work' / 'pages'
-PAGES = {'servers': '/ui/', 'server': '/ui/servers/s1', 'holds': '/ui/holds', 'nodes': '/ui/nodes', 'node': '/ui/nodes/rack2-n2',
-         'audit': '/ui/audit', 'settings': '/ui/settings', 'api': '/ui/api', 'missing': '/ui/nothing'}
+PAGES = {'servers': '/ui/', 'server': '/ui/servers/s1', 'instances': '/ui/instances', 'holds': '/ui/holds',
+         'nodes': '/ui/nodes', 'node': '/ui/nodes/rack2-n2', 'audit': '/ui/audit', 'settings': '/ui/settings', 'api': '/ui/api',
+         'document': '/ui/docs/pages', 'missing': '/ui/nothing'}
+PROTECTED = '4 of 4 servers are protected. Nothing is needed from you.'
 
 
 class Pages(Demo):
@@ -31,19 +34,26 @@ class Pages(Demo):
     def open(self, **settings):
         return self.browser.open(self.url, **settings)
 
+    def wait_until_protected(self):
+        eventually(lambda: self.api()('GET', '/apelora/v1/status').json['level'] == 'protected', 120, 'protection')
+
 
 def every_page():
     """Every page fits its window and can be used by all, with and without the script."""
     with Pages() as demo:
-        # Before that, nobody knows what each server runs.
-        eventually(lambda: demo.api()('GET', '/apelora/v1/members/s1').json['instances'][0]['plan'], 120, 'plans')
+        demo.wait_until_protected()
         page = demo.open()
         for name, path in PAGES.items():
             status = page.goto(path).status
             equal(status, 404 if name == 'missing' else 200, path)
             expect(page.locator('h1')).to_have_count(1)
             expect(page.locator('#live')).to_have_text('live')
-            looks_good(page, SHOTS / name)
+            equal(page.title().startswith(PROTECTED), True, f'the title of {path}')
+            looks_good(page, SHOTS / name, full=name != 'document')
+        page.goto('/ui/instances')
+        page.get_by_label('Search').fill('db2')
+        page.get_by_label('Search').press('Enter')
+        expect(page.locator('#instances tbody tr')).to_have_text([re.compile('db2shops3RunningMoves to s')])
         # The browser itself reports the status of the missing page.
         equal([text for text in page.complaints if '404' not in text], [], 'complaints')
         plain = demo.open(java_script_enabled=False)
@@ -58,27 +68,59 @@ def failure():
         page = demo.open()
         page.goto('/ui/')
         title = page.locator('h1')
-        expect(title).to_have_text('All 4 servers run. Nothing is needed from you.')
+        expect(title).to_have_text(PROTECTED)
+        other_tab = demo.open()
+        other_tab.goto('/ui/holds')
         page.get_by_role('button', name='Break s3').click()
         expect(page.locator('#notice')).to_contain_text('Done.')
         expect(page).to_have_url(f'{demo.url}/ui/')
         page.evaluate('window.isSamePage = true')
-        expect(title).to_have_text('s3 is off, but not all of its instances restart elsewhere. You are needed.')
+        outcome = re.compile(r'^s3 is off\. shop/db2 and shop/queue run again\..* down until you switch s3 on\.')
+        expect(title).to_have_text(outcome)
+        expect(other_tab).to_have_title(outcome)
+        other_tab.close()
         steps = page.locator('#failure-s3 .steps')
         expect(steps).to_contain_text('Instances run elsewhere (done)')
+        expect(steps).to_contain_text('You repair it and switch it on (needs a person)')
+        counts = [int(re.search(r'(\d+) instance', text)[1]) for text in page.locator('.fleet li').all_inner_texts()]
+        equal(sum(counts), len(demo.api()('GET', '/apelora/v1/instances').json['instances']), 'each instance counts once')
+        page.get_by_role('link', name='12 min').click()
+        expect(page.locator('#lanes h2')).to_have_text('Last 12 minutes')
         looks_good(page, SHOTS / 'failure')
         # What the reader unfolds and types stays while the page goes on.
-        page.locator('#failure-s3 a').click()
+        page.get_by_role('link', name='Everything about s3').click()
         page.evaluate('window.isSamePage = true')
         guards = page.locator('#guards')
         guards.locator('summary').click()
         demo.play('heal', 's3')
-        expect(title).to_have_text('s3 runs.')
+        expect(title).to_have_text('s3 runs and is protected.')
         expect(guards).to_have_attribute('open', '')
         equal(page.evaluate('window.isSamePage'), True, 'the page was not reloaded')
         equal(page.complaints, [], 'complaints')
         demo.process.send_signal(signal.SIGINT)
         expect(page.locator('#live')).to_contain_text('not live since')
+        expect(page).to_have_title(re.compile('^Not live'))
+
+
+def planned_reboot():
+    """A locked server that falls silent is planned work, and the reason for it stays text."""
+    with Pages() as demo:
+        demo.wait_until_protected()
+        page = demo.open(timezone_id='Europe/Berlin')
+        page.goto('/ui/servers/s2')
+        page.get_by_text('Begin work on s2').click()
+        page.get_by_label('What work are you doing?').fill('new disk, see `HW-3801`\u202e')
+        page.get_by_role('button', name='Begin').click()
+        demo.play('break', 's2')
+        expect(page.locator('h1')).to_have_text('s2 is silent during planned work.')
+        expect(page.locator('#work bdi').last).to_have_text('new disk, see `HW-3801`')
+        expect(page.get_by_role('button', name='s2 is off…')).to_be_hidden()
+        expect(page.locator('main')).not_to_contain_text('UTC')
+        page.goto('/ui/')
+        expect(page.locator('h1')).to_contain_text('s2 is in planned work.')
+        expect(page.locator('main .wrong')).to_have_count(0)
+        looks_good(page, SHOTS / 'work')
+        equal(page.complaints, [], 'complaints')
 
 
 def changes():
@@ -185,5 +227,5 @@ if __name__ == '__main__':
     SHOTS.mkdir(parents=True, exist_ok=True)
     # Failures take a while, in which little is computed.
     report([('a failure, watched to its end', failure), ('every page, light, dark and at phone width', every_page),
-            ('what a person changes', changes), ('the keyboard alone', keyboard),
+            ('a planned reboot', planned_reboot), ('what a person changes', changes), ('the keyboard alone', keyboard),
             ('a web page of another site', another_site)], at_once=2)

@@ -8,6 +8,9 @@ use utoipa::ToSchema;
 
 use crate::OpenEnum;
 
+/// The user name of every request to a server without authentication.
+pub const NOAUTH_USER: &str = "noauth";
+
 /// A page of the audit trail.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct AuditTrail {

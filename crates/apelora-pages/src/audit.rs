@@ -2,12 +2,13 @@
 
 use apelora_api::{AuditRow, AuditTrail};
 use maud::{Markup, html};
+use time::Date;
+use time::macros::format_description;
 
 use crate::audit_text;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::prose;
 use crate::time_format::PageTime;
 
 /// Maximum number of rows per page.
@@ -87,6 +88,15 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
     viewer.page(Some(Section::Audit), "Audit", &content)
 }
 
+/// Renders the filters alone, after the API has refused them for the reason `problem`.
+pub fn refused_audit_filter(viewer: &Viewer, filter: &AuditFilter, problem: &str) -> String {
+    let content = html! {
+        (Headline::new(Tone::Wrong, "A filter is not valid.").with_detail(problem).render(None))
+        (filter_form(filter))
+    };
+    viewer.page(Some(Section::Audit), "Audit", &content)
+}
+
 fn filter_form(filter: &AuditFilter) -> Markup {
     let outcome = filter.get("outcome");
     html! {
@@ -102,8 +112,12 @@ fn filter_form(filter: &AuditFilter) -> Markup {
                     }
                 }
             }
-            label { "From" input name="from" value=(filter.get("from")) placeholder="2026-12-31"; }
-            label { "Until" input name="until" value=(filter.get("until")) placeholder="2026-12-31"; }
+            @for (name, label) in [("from", "From (UTC)"), ("until", "Before (UTC)")] {
+                @let value = filter.get(name);
+                // A date field would hide a time or a mistake in the URL.
+                @let is_date = value.is_empty() || Date::parse(value, format_description!("[year]-[month]-[day]")).is_ok();
+                label { (label) input type=(if is_date { "date" } else { "text" }) name=(name) value=(value); }
+            }
             button { "Show" }
         }
     }
@@ -119,7 +133,7 @@ fn row_details(clock: PageTime, row: &AuditRow) -> Markup {
                 span {
                     (audit_text::outcome_badge(row))
                     @if let Some((name, _)) = subject.as_ref().filter(|(name, _)| !text.contains(*name)) { (name) ": " }
-                    (prose(&text))
+                    (audit_text::render(row, &text))
                 }
                 span.quiet { (audit_text::actor(&row.user)) }
             }

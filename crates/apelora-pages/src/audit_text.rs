@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::holds::type_name;
 use crate::member_state::{Tone, badge};
-use crate::text::{LIST_TEXT_MAX, node_url, prose, sentence, server_url, truncate};
+use crate::text::{node_url, prose, sentence, server_url, user_name, user_text};
 use crate::time_format::PageTime;
 
 /// Maximum number of recent audit rows shown on the Servers page.
@@ -27,7 +27,7 @@ pub(crate) fn describe(row: &AuditRow) -> String {
     };
     let Some(entry_type) = entry_type else { return sentence(&row.summary) };
     let reason = entry.and_then(|entry| entry["reason"].as_str()).filter(|reason| !reason.is_empty());
-    let reason = reason.map(|reason| format!(": {}", truncate(reason, LIST_TEXT_MAX))).unwrap_or_default();
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     sentence(&format!("{} {verb}{reason}", type_name(entry_type)))
 }
 
@@ -53,13 +53,22 @@ pub(crate) fn subject(row: &AuditRow) -> Option<(&str, String)> {
     })
 }
 
+/// Renders a part of [`describe`]'s sentence. The rows of people and of holds can quote a reason.
+pub(crate) fn render(row: &AuditRow, text: &str) -> Markup {
+    let is_own_text = actor(&row.user) == APELORA && row.action.parse::<MaintenanceAction>().is_err();
+    if is_own_text { prose(text) } else { user_text(text) }
+}
+
 /// Renders the summary of an audit row, with a link to the server or node that it concerns.
 fn linked_sentence(row: &AuditRow) -> Markup {
     let text = describe(row);
-    let Some((name, url)) = subject(row) else { return prose(&text) };
-    let (before, after) = text.split_once(name).unwrap_or(("", &text));
-    let is_named = text.contains(name);
-    html! { (before) a href=(url) { (name) } @if !is_named { ": " } (after) }
+    let Some((name, url)) = subject(row) else { return render(row, &text) };
+    let link = html! { a href=(url) { (name) } };
+    // The sentence of a hold does not name its node, although the reason may.
+    match text.split_once(name).filter(|_| row.action.parse::<MaintenanceAction>().is_err()) {
+        Some((before, after)) => html! { (render(row, before)) (link) (render(row, after)) },
+        None => html! { (link) ": " (render(row, &text)) },
+    }
 }
 
 /// The name shown as the actor when Apelora itself took an action.
@@ -67,7 +76,7 @@ const APELORA: &str = "Apelora";
 
 /// Returns the display name of the user who acted.
 pub(crate) fn actor(user: &str) -> &str {
-    if user.starts_with("system:") || user == CONDUCTOR { APELORA } else { user }
+    if user.starts_with("system:") || user == CONDUCTOR { APELORA } else { user_name(user) }
 }
 
 /// Whether a row only reports a periodic check that found no problem.
@@ -86,7 +95,7 @@ pub(crate) fn recent_events(clock: PageTime, rows: &[AuditRow]) -> Markup {
                     @for row in rows {
                         li {
                             span.at { (clock.time_of_day(&row.at)) }
-                            span { (outcome_badge(row)) (linked_sentence(row)) " " span.quiet { (actor(&row.user)) } }
+                            span { (outcome_badge(row)) (linked_sentence(row)) span.quiet { " · " (user_text(actor(&row.user))) } }
                         }
                     }
                 }

@@ -2,10 +2,10 @@
 //!
 //! They need no authentication, so users can read them even when they cannot log in.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, PreEscaped, html};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use crate::layout;
+use crate::layout::Viewer;
 
 // `DOCUMENTS` and `FILES`: paths relative to the root of the repository, and contents.
 include!(concat!(env!("OUT_DIR"), "/documents.rs"));
@@ -15,29 +15,37 @@ const BASE_URL: &str = "/ui/docs/";
 const SUMMARY: &str = "docs/SUMMARY.md";
 
 /// Returns the document at a path below `/ui/docs/`, as an HTML page. The empty path is the table of contents.
-pub fn document(path: &str) -> Option<String> {
+pub fn document(viewer: &Viewer, path: &str) -> Option<String> {
     let path = if path.is_empty() { "SUMMARY" } else { path };
     let (file, markdown) = DOCUMENTS.iter().find(|(file, _)| url_path(file) == path)?;
     let events = parse(markdown);
     let title = headings(&events).into_iter().next().map(|heading| heading.text).unwrap_or_default();
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head { (layout::head(&title)) }
-            body {
-                a.skip href="#main" { "Skip to the content" }
-                header.bar {
-                    a.brand href="/ui/" { "Apelora" }
-                    nav aria-label="Pages" { a href=(BASE_URL) aria-current="page" { "Documents" } }
-                }
-                main #main .documents {
-                    article.card { (render(file, events)) }
-                    @if *file != SUMMARY { nav aria-label="Documents" { (table_of_contents(file)) } }
-                }
-            }
+    let content = html! {
+        div.documents {
+            article.card { (render(file, events)) }
+            @if *file != SUMMARY { nav aria-label="Documents" { (table_of_contents(file)) } }
         }
     };
-    Some(page.into_string())
+    Some(viewer.page(None, &title, &content))
+}
+
+/// Returns the address of a document, such as `runbooks/night#first-look`.
+pub(crate) fn url(path: &str) -> String {
+    format!("{BASE_URL}{path}")
+}
+
+/// Whether [`url`] leads to a document, and to one of its headings if `path` names one.
+#[cfg(test)]
+pub(crate) fn exists(path: &str) -> bool {
+    let (path, anchor) = path.split_once('#').unwrap_or((path, ""));
+    markdown(path).is_some_and(|text| {
+        anchor.is_empty() || headings(&parse(text)).iter().any(|heading| heading.anchor == anchor)
+    })
+}
+
+/// Returns the source of the document at a path below `/ui/docs/`.
+pub(crate) fn markdown(path: &str) -> Option<&'static str> {
+    DOCUMENTS.iter().find(|(file, _)| url_path(file) == path).map(|(_, markdown)| *markdown)
 }
 
 /// Returns an image or another file that a document links to, with its content type.
@@ -177,6 +185,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     use super::*;
+    use crate::layout::Section;
 
     #[test]
     fn a_document_is_a_page_with_working_links() {
@@ -197,9 +206,12 @@ mod tests {
 
     #[test]
     fn every_document_is_a_page_with_the_table_of_contents() {
+        let viewer = Viewer::new("ada", vec![Section::Holds], time::macros::datetime!(2026-12-17 06:00));
+        let document = |path| document(&viewer, path);
         for (file, _) in DOCUMENTS.iter().filter(|(file, _)| *file != SUMMARY) {
             let page = document(url_path(file)).unwrap();
             assert!(page.contains("<h1") && page.contains("aria-label=\"Documents\""), "{page}");
+            assert!(page.contains(r#"<a href="/ui/holds">Holds</a>"#), "{page}");
         }
         let marked = r#"<a href="/ui/docs/settings" aria-current="page">"#;
         assert!(document("settings").unwrap().contains(marked));

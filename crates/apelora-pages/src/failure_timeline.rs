@@ -1,6 +1,6 @@
 //! Renders the timeline of a server failure, with its evidence.
 
-use apelora_api::{FenceRecord, Instance, MemberDetail, OpenEnum, StoredProof};
+use apelora_api::{FenceRecord, Instance, MemberDetail, OpenEnum, Recovery, StoredProof};
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::recovery::RestartStep;
@@ -8,8 +8,11 @@ use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::{EvidenceTopic, ProofKind, RecordStatus};
 use maud::{Markup, html};
 
-use crate::text::{prose, sentence, server_url, url_encode};
+use crate::documents;
+use crate::text::{count, prose, sentence, server_url, url_encode};
 use crate::time_format::{PageTime, format_secs};
+
+const REPAIR_RUNBOOK: &str = "runbooks/night#bring-a-failed-server-back";
 
 /// The progress of a timeline step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +20,7 @@ enum StepProgress {
     Done,
     InProgress,
     Stuck,
+    NeedsPerson,
     Pending,
 }
 
@@ -27,6 +31,7 @@ impl StepProgress {
             Self::Done => ("done", "done"),
             Self::InProgress => ("now-at", "in progress"),
             Self::Stuck => ("stuck", "stuck"),
+            Self::NeedsPerson => ("yours", "needs a person"),
             Self::Pending => ("to-come", "to come"),
         }
     }
@@ -60,6 +65,7 @@ pub(crate) fn card(clock: PageTime, detail: &MemberDetail, on_own_page: bool) ->
                     }
                 }
             }
+            @if on_own_page { (moved_instances(detail)) }
             @if let Some(evidence) = evidence(clock, detail) { p.quiet { (evidence) } }
             @if !on_own_page { p { a href=(server_url(name)) { "Everything about " (name) } } }
         }
@@ -79,7 +85,7 @@ fn current_proof(detail: &MemberDetail) -> Option<&StoredProof> {
 }
 
 fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
-    use StepProgress::{Done, InProgress, Pending, Stuck};
+    use StepProgress::{Done, InProgress, NeedsPerson, Pending, Stuck};
     let record = current_record(detail);
     let silent_since =
         record.and_then(|record| clock.time_before(&record.intent_at, record.offline_for_secs));
@@ -97,7 +103,7 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
                 if let Some(sent_at) = sent.and_then(|record| record.permit_at.as_deref()) {
                     steps.push(step(Done, "Switched off", Some(clock.time_of_day(sent_at))));
                 }
-                steps.push(step(Done, "Its controller reads Off", proven_at));
+                steps.push(step(Done, "Its BMC reads Off", proven_at));
             }
             Some(ProofKind::Person) => steps.push(step(Done, "Confirmed off by a person", proven_at)),
             Some(ProofKind::LeaseDead) => steps.push(step(Done, "Its storage lease ended", proven_at)),
@@ -111,7 +117,6 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
                 step(InProgress, "Being switched off", None)
             }
             (MemberState::Booting, _) => step(InProgress, "Booting, or hanging", None),
-            (MemberState::Locked, _) => step(Stuck, "Stays on: power lock", None),
             _ if condition.will_be_switched_off => {
                 step(InProgress, "Is switched off unless it comes back", None)
             }
@@ -119,27 +124,70 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
         });
         steps.push(step(Pending, "Instances restart elsewhere", None));
     }
-    steps.push(step(Pending, "Server is back", None));
+    let progress = if detail.member.fenced { NeedsPerson } else { Pending };
+    let runbook = html! { a href=(documents::url(REPAIR_RUNBOOK)) { "How to bring it back" } };
+    steps.push(step(progress, "You repair it and switch it on", Some(runbook)));
     steps
+}
+
+/// Returns the instances that are taken from the server after its current failure, with their progress.
+fn restarts(detail: &MemberDetail) -> impl Iterator<Item = (&Instance, &Recovery)> {
+    let all = detail.instances.iter().filter_map(|instance| Some((instance, instance.recovery.as_ref()?)));
+    all.filter(|(instance, restart)| {
+        restart.incarnation == detail.member.incarnation
+            && restart.step != RestartStep::Stays
+            && !has_plan(instance, PlanKind::Stay)
+    })
+}
+
+fn has_plan(instance: &Instance, plan: PlanKind) -> bool {
+    instance.plan.as_ref().and_then(OpenEnum::known) == Some(plan)
+}
+
+/// Counts the instances that run again. Stopped ones are only moved, and the verdict does not count them either.
+fn restart_counts(restarts: &[(&Instance, &Recovery)]) -> Markup {
+    let (stopped, running): (Vec<_>, Vec<_>) =
+        restarts.iter().copied().partition(|(instance, _)| has_plan(instance, PlanKind::Move));
+    let done = |part: &[(&Instance, &Recovery)]| {
+        part.iter().filter(|(_, restart)| restart.step == RestartStep::Done).count()
+    };
+    html! {
+        @if !running.is_empty() { (done(&running)) " of " (running.len()) " running again" }
+        @if done(&stopped) > 0 {
+            @if !running.is_empty() { ", " }
+            (count(done(&stopped), "stopped one")) " moved"
+        }
+    }
+}
+
+/// Lists the instances that have left the server, with their new servers.
+fn moved_instances(detail: &MemberDetail) -> Markup {
+    let moved: Vec<_> = restarts(detail)
+        .filter(|(_, restart)| restart.step == RestartStep::Done)
+        .filter_map(|(instance, restart)| Some((&instance.name, restart.target.as_ref()?)))
+        .collect();
+    html! {
+        @if !moved.is_empty() {
+            p {
+                "Moved: "
+                @for (i, (name, target)) in moved.iter().enumerate() {
+                    @if i > 0 { ", " }
+                    (name) " to " a href=(server_url(target)) { (target) }
+                }
+                "."
+            }
+        }
+    }
 }
 
 /// Builds the timeline step for restarting the server's instances.
 fn restart_step(detail: &MemberDetail) -> FailureStep {
-    let current = |recovery: &&apelora_api::Recovery| recovery.incarnation == detail.member.incarnation;
-    let steps: Vec<Option<RestartStep>> = detail
-        .instances
-        .iter()
-        .filter(|instance| instance.plan.as_ref().and_then(OpenEnum::known) != Some(PlanKind::Stay))
-        .filter_map(|instance| instance.recovery.as_ref().filter(current))
-        .map(|recovery| recovery.step.known())
-        .filter(|step| *step != Some(RestartStep::Stays))
-        .collect();
-    let (done, total) = (steps.iter().filter(|step| **step == Some(RestartStep::Done)).count(), steps.len());
-    let note = Some(html! { (done) " of " (total) " done" });
+    let restarts: Vec<_> = restarts(detail).collect();
+    let (done, total) =
+        (restarts.iter().filter(|(_, restart)| restart.step == RestartStep::Done).count(), restarts.len());
+    let note = Some(restart_counts(&restarts));
     let state = detail.member.condition.state;
-    let will_move = |instance: &Instance| {
-        matches!(instance.plan.as_ref().and_then(OpenEnum::known), Some(PlanKind::Restart | PlanKind::Move))
-    };
+    let will_move = |instance| has_plan(instance, PlanKind::Restart) || has_plan(instance, PlanKind::Move);
     let can_move = detail.instances.iter().any(will_move);
     // The first restart is recorded a few seconds after the server is proven off.
     let is_expected =
@@ -171,7 +219,7 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
     }
     let first = record.first_off_at.as_deref()?;
     Some(html! {
-        "Evidence: its " (protocol) " controller answered "
+        "Evidence: its " (protocol) " BMC answered "
         @if let Some(uuid) = &record.hardware_uuid { "for hardware " code { (uuid) } " " }
         "and read Off "
         @match &record.final_at {
@@ -218,7 +266,7 @@ pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
                         }
                     }
                 }
-                p.quiet { "Record " code { (record.id) } ", controller " code { (record.target) } }
+                p.quiet { "Record " code { (record.id) } ", BMC " code { (record.target) } }
             }
         }
     }
@@ -239,9 +287,17 @@ fn outcome_label(record: &FenceRecord) -> &'static str {
 fn observation_label(kind: &OpenEnum<EvidenceTopic>) -> &str {
     match kind {
         OpenEnum::Known(EvidenceTopic::Incus) => "Cluster",
-        OpenEnum::Known(EvidenceTopic::Identity) => "Controller's identity",
+        OpenEnum::Known(EvidenceTopic::Identity) => "BMC's identity",
         OpenEnum::Known(EvidenceTopic::Power) => "Power",
         OpenEnum::Known(EvidenceTopic::Send) => "Power-off sent",
         OpenEnum::Other(name) => name,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_runbook_exists() {
+        assert!(crate::documents::exists(super::REPAIR_RUNBOOK));
     }
 }

@@ -80,7 +80,7 @@ impl FormAction {
             Self::ConfirmOff => {
                 "Your confirmation is recorded. The server counts as off, and its instances restart elsewhere."
             }
-            Self::Trust => "The controller is trusted again.",
+            Self::Trust => "The BMC is trusted again.",
             Self::EndBoot => "The server no longer counts as booting, so it may be switched off.",
             Self::StartWork => "The work has begun. The server is not switched off before you end it.",
             Self::EndWork => "The work has ended. From now on, the server is switched off if it fails.",

@@ -18,7 +18,7 @@ fn description(guard: Guard) -> &'static str {
         Guard::Loop => "It was not switched off recently",
         Guard::History => "No earlier power-off can be missing in the database",
         Guard::Lease => "This worker leads for long enough to finish",
-        Guard::Mapping => "The BMC map names its controller",
+        Guard::Mapping => "The BMC map names its BMC",
         Guard::Lab => "It is not a lab server, or those are allowed",
         Guard::OwnHost => "The worker does not run on it",
         Guard::Proof => "It is not proven off yet",
@@ -27,10 +27,10 @@ fn description(guard: Guard) -> &'static str {
         Guard::SecondView => "A second server reports the same",
         Guard::Healing => "The cluster does not restart instances itself",
         Guard::Trust => "Its entry in the BMC map is trusted",
-        Guard::Hardware => "Its controller belongs to its hardware, as far as known",
+        Guard::Hardware => "Its BMC belongs to its hardware, as far as known",
         Guard::Boot => "It is not booting",
         Guard::FailureDomain => "Its failure domain is not silent as a whole",
-        Guard::BmcPause => "Its controller is not paused after an error",
+        Guard::BmcPause => "Its BMC is not paused after an error",
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn list(guards: &[GuardOutcome], hidden: &[Guard]) -> Markup {
         }
         @if !met.is_empty() {
             details #guards {
-                summary { (met.len()) " conditions for a power-off are met" }
+                summary { "Safety checks that pass: " (met.len()) }
                 ul.checks {
                     @for guard in met {
                         li.yes { div { (met_guard(guard)) } }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{LIST_TEXT_MAX, count, matches_search, node_url, truncate};
+use crate::text::{LIST_TEXT_MAX, count, matches_search, node_url, truncate, user_name, user_text};
 use crate::time_format::PageTime;
 
 /// Maximum number of rows shown. Users must filter to see the rest.
@@ -231,7 +231,7 @@ pub(crate) fn author(entry: &MaintenanceEntry) -> Markup {
         @match (&entry.asserted_by, scope) {
             _ if entry.entry_type == entry_types::FAULT => span.quiet { "Apelora" },
             (Some(user), scope) => {
-                bdi { (user) }
+                (user_text(user_name(user)))
                 @if let Some(scope @ (Scope::Owner | Scope::Lessee)) = scope { " " span.tag { (scope) } }
             }
             (None, Some(Scope::System)) => span.quiet { "an operator" },

@@ -1,9 +1,11 @@
 //! The layout shared by all pages: title, navigation and current user.
 
+use apelora_api::Status;
 use maud::{DOCTYPE, Markup, html};
 use time::PrimitiveDateTime;
 
 use crate::form::{FlashMessage, Form, FormAction};
+use crate::text::user_name;
 use crate::time_format::PageTime;
 
 /// A page in the navigation.
@@ -11,6 +13,8 @@ use crate::time_format::PageTime;
 pub enum Section {
     /// The servers of the cluster.
     Servers,
+    /// The instances of the cluster.
+    Instances,
     /// The maintenance entries of all nodes.
     Holds,
     /// All nodes.
@@ -23,12 +27,14 @@ pub enum Section {
 
 impl Section {
     /// All sections, in the order of the navigation.
-    pub const ALL: [Self; 5] = [Self::Servers, Self::Holds, Self::Nodes, Self::Audit, Self::Settings];
+    pub const ALL: [Self; 6] =
+        [Self::Servers, Self::Instances, Self::Holds, Self::Nodes, Self::Audit, Self::Settings];
 
     /// The address of the section's first page.
     pub const fn url(self) -> &'static str {
         match self {
             Self::Servers => "/ui/",
+            Self::Instances => "/ui/instances",
             Self::Holds => "/ui/holds",
             Self::Nodes => "/ui/nodes",
             Self::Audit => "/ui/audit",
@@ -39,22 +45,12 @@ impl Section {
     const fn name(self) -> &'static str {
         match self {
             Self::Servers => "Servers",
+            Self::Instances => "Instances",
             Self::Holds => "Holds",
             Self::Nodes => "Nodes",
             Self::Audit => "Audit",
             Self::Settings => "Settings",
         }
-    }
-}
-
-/// Renders the HTML head shared by all pages.
-pub(crate) fn head(title: &str) -> Markup {
-    html! {
-        meta charset="utf-8";
-        meta name="viewport" content="width=device-width, initial-scale=1";
-        title { (title) " · Apelora" }
-        link rel="stylesheet" href="/ui/style.css";
-        link rel="icon" href="/ui/icon.svg" type="image/svg+xml";
     }
 }
 
@@ -74,12 +70,29 @@ pub struct Viewer {
     pub notice: Option<FlashMessage>,
     /// The submitted form, if it was refused. The page shows it again with the user's input.
     pub form: Form,
+    /// The verdict for the title of the browser's tab. `None` if the user may not see it.
+    pub verdict: Option<String>,
 }
 
 impl Viewer {
     /// Creates a viewer who has not submitted a form.
     pub fn new(name: &str, sections: Vec<Section>, now: PrimitiveDateTime) -> Self {
-        Self { name: name.to_owned(), sections, logged_in_as: None, now, notice: None, form: Form::default() }
+        Self {
+            name: name.to_owned(),
+            sections,
+            logged_in_as: None,
+            now,
+            notice: None,
+            form: Form::default(),
+            verdict: None,
+        }
+    }
+
+    /// Puts the verdict into the title of the browser's tab. `None` means that it could not be read.
+    #[must_use]
+    pub fn with_verdict(self, status: Option<&Status>) -> Self {
+        let verdict = status.map_or("The state of the servers is not known.", |status| &status.headline);
+        Self { verdict: Some(verdict.to_owned()), ..self }
     }
 
     /// Returns the form that the user submitted for `action`, if the submission was refused.
@@ -101,7 +114,12 @@ impl Viewer {
             (DOCTYPE)
             html lang="en" {
                 head {
-                    (head(title))
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    // The verdict comes first, because a tab shows only a few words.
+                    title { @if let Some(verdict) = &self.verdict { (verdict) " · " } (title) " · Apelora" }
+                    link rel="stylesheet" href="/ui/style.css";
+                    link rel="icon" href="/ui/icon.svg" type="image/svg+xml";
                     script src="/ui/live.js" defer {}
                 }
                 body {
@@ -122,7 +140,7 @@ impl Viewer {
                                     span.name { (name) }
                                     form method="post" action="/ui/logout" { button.plain { "Log out" } }
                                 } @else if !self.name.is_empty() {
-                                    span.name { (self.name) }
+                                    span.name { (user_name(&self.name)) }
                                 }
                             }
                         }

@@ -5,10 +5,13 @@ const TIMEOUT_MS = 15000;
 /** The server sends an event at least every 10 seconds, a little later if many pages are open. */
 const SILENCE_MS = 30000;
 const RETRY_MS = 5000;
+/** How often a hidden page updates itself, for the verdict in its title. */
+const HIDDEN_MS = 30000;
 
 const live = document.getElementById("live");
 /** How far the user's clock is ahead of the server's. */
 const aheadMs = live ? Date.now() - new Date(live.querySelector("time").dateTime) : 0;
+let title = document.title;
 let events;
 let timer;
 let lostAt = null;
@@ -23,6 +26,11 @@ function localize(root) {
     if (Number.isNaN(at.getTime())) continue;
     element.title = at.toLocaleString();
     if (element.classList.contains("clock")) element.textContent = formatTime(at, today);
+  }
+  for (const element of root.querySelectorAll("[data-utc]")) {
+    const at = new Date();
+    at.setUTCHours(...element.dataset.utc.split(":"));
+    element.textContent = at.toLocaleTimeString("en-GB", { timeStyle: "short" });
   }
   showAges(root);
   const zone = root.querySelector("#zone");
@@ -88,6 +96,7 @@ function showLiveStatus(isLive) {
   const text = isLive ? "live" : `not live since ${formatTime(lostAt, lostAt.toDateString())}`;
   if (live.textContent !== text) live.textContent = text;
   live.className = isLive ? "live" : "live lost";
+  document.title = isLive ? title : `Not live · ${title}`;
 }
 
 /** Updates the page. Calls that arrive during an update cause one more update afterwards. */
@@ -109,6 +118,7 @@ async function fetchAndPatch() {
     if (response.status >= 500) throw new Error(response.statusText);
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     localize(page);
+    title = page.title;
     update(document.getElementById("main"), page.getElementById("main"));
     showLiveStatus(true);
   } catch {
@@ -123,6 +133,7 @@ function showLoggedOut() {
   link.textContent = "log in again";
   live.replaceChildren("logged out, ", link);
   live.className = "live lost";
+  document.title = `Logged out · ${title}`;
 }
 
 /** Waits for changes while the page is visible. A hidden page would take one of the browser's few connections. */
@@ -168,4 +179,5 @@ if (live) {
   listen();
   document.addEventListener("visibilitychange", listen);
   setInterval(() => showAges(document), 1000);
+  setInterval(() => document.hidden && refresh(), HIDDEN_MS);
 }

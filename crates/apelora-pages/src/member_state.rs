@@ -1,15 +1,17 @@
 //! The status badge of a server: a short label, a colour and a shape.
 
-use apelora_api::Member;
+use apelora_api::{Member, Status};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::stored_rows::ProofKind;
 use maud::{Markup, html};
+
+use crate::text::sentence;
+use crate::verdict;
 
 /// The severity of a status, which determines its colour and shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tone {
+pub(crate) enum Tone {
     /// Something is wrong, or a person is needed.
     Wrong,
     /// An operation is in progress or pending.
@@ -38,51 +40,44 @@ pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
 }
 
 /// Returns the severity and label of a server's status badge.
-pub(crate) fn tone_and_label(member: &Member) -> (Tone, &'static str) {
-    let condition = &member.condition;
-    let off = if was_switched_off(member) { "Switched off" } else { "Proven off" };
-    let (tone, label) = match condition.state {
+pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, &'static str) {
+    let (tone, label) = match member.condition.state {
         MemberState::NotProvenOff => (Tone::Wrong, "Not proven off"),
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => (Tone::Off, off),
+        MemberState::ProvenOff | MemberState::RestartingElsewhere => (Tone::Off, "Off"),
         MemberState::BeingSwitchedOff => (Tone::Wait, "Being switched off"),
-        MemberState::Silent if still_runs(member) => (Tone::Wrong, "Offline, still runs"),
+        MemberState::Silent if still_runs(member) => (Tone::Wait, "Silent, still runs"),
         MemberState::Silent if is_in_evacuation(member) => (Tone::Wait, "Silent, evacuated"),
-        MemberState::Silent if condition.will_be_switched_off => (Tone::Wait, "Silent"),
-        MemberState::Silent => (Tone::Wrong, "Silent"),
+        MemberState::Silent => (Tone::Wait, "Silent"),
         MemberState::Booting => (Tone::Wait, "Booting"),
         MemberState::Locked if is_only_shutting_down(member) => (Tone::Wait, "Shutting down"),
-        MemberState::Locked if is_alive(member) => (Tone::Wait, "In work"),
-        MemberState::Locked => (Tone::Wait, "Silent, in work"),
-        MemberState::Unprotected => (Tone::Wait, "Unprotected"),
+        MemberState::Locked if is_alive(member) => (Tone::Wait, "Planned work"),
+        MemberState::Locked => (Tone::Wait, "Silent, planned work"),
         MemberState::Evacuated => (Tone::Wait, "Evacuated"),
         MemberState::Unknown => (Tone::Wait, "Not known"),
         MemberState::NotAMember => (Tone::Off, "Removed"),
-        MemberState::Healthy => (Tone::Fine, "Running"),
+        MemberState::Healthy | MemberState::Unprotected => (Tone::Fine, "Running"),
     };
-    (if is_urgent(member) { Tone::Wrong } else { tone }, label)
+    let is_urgent = tone != Tone::Fine && status.findings_about(&member.name).any(verdict::is_urgent);
+    (if is_urgent { Tone::Wrong } else { tone }, label)
 }
 
-/// Whether the member has an outage that only an operator can end.
-pub(crate) fn is_urgent(member: &Member) -> bool {
-    // An unprotected server needs attention too, but it still runs.
-    member.condition.needs_person && member.condition.state != MemberState::Unprotected
-}
-
-/// Whether the member was last proven off by a power-off, rather than by a person's confirmation or a dead
-/// storage lease.
-pub(crate) fn was_switched_off(member: &Member) -> bool {
-    // A BMC's readings alone give the same kind of proof. Apelora never switches these members off.
-    let is_spared = is_in_evacuation(member) || member.is_shutting_down();
-    !is_spared && member.proof.as_ref().is_some_and(|proof| proof.kind == ProofKind::PowerOff)
+/// Returns the sentence that explains the member's condition.
+///
+/// It omits what pages show separately: the state's name, the command that confirms a power-off, and a person's
+/// power lock. The lock's reason is user text, which must not become part of Apelora's own sentence.
+pub(crate) fn explanation(member: &Member) -> String {
+    let clause = member.condition.sentence.trim_start_matches("NOT PROVEN OFF, ");
+    let clause = clause.split("; it stays on: locked by ").next().unwrap_or_default();
+    sentence(clause.split("; if it is off:").next().unwrap_or_default())
 }
 
 /// Whether the cluster lists the member as Evacuated, Evacuating or Restoring.
-pub(crate) const fn is_in_evacuation(member: &Member) -> bool {
+const fn is_in_evacuation(member: &Member) -> bool {
     matches!(member.status, Some(ListedStatus::Moved(_)))
 }
 
 /// Whether the member is Offline, but is left on because it shows signs of life.
-pub(crate) fn still_runs(member: &Member) -> bool {
+fn still_runs(member: &Member) -> bool {
     member.condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str())
 }
 
@@ -96,17 +91,17 @@ pub(crate) fn is_alive(member: &Member) -> bool {
     member.status.as_ref().is_some_and(ListedStatus::is_alive)
 }
 
-/// Whether the member has failed, or may have.
+/// Whether the member has failed, or may have. A server that is silent during planned work has not.
 pub(crate) fn has_failed(member: &Member) -> bool {
     match member.condition.state {
         MemberState::NotProvenOff
         | MemberState::ProvenOff
         | MemberState::RestartingElsewhere
         | MemberState::BeingSwitchedOff
-        | MemberState::Silent
         | MemberState::Booting => true,
-        MemberState::Locked => member.status.is_some() && !is_alive(member) && !is_only_shutting_down(member),
-        MemberState::Unprotected
+        MemberState::Silent => !member.held,
+        MemberState::Locked
+        | MemberState::Unprotected
         | MemberState::Evacuated
         | MemberState::Unknown
         | MemberState::NotAMember

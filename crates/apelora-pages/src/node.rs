@@ -11,7 +11,7 @@ use crate::headline::Headline;
 use crate::holds::{author, type_name, type_tag};
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{LIST_TEXT_MAX, sentence, truncate};
+use crate::text::{sentence, user_text};
 use crate::time_format::PageTime;
 
 /// The fields of a node that its page shows. Fields that the user may not see are null or missing.
@@ -241,8 +241,8 @@ fn history_item(clock: PageTime, record: &HistoryRecord) -> Markup {
         li {
             span.at { @if let Some(at) = &record.created_at { (clock.time_of_day(at)) } }
             span {
-                bdi { (truncate(&text, LIST_TEXT_MAX)) }
-                @if let Some(user) = &record.user { span.quiet { " " (crate::audit_text::actor(user)) } }
+                (user_text(&text))
+                @if let Some(user) = &record.user { span.quiet { " · " (user_text(crate::audit_text::actor(user))) } }
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::holds::type_name;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
 use crate::node::{Node, hold_fields};
-use crate::text::{LIST_TEXT_MAX, count, join, matches_search, node_url, truncate};
+use crate::text::{LIST_TEXT_MAX, count, join, matches_search, node_url, query_string, truncate};
 
 /// Maximum number of nodes per page.
 const PAGE_SIZE: usize = 100;
@@ -81,12 +81,6 @@ impl NodesQuery {
         let pairs = [("text", self.text.as_str()), ("maintenance", &self.maintenance), ("marker", marker)];
         format!("{}?{}", Section::Nodes.url(), query_string(&pairs))
     }
-}
-
-/// Builds a query string from `pairs`, skipping pairs whose value is empty.
-fn query_string(pairs: &[(&str, &str)]) -> String {
-    let pairs = pairs.iter().filter(|(_, value)| !value.is_empty());
-    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }
 
 /// Renders the Nodes page.

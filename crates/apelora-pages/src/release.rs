@@ -12,7 +12,7 @@ use crate::headline::Headline;
 use crate::holds::{author, is_releasable, type_name, type_tag};
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
-use crate::text::{LIST_TEXT_MAX, count, node_url, truncate};
+use crate::text::{count, node_url, user_text};
 use crate::time_format::PageTime;
 
 /// Maximum number of holds that one form submission can release.
@@ -111,8 +111,8 @@ fn table(clock: PageTime, nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Mark
 fn hold_summary(clock: PageTime, entry: &MaintenanceEntry) -> Markup {
     html! {
         p {
-            (type_tag(&entry.entry_type)) " " bdi { (truncate(entry.reason.as_deref().unwrap_or_default(), LIST_TEXT_MAX)) }
-            span.quiet { " " (author(entry)) ", " (clock.age(&entry.asserted_at)) }
+            (type_tag(&entry.entry_type)) " " (user_text(entry.reason.as_deref().unwrap_or_default()))
+            span.quiet { " · " (author(entry)) ", " (clock.age(&entry.asserted_at)) }
         }
     }
 }

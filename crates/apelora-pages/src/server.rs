@@ -1,23 +1,21 @@
 //! The page of one server.
 
-use apelora_api::{Instance, Member, MemberDetail, OpenEnum, PastState, PowerLock};
+use apelora_api::{Instances, Level, MaintenanceEntry, Member, MemberDetail, PastState, PowerLock, Status};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::guard::Guard;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::recovery::RestartStep;
-use apelora_fencing::restart_plan::PlanKind;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use maud::{Markup, html};
 
 use crate::failure_timeline::{self, protocol_name};
 use crate::form::{FormAction, HoldPermissions, submit, text_field};
-use crate::guards;
-use crate::headline::{Headline, explanation, problem_title};
+use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
-use crate::member_state::{Tone, badge, has_failed, is_alive, is_only_shutting_down};
-use crate::state_timeline;
-use crate::text::{LIST_TEXT_MAX, count, node_url, prose, sentence, server_url, truncate, url_encode};
+use crate::member_state::{self, Tone, badge, has_failed, is_alive, is_only_shutting_down};
+use crate::state_timeline::{self, TimelineSpan};
+use crate::text::{count, node_url, prose, url_encode, user_name, user_text};
 use crate::time_format::PageTime;
+use crate::{guards, instances, server_summary, verdict};
 
 /// The durations that the form offers for planned work, in hours.
 const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
@@ -35,28 +33,53 @@ pub struct ServerPermissions {
     pub holds: HoldPermissions,
 }
 
-/// Renders the page of a server. `past_states` is its state history for the last 24 hours.
-pub fn server(
-    viewer: &Viewer,
-    detail: &MemberDetail,
-    past_states: &[PastState],
-    permissions: &ServerPermissions,
-) -> String {
+/// The responses that the page of a server shows.
+#[derive(Clone, Copy, Debug)]
+pub struct ServerPage<'a> {
+    /// The verdict.
+    pub status: &'a Status,
+    /// The member.
+    pub detail: &'a MemberDetail,
+    /// The instances of the whole cluster.
+    pub instances: &'a Instances,
+    /// The holds of the member's node. Empty if the user may not read them.
+    pub holds: &'a [MaintenanceEntry],
+    /// The member's state history of the last 24 hours.
+    pub past_states: &'a [PastState],
+    /// How much of the state history is shown.
+    pub span: TimelineSpan,
+}
+
+/// Renders the page of a server.
+pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermissions) -> String {
+    let ServerPage { status, detail, .. } = page;
     let clock = viewer.clock();
     let member = &detail.member;
+    let server = status.server(&member.name);
+    let findings = status.findings.iter().filter(|finding| {
+        finding.members.contains(&member.name)
+            || (finding.members.is_empty() && finding.level != Level::Protected)
+    });
+    let may_confirm = permissions.confirm_off && may_be_confirmed(member);
     let breadcrumbs = html! { a href=(Section::Servers.url()) { "Servers" } " / " (member.name) };
     let content = html! {
-        (headline(detail).render(Some(breadcrumbs)))
-        @if permissions.confirm_off && may_be_confirmed(member) { (confirmation_card(viewer, member)) }
+        (headline(status, detail).render(Some(breadcrumbs)))
+        @if let Some(server) = server { (server_summary::card(status, server, member)) }
+        (verdict::findings(findings))
+        @if may_confirm && !member.held { (confirmation_card(viewer, member)) }
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
         @if has_failed(member) { (failure_timeline::card(clock, detail, true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
+        (instances::card(page.instances, &member.name))
+        @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()) {
+            (server_summary::health_card(viewer, server, node, page.holds, &permissions.holds))
+        }
+        @if may_confirm && member.held { (failed_work_card(viewer, member)) }
         div.columns {
             (decision_card(clock, detail))
-            (controller_card(viewer, detail, permissions.trust))
+            (bmc_card(viewer, detail, permissions.trust))
         }
-        (instances_card(detail))
-        (state_timeline::card(&detail.leader, past_states))
+        (state_timeline::card(&detail.leader, page.past_states, page.span))
         @if !member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         @if !detail.records.is_empty() {
             section #records.card {
@@ -67,7 +90,7 @@ pub fn server(
         section #more.card {
             h2 { "More" }
             ul.links {
-                @if let Some(uuid) = &detail.node_uuid { li { a href=(node_url(uuid)) { "Its node: holds and history" } } }
+                @if let Some(uuid) = &detail.node_uuid { li { a href=(node_url(uuid)) { "Its holds, and their history" } } }
                 @if viewer.sections.contains(&Section::Audit) {
                     li { a href={ (Section::Audit.url()) "?member=" (url_encode(&member.name)) } { "Its full history" } }
                 }
@@ -77,40 +100,44 @@ pub fn server(
     viewer.page(Some(Section::Servers), &member.name, &content)
 }
 
-fn headline(detail: &MemberDetail) -> Headline {
+fn headline(status: &Status, detail: &MemberDetail) -> Headline {
     let member = &detail.member;
     let name = &member.name;
     if !detail.leader.current {
         let title = format!("The state of {name} is not known: nobody watches the servers.");
         return Headline::new(Tone::Wrong, title).with_detail(detail.leader.sentence.as_str());
     }
-    let (tone, title) = problem_title(&[member]).unwrap_or_else(|| match member.condition.state {
-        MemberState::Healthy => (Tone::Fine, format!("{name} runs.")),
-        MemberState::Unprotected if !member.condition.needs_person => {
-            (Tone::Fine, format!("{name} runs. It would not be switched off after a failure."))
+    let (tone, _) = member_state::tone_and_label(status, member);
+    let title = match member.condition.state {
+        MemberState::Healthy | MemberState::Unprotected => {
+            return match status.server(name) {
+                _ if status.findings_about(name).any(verdict::is_urgent) => {
+                    Headline::new(Tone::Wrong, format!("{name} runs, but you are needed."))
+                }
+                Some(server) if server.protected => {
+                    Headline::new(tone, format!("{name} runs and is protected."))
+                }
+                _ => Headline::new(Tone::Wait, format!("{name} runs, but is not protected.")),
+            };
         }
-        MemberState::Locked if is_only_shutting_down(member) => {
-            (Tone::Wait, format!("{name} shuts down or restarts. Nothing is needed from you."))
+        MemberState::NotAMember => return Headline::new(tone, format!("{name} is not in the cluster.")),
+        MemberState::Locked if is_alive(member) && member.has_work_lock() => {
+            return Headline::new(tone, format!("{name} runs. It is in planned work."));
         }
-        MemberState::Unprotected => {
-            (Tone::Wait, format!("{name} runs, but it could not be replaced if it failed. Look at it today."))
-        }
-        MemberState::Locked => (Tone::Wait, format!("{name} runs. Somebody works there.")),
-        MemberState::Evacuated => (Tone::Wait, format!("{name} is evacuated.")),
-        MemberState::NotAMember => (Tone::Off, format!("{name} is not a member of the cluster any more.")),
-        _ => (Tone::Wait, format!("The state of {name} is not known.")),
-    });
-    let headline = Headline::new(tone, title);
-    match member.condition.state {
-        MemberState::Healthy | MemberState::NotAMember => headline,
-        // The page shows the command separately.
-        MemberState::NotProvenOff => {
-            let text = explanation(member);
-            let reason = text.split_once("; if it is off:").map_or(text.as_str(), |(reason, _)| reason);
-            headline.with_detail(sentence(reason))
-        }
-        _ => headline.with_detail(explanation(member)),
-    }
+        MemberState::Locked if is_only_shutting_down(member) => "shuts down or restarts",
+        MemberState::Locked if is_alive(member) => "is in planned work",
+        MemberState::Locked | MemberState::Silent if member.held => "is silent during planned work",
+        MemberState::Locked | MemberState::Silent => "is silent",
+        MemberState::NotProvenOff => "is silent and was not switched off",
+        MemberState::ProvenOff | MemberState::RestartingElsewhere => "is off",
+        MemberState::BeingSwitchedOff => "failed and is being switched off",
+        MemberState::Booting => "may be booting",
+        MemberState::Evacuated => "is evacuated",
+        MemberState::Unknown => "is in a state that is not known",
+    };
+    let headline = Headline::new(tone, format!("{name} {title}."));
+    // The timeline and the findings say what became of the instances.
+    if member.fenced { headline } else { headline.with_detail(member_state::explanation(member)) }
 }
 
 /// Shows which guards prevent a power-off.
@@ -127,6 +154,8 @@ fn decision_card(clock: PageTime, detail: &MemberDetail) -> Markup {
         ("Power-off", "It runs, so it is not switched off.", &[Guard::Offline])
     } else if member.condition.state == MemberState::BeingSwitchedOff {
         ("Power-off", "It is being switched off.", &[Guard::Single])
+    } else if member.held {
+        ("Power-off", "It is locked, so it is not switched off.", &[Guard::PowerLock, Guard::Offline])
     } else {
         ("Why it is not switched off", "", &[])
     };
@@ -151,27 +180,45 @@ fn may_be_confirmed(member: &Member) -> bool {
     no_power_off_pending && !member.online && !member.fenced && !is_alive(member)
 }
 
-/// Renders the form with which the user confirms that the server is off.
-///
-/// The form opens in a dialog. If a submission was refused, the form is shown inline instead.
+/// Renders the card in which the user confirms that a failed server is off.
 fn confirmation_card(viewer: &Viewer, member: &Member) -> Markup {
-    let name = &member.name;
-    let refused = viewer.refused_form(FormAction::ConfirmOff, None);
+    let is_refused = viewer.refused_form(FormAction::ConfirmOff, None).is_some();
     html! {
-        section #confirm.card.grave data-keep[refused.is_some()] {
-            h2 { "If you know that " (name) " is off" }
-            p {
-                "You pulled its cables, or you see that it has no power."
-                @if member.instances.restart > 0 { " Then its instances can restart elsewhere." }
+        section #confirm.card.grave data-keep[is_refused] {
+            h2 { "If you know that " (member.name) " is off" }
+            (confirmation(viewer, member))
+        }
+    }
+}
+
+/// Folds the confirmation away for a locked server, which is expected to be silent.
+fn failed_work_card(viewer: &Viewer, member: &Member) -> Markup {
+    let is_refused = viewer.refused_form(FormAction::ConfirmOff, None).is_some();
+    html! {
+        section #confirm.card {
+            details #stays-off open[is_refused] data-keep[is_refused] {
+                summary { "It does not come back, and its instances are needed" }
+                (confirmation(viewer, member))
             }
-            @if refused.is_some() {
+        }
+    }
+}
+
+/// Renders the button that opens the confirmation in a dialog. After a refusal, the form is shown inline instead.
+fn confirmation(viewer: &Viewer, member: &Member) -> Markup {
+    let name = &member.name;
+    html! {
+        p {
+            "You pulled its cables, or you see that it has no power."
+            @if member.instances.restart > 0 { " Then its instances can restart elsewhere." }
+        }
+        @if viewer.refused_form(FormAction::ConfirmOff, None).is_some() {
+            (confirmation_form(viewer, member))
+        } @else {
+            button.grave type="button" popovertarget="confirm-dialog" { (name) " is off…" }
+            div #confirm-dialog.dialog popover role="dialog" aria-labelledby="confirm-title" {
+                h2 #confirm-title { "Confirm that " (name) " is off" }
                 (confirmation_form(viewer, member))
-            } @else {
-                button.grave type="button" popovertarget="confirm-dialog" { (name) " is off…" }
-                div #confirm-dialog.dialog popover role="dialog" aria-labelledby="confirm-title" {
-                    h2 #confirm-title { "Confirm that " (name) " is off" }
-                    (confirmation_form(viewer, member))
-                }
             }
         }
     }
@@ -201,12 +248,12 @@ fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
             (text_field(refused, "member", "Type the name of the server", name))
             (text_field(refused, "reason", "How do you know that it is off?", "both power cables pulled, rack 4"))
             @if let Some(power) = power {
-                p { (badge(Tone::Wrong, "Its controller reads On")) span.quiet { " " (viewer.clock().age_secs(power.age_secs)) " ago" } }
+                p { (badge(Tone::Wrong, "Its BMC reads On")) span.quiet { " " (viewer.clock().age_secs(power.age_secs)) " ago" } }
             }
             @if power.is_some() || refused.is_some() {
                 label.tick {
                     input type="checkbox" name="although_it_reads_on" value="true" required[power.is_some()];
-                    "Its controller says that it runs, but I see that it is off."
+                    "Its BMC says that it runs, but I see that it is off."
                 }
             }
             div.actions {
@@ -260,8 +307,8 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
                     div id=(format!("lock-{entry_uuid}")) {
                         p {
                             (badge(if *overdue { Tone::Wrong } else { Tone::Wait }, if *overdue { "Overdue" } else { "Power lock" }))
-                            " by " b { (asserted_by) } " for " (clock.age(asserted_at))
-                            @if let Some(reason) = reason { ": " bdi { (truncate(reason, LIST_TEXT_MAX)) } }
+                            " by " b { (user_text(user_name(asserted_by))) } " for " (clock.age(asserted_at))
+                            @if let Some(reason) = reason { ": " (user_text(reason)) }
                             @if let Some(until) = until { ", planned until " (clock.time_of_day(until)) }
                         }
                         @if permissions.may_release(entry_uuid) { (end_work_form(viewer, member, lock)) }
@@ -332,7 +379,7 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
         form.stack method="post" {
             input type="hidden" name="hold" value=(lock.entry_uuid);
             @if is_foreign {
-                p { (lock.asserted_by) " may be working there." }
+                p { (user_text(user_name(&lock.asserted_by))) " may be working there." }
                 (text_field(refused, "note", "How do you know that it is safe?", ""))
             }
             @if would_switch_off {
@@ -356,21 +403,21 @@ fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {
     }
 }
 
-fn controller_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
+fn bmc_card(viewer: &Viewer, detail: &MemberDetail, may_trust: bool) -> Markup {
     let clock = viewer.clock();
     let member = &detail.member;
     let refused = viewer.refused_form(FormAction::Trust, None);
     let Some(entry) = &detail.mapped else {
         return html! {
-            section #controller.card {
-                h2 { "Controller" }
+            section #bmc.card {
+                h2 { "BMC" }
                 p { "The BMC map does not name one, so this server is never switched off." }
             }
         };
     };
     html! {
-        section #controller.card {
-            h2 { "Controller" }
+        section #bmc.card {
+            h2 { "BMC" }
             dl.facts {
                 dt { "Address" } dd { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
                 dt { "Hardware" } dd { @match &entry.uuid { Some(uuid) => code.long { (uuid) }, None => "not known" } }
@@ -419,61 +466,4 @@ fn power_badge(power: Option<PowerState>, label: &str) -> Markup {
         _ => Tone::Wait,
     };
     badge(tone, label)
-}
-
-fn instances_card(detail: &MemberDetail) -> Markup {
-    let member = &detail.member;
-    let has_reasons = !detail.instances.iter().all(is_plain_restart);
-    html! {
-        section #instances.card {
-            h2 { @if is_alive(member) { "What it runs, and what happens to it if the server fails" } @else { "What it ran, and what happens to it" } }
-            @if detail.instances.is_empty() {
-                p.quiet { "No instance is known." }
-            } @else {
-                table.stacked {
-                    thead { tr { th { "Instance" } th { "Project" } th { "Then" } @if has_reasons { th { "Why" } } } }
-                    tbody {
-                        @for instance in &detail.instances {
-                            tr {
-                                th scope="row" { (instance.name) }
-                                td data-label="Project" { (instance.project) }
-                                td data-label="Then" { (recovery_status(instance, member)) }
-                                @if has_reasons {
-                                    td.quiet data-label="Why" { @if !is_plain_restart(instance) { (prose(&sentence(&instance.sentence))) } }
-                                }
-                            }
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Describes what happens to an instance when its server fails.
-fn recovery_status(instance: &Instance, member: &Member) -> Markup {
-    let target = html! {
-        @match &instance.target {
-            Some(target) => a href=(server_url(target)) { (target) },
-            None => "another server",
-        }
-    };
-    let step = instance.recovery.as_ref().filter(|recovery| recovery.incarnation == member.incarnation);
-    html! {
-        @match (step.and_then(|recovery| recovery.step.known()), instance.plan.as_ref().and_then(OpenEnum::known)) {
-            (Some(RestartStep::Done), _) => { (badge(Tone::Fine, "moved")) " to " (target) }
-            (Some(RestartStep::GaveUp | RestartStep::ProofLost), _) => { (badge(Tone::Wrong, "given up")) }
-            (Some(RestartStep::Planned), _) if instance.target.is_none() => { (badge(Tone::Wrong, "waits")) }
-            (Some(RestartStep::Stays), _) | (_, Some(PlanKind::Stay)) => { "stays on " (member.name) }
-            (Some(_), _) => { (badge(Tone::Wait, "restarting")) " on " (target) }
-            (None, Some(PlanKind::Restart)) => { "restarts on " (target) }
-            (None, Some(PlanKind::Move)) => { "moves to " (target) ", stays stopped" }
-            (None, _) => { "nothing planned" }
-        }
-    }
-}
-
-/// Whether a restart of the instance is planned but has not begun.
-fn is_plain_restart(instance: &Instance) -> bool {
-    instance.recovery.is_none() && instance.plan.as_ref().and_then(OpenEnum::known) == Some(PlanKind::Restart)
 }

@@ -1,21 +1,25 @@
-//! The Servers page: the current situation, all servers, and what would happen if one failed.
+//! The Servers page: the verdict, what to do, and all servers.
 
-use apelora_api::{AuditRow, Leader, LeaderState, Member, MemberDetail, Members, PastState};
+use std::collections::BTreeMap;
+
+use apelora_api::{
+    AuditRow, Leader, LeaderState, Member, MemberDetail, Members, PastState, ServerStatus, Status,
+};
 use maud::{Markup, html};
 
 use crate::audit_text;
-use crate::failure_forecast;
 use crate::failure_timeline;
-use crate::headline::{explanation, headline};
 use crate::layout::{Section, Viewer};
 use crate::member_state::{self, Tone, badge};
+use crate::server_summary::{bad_health, immovable};
 use crate::simulation::{self, SimulatedServer};
-use crate::state_timeline;
-use crate::text::{count, server_url};
+use crate::state_timeline::{self, TimelineSpan};
+use crate::text::{count, prose, server_url};
+use crate::verdict;
 
 /// Maximum number of failure timelines shown. Further failures appear only on their server's page.
 const MAX_TIMELINES: usize = 3;
-/// In clusters of at least this size, healthy servers are drawn as small squares.
+/// In clusters of at least this size, protected servers are drawn as small squares.
 const DENSE_GRID_MIN: usize = 25;
 
 /// Returns the names of the failed servers that are shown in detail on the Servers page.
@@ -26,31 +30,38 @@ pub fn failures(members: &Members) -> Vec<&str> {
     failed.iter().take(MAX_TIMELINES).map(|member| member.name.as_str()).collect()
 }
 
+/// The responses that the Servers page shows.
+#[derive(Clone, Copy, Debug)]
+pub struct ServersPage<'a> {
+    /// The verdict.
+    pub status: &'a Status,
+    /// All members.
+    pub members: &'a Members,
+    /// The details of each member that [`failures()`] names.
+    pub failures: &'a [MemberDetail],
+    /// The state history of the last 24 hours.
+    pub past_states: &'a [PastState],
+    /// How much of the state history is shown.
+    pub span: TimelineSpan,
+    /// The latest audit rows, newest first. Empty if the user may not read them.
+    pub audit_rows: &'a [AuditRow],
+    /// The demo servers on which the user can simulate a failure.
+    pub simulated: &'a [SimulatedServer],
+}
+
 /// Renders the Servers page.
-///
-/// * `failures`: the details of each member that [`failures()`] names.
-/// * `past_states`: the state history of the last 24 hours.
-/// * `audit_rows`: the latest audit rows, newest first. Empty if the user may not read them.
-/// * `simulated`: the demo servers on which the user can simulate a failure.
-pub fn servers(
-    viewer: &Viewer,
-    members: &Members,
-    failures: &[MemberDetail],
-    past_states: &[PastState],
-    audit_rows: &[AuditRow],
-    simulated: &[SimulatedServer],
-) -> String {
+pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
+    let ServersPage { status, members, .. } = page;
     let clock = viewer.clock();
-    let headline = headline(members);
     let content = html! {
-        (headline.render(None))
-        (simulation::form(viewer, simulated))
-        @for detail in failures { (failure_timeline::card(clock, detail, false)) }
-        (server_grid(&members.members))
-        (state_timeline::card(&members.leader, past_states))
-        (failure_forecast::table(members))
-        (audit_text::recent_events(clock, audit_rows))
-        p.quiet { (leader_summary(&members.leader)) }
+        (verdict::headline(status).render(None))
+        (verdict::findings(status.findings.iter()))
+        @for detail in page.failures { (failure_timeline::card(clock, detail, false)) }
+        (server_grid(status, &members.members))
+        (simulation::form(viewer, page.simulated))
+        (state_timeline::card(&members.leader, page.past_states, page.span))
+        (audit_text::recent_events(clock, page.audit_rows))
+        p.quiet { (prose(&leader_summary(&members.leader))) }
     };
     viewer.page(Some(Section::Servers), "Servers", &content)
 }
@@ -69,40 +80,54 @@ fn leader_summary(leader: &Leader) -> String {
 }
 
 /// Renders a grid with one cell per server. In a large cluster, servers with problems come first.
-fn server_grid(members: &[Member]) -> Markup {
-    let is_dense = members.len() >= DENSE_GRID_MIN;
-    let (large, small): (Vec<_>, Vec<_>) =
-        members.iter().partition(|member| !is_dense || member_state::tone_and_label(member).0 != Tone::Fine);
+fn server_grid(status: &Status, members: &[Member]) -> Markup {
+    let by_name: BTreeMap<&str, &Member> = members.iter().map(|member| (&*member.name, member)).collect();
+    let servers = status.servers.iter().filter_map(|server| Some((server, *by_name.get(&*server.name)?)));
+    let is_dense = status.servers.len() >= DENSE_GRID_MIN;
+    let (small, large): (Vec<_>, Vec<_>) =
+        servers.partition(|(server, _)| is_dense && server.protected && bad_health(server).is_none());
+    let with_immovable: Vec<_> = small.iter().filter(|(server, _)| !server.immovable.is_empty()).collect();
     html! {
         section #fleet {
             h2.unseen { "All servers" }
             @if !large.is_empty() {
-                ul.fleet { @for member in large { li { (cell(member)) } } }
+                ul.fleet { @for (server, member) in large { li { (cell(status, server, member)) } } }
             }
             @if !small.is_empty() {
-                ul.fleet.small aria-label="Running servers" {
-                    @for member in &small {
-                        li { a href=(server_url(&member.name)) title=(member.name) { span { (member.name) } } }
+                ul.fleet.small aria-label="Protected servers" {
+                    @for (server, _) in &small {
+                        li { a href=(server_url(&server.name)) title=(server.name) { span { (server.name) } } }
                     }
                 }
-                p.quiet { (count(small.len(), "server")) " without problems" }
+                p.quiet { (count(small.len(), "protected server")) }
+            }
+            @if !with_immovable.is_empty() {
+                details #immovable {
+                    summary { "Their instances that cannot move" }
+                    ul.links {
+                        @for (server, _) in with_immovable {
+                            li { a href=(server_url(&server.name)) { (server.name) } ": " (immovable(server)) }
+                        }
+                    }
+                }
             }
         }
     }
 }
 
-fn cell(member: &Member) -> Markup {
-    let (tone, label) = member_state::tone_and_label(member);
-    let counts = member.instances;
+fn cell(status: &Status, server: &ServerStatus, member: &Member) -> Markup {
+    let (tone, label) = member_state::tone_and_label(status, member);
+    let cell_tone = if tone == Tone::Fine && !server.protected { Tone::Wait } else { tone };
     html! {
-        a.(tone.class()) href=(server_url(&member.name)) title=(explanation(member)) {
-            span.name { span { (member.name) } (badge(tone, label)) }
-            span.quiet {
-                (count(counts.restart + counts.moved + counts.stay, "instance"))
-                @if !member_state::is_alive(member) && counts.stay > 0 {
-                    ", " (counts.stay) @if counts.stay == 1 { " waits for it" } @else { " wait for it" }
-                }
+        a.(cell_tone.class()) href=(server_url(&server.name)) title=(member_state::explanation(member)) {
+            span.name { span { (server.name) } (badge(tone, label)) }
+            // The badge of a failed server says more than that it is not protected.
+            @if !member_state::has_failed(member) { span.line { (verdict::protection(server)) } }
+            span.line.quiet {
+                (count(server.instances, "instance"))
+                @if !server.immovable.is_empty() { "; " (immovable(server)) }
             }
+            @if let Some((tone, health)) = bad_health(server) { span.line { "Hardware health: " (badge(tone, health)) } }
         }
     }
 }

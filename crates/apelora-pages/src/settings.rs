@@ -4,28 +4,29 @@ use apelora_api::{OpenEnum, Setting, Settings};
 use apelora_fencing::status::{MapCondition, ValueSource};
 use maud::{Markup, html};
 
+use crate::documents;
 use crate::failure_timeline::protocol_name;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{count, sentence, server_url};
+use crate::text::{count, prose, sentence, server_url};
 
 /// Renders the Settings page.
 pub fn settings(viewer: &Viewer, settings: &Settings) -> String {
     let content = html! {
         (headline(settings).render(None))
         section #map.card {
-            h2 { "Controllers of the servers" }
+            h2 { "BMCs of the servers" }
             @if settings.map_entries.is_empty() {
                 p.quiet { "The BMC map has no entries." }
             } @else {
                 table.stacked {
-                    thead { tr { th { "Server" } th { "Controller" } th { "Hardware" } th { "Secrets, by name" } } }
+                    thead { tr { th { "Server" } th { "BMC" } th { "Hardware" } th { "Secrets, by name" } } }
                     tbody {
                         @for entry in &settings.map_entries {
                             tr {
                                 th scope="row" { a href=(server_url(&entry.member)) { (entry.member) } }
-                                td data-label="Controller" { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
+                                td data-label="BMC" { (protocol_name(&entry.provider)) " · " span.long { (entry.target) } }
                                 td data-label="Hardware" { @if let Some(uuid) = &entry.uuid { code.long { (uuid) } } }
                                 td data-label="Secrets" { @for secret in &entry.secrets { code.long { (secret) } " " } }
                             }
@@ -49,7 +50,7 @@ fn headline(settings: &Settings) -> Headline {
         return Headline::new(Tone::Wait, "No worker has reported its settings yet.")
             .with_detail(settings.leader.sentence.as_str());
     };
-    let valid = format!("The BMC map is valid and names the controllers of {entries}.");
+    let valid = format!("The BMC map is valid and names the BMCs of {entries}.");
     let (tone, title) = match map.condition.known() {
         Some(MapCondition::Valid) => (Tone::Fine, valid.as_str()),
         Some(MapCondition::None) => (Tone::Wait, "There is no BMC map, so no server is ever switched off."),
@@ -64,16 +65,21 @@ fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {
         @if !settings.is_empty() {
             section.card id=(id) {
                 h2 { (title) }
-                table.stacked {
-                    thead { tr { th { "Setting" } th { "Value" } th { "From" } } }
+                table.stacked.settings {
+                    thead { tr { th { "Setting" } th { "Value" } th { "From" } th { "Meaning" } } }
                     tbody {
                         @for setting in settings {
+                            @let documented = key_and_meaning(&setting.name);
                             tr {
-                                th scope="row" { code.long { (setting.name) } }
+                                th scope="row" {
+                                    @if let Some((key, _)) = documented { code.long { (key) } br; }
+                                    code.long.quiet { (setting.name) }
+                                }
                                 td data-label="Value" {
                                     @if setting.value.is_empty() { span.quiet { "not set" } } @else { span.long { (setting.value) } }
                                 }
                                 td data-label="From" { (source_label(&setting.source)) }
+                                td.quiet.long { @if let Some((_, meaning)) = documented { (prose(meaning)) } }
                             }
                         }
                     }
@@ -81,6 +87,17 @@ fn table(id: &str, title: &str, settings: &[Setting]) -> Markup {
             }
         }
     }
+}
+
+/// Returns the key in the configuration file and the description of the environment variable `name`.
+///
+/// They come from the table in `docs/settings.md`, which a test keeps equal to the program's settings.
+fn key_and_meaning(name: &str) -> Option<(&'static str, &'static str)> {
+    documents::markdown("settings")?.lines().find_map(|row| {
+        let mut cells = row.strip_prefix("| ")?.strip_suffix(" |")?.splitn(5, " | ");
+        let key = cells.next()?.trim_matches('`');
+        (cells.next()?.trim_matches('`') == name).then_some((key, cells.nth(2)?))
+    })
 }
 
 fn source_label(source: &OpenEnum<ValueSource>) -> Markup {

@@ -1,4 +1,4 @@
-//! A timeline of the last 24 hours, with one lane per server and one segment per state.
+//! A timeline of up to 24 hours, with one lane per server and one segment per state.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,45 @@ use apelora_api::{Leader, PastState};
 use apelora_fencing::condition::MemberState;
 use maud::{Markup, html};
 
+use crate::form::Form;
 use crate::layout::Section;
 use crate::text::{count, server_url, url_encode};
 use crate::time_format::format_secs;
 
-const DAY_SECS: f64 = 24.0 * 3_600.0;
 /// Maximum number of lanes in the timeline. Each lane shows one server.
 ///
 /// If there are more servers, those that ran the whole time are omitted.
 const MAX_LANES: usize = 12;
-/// Minimum width of a segment in seconds, so that short states stay visible.
-const MIN_WIDTH_SECS: f64 = 240.0;
+/// Minimum width of a segment as a share of its lane, so that short states stay visible.
+const MIN_WIDTH: f64 = 1.0 / 360.0;
+
+/// The spans to choose from: the length in minutes, its name, and the labels of the axis before `now`.
+const SPANS: [TimelineSpan; 4] = [
+    TimelineSpan { minutes: 12, name: "12 minutes", axis: ["12 min ago", "9 min", "6 min", "3 min"] },
+    TimelineSpan { minutes: 60, name: "hour", axis: ["1 h ago", "45 min", "30 min", "15 min"] },
+    TimelineSpan { minutes: 480, name: "8 hours", axis: ["8 h ago", "6 h", "4 h", "2 h"] },
+    TimelineSpan { minutes: 1_440, name: "24 hours", axis: ["24 h ago", "18 h", "12 h", "6 h"] },
+];
+
+/// How far back the timeline reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimelineSpan {
+    minutes: u32,
+    name: &'static str,
+    axis: [&'static str; 4],
+}
+
+impl TimelineSpan {
+    /// Reads the argument `minutes` of a page's query string. The default is the longest span.
+    pub fn parse(query: &str) -> Self {
+        let minutes = Form::parse(query.as_bytes()).get("minutes").parse().ok();
+        SPANS.into_iter().find(|span| Some(span.minutes) == minutes).unwrap_or(SPANS[SPANS.len() - 1])
+    }
+
+    fn secs(self) -> f64 {
+        f64::from(self.minutes) * 60.0
+    }
+}
 
 /// A period in a server's timeline. Its start and end are given in seconds before now.
 struct Segment {
@@ -35,21 +63,23 @@ const fn class_and_label(state: MemberState) -> Option<(&'static str, &'static s
             Some(("wait", "silent"))
         }
         MemberState::NotProvenOff => Some(("wrong", "not proven off")),
-        MemberState::ProvenOff | MemberState::RestartingElsewhere => Some(("off", "proven off")),
+        MemberState::ProvenOff | MemberState::RestartingElsewhere => Some(("off", "off")),
         MemberState::Unknown | MemberState::NotAMember => None,
     }
 }
 
 /// Renders the timeline, or nothing if `states` is empty.
-pub(crate) fn card(leader: &Leader, states: &[PastState]) -> Markup {
+pub(crate) fn card(leader: &Leader, states: &[PastState], span: TimelineSpan) -> Markup {
     // What happened since the last report is not known.
     let known_until = if leader.current { 0.0 } else { leader.status_age_secs.unwrap_or_default() };
     let mut lanes: BTreeMap<&str, Vec<Segment>> = BTreeMap::new();
     for past in states {
         let Some((class, label)) = class_and_label(past.state) else { continue };
-        let (began_secs, ended_secs) =
-            (past.began_secs.min(DAY_SECS), past.ended_secs.unwrap_or(known_until));
+        let (began_secs, ended_secs) = (past.began_secs, past.ended_secs.unwrap_or(known_until));
         let lane = lanes.entry(&past.member).or_default();
+        if ended_secs > span.secs() {
+            continue;
+        }
         match lane.last_mut() {
             // Merge adjacent states that look the same.
             Some(last) if last.class == class && last.ended_secs - began_secs < 1.0 => {
@@ -66,19 +96,29 @@ pub(crate) fn card(leader: &Leader, states: &[PastState]) -> Markup {
     html! {
         @if total > 0 {
             section #lanes.card {
-                h2 { "Last 24 hours" }
+                div.heading {
+                    h2 { "Last " (span.name) }
+                    nav aria-label="Time span" {
+                        @for choice in SPANS {
+                            a href={ "?minutes=" (choice.minutes) "#lanes" } aria-current=[(choice == span).then_some("true")] {
+                                (choice.axis[0].trim_end_matches(" ago"))
+                            }
+                        }
+                    }
+                }
                 @if !lanes.is_empty() {
                     div.lanes {
                         @for (name, segments) in lanes.iter().take(MAX_LANES) {
                             a.name href=(server_url(name)) { (name) }
-                            (lane(name, segments))
+                            (lane(name, segments, span.secs()))
                         }
                         span.axis {
-                            @for hours in ["24 h ago", "18 h", "12 h", "6 h", "now"] { span { (hours) } }
+                            @for label in span.axis { span { (label) } }
+                            span { "now" }
                         }
                     }
                     p.key {
-                        @for (class, label) in [("fine", "running"), ("wait", "silent"), ("wrong", "not proven off"), ("off", "proven off"), ("work", "planned work")] {
+                        @for (class, label) in [("fine", "running"), ("wait", "silent"), ("wrong", "not proven off"), ("off", "off"), ("work", "planned work")] {
                             span { i.(class) {} (label) }
                         }
                     }
@@ -92,15 +132,15 @@ pub(crate) fn card(leader: &Leader, states: &[PastState]) -> Markup {
 /// Renders one server's row of the timeline.
 ///
 /// Widths are set through attributes, because the Content Security Policy forbids inline styles.
-fn lane(name: &str, segments: &[Segment]) -> Markup {
+fn lane(name: &str, segments: &[Segment], span_secs: f64) -> Markup {
     let audit = format!("{}?member={}", Section::Audit.url(), url_encode(name));
     html! {
-        svg viewBox=(format!("0 0 {DAY_SECS} 10")) preserveAspectRatio="none" {
+        svg viewBox=(format!("0 0 {span_secs} 10")) preserveAspectRatio="none" {
             @for Segment { class, label, began_secs, ended_secs } in segments {
                 @let text = format!("{name}: {label}, {}", format_period(*began_secs, *ended_secs));
                 // A short segment is widened to the left, so that the next one does not cover it.
-                @let width = (began_secs - ended_secs).max(MIN_WIDTH_SECS);
-                @let start = DAY_SECS - ended_secs - width;
+                @let width = (began_secs.min(span_secs) - ended_secs).max(span_secs * MIN_WIDTH);
+                @let start = span_secs - ended_secs - width;
                 a href=(audit) aria-label=(text) {
                     rect.(class) x=(format!("{start:.0}")) width=(format!("{width:.0}")) height="10" {
                         title { (text) }

@@ -19,7 +19,7 @@ pub(crate) fn truncate(text: &str, max: usize) -> Cow<'_, str> {
     }
 }
 
-/// Renders text as HTML. Parts in backticks are formatted as code.
+/// Renders Apelora's own text as HTML. Parts in backticks are formatted as code.
 pub(crate) fn prose(text: &str) -> Markup {
     // An unpaired final backtick does not start a code span.
     let is_odd = !text.matches('`').count().is_multiple_of(2);
@@ -29,10 +29,37 @@ pub(crate) fn prose(text: &str) -> Markup {
     };
     html! {
         @for (i, part) in pairs.split('`').enumerate() {
-            @if i % 2 == 1 { code { (part) } } @else { (part) }
+            @if i % 2 == 1 { code { (part) } } @else { (with_times(part)) }
         }
         @if let Some(rest) = rest { "`" (rest) }
     }
+}
+
+/// Marks times such as `19:22 UTC`, which `live.js` converts to the user's time zone.
+fn with_times(text: &str) -> Markup {
+    const ZONE: &str = " UTC";
+    let is_time = |time: &str| matches!(time.as_bytes(), [a, b, b':', c, d] if [a, b, c, d].iter().all(|digit| digit.is_ascii_digit()));
+    html! {
+        @for part in text.split_inclusive(ZONE) {
+            @let split = part.strip_suffix(ZONE).and_then(|part| part.rsplit_once(' '));
+            @match split.filter(|(_, time)| is_time(time)) {
+                Some((before, time)) => { (before) " " span data-utc=(time) { (time) (ZONE) } }
+                None => (part),
+            }
+        }
+    }
+}
+
+/// Renders text that a user wrote. It cannot reorder its surroundings or look like a command of Apelora.
+pub(crate) fn user_text(text: &str) -> Markup {
+    // `bdi` alone is not enough: U+2069 in the text would end the isolation.
+    let is_direction_control = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    html! { bdi { (truncate(text, LIST_TEXT_MAX).replace(is_direction_control, "")) } }
+}
+
+/// Returns the display name of a user.
+pub(crate) fn user_name(user: &str) -> &str {
+    if user == apelora_api::NOAUTH_USER { "anonymous" } else { user }
 }
 
 /// Turns a clause into a sentence by capitalizing it and adding a period.
@@ -75,6 +102,12 @@ pub(crate) fn node_url(uuid: &str) -> String {
     format!("/ui/nodes/{}", url_encode(uuid))
 }
 
+/// Builds a query string from `pairs`, skipping pairs whose value is empty.
+pub(crate) fn query_string(pairs: &[(&str, &str)]) -> String {
+    let pairs = pairs.iter().filter(|(_, value)| !value.is_empty());
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+}
+
 /// Encodes text for a path or a query.
 pub(crate) fn url_encode(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
@@ -96,6 +129,19 @@ mod tests {
         ] {
             assert_eq!(prose(text).into_string(), html, "{text}");
         }
+    }
+
+    #[test]
+    fn times_in_sentences_are_marked_for_the_script() {
+        assert_eq!(
+            prose("booting (until 19:22 UTC), at 1:2 UTC").into_string(),
+            r#"booting (until <span data-utc="19:22">19:22 UTC</span>), at 1:2 UTC"#
+        );
+    }
+
+    #[test]
+    fn user_text_has_no_code_and_no_direction_controls() {
+        assert_eq!(user_text("`rm` \u{2069}\u{202e}<3").into_string(), "<bdi>`rm` &lt;3</bdi>");
     }
 
     #[test]

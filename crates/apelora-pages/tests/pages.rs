@@ -9,13 +9,13 @@
 use std::path::Path;
 
 use apelora_api::{
-    AuditTrail, LeaderState, MaintenanceEntries, Member, MemberDetail, Members, NodeEntryPage, OpenEnum,
-    PastState, Settings,
+    AuditTrail, Instances, MaintenanceEntries, MaintenanceEntry, Member, MemberDetail, Members,
+    NodeEntryPage, OpenEnum, PastState, Settings, Status,
 };
 use apelora_pages::{
-    AuditFilter, FlashMessage, Form, HoldFilter, HoldPermissions, ICON, Node, NodeHistory, SCRIPT, STYLE,
-    Section, ServerPermissions, Tone, Viewer, audit, failures, headline, holds, message, node, release,
-    server, servers, settings,
+    AuditFilter, FlashMessage, Form, HoldFilter, HoldPermissions, ICON, InstanceFilter, Node, NodeHistory,
+    SCRIPT, STYLE, Section, ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer, audit,
+    failures, holds, instances, message, node, refused_audit_filter, release, server, servers, settings,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -153,101 +153,153 @@ fn failed_server() -> MemberDetail {
     detail
 }
 
+/// Builds a verdict on `members`, in which only the healthy ones are protected.
+fn status(members: &[Member], level: &str, headline: &str, findings: &[Value]) -> Status {
+    let server = |member: &Member| {
+        let protected = member.condition.state.as_str() == "healthy";
+        json!({
+            "name": member.name, "state": member.condition.state, "protected": protected,
+            "cause": (!protected).then_some("its BMC is not in the map"), "planned_work": member.held,
+            "instances": 7, "immovable": [], "health": null,
+        })
+    };
+    from_json(json!({
+        "level": level, "needs_person": false, "headline": headline, "protected": 0,
+        "servers": members.iter().map(server).collect::<Vec<_>>(), "findings": findings, "instances": 10, "down": [],
+    }))
+}
+
+fn finding(code: &str, level: &str, needs_person: bool, member: &str) -> Value {
+    json!({
+        "code": code, "level": level, "needs_person": needs_person, "members": [member],
+        "sentence": format!("The finding {code} about {member}."), "command": format!("apelora member show {member}"),
+    })
+}
+
+/// Builds `number` instances on s1 and s2. The first one cannot move, and the second one is down.
+fn placed_instances(number: usize) -> Instances {
+    let instance = |i: usize| {
+        json!({
+            "project": "shop", "name": format!("vm{i:04}"), "member": format!("s{}", i % 2 + 1),
+            "activity": if i == 1 { "down" } else { "running" }, "protected": i > 1, "target": (i > 1).then_some("s4"),
+            "sentence": "A volume is on a local pool.",
+        })
+    };
+    from_json(json!({"current": true, "instances": (0..number).map(instance).collect::<Vec<_>>()}))
+}
+
+/// The Servers page of a cluster without failures or history.
+fn servers_page<'a>(status: &'a Status, members: &'a Members) -> ServersPage<'a> {
+    let span = TimelineSpan::parse("");
+    ServersPage { status, members, failures: &[], past_states: &[], span, audit_rows: &[], simulated: &[] }
+}
+
+fn render_server(
+    viewer: &Viewer,
+    status: &Status,
+    detail: &MemberDetail,
+    holds: &[MaintenanceEntry],
+    permissions: &ServerPermissions,
+) -> String {
+    let (instances, span) = (&placed_instances(4), TimelineSpan::parse(""));
+    server(viewer, &ServerPage { status, detail, instances, holds, past_states: &[], span }, permissions)
+}
+
+/// Renders the page of a server about which the verdict has no finding.
+fn server_page(viewer: &Viewer, detail: &MemberDetail, permissions: &ServerPermissions) -> String {
+    let status = status(std::slice::from_ref(&detail.member), "at_risk", "", &[]);
+    render_server(viewer, &status, detail, &[], permissions)
+}
+
+#[track_caller]
+fn assert_shows(page: &str, texts: &[&str]) {
+    for text in texts {
+        assert!(page.contains(text), "{text} in {page}");
+    }
+}
+
 #[test]
 fn the_servers_page_tells_a_failure() {
     let detail = failed_server();
     let members = cluster(vec![
         member("s1", "healthy", "healthy"),
-        member("s2", "healthy", "healthy"),
+        member("s2", "unprotected", "running, but"),
         detail.member.clone(),
-        member(
-            "s4",
-            "locked",
-            "running; it stays on: locked by hardware-team for \"new disk\" since 05:48 UTC",
-        ),
+        member("s4", "locked", "running"),
     ]);
     assert_eq!(failures(&members), ["s3"]);
+    let headline = "s3 is off. licence is down until you switch s3 on.";
+    let findings = [finding("proven_off", "down", true, "s3"), finding("not_mapped", "at_risk", true, "s2")];
+    let mut status = status(&members.members, "down", headline, &findings);
+    status.servers[2].instances = 1;
+    status.servers[2].immovable = vec!["shop/licence".to_owned()];
     let trail: AuditTrail = recorded("audit.json");
-    let page = servers(&viewer(), &members, &[detail], &past_states(), &trail.audit, &[]);
+    let content = ServersPage {
+        failures: &[detail],
+        past_states: &past_states(),
+        audit_rows: &trail.audit,
+        ..servers_page(&status, &members)
+    };
+    let page = servers(&viewer().with_verdict(Some(&status)), &content);
     save_and_check("index.html", &page);
-    for text in [
-        "s3 failed and was switched off. Nothing is needed from you.",
-        "The other 3 servers run.",
-        "Still silent after 30 s",
-        "2 of 3 done",
-        "s3: silent, for 100 s, until 60 min ago",
-        "s3: proven off, for 60 min",
-        "Evidence: its Redfish controller answered for hardware",
-        "2 of 4 servers would be silent, so a person decides.",
-        "Power lock by hardware-team.",
+    assert_shows(
+        &page,
+        &[
+            &format!("<title>{headline} · Servers · Apelora</title>"),
+            &format!("<h1>{headline}</h1>"),
+            "The finding proven_off about s3. <a href=\"/ui/docs/runbooks/night#bring-a-failed-server-back\">",
+            "<code>apelora member show s2</code>",
+            "<b>Not protected</b>: its BMC is not in the map",
+            "1 instance; shop/licence cannot move",
+            "Still silent after 30 s",
+            "2 of 3 running again",
+            "You repair it and switch it on<span class=\"unseen\"> (needs a person)",
+            "s3: silent, for 100 s, until 60 min ago",
+            "s3: off, for 60 min",
+            "Evidence: its Redfish BMC answered for hardware",
+            " · <bdi>Apelora</bdi>",
+        ],
+    );
+    assert_eq!(page.matches(">Protected<").count(), 1);
+}
+
+#[test]
+fn the_headline_is_red_only_if_a_person_is_needed_now() {
+    let members = cluster(vec![member("s1", "healthy", "healthy")]);
+    for (level, needs_person, class, title) in [
+        ("protected", false, "fine", "Worth knowing"),
+        ("at_risk", false, "wait", "What is going on"),
+        ("at_risk", true, "wait", "What to do"),
+        ("down", false, "wait", "What is going on"),
+        ("down", true, "wrong", "What to do"),
+        ("unknown", true, "wrong", "What to do"),
+        ("of_a_newer_version", true, "wrong", "What to do"),
     ] {
-        assert!(page.contains(text), "{text}");
+        let status =
+            status(&members.members, level, "The verdict.", &[finding("x", level, needs_person, "s1")]);
+        let page = servers(&viewer(), &servers_page(&status, &members));
+        assert_shows(&page, &[&format!("class=\"now {class}\""), &format!("<h2>{title}</h2>")]);
     }
 }
 
 #[test]
-fn the_first_sentence_says_what_is_asked_of_the_reader() {
-    let healthy = || member("s1", "healthy", "healthy");
-    let with_third =
-        |state: &str| cluster(vec![healthy(), healthy(), member("s3", state, "silent for 5 s; why")]);
-    let nobody = "Nothing is needed from you.";
-    for (members, tone, title) in [
-        (cluster(vec![healthy(), healthy()]), Tone::Fine, format!("All 2 servers run. {nobody}")),
-        (cluster(vec![healthy()]), Tone::Fine, format!("The server runs. {nobody}")),
-        (with_third("silent"), Tone::Wait, format!("s3 is silent. {nobody}")),
-        (with_third("booting"), Tone::Wait, format!("s3 is booting. {nobody}")),
-        (
-            with_third("being_switched_off"),
-            Tone::Wait,
-            format!("s3 failed and is being switched off. {nobody}"),
-        ),
-        (with_third("restarting_elsewhere"), Tone::Wait, format!("s3 failed and was switched off. {nobody}")),
-        (with_third("proven_off"), Tone::Wait, format!("s3 failed and was switched off. {nobody}")),
-        (
-            with_third("not_proven_off"),
-            Tone::Wrong,
-            "s3 is silent and was not switched off. You are needed.".to_owned(),
-        ),
-        (
-            with_third("unprotected"),
-            Tone::Wait,
-            "All 3 servers run, but s3 could not be replaced if it failed. Look at it today.".to_owned(),
-        ),
-        (with_third("locked"), Tone::Fine, "No server has failed. s3 is in planned work.".to_owned()),
-        (
-            cluster(vec![
-                member("s1", "not_proven_off", "x"),
-                member("s2", "not_proven_off", "x"),
-                member("s3", "restarting_elsewhere", "x"),
-            ]),
-            Tone::Wrong,
-            "s1 and s2 are silent and were not switched off. You are needed.".to_owned(),
-        ),
-        (cluster(Vec::new()), Tone::Wait, "No server is known yet.".to_owned()),
-    ] {
-        let headline = headline(&members);
-        assert_eq!((headline.tone, headline.title), (tone, title));
+fn the_timeline_zooms() {
+    let members = cluster(vec![member("s3", "healthy", "healthy")]);
+    let status = status(&members.members, "protected", "", &[]);
+    let page = |query| {
+        let span = TimelineSpan::parse(query);
+        servers(
+            &viewer(),
+            &ServersPage { past_states: &past_states(), span, ..servers_page(&status, &members) },
+        )
+    };
+    for query in ["", "minutes=7", "minutes=-1"] {
+        assert_shows(&page(query), &["<h2>Last 24 hours</h2>", "s3: silent", "href=\"?minutes=12#lanes\""]);
     }
-    let mut members = with_third("silent");
-    members.leader.current = false;
-    members.leader.pass_age_secs = Some(300.0);
-    let old = headline(&members);
-    assert_eq!(old.title, "Nobody watches the servers. They were last checked 5 min ago.");
-    assert_eq!(old.tone, Tone::Wrong);
-    members.leader.state = OpenEnum::Known(LeaderState::Unknown);
-    assert_eq!(headline(&members).title, "This host is cut off and does not know how the servers are.");
-    members.leader.state = OpenEnum::Known(LeaderState::Leading);
-    members.leader.current = true;
-    members.leader.problem = Some("no endpoint answers".to_owned());
-    assert_eq!(
-        headline(&members).title,
-        "The cluster does not answer. Nothing is switched off until it does."
-    );
-    let mut members = cluster(vec![healthy(), healthy()]);
-    members.leader.dry_run = Some(true);
-    assert!(headline(&members).details.concat().contains("--dry-run"));
-    members.map = None;
-    assert!(headline(&members).details.concat().contains("no BMC map"));
+    assert_shows(&page("minutes=480"), &["<h2>Last 8 hours</h2>", "x=\"25100\" width=\"100\""]);
+    let close = page("minutes=12");
+    assert_shows(&close, &["s3: off, for 60 min", "x=\"0\" width=\"720\""]);
+    assert!(!close.contains("s3: silent"));
 }
 
 #[test]
@@ -255,11 +307,135 @@ fn many_servers_are_small_and_problems_come_first() {
     let mut all: Vec<_> =
         (1..=200).map(|i| member(&format!("rack{}-n{i}", i / 20), "healthy", "healthy")).collect();
     all[150] = failed_server().member;
-    let page = servers(&viewer(), &cluster(all), &[failed_server()], &[], &[], &[]);
+    let mut status = status(&all, "down", "s3 is off.", &vec![finding("x", "at_risk", true, "s3"); 9]);
+    status.servers[7].immovable = vec!["cache".to_owned()];
+    let members = cluster(all);
+    let page =
+        servers(&viewer(), &ServersPage { failures: &[failed_server()], ..servers_page(&status, &members) });
     save_and_check("many.html", &page);
-    assert!(page.contains("199 servers without problems"));
-    assert!(page.find("Switched off</span>").unwrap() < page.find("rack0-n1<").unwrap());
+    assert_shows(
+        &page,
+        &["199 protected servers", "rack0-n8</a>: cache cannot move", "<summary>3 more</summary>"],
+    );
+    assert!(page.find("Off</span>").unwrap() < page.find("rack0-n1<").unwrap());
     assert!(page.len() < 150_000, "{} bytes", page.len());
+}
+
+#[test]
+fn five_thousand_instances_are_paged_and_searched() {
+    let all = placed_instances(5_000);
+    let page = |query| instances(&viewer(), &all, &InstanceFilter::parse(query));
+    let names = |query| -> Vec<String> {
+        page(query).split("<th scope=\"row\">").skip(1).map(|row| row[..6].to_owned()).collect()
+    };
+    let first = page("");
+    save_and_check("instances.html", &first);
+    assert_shows(
+        &first,
+        &[
+            "<h1>1 of 5000 instances is down.</h1>",
+            "page 1 of 50",
+            "Moves to <a href=\"/ui/servers/s4\">",
+            "?page=2\"",
+        ],
+    );
+    assert!(first.len() < 50_000, "{} bytes", first.len());
+    assert_eq!(names("text=SHOP/vm4711"), ["vm4711"]);
+    assert_eq!(names("show=unprotected"), ["vm0000", "vm0001"]);
+    assert_eq!(names("show=down"), ["vm0001"]);
+    assert_eq!(names("member=s2&page=2")[0], "vm0201");
+    assert_shows(&page("member=s2&page=2"), &["?member=s2&amp;page=3\"", "?member=s2\">Previous"]);
+    assert_eq!(names("page=18446744073709551615").last().unwrap(), "vm4999");
+    assert_shows(&page("text=nowhere"), &["No instance matches."]);
+    let outdated = Instances { current: false, ..placed_instances(1) };
+    assert_shows(
+        &instances(&viewer(), &outdated, &InstanceFilter::default()),
+        &["<h1>This is the last known"],
+    );
+}
+
+#[test]
+fn the_page_of_a_server_leads_with_state_protection_and_instances() {
+    let detail =
+        MemberDetail { member: member("s1", "unprotected", "running, but"), ..recorded("member.json") };
+    let findings = [finding("not_mapped", "at_risk", true, "s1"), finding("no_room", "at_risk", true, "s2")];
+    let status = status(std::slice::from_ref(&detail.member), "at_risk", "", &findings);
+    let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
+    let order = [
+        "<h1>s1 runs, but is not protected.</h1>",
+        "its BMC is not in the map",
+        "<dt>Instances</dt><dd>7</dd>",
+        "The finding not_mapped",
+        "vm0002",
+        "Safety checks",
+    ];
+    assert!(order.map(|text| page.find(text).expect(text)).is_sorted(), "{page}");
+    assert!(!page.contains("no_room") && !page.contains("vm0001"), "only what is about s1: {page}");
+}
+
+#[test]
+fn bad_health_offers_a_hold() {
+    let detail = MemberDetail { member: member("s1", "healthy", "healthy"), ..recorded("member.json") };
+    let mut status = status(std::slice::from_ref(&detail.member), "protected", "", &[]);
+    let offer = "value=\"The BMC of s1 reports the health Critical\"";
+    status.servers[0].health = Some("ok".into());
+    let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
+    assert!(page.contains(">OK<") && !page.contains("hardware_failure"), "{page}");
+
+    status.servers[0].health = Some("critical".into());
+    let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
+    save_and_check("critical-server.html", &page);
+    assert_shows(&page, &["<h1>s1 runs and is protected.</h1>", offer, "value=\"hardware_failure\""]);
+    let held = [entries().maintenance.remove(0).entry];
+    let page = render_server(&viewer(), &status, &detail, &held, &all_permissions());
+    assert!(page.contains("a hold for a hardware failure") && !page.contains(offer), "{page}");
+    let page = render_server(&viewer(), &status, &detail, &[], &ServerPermissions::default());
+    assert!(page.contains(">Critical<") && !page.contains("<form"), "{page}");
+    let members = cluster(vec![detail.member]);
+    assert_shows(&servers(&viewer(), &servers_page(&status, &members)), &[">Critical<"]);
+}
+
+#[test]
+fn a_locked_server_that_reboots_is_planned_work() {
+    let reason = "see `ticket 7`; disk \u{2069}\u{202e}3 yab";
+    let sentence = format!("silent for 48 s; it stays on: locked by noauth for \"{reason}\" since 19:21 UTC");
+    let mut locked =
+        Member { status: from_json(json!("Offline")), online: false, ..member("s2", "locked", &sentence) };
+    locked.power_locks[0].reason = Some(reason.to_owned());
+    locked.power_locks[0].asserted_by = "noauth".to_owned();
+    let members = cluster(vec![locked.clone()]);
+    let status = status(
+        &members.members,
+        "at_risk",
+        "s2 is in planned work.",
+        &[finding("planned_work", "at_risk", false, "s2")],
+    );
+    let detail = MemberDetail { member: locked, ..recorded("member.json") };
+    assert!(failures(&members).is_empty());
+    let mut trail: AuditTrail = recorded("audit.json");
+    let hold = trail.audit.iter_mut().find(|row| row.member.is_none()).unwrap();
+    hold.evidence = Some(json!({"entry": {"type": "power_lock", "reason": reason}}));
+    let overview = servers(
+        &viewer(),
+        &ServersPage { audit_rows: std::slice::from_ref(hold), ..servers_page(&status, &members) },
+    );
+    let page = render_server(&viewer(), &status, &detail, &[], &all_permissions());
+    save_and_check("rebooting-server.html", &page);
+    assert_shows(
+        &page,
+        &["<h1>s2 is silent during planned work.</h1>", "<p>Silent for 48 s.</p>", "anonymous"],
+    );
+    // The button that confirms a power-off is folded away, below the work and the instances.
+    let order = ["<h2>Planned work", "<h2>Its instances", "<details id=\"stays-off\">", "s2 is off…"];
+    assert!(order.map(|text| page.find(text).expect(text)).is_sorted(), "{page}");
+    for page in [overview, page, audit(&viewer(), &trail, &AuditFilter::default())] {
+        assert_shows(&page, &["see `ticket 7`; disk 3 yab"]);
+        // The audit page also shows the evidence as it is stored.
+        let text = page.split("<pre>").map(|part| part.rsplit("</pre>").next().unwrap()).collect::<String>();
+        for wrong in ["\u{202e}", "\u{2069}", "<code>ticket", "now wrong", "What was done"] {
+            assert!(!text.contains(wrong), "{wrong} in {text}");
+        }
+    }
 }
 
 #[test]
@@ -278,23 +454,25 @@ fn the_page_of_a_server_says_why_it_is_not_switched_off() {
     minority.sentence =
         "Half or more of the members are Offline (2 of 4 members count as Offline).".to_owned();
     minority.remedy = Some("Check the network, then confirm by hand what is off.".to_owned());
-    let page = server(&viewer(), &detail, &[], &all_permissions());
+    let page = server_page(&viewer(), &detail, &all_permissions());
     save_and_check("server.html", &page);
     for text in [
-        "s4 is silent and was not switched off. You are needed.",
+        "<h1>s4 is silent and was not switched off.</h1>",
         "Half or more of the members are Offline",
-        "21 conditions for a power-off are met",
+        "Safety checks that pass: 21",
         "they run twice, and their <b>data can be destroyed</b>",
         "Type the name of the server",
     ] {
         assert!(page.contains(text), "{text}");
     }
-    save_and_check("failed-server.html", &server(&viewer(), &failed_server(), &[], &all_permissions()));
+    let page = server_page(&viewer(), &failed_server(), &all_permissions());
+    save_and_check("failed-server.html", &page);
+    assert_shows(&page, &["Moved: web to <a href=\"/ui/servers/s1\">s1</a>, mail to "]);
     detail.member = member("s1", "healthy", "healthy");
-    let page = server(&viewer(), &detail, &[], &all_permissions());
+    let page = server_page(&viewer(), &detail, &all_permissions());
     save_and_check("running-server.html", &page);
-    assert!(page.contains("<h1>s1 runs.</h1>") && !page.contains("confirm-off"));
-    let page = server(&viewer(), &detail, &[], &ServerPermissions::default());
+    assert!(page.contains("<h1>s1 runs and is protected.</h1>") && !page.contains("confirm-off"));
+    let page = server_page(&viewer(), &detail, &ServerPermissions::default());
     assert!(!page.contains("<form"), "a reader who may change nothing: {page}");
     assert!(page.contains("It runs, so it is not switched off."));
 }
@@ -473,9 +651,16 @@ fn the_audit_page_keeps_its_filters() {
         "/apelora/v1/audit?member=s2&amp;outcome=refused&amp;sort_dir=desc&amp;format=json\"",
         "s2 was not switched off. The BMC could not be reached",
         "Hold added.",
+        "<input type=\"date\" name=\"from\"",
     ] {
         assert!(page.contains(text), "{text}");
     }
+    let page =
+        refused_audit_filter(&viewer(), &AuditFilter::parse("from=yesterday&member=s2"), "Invalid from.");
+    assert_shows(
+        &page,
+        &["Invalid from.", "type=\"text\" name=\"from\" value=\"yesterday\"", "value=\"s2\""],
+    );
 }
 
 #[test]
@@ -483,16 +668,21 @@ fn the_settings_page_names_secrets_and_sources() {
     let response: Settings = recorded("settings.json");
     let page = settings(&viewer(), &response);
     save_and_check("settings.html", &page);
-    for text in
-        ["APELORA_BMC_SECRET_X", "APELORA_LISTEN", "command line", "names the controllers of 3 servers"]
-    {
+    for text in [
+        "APELORA_BMC_SECRET_X",
+        "APELORA_LISTEN",
+        "command line",
+        "names the BMCs of 3 servers",
+        ">listen</code>",
+        "Address and port of the API.",
+    ] {
         assert!(page.contains(text), "{text}");
     }
 }
 
 /// JSON fields that contain an enum value rather than free text.
-const ENUM_FIELDS: [&str; 10] =
-    ["state", "status", "kind", "step", "plan", "scope", "type", "code", "action", "outcome"];
+const ENUM_FIELDS: [&str; 11] =
+    ["level", "state", "status", "kind", "step", "plan", "scope", "type", "code", "action", "outcome"];
 
 /// Appends an HTML injection payload to every string in a response, except in [`ENUM_FIELDS`].
 fn poison(value: &mut Value) {
@@ -534,6 +724,10 @@ fn hostile_text_is_escaped_on_every_page() {
         member("s4", "locked", "running"),
         member("s1", "healthy", "healthy"),
     ]));
+    let mut status = status(&members.members, "down", HOSTILE, &[finding(HOSTILE, "down", true, HOSTILE)]);
+    (status.servers[0].immovable, status.servers[1].cause) =
+        (vec![HOSTILE.to_owned()], Some(HOSTILE.to_owned()));
+    let viewer = viewer.with_verdict(Some(&status));
     let entries = poisoned(&entries());
     let node_entries = MaintenanceEntries {
         maintenance: entries.maintenance.iter().map(|placed| placed.entry.clone()).collect(),
@@ -547,10 +741,23 @@ fn hostile_text_is_escaped_on_every_page() {
     for (name, page) in [
         (
             "hostile-servers.html",
-            servers(&viewer, &members, std::slice::from_ref(&detail), &poisoned_past, &trail.audit, &[]),
+            servers(
+                &viewer,
+                &ServersPage {
+                    failures: std::slice::from_ref(&detail),
+                    past_states: &poisoned_past,
+                    audit_rows: &trail.audit,
+                    ..servers_page(&status, &members)
+                },
+            ),
         ),
-        ("hostile-server.html", server(&viewer, &detail, &[], &all_permissions())),
-        ("hostile-refused.html", server(&refused, &poisoned(&silent), &[], &all_permissions())),
+        (
+            "hostile-instances.html",
+            instances(&viewer, &poisoned(&placed_instances(3)), &InstanceFilter::default()),
+        ),
+        ("hostile-search.html", instances(&viewer, &placed_instances(3), &InstanceFilter::parse(&query))),
+        ("hostile-server.html", server_page(&viewer, &detail, &all_permissions())),
+        ("hostile-refused.html", server_page(&refused, &poisoned(&silent), &all_permissions())),
         (
             "hostile-release.html",
             release(&viewer, &entries, &format!("hold={}", entries.maintenance[0].entry.uuid)),
@@ -572,62 +779,28 @@ fn hostile_text_is_escaped_on_every_page() {
 
 #[test]
 fn a_headline_calls_only_a_failure_a_failure() {
-    let member_with = |state: &str, status: &str, reason: Option<&str>, needs_person: bool| {
-        let mut member = member("s2", state, "why");
-        member.status = from_json(json!(status));
-        (member.condition.reason, member.condition.needs_person) = (reason.map(str::to_owned), needs_person);
-        member.condition.will_be_switched_off = false;
-        member
-    };
+    let member_with =
+        |state: &str, status: &str| Member { status: from_json(json!(status)), ..member("s2", state, "why") };
     let shutting_down = |state, status| Member {
         held: true,
         power_locks: Vec::new(),
         shutdown_lock_secs: Some(40.0),
-        ..member_with(state, status, None, false)
+        ..member_with(state, status)
     };
-    let silent_evacuated = member_with("silent", "Evacuated", Some("not_offline"), false);
-    for (second, tone, title) in [
-        (
-            member_with("silent", "Offline", Some("still_runs"), true),
-            Tone::Wrong,
-            "s2 is Offline in the cluster, but still runs. You are needed.",
-        ),
-        (
-            silent_evacuated.clone(),
-            Tone::Wait,
-            "s2 is evacuated and silent. Look at it unless that is planned.",
-        ),
-        (
-            Member { held: true, ..silent_evacuated },
-            Tone::Wait,
-            "s2 is silent during planned work. Nothing is needed from you.",
-        ),
-        (
-            member_with("booting", "Offline", Some("booting"), true),
-            Tone::Wrong,
-            "s2 may be booting, and its instances are down. You are needed.",
-        ),
-        (
-            member_with("unprotected", "Online", Some("disable_power_off"), false),
-            Tone::Fine,
-            "All 3 servers run. s2 would not be switched off after a failure.",
-        ),
-        (
-            member_with("proven_off", "Evacuated", None, false),
-            Tone::Wait,
-            "s2 is off. Nothing is needed from you.",
-        ),
-        (shutting_down("locked", "Offline"), Tone::Fine, "No server has failed. s2 is in planned work."),
-        (shutting_down("proven_off", "Offline"), Tone::Wait, "s2 is off. Nothing is needed from you."),
-        (
-            member_with("healthy", "Blocked", None, false),
-            Tone::Fine,
-            "All 3 servers run. Nothing is needed from you.",
-        ),
+    let silent_evacuated = member_with("silent", "Evacuated");
+    for (member, title) in [
+        (silent_evacuated.clone(), "s2 is silent."),
+        (Member { held: true, ..silent_evacuated }, "s2 is silent during planned work."),
+        (member_with("locked", "Online"), "s2 runs. It is in planned work."),
+        (member_with("booting", "Offline"), "s2 may be booting."),
+        (member_with("being_switched_off", "Offline"), "s2 failed and is being switched off."),
+        (member_with("proven_off", "Evacuated"), "s2 is off."),
+        (shutting_down("locked", "Offline"), "s2 shuts down or restarts."),
+        (shutting_down("proven_off", "Offline"), "s2 is off."),
+        (member_with("healthy", "Blocked"), "s2 runs and is protected."),
     ] {
-        let members =
-            cluster(vec![member("s1", "healthy", "healthy"), second, member("s3", "healthy", "healthy")]);
-        let headline = headline(&members);
-        assert_eq!((headline.tone, headline.title.as_str()), (tone, title));
+        let page =
+            server_page(&viewer(), &MemberDetail { member, ..recorded("member.json") }, &all_permissions());
+        assert_shows(&page, &[&format!("<h1>{title}</h1>")]);
     }
 }

@@ -86,8 +86,7 @@ impl Caller {
     }
 }
 
-/// The user name given to every request in `noauth` mode.
-pub(crate) const NOAUTH_USER: &str = "noauth";
+pub(crate) use apelora_api::NOAUTH_USER;
 
 /// User names that are reserved for the service itself.
 const RESERVED_USERS: [&str; 3] =

@@ -247,6 +247,12 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
         Some(FormAction::EndBoot) => {
             page.change(Method::POST, &format!("{member_path}/end-boot"), Some(&reason)).await?;
         }
+        Some(FormAction::Add) => {
+            let member = page.get::<MemberDetail>(&member_path).await?.member;
+            let node =
+                member.node_uuid.ok_or_else(|| ApiError::conflict("This server has no node to hold."))?;
+            page.add_hold(&node, &json!({"type": form.get("type"), "reason": form.get("reason")})).await?;
+        }
         Some(FormAction::StartWork) => return start_work(page, form, &member_path).await,
         Some(FormAction::EndWork) => end_work(page, form, &member_path).await?,
         _ => return Err(unknown_action()),

@@ -9,6 +9,7 @@ mod forms;
 mod login;
 mod pages;
 mod static_files;
+mod viewer;
 
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ pub(crate) fn routes(api: &Arc<Api>, open_pages: Arc<OpenPages>, apis: Router, d
     Router::new()
         .route("/ui/changes", get(change_events::events).with_state((Arc::clone(api), open_pages)))
         .merge(login::routes(api))
-        .merge(static_files::routes())
+        .merge(static_files::routes(api))
         .merge(pages)
         .layer(from_fn_with_state(Arc::clone(api), browser_middleware::protect))
 }

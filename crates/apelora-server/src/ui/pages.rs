@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use apelora_api::{AuditTrail, MaintenanceEntries, MemberDetail, Members, NodeEntryPage, PastStates};
+use apelora_api::{AuditTrail, MaintenanceEntries, MemberDetail, Members, NodeEntryPage, PastStates, Status};
 use apelora_maintenance::{NodeFacts, Scope, entry_types};
 use apelora_pages::{
-    AuditFilter, FlashMessage, Form, FormAction, HoldFilter, HoldPermissions, Node, NodeList, NodesQuery,
-    Section, ServerPermissions, Viewer,
+    AuditFilter, FlashMessage, Form, FormAction, HoldFilter, HoldPermissions, InstanceFilter, Node, NodeList,
+    NodesQuery, Section, ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer,
 };
 use axum::Router;
 use axum::extract::{FromRequestParts, Request};
@@ -23,9 +23,8 @@ use serde_json::Value;
 use time::PrimitiveDateTime;
 use tracing::error;
 
-use super::forms;
+use super::{forms, viewer};
 use crate::app::{App, PermittedChanges};
-use crate::auth::CallerKind;
 use crate::authorise::{self, authorise};
 use crate::error::ApiError;
 use crate::request::AuthenticatedRequest;
@@ -39,6 +38,8 @@ pub(super) const START_PAGE: &str = "/ui/";
 /// The API URL for the latest audit rows, some of which the Servers page shows.
 const LATEST_AUDIT_URL: &str = "/apelora/v1/audit?sort_dir=desc&limit=50";
 
+const STATUS_URL: &str = "/apelora/v1/status";
+const INSTANCES_URL: &str = "/apelora/v1/instances";
 /// The API URL for the servers' state history of the last 24 hours.
 const STATES_URL: &str = "/apelora/v1/member-states";
 /// The API URL that lists the holds of all nodes, oldest first.
@@ -73,6 +74,7 @@ pub(super) fn routes(api: &Api, apis: Router, document: &[u8]) -> Router {
     Router::new()
         .route("/ui/", get(servers).post(forms::servers))
         .route("/ui/servers/{server}", get(server).post(forms::server))
+        .route("/ui/instances", get(instances))
         .route("/ui/holds", get(holds))
         .route("/ui/holds/release", get(release).post(forms::release))
         .route("/ui/holds/add", get(add_holds).post(forms::add_holds))
@@ -184,36 +186,24 @@ impl PageRequest {
         self.path().rsplit('/').next().unwrap_or_default()
     }
 
-    fn viewer(&self) -> Viewer {
-        let caller = &self.request.caller;
-        let may_see = |section: &Section| match section {
-            Section::Servers => authorise(caller, authorise::MEMBER_GET, None).is_ok(),
-            Section::Holds => {
-                authorise::visible_nodes(caller, authorise::ENTRIES_LIST_ALL, authorise::ENTRIES_LIST, None)
-                    .is_ok()
-            }
-            Section::Nodes => {
-                authorise::visible_nodes(caller, authorise::NODE_LIST_ALL, authorise::NODE_LIST, None).is_ok()
-            }
-            Section::Audit => authorise(caller, authorise::AUDIT_GET, None).is_ok(),
-            Section::Settings => authorise(caller, authorise::SETTINGS_GET, None).is_ok(),
-        };
-        let sections = Section::ALL.into_iter().filter(may_see).collect();
-        Viewer {
-            notice: self.notice.clone(),
-            form: self.form.clone(),
-            logged_in_as: (caller.kind == CallerKind::Keystone).then(|| caller.name.clone()),
-            ..Viewer::new(&caller.user, sections, self.now())
-        }
+    /// Returns the page's user, without the verdict.
+    fn plain_viewer(&self) -> Viewer {
+        let viewer = viewer::for_caller(&self.pages.app, &self.request.caller);
+        Viewer { notice: self.notice.clone(), form: self.form.clone(), ..viewer }
+    }
+
+    async fn viewer(&self) -> Viewer {
+        viewer::with_verdict(&self.pages.app, self.plain_viewer()).await
     }
 }
 
 /// Shows the Servers page at `/ui/`. Users without access are redirected to the first page they may see.
 pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
-    let viewer = page.viewer();
+    let viewer = page.plain_viewer();
     if let Some(first) = viewer.sections.first().filter(|first| **first != Section::Servers) {
         return Ok(Success::see_other(first.url()));
     }
+    let status: Status = page.get(STATUS_URL).await?;
     let members: Members = page.get("/apelora/v1/members").await?;
     let mut failures = Vec::new();
     for name in apelora_pages::failures(&members) {
@@ -232,7 +222,16 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     } else {
         Vec::new()
     };
-    Ok(Success::html(apelora_pages::servers(&viewer, &members, &failures, &past.states, &latest, &simulated)))
+    let content = ServersPage {
+        status: &status,
+        members: &members,
+        failures: &failures,
+        past_states: &past.states,
+        span: TimelineSpan::parse(page.query()),
+        audit_rows: &latest,
+        simulated: &simulated,
+    };
+    Ok(Success::html(apelora_pages::servers(&viewer.with_verdict(Some(&status)), &content)))
 }
 
 pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
@@ -249,18 +248,50 @@ pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
             None => HoldPermissions::default(),
         },
     };
-    Ok(Success::html(apelora_pages::server(&page.viewer(), &detail, &past.states, &changes)))
+    let holds = match &detail.member.node_uuid {
+        Some(node) => match page.get::<MaintenanceEntries>(&format!("/v1/nodes/{node}/maintenance")).await {
+            Ok(entries) => entries.maintenance,
+            // The user may not see the node, or this server is pinned to an API without entries.
+            Err(error) if error.status().is_client_error() => Vec::new(),
+            Err(error) => return Err(error),
+        },
+        None => Vec::new(),
+    };
+    let status: Status = page.get(STATUS_URL).await?;
+    let instances = page.get(INSTANCES_URL).await?;
+    let content = ServerPage {
+        status: &status,
+        detail: &detail,
+        instances: &instances,
+        holds: &holds,
+        past_states: &past.states,
+        span: TimelineSpan::parse(page.query()),
+    };
+    Ok(Success::html(apelora_pages::server(
+        &page.plain_viewer().with_verdict(Some(&status)),
+        &content,
+        &changes,
+    )))
+}
+
+async fn instances(page: PageRequest) -> Result<Success, ApiError> {
+    let all = page.get(INSTANCES_URL).await?;
+    Ok(Success::html(apelora_pages::instances(
+        &page.viewer().await,
+        &all,
+        &InstanceFilter::parse(page.query()),
+    )))
 }
 
 async fn holds(page: PageRequest) -> Result<Success, ApiError> {
     let filter = HoldFilter::parse(page.query());
     let entries = page.holds().await?;
-    Ok(Success::html(apelora_pages::holds(&page.viewer(), &entries, &filter)))
+    Ok(Success::html(apelora_pages::holds(&page.viewer().await, &entries, &filter)))
 }
 
 pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
     let entries = page.holds().await?;
-    Ok(Success::html(apelora_pages::release(&page.viewer(), &entries, page.query())))
+    Ok(Success::html(apelora_pages::release(&page.viewer().await, &entries, page.query())))
 }
 
 async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
@@ -281,7 +312,8 @@ async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
         authorise::authority(caller, &facts).scope.is_some()
             && authorise(caller, authorise::ENTRY_ADD, Some(&facts)).is_ok()
     };
-    Ok(Success::html(apelora_pages::nodes(&page.viewer(), &found, &filter, may_add)))
+    let viewer = page.viewer().await;
+    Ok(Success::html(apelora_pages::nodes(&viewer, &found, &filter, may_add)))
 }
 
 /// Shows the form for adding a hold to the nodes listed in the URL.
@@ -296,7 +328,7 @@ pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
         .filter(|entry_type| is_operator || !entry_type.locks_power)
         .map(|entry_type| entry_type.name)
         .collect();
-    Ok(Success::html(apelora_pages::add_holds(&page.viewer(), &nodes, &types)))
+    Ok(Success::html(apelora_pages::add_holds(&page.viewer().await, &nodes, &types)))
 }
 
 pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
@@ -309,22 +341,29 @@ pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
         Err(error) if error.status() == StatusCode::FORBIDDEN => None,
         Err(error) => return Err(error),
     };
-    Ok(Success::html(apelora_pages::node(&page.viewer(), &node, &entries, &changes, history.as_ref())))
+    Ok(Success::html(apelora_pages::node(&page.viewer().await, &node, &entries, &changes, history.as_ref())))
 }
 
 async fn audit(page: PageRequest) -> Result<Success, ApiError> {
     let filter = AuditFilter::parse(page.query());
-    let trail = page.get(&filter.api_url()).await?;
-    Ok(Success::html(apelora_pages::audit(&page.viewer(), &trail, &filter)))
+    match page.get(&filter.api_url()).await {
+        Ok(trail) => Ok(Success::html(apelora_pages::audit(&page.viewer().await, &trail, &filter))),
+        Err(error) if error.status() == StatusCode::BAD_REQUEST => {
+            let problem = error.text().unwrap_or_default();
+            let form = apelora_pages::refused_audit_filter(&page.viewer().await, &filter, problem);
+            Ok(Success::html(form).with_status(error.status()))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 async fn settings(page: PageRequest) -> Result<Success, ApiError> {
     let settings = page.get("/apelora/v1/settings").await?;
-    Ok(Success::html(apelora_pages::settings(&page.viewer(), &settings)))
+    Ok(Success::html(apelora_pages::settings(&page.viewer().await, &settings)))
 }
 
 async fn api_reference(page: PageRequest) -> Success {
-    Success::html(apelora_pages::api_reference(&page.viewer(), &page.pages.document))
+    Success::html(apelora_pages::api_reference(&page.viewer().await, &page.pages.document))
 }
 
 /// Middleware that renders an error as an HTML page and keeps its HTTP status.
@@ -335,7 +374,7 @@ async fn show_errors(page: PageRequest, request: Request, next: Next) -> Respons
     };
     let status = error.status();
     let text = error.text().unwrap_or(error_advice(status));
-    Success::html(apelora_pages::message(&page.viewer(), title(status), text))
+    Success::html(apelora_pages::message(&page.viewer().await, title(status), text))
         .with_status(status)
         .into_response()
 }

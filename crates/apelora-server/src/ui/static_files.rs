@@ -2,31 +2,51 @@
 //!
 //! These files are public, so that users who cannot log in can still read the documentation.
 
-use apelora_pages::{ICON, SCRIPT, STYLE};
+use std::sync::Arc;
+
+use apelora_pages::{ICON, SCRIPT, STYLE, Viewer};
 use axum::Router;
-use axum::extract::Path;
-use axum::response::{IntoResponse, Response};
+use axum::extract::{Path, State};
+use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use http::request::Parts;
+use tokio::time::timeout;
 
-pub(super) fn routes() -> Router {
+use super::viewer::{self, OPTIONAL_TIMEOUT};
+use crate::auth::check_origin;
+use crate::request_pipeline::Api;
+
+pub(super) fn routes(api: &Arc<Api>) -> Router {
     Router::new()
         .route("/ui/style.css", get(async || cacheable("text/css; charset=utf-8", STYLE)))
         .route("/ui/live.js", get(async || cacheable("text/javascript; charset=utf-8", SCRIPT)))
         .route("/ui/icon.svg", get(async || cacheable("image/svg+xml", ICON)))
-        .route("/ui/docs", get(async || document("")))
-        .route("/ui/docs/", get(async || document("")))
-        .route("/ui/docs/{*path}", get(async |Path(path): Path<String>| document(&path)))
+        .route("/ui/docs", get(document))
+        .route("/ui/docs/", get(document))
+        .route("/ui/docs/{*path}", get(document))
+        .with_state(Arc::clone(api))
 }
 
-fn document(path: &str) -> Response {
-    if let Some(page) = apelora_pages::document(path) {
-        cacheable("text/html; charset=utf-8", page)
-    } else if let Some((content_type, content)) = apelora_pages::document_file(path) {
-        cacheable(content_type, content)
-    } else {
-        StatusCode::NOT_FOUND.into_response()
+async fn document(State(api): State<Arc<Api>>, path: Option<Path<String>>, parts: Parts) -> Response {
+    let path = path.as_ref().map_or("", |path| path.as_str());
+    if let Some((content_type, content)) = apelora_pages::document_file(path) {
+        return cacheable(content_type, content);
+    }
+    match apelora_pages::document(&reader(&api, &parts).await, path) {
+        Some(page) => Html(page).into_response(),
+        None => StatusCode::NOT_FOUND.into_response(),
+    }
+}
+
+/// Returns the reader of a document. One who is not logged in gets no navigation and no verdict.
+async fn reader(api: &Api, parts: &Parts) -> Viewer {
+    match timeout(OPTIONAL_TIMEOUT, api.authenticate(parts)).await {
+        Ok(Ok(caller)) if check_origin(&caller, parts).is_ok() => {
+            viewer::with_verdict(&api.app, viewer::for_caller(&api.app, &caller)).await
+        }
+        _ => Viewer::new("", Vec::new(), api.app.now()),
     }
 }
 

@@ -53,10 +53,12 @@ async fn pages_show_what_the_api_knows() {
     lab.entry("rack1-n1", "hardware_failure", "disk <3>").await;
 
     let page = open(&lab, "/ui/").await;
-    assert_page(&page, 200, "s2 failed and is being switched off. Nothing is needed from you.");
+    let verdict = lab.get("/apelora/v1/status").await["headline"].as_str().unwrap().to_owned();
+    assert!(verdict.starts_with("s2 failed and is being switched off."), "{verdict}");
+    assert_page(&page, 200, &format!("{verdict}</h1>"));
     let address = "/ui/servers/%3Cb%3Es9%2F%22%3F%26";
     assert!(page.body.contains(address) && !page.body.contains("<b>s9"), "{}", page.body);
-    assert_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; runs.");
+    assert_page(&open(&lab, address).await, 200, "&lt;b&gt;s9/&quot;?&amp; runs, but is not protected.");
     assert_page(&open(&lab, "/ui/servers/s2").await, 200, "s2 failed and is being switched off.");
     for (path, title) in [
         ("/ui/holds", "1 node is out of service."),
@@ -73,11 +75,18 @@ async fn pages_show_what_the_api_knows() {
         assert!(page.body.contains("rack1-n1") != matches!(path, "/ui/settings" | "/ui/api"), "{path}");
         assert!(!page.body.contains("disk <3>"), "{path}");
     }
+    for path in ["/ui/", "/ui/servers/s1", "/ui/instances", "/ui/holds", "/ui/api", "/ui/docs/", "/ui/nope"] {
+        let page = open(&lab, path).await.body;
+        assert!(page.contains(&format!("<title>{verdict} · ")), "{path}: {page}");
+        assert!(page.contains("href=\"/ui/instances\""), "{path}: {page}");
+    }
+    let found = open(&lab, "/ui/instances?text=of-s3").await.expect(200).body;
+    assert!(found.contains("vm-of-s3") && !found.contains("vm-of-s1"), "{found}");
     for (path, status, title) in [
         ("/ui/servers/s8", 404, "There is nothing here."),
         ("/ui/nodes/rack9", 404, "There is nothing here."),
         ("/ui/nope/nope", 404, "There is nothing here."),
-        ("/ui/audit?from=yesterday", 400, "The address is not valid."),
+        ("/ui/audit?from=yesterday", 400, "A filter is not valid."),
     ] {
         assert_page(&open(&lab, path).await, status, title);
     }
@@ -170,7 +179,7 @@ async fn without_authentication_foreign_sites_can_neither_read_nor_change() {
             get(path, &host).await.expect(200);
         }
     }
-    assert_page(&get("/ui/", "Host: localhost\r\n").await, 200, "No server is known yet.");
+    assert_page(&get("/ui/", "Host: localhost\r\n").await, 200, "Nobody watches the servers");
 
     lab.node("n1").await;
     let own = format!("http://{}", lab.address);
@@ -204,8 +213,18 @@ async fn browsers_ask_for_the_password() {
     let credentials = format!("Basic {}", STANDARD.encode("alice:wonder"));
     let known = [BROWSER, ("Authorization", credentials.as_str())];
     let page = client::send(lab.address, "GET", "/ui/", &known, None).await;
-    assert_page(&page, 200, "No server is known yet.");
+    assert_page(&page, 200, "Nobody watches the servers");
     assert!(page.body.contains(">alice<"), "{}", page.body);
+    // Documents need no login, and then show neither the navigation nor the verdict.
+    let public = open(&lab, "/ui/docs/runbooks/night").await.expect(200).body;
+    assert!(public.contains("<title>Runbook: ") && !public.contains("href=\"/ui/holds\""), "{public}");
+    let own = client::send(lab.address, "GET", "/ui/docs/runbooks/night", &known, None).await;
+    assert_eq!(own.header("cache-control"), Some("no-store"));
+    assert!(
+        own.body.contains("<title>Nobody watches") && own.body.contains("href=\"/ui/holds\""),
+        "{}",
+        own.body
+    );
     // Browsers attach Basic credentials to cross-site requests too.
     let foreign = [("Authorization", credentials.as_str()), ("Origin", "https://site.example")];
     let body = json!({"driver": "fake-hardware", "name": "n1"}).to_string();
@@ -236,6 +255,7 @@ async fn pages_show_what_policy_lets_the_reader_see() {
     let holds = open("owner-a-member", "/ui/holds").await;
     assert_page(&holds, 200, "1 node is out of service.");
     assert!(holds.body.contains(">own</a>") && !holds.body.contains("foreign"), "{}", holds.body);
+    assert!(holds.body.contains("<title>Holds · Apelora</title>"), "the verdict is not for owners");
     assert!(!holds.body.contains("href=\"/ui/audit\"") && !holds.body.contains("href=\"/ui/settings\""));
     assert_page(
         &open("owner-a-member", "/ui/nodes/own").await,
@@ -243,7 +263,7 @@ async fn pages_show_what_policy_lets_the_reader_see() {
         "own is out of service. You cannot release it.",
     );
     assert_page(&open("owner-a-member", "/ui/nodes/foreign").await, 404, "There is nothing here.");
-    for path in ["/ui/servers/s2", "/ui/audit", "/ui/settings"] {
+    for path in ["/ui/servers/s2", "/ui/instances", "/ui/audit", "/ui/settings"] {
         assert_page(&open("owner-a-member", path).await, 403, "You may not see this.");
     }
     let unknown = cloud.send(&[BROWSER], "GET", "/ui/", None).await;

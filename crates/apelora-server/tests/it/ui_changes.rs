@@ -237,7 +237,7 @@ async fn a_person_confirms_a_server_off() {
     let page = open(&lab, path).await;
     assert_contains(
         &page,
-        &["popovertarget=\"confirm-dialog\"", "Its controller reads On", "name=\"incarnation\" value=\"1\""],
+        &["popovertarget=\"confirm-dialog\"", "Its BMC reads On", "name=\"incarnation\" value=\"1\""],
     );
     let confirm = |name: &'static str, ticked: bool| {
         let mut fields = vec![
@@ -272,7 +272,7 @@ async fn a_person_confirms_a_server_off() {
 }
 
 #[tokio::test]
-async fn a_person_trusts_a_controller_and_ends_a_boot() {
+async fn a_person_trusts_a_bmc_and_ends_a_boot() {
     let lab = Lab::sqlite().await;
     let worker = FakeWorker::start(&lab.store).await;
     worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;

@@ -278,7 +278,7 @@ pub(super) fn source_json(source: &ProofSource) -> (Value, Option<String>) {
 
 /// Returns the audit summary for a member that has just been proven off.
 pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
-    format!("{member} is fenced: {}. Its instances may be restarted elsewhere.", kind_phrase(kind))
+    format!("{member} is proven off: {}. Its instances may be restarted elsewhere.", kind_phrase(kind))
 }
 
 /// Returns the default audit summary of `event`.

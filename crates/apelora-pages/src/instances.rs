@@ -1,0 +1,190 @@
+//! The Instances page: where each instance runs, and where it would go.
+
+use apelora_api::{Activity, Instances, PlacedInstance};
+use maud::{Markup, html};
+
+use crate::form::Form;
+use crate::headline::Headline;
+use crate::layout::{Section, Viewer};
+use crate::member_state::{Tone, badge};
+use crate::text::{count, matches_search, prose, query_string, server_url};
+
+/// Maximum number of instances per page.
+const PAGE_SIZE: usize = 100;
+/// The choices of the filter `show`, each as query value and label.
+const CHOICES: [(&str, &str); 3] =
+    [("", "all instances"), ("unprotected", "not protected"), ("down", "down")];
+
+/// The filters in the URL of the Instances page.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InstanceFilter {
+    /// Search text, matched against `project/name` and the server.
+    text: String,
+    /// The exact name of a server.
+    member: String,
+    /// One of [`CHOICES`].
+    show: String,
+    /// The number of pages to skip.
+    skipped: usize,
+}
+
+impl InstanceFilter {
+    /// Parses the query string of the page's URL. Unknown arguments are ignored.
+    pub fn parse(query: &str) -> Self {
+        let form = Form::parse(query.as_bytes());
+        let text = |name| form.get(name).to_owned();
+        let page: usize = form.get("page").parse().unwrap_or_default();
+        Self {
+            text: text("text"),
+            member: text("member"),
+            show: text("show"),
+            skipped: page.saturating_sub(1),
+        }
+    }
+
+    fn matches(&self, instance: &PlacedInstance) -> bool {
+        let is_shown = match self.show.as_str() {
+            "unprotected" => !instance.protected,
+            "down" => instance.activity == Activity::Down,
+            _ => true,
+        };
+        let full_name = format!("{}/{}", instance.project, instance.name);
+        is_shown
+            && (self.member.is_empty() || self.member == instance.member)
+            && matches_search(&self.text, [&full_name, &instance.member].into_iter())
+    }
+
+    /// The address of the page with the number `page`, counted from 1.
+    fn url(&self, page: usize) -> String {
+        let page = if page > 1 { page.to_string() } else { String::new() };
+        let pairs = [("text", &*self.text), ("member", &self.member), ("show", &self.show), ("page", &page)];
+        format!("{}?{}", Section::Instances.url(), query_string(&pairs))
+    }
+}
+
+/// Renders the Instances page.
+pub fn instances(viewer: &Viewer, all: &Instances, filter: &InstanceFilter) -> String {
+    let matching: Vec<_> = all.instances.iter().filter(|instance| filter.matches(instance)).collect();
+    let pages = matching.len().div_ceil(PAGE_SIZE);
+    // The list may have become shorter since the link was made.
+    let skipped = filter.skipped.min(pages.saturating_sub(1));
+    let visible = matching.chunks(PAGE_SIZE).nth(skipped).unwrap_or_default();
+    let content = html! {
+        (headline(all).render(None))
+        (filter_form(filter))
+        @if !visible.is_empty() {
+            section #instances.card {
+                h2 {
+                    (count(matching.len(), "instance"))
+                    @if pages > 1 { span.quiet { ", page " (skipped + 1) " of " (pages) } }
+                }
+                (table(visible, true))
+            }
+        } @else if !all.instances.is_empty() {
+            p { "No instance matches. " a href=(Section::Instances.url()) { "Show all" } }
+        }
+        @if pages > 1 {
+            nav.actions aria-label="More" {
+                @if skipped > 0 { a.button href=(filter.url(skipped)) { "Previous page" } }
+                @if skipped + 1 < pages { a.button href=(filter.url(skipped + 2)) { "Next page" } }
+            }
+        }
+    };
+    viewer.page(Some(Section::Instances), "Instances", &content)
+}
+
+fn headline(all: &Instances) -> Headline {
+    let number = |test: fn(&PlacedInstance) -> bool| all.instances.iter().filter(|one| test(one)).count();
+    let (total, protected) = (all.instances.len(), number(|instance| instance.protected));
+    let of_all = |number: usize, state: &str| {
+        format!(
+            "{number} of {} {} {state}.",
+            count(total, "instance"),
+            if number == 1 { "is" } else { "are" }
+        )
+    };
+    match number(|instance| instance.activity == Activity::Down) {
+        _ if total == 0 => Headline::new(Tone::Wait, "No instance is known."),
+        _ if !all.current => {
+            Headline::new(Tone::Wrong, "This is the last known state, and it may be outdated.")
+        }
+        0 => Headline::new(
+            if protected == total { Tone::Fine } else { Tone::Wait },
+            of_all(protected, "protected"),
+        )
+        .with_detail("If its server fails, a protected instance moves to another one without a person."),
+        down => Headline::new(Tone::Wrong, of_all(down, "down")),
+    }
+}
+
+fn filter_form(filter: &InstanceFilter) -> Markup {
+    html! {
+        form #filter.card.row role="search" action=(Section::Instances.url()) {
+            label.wide { "Search" input type="search" name="text" value=(filter.text) placeholder="name, project, server"; }
+            label { "Only on the server" input name="member" value=(filter.member); }
+            label { "Show"
+                select name="show" {
+                    @for (value, text) in CHOICES { option value=(value) selected[filter.show == value] { (text) } }
+                }
+            }
+            button { "Show" }
+        }
+    }
+}
+
+/// Renders the card with the instances that are on the server `name` now.
+pub(crate) fn card(all: &Instances, name: &str) -> Markup {
+    let filter = InstanceFilter { member: name.to_owned(), ..InstanceFilter::default() };
+    let matching: Vec<_> = all.instances.iter().filter(|instance| filter.matches(instance)).collect();
+    html! {
+        section #instances.card {
+            h2 { "Its instances" }
+            @match matching.chunks(PAGE_SIZE).next() {
+                Some(visible) => (table(visible, false)),
+                None => p.quiet { "No instance is on it." },
+            }
+            @if matching.len() > PAGE_SIZE { p { a href=(filter.url(1)) { "All " (matching.len()) " instances" } } }
+        }
+    }
+}
+
+fn table(instances: &[&PlacedInstance], has_servers: bool) -> Markup {
+    html! {
+        table.stacked {
+            thead { tr {
+                th { "Instance" } th { "Project" } @if has_servers { th { "Server" } } th { "State" } th { "After a failure" }
+            } }
+            tbody {
+                @for instance in instances {
+                    tr {
+                        th scope="row" { (instance.name) }
+                        td.long data-label="Project" { (instance.project) }
+                        @if has_servers { td data-label="Server" { a href=(server_url(&instance.member)) { (instance.member) } } }
+                        td data-label="State" { (activity(instance)) }
+                        td.long data-label="After a failure" { (outlook(instance)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn activity(instance: &PlacedInstance) -> Markup {
+    match instance.activity.known() {
+        Some(Activity::Running) => badge(Tone::Fine, "Running"),
+        Some(Activity::Stopped) => badge(Tone::Off, "Stopped"),
+        Some(Activity::Down) => badge(Tone::Wrong, "Down"),
+        Some(Activity::Unknown) | None => badge(Tone::Wait, "Not known"),
+    }
+}
+
+/// Says where an instance would go, or why it would not.
+fn outlook(instance: &PlacedInstance) -> Markup {
+    html! {
+        @match &instance.target {
+            Some(target) if instance.protected => { "Moves to " a href=(server_url(target)) { (target) } }
+            _ if instance.protected || instance.activity == Activity::Down => (prose(&instance.sentence)),
+            _ => { b { "Not protected." } " " (prose(&instance.sentence)) }
+        }
+    }
+}

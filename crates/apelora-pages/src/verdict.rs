@@ -1,0 +1,139 @@
+//! Shows the verdict: its headline, and its findings with what to do.
+
+use apelora_api::{Finding, Level, ServerStatus, Status};
+use maud::{Markup, html};
+
+use crate::documents;
+use crate::headline::Headline;
+use crate::member_state::{Tone, badge};
+use crate::text::prose;
+
+/// Maximum number of findings that are not folded away.
+const OPEN_MAX: usize = 6;
+
+/// The documents that help with findings: the findings' codes, the link's text and the document.
+const RUNBOOKS: &[(&[&str], &str, &str)] = &[
+    (&["not_proven_off"], "Runbook: not proven off", "runbooks/night#a-member-is-silent-and-not-proven-off"),
+    (&["proven_off"], "Runbook: bring it back", "runbooks/night#bring-a-failed-server-back"),
+    (
+        &["silent", "booting", "evacuated_and_silent", "instances_down"],
+        "Runbook: first look",
+        "runbooks/night#first-look",
+    ),
+    (&["no_leader"], "Runbook: no worker leads", "runbooks/night#no-worker-leads"),
+    (
+        &["hardware_mismatch", "distrusted"],
+        "Runbook: the wrong BMC",
+        "runbooks/night#a-bmc-belongs-to-another-server",
+    ),
+    (
+        &["locked_and_silent", "work_overdue"],
+        "Runbook: somebody else's lock",
+        "runbooks/planned-work#somebody-elses-lock",
+    ),
+    (&["not_mapped", "mapping_invalid", "not_a_member"], "Guide: connect a BMC", "first-bmc"),
+    (&["no_node"], "Guide: connect a server to its node", "first-bmc"),
+    (&["cluster_unreadable"], "Troubleshooting", "troubleshooting#the-cluster"),
+    (&["dry_run"], "Guide: go live", "going-live"),
+    (&["only_worker", "only_database"], "Guide: three servers", "three-servers"),
+    (&["no_room", "no_restart_target"], "Where instances go", "recovery#where-instances-go"),
+    (&["immovable"], "What restarts", "recovery#what-restarts"),
+];
+
+/// The verdict as the headline of a page.
+pub(crate) fn headline(status: &Status) -> Headline {
+    let tone = match status.level() {
+        Level::Protected => Tone::Fine,
+        Level::Unknown => Tone::Wrong,
+        Level::Down if status.findings.iter().any(is_urgent) => Tone::Wrong,
+        Level::AtRisk | Level::Down => Tone::Wait,
+    };
+    Headline::new(tone, status.headline.as_str())
+}
+
+/// Whether a person must act now.
+pub(crate) fn is_urgent(finding: &Finding) -> bool {
+    finding.needs_person && finding.level == Level::Down
+}
+
+fn is_note(finding: &Finding) -> bool {
+    finding.level == Level::Protected
+}
+
+/// Says whether a server is protected, and if not, why.
+pub(crate) fn protection(server: &ServerStatus) -> Markup {
+    html! {
+        @if server.protected { "Protected" } @else {
+            b { "Not protected" }
+            @if let Some(cause) = &server.cause { ": " (prose(cause)) }
+        }
+    }
+}
+
+/// Renders findings in the given order. Renders nothing if there are none.
+pub(crate) fn findings<'a>(findings: impl Iterator<Item = &'a Finding>) -> Markup {
+    let findings: Vec<_> = findings.collect();
+    let (open, folded) = findings.split_at(findings.len().min(OPEN_MAX));
+    let title = match () {
+        () if findings.iter().any(|finding| finding.needs_person && !is_note(finding)) => "What to do",
+        () if findings.iter().all(|finding| is_note(finding)) => "Worth knowing",
+        () => "What is going on",
+    };
+    html! {
+        @if !findings.is_empty() {
+            section #findings.card {
+                h2 { (title) }
+                (list(open))
+                @if !folded.is_empty() {
+                    details #more-findings { summary { (folded.len()) " more" } (list(folded)) }
+                }
+            }
+        }
+    }
+}
+
+fn list(findings: &[&Finding]) -> Markup {
+    html! {
+        ul.findings {
+            @for finding in findings {
+                li {
+                    (urgency(finding))
+                    div {
+                        p {
+                            (prose(&finding.sentence))
+                            @if let Some((_, text, path)) = RUNBOOKS.iter().find(|(codes, ..)| codes.contains(&finding.code.as_str())) {
+                                " " a href=(documents::url(path)) { (text) }
+                            }
+                        }
+                        @if let Some(command) = finding.command.as_ref().filter(|command| !finding.sentence.contains(*command)) {
+                            pre { code { (command) } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn urgency(finding: &Finding) -> Markup {
+    match (finding.level.known(), finding.needs_person) {
+        (Some(Level::Protected), _) => html! { span.quiet { "Note" } },
+        (Some(Level::Down), true) => badge(Tone::Wrong, "Needs you"),
+        (Some(Level::AtRisk), true) => badge(Tone::Wait, "At risk"),
+        (Some(Level::Down), false) => badge(Tone::Wait, "Under way"),
+        (Some(Level::AtRisk), false) => badge(Tone::Wait, "For now"),
+        (Some(Level::Unknown) | None, _) => badge(Tone::Wrong, "Not known"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_runbook_exists() {
+        for (_, _, path) in RUNBOOKS {
+            assert!(documents::exists(path), "{path}");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Describes the caller for the layout of the pages.
+
+use std::time::Duration;
+
+use apelora_pages::{Section, Viewer};
+use tokio::time::timeout;
+
+use crate::app::App;
+use crate::auth::{Caller, CallerKind};
+use crate::authorise::{self, authorise};
+
+/// How long a page waits for what it can do without. Runbooks must open while the database hangs.
+pub(super) const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the caller as a viewer, without the verdict.
+pub(super) fn for_caller(app: &App, caller: &Caller) -> Viewer {
+    let may_list = |all, own| authorise::visible_nodes(caller, all, own, None).is_ok();
+    let may_see = |section: &Section| match section {
+        Section::Servers | Section::Instances => authorise(caller, authorise::MEMBER_GET, None).is_ok(),
+        Section::Holds => may_list(authorise::ENTRIES_LIST_ALL, authorise::ENTRIES_LIST),
+        Section::Nodes => may_list(authorise::NODE_LIST_ALL, authorise::NODE_LIST),
+        Section::Audit => authorise(caller, authorise::AUDIT_GET, None).is_ok(),
+        Section::Settings => authorise(caller, authorise::SETTINGS_GET, None).is_ok(),
+    };
+    Viewer {
+        logged_in_as: (caller.kind == CallerKind::Keystone).then(|| caller.name.clone()),
+        ..Viewer::new(&caller.user, Section::ALL.into_iter().filter(may_see).collect(), app.now())
+    }
+}
+
+/// Adds the verdict for the browser's tab, if the viewer may see it.
+pub(super) async fn with_verdict(app: &App, viewer: Viewer) -> Viewer {
+    if !viewer.sections.contains(&Section::Servers) {
+        return viewer;
+    }
+    let status = timeout(OPTIONAL_TIMEOUT, app.status()).await.ok().and_then(Result::ok);
+    viewer.with_verdict(status.as_ref())
+}
