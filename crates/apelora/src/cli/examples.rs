@@ -12,6 +12,10 @@ Where to begin:
 
 /// What each example does, and its command line without `apelora`. The most common ones of a group come first.
 const EXAMPLES: &[(&str, &str)] = &[
+    ("Is anything down, and is every server protected?", "status"),
+    ("Follow a failure as it is handled", "status --watch"),
+    ("Ask another host, for a program", "status --endpoint https://s2.example.org:6385 -f json"),
+    ("Where does each instance run, and where would it go?", "instance list"),
     ("Start with a configuration file", "server --config /etc/apelora/apelora.toml"),
     ("Start with a configuration file", "gateway --config /etc/apelora/apelora.toml"),
     ("Only watch, and record what would be done", "worker --config /etc/apelora/apelora.toml --dry-run"),

@@ -119,6 +119,7 @@ mod tests {
             ("audit ls -f csv", "audit list --format csv"),
             ("member info s1", "member show s1"),
             ("bmc test", "bmc check"),
+            ("doctor", "status"),
         ] {
             let run = |line: &str| parsed(&line.split(' ').collect::<Vec<_>>()).unwrap();
             assert_eq!(run(familiar), run(full));

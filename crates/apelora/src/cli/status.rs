@@ -18,6 +18,5 @@ pub(crate) struct StatusArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum InstanceCommand {
     /// List all instances: where each runs, and where it would go if its server failed.
-    #[command(visible_alias = "ls")]
     List(ClientArgs),
 }
