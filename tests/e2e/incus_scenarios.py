@@ -101,7 +101,7 @@ def false_offline(site):
         equal(len({line.split()[0] for line in instance.lines()}), 1, f'starts of {instance}')
     site.power_offs(**{leader: 1})
     for member in others:
-        done = {row['action'] for row in site.audit(member=member)} - {'cluster.bmc.checked'}
+        done = {row['action'] for row in site.audit(member=member)} - {'cluster.bmc.checked', 'cluster.member.node_created'}
         equal(done, set(), f'what was done to {member}')
 
 

@@ -28,6 +28,9 @@ pub struct MemberDetail {
     pub hardware_uuid: Option<String>,
     /// The UUID of the node that the BMC map assigns to the member. The node does not have to exist.
     pub named_node_uuid: Option<String>,
+    /// Why the member has no node, and how it gets one. Absent if it has a node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_remedy: Option<String>,
     /// The member's entry in the BMC map.
     pub mapped: Option<MapEntry>,
     /// The results of all guards in the latest decision, in order.

@@ -63,6 +63,18 @@ impl SystemUuid {
         Self(bytes)
     }
 
+    /// Parses a UUID as people and other programs write it.
+    ///
+    /// Letter case, dashes, braces, the prefix `urn:uuid:` and surrounding spaces make no difference.
+    ///
+    /// # Errors
+    /// Fails unless 32 hexadecimal digits remain.
+    pub fn from_any_spelling(text: &str) -> Result<Self, InvalidUuid> {
+        let text = text.trim().to_ascii_lowercase().replace("urn:", "").replace("uuid:", "");
+        let digits = text.trim_matches(['{', '}']).replace('-', "");
+        Uuid::try_parse(&digits).map(|uuid| Self(uuid.into_bytes())).map_err(|_| InvalidUuid)
+    }
+
     /// Converts the hardware UUID to a node UUID with the same value.
     pub const fn to_uuid(self) -> Uuid {
         Uuid::from_bytes(self.0)
@@ -358,6 +370,26 @@ mod tests {
             mapped.check(&RawIdentity::Guid([0xff; 16])).unwrap_err().reason(),
             ReasonCode::UuidInvalid
         );
+    }
+
+    #[test]
+    fn people_may_write_a_uuid_in_any_spelling() {
+        let digits = A.replace('-', "");
+        for text in [
+            A.to_uppercase(),
+            format!("{{{A}}}"),
+            format!("{{{digits}}}"),
+            format!("URN:UUID:{A}"),
+            format!(" {A}\t"),
+            digits.clone(),
+        ] {
+            assert_eq!(SystemUuid::from_any_spelling(&text), Ok(uuid(A)), "{text}");
+        }
+        for text in
+            ["", "{}", &digits[1..], &format!("{digits}0"), &A.replace('c', "g"), &A.replace('-', " ")]
+        {
+            assert_eq!(SystemUuid::from_any_spelling(text), Err(InvalidUuid), "{text}");
+        }
     }
 
     #[test]

@@ -17,8 +17,8 @@ const NAME_MAX: usize = 255;
 
 /// Converts a UUID to the format of the database: lower case with dashes.
 ///
-/// Returns `None` for spellings without dashes, with braces or with a URN prefix. Ironic does not find a node
-/// by those either.
+/// Returns `None` for spellings without dashes, with braces or with a URN prefix. Ironic does not convert those
+/// either.
 pub(crate) fn canonical_uuid(text: &str) -> Option<String> {
     let ok = text.len() == 36
         && text.bytes().enumerate().all(|(i, b)| match i {

@@ -38,10 +38,10 @@ pub use config::{DatabaseUrl, Engine, StoreConfig};
 pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, StoreError, Unstorable};
 pub use leader::{
-    ConfirmedOff, DatabaseSite, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle, LeaseState,
-    MemberDetails, MemberNode, OffConfirmation, OperatorWriteError, PastState, ProofDetails, ProofQuery,
-    RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery, TakenShutdownLock, Warning,
-    WriteResult,
+    ConfirmedOff, CreatedNode, DatabaseSite, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle,
+    LeaseState, MemberDetails, MemberNode, OffConfirmation, OperatorWriteError, PastState, ProofDetails,
+    ProofQuery, RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery, TakenShutdownLock,
+    Warning, WriteResult,
 };
 pub use node_change::{ChangedNode, LockedRow, NodeChange};
 pub use node_column::{CellKind, NodeColumn, TextLimit, UnknownColumn};

@@ -13,6 +13,7 @@ use apelora_fencing::status::Health;
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
+use apelora_store::CreatedNode;
 use tokio::sync::mpsc;
 use tracing::{Level, debug, error, info, warn};
 
@@ -135,6 +136,8 @@ pub enum Notice {
     InstancesReadable,
     /// The worker has determined which member it runs on.
     OwnHost { member: MemberName },
+    /// The worker has created a node for a member.
+    NodeCreated(CreatedNode),
     /// An instance was moved to another member.
     Moved { project: String, instance: String, target: MemberName },
     /// An instance of a fenced member was restarted.
@@ -263,6 +266,9 @@ impl Notice {
             Self::InstancesUnreadable { .. } => ("instances_unreadable", Level::WARN),
             Self::InstancesReadable => ("instances_readable", Level::INFO),
             Self::OwnHost { .. } => ("own_host", Level::INFO),
+            Self::NodeCreated(node) => {
+                ("node_created", warn_if(node.name.as_deref() != Some(node.member.as_str())))
+            }
             Self::Moved { .. } => ("moved", Level::INFO),
             Self::Started { .. } => ("started", Level::INFO),
             Self::StartRefused { .. } => ("start_refused", Level::WARN),

@@ -124,7 +124,8 @@ impl EntryChecker<'_> {
 
     fn uuid(&self, value: Option<String>) -> Result<SystemUuid, MapError> {
         let text = self.required("uuid", value)?;
-        let uuid: SystemUuid = text.parse().or_else(|e| self.invalid("uuid", format!("is {e}")))?;
+        let uuid =
+            SystemUuid::from_any_spelling(&text).or_else(|e| self.invalid("uuid", format!("is {e}")))?;
         if uuid.is_placeholder() {
             return self.invalid(
                 "uuid",
@@ -135,7 +136,7 @@ impl EntryChecker<'_> {
     }
 
     fn node(&self, value: Option<&str>) -> Result<Option<Uuid>, MapError> {
-        let node = value.map(|text| text.parse::<SystemUuid>().map(SystemUuid::to_uuid));
+        let node = value.map(|text| SystemUuid::from_any_spelling(text).map(SystemUuid::to_uuid));
         node.transpose().or_else(|_| self.invalid("node", "must be the UUID of a node of the Bare Metal API"))
     }
 

@@ -70,7 +70,7 @@ fn one_wrong_entry_refuses_the_whole_map() {
         ("unknown key", redfish("10.0.0.12", UUID_B, r#", "insecure": true"#), "insecure"),
         ("key twice", redfish("10.0.0.12", UUID_B, r#", "user": "b""#), "duplicate field `user`"),
         ("no uuid", redfish("10.0.0.12", "", "").replace(r#", "uuid": """#, ""), "`uuid`"),
-        ("uuid form", redfish("10.0.0.12", "61a3952378f211e59862e6402cfc3223", ""), "8-4-4-4-12"),
+        ("uuid form", redfish("10.0.0.12", "61a3952378f211e59862e6402cfc322", ""), "8-4-4-4-12"),
         ("placeholder", redfish("10.0.0.12", "03000200-0400-0500-0006-000700080009", ""), "placeholder"),
         ("zeros", ipmi("10.0.0.12", "00000000-0000-0000-0000-000000000000", ""), "placeholder"),
         ("address", redfish("https://bmc", UUID_B, ""), "scheme"),
@@ -247,4 +247,17 @@ fn a_second_provider_leads_to_the_same_server() {
     let other = redfish("b", UUID_B, &second(&over_ipmi("a")));
     let error = parse(&members(&[("s1", redfish("a", UUID_A, "")), ("s2", other)])).unwrap_err();
     assert!(error.contains("lead to one BMC"), "{error}");
+}
+
+#[test]
+fn uuids_may_have_any_spelling() {
+    let entry = |uuid: &str| {
+        let map = parse(&members(&[("s1", redfish("a", uuid, &format!(r#", "node": "{uuid}""#)))])).unwrap();
+        let entry = map.get(&"s1".into()).unwrap();
+        (entry.identity.clone(), entry.node)
+    };
+    let braces = format!("{{{}}}", UUID_A.to_uppercase());
+    for spelling in [braces, UUID_A.replace('-', ""), format!("{UUID_A} "), format!("urn:uuid:{UUID_A}")] {
+        assert_eq!(entry(&spelling), entry(UUID_A), "{spelling}");
+    }
 }

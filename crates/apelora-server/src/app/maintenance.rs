@@ -183,7 +183,13 @@ impl App {
         rule: RuleName,
         operation: &Operation,
     ) -> Result<ChangedNode, ApiError> {
-        let row = self.node(cx, ident, rule, &[]).await?;
+        let row = self.node(cx, ident, rule, &[NodeColumn::Id]).await?;
+        // The planner refuses a power lock of any other caller.
+        if matches!(operation, Operation::Add { entry_type, .. } if entry_types::locks_power(entry_type))
+            && authorise::authority(cx.caller, &row.facts()).scope == Some(Scope::System)
+        {
+            self.check_power_lock(&row).await?;
+        }
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
         let plan = |current: &LockedNode| plan_operation(cx.caller, operation, current, cx.rule, &stamp);

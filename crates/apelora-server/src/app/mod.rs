@@ -5,6 +5,7 @@
 mod all_entries;
 mod history;
 mod maintenance;
+mod member_nodes;
 mod nodes;
 
 use apelora_fencing::status::SettingStatus;
@@ -18,6 +19,7 @@ use tracing::error;
 pub(crate) use all_entries::VisibleEntry;
 pub(crate) use history::RedactedRecord;
 pub(crate) use maintenance::{NodeEntries, PermittedChanges, RedactedEntry};
+pub(crate) use member_nodes::binding_remedy;
 
 use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, RuleName};
@@ -185,7 +187,11 @@ fn key(ident: &str, version: Microversion) -> Result<Option<NodeKey>, ApiError> 
     if let Some(uuid) = node_ident::canonical_uuid(ident) {
         return Ok(Some(NodeKey::Uuid(uuid)));
     }
-    if !node_ident::supports_names(version) || node_ident::is_uuid_like(ident) {
+    // Another spelling finds only a node that was created with that spelling.
+    if node_ident::is_uuid_like(ident) {
+        return Ok(Some(NodeKey::Uuid(ident.to_owned())));
+    }
+    if !node_ident::supports_names(version) {
         return Ok(None);
     }
     if !node_ident::is_valid_name(ident, version) {

@@ -1,7 +1,9 @@
 //! Reads, creates, updates and deletes nodes.
 
-use apelora_maintenance::{LockedNode, NodeFacts, Operation, plan};
-use apelora_store::{LockedRow, NodeChange, NodeColumn, NodeFilter, NodePatch, NodeQuery, NodeRow};
+use apelora_maintenance::{LockedNode, NodeFacts, Operation, Scope, plan};
+use apelora_store::{
+    ChangeError, LockedRow, NodeChange, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery, NodeRow,
+};
 
 use super::maintenance::plan_operation;
 use super::{App, RequestContext, change_error, store_error};
@@ -60,9 +62,59 @@ impl App {
         } else {
             None
         };
-        match self.store.create_node(&stamp, fields, first_entry).await {
+        match self.store.create_node(&stamp, fields.clone(), first_entry).await {
             Ok(changed) => Ok(changed.row),
+            Err(failure @ ChangeError::Conflict(_)) if new.uuid().is_some() => {
+                let replaced = self.replace_member_node(cx, &uuid, &fields, new.maintenance).await?;
+                replaced.ok_or_else(|| change_error(failure, &uuid))
+            }
             Err(failure) => Err(change_error(failure, &uuid)),
+        }
+    }
+
+    /// Gives an operator's new node the row that the leader has created for a member under the same UUID.
+    ///
+    /// Programs that create members' nodes themselves thus work whether they or the leader come first. Returns
+    /// `None` if there is no such node, or if somebody has changed it.
+    async fn replace_member_node(
+        &self,
+        cx: RequestContext<'_>,
+        uuid: &str,
+        fields: &NodePatch,
+        maintenance: bool,
+    ) -> Result<Option<NodeRow>, ApiError> {
+        let key = NodeKey::Uuid(uuid.to_owned());
+        let may_replace = |row: &NodeRow| {
+            row.is_unchanged_member_node()
+                && authorise::authority(cx.caller, &row.facts()).scope == Some(Scope::System)
+        };
+        // Read first, so that other callers cannot lock a member's node.
+        if !self
+            .store
+            .node(&key, NodeColumn::ALL)
+            .await
+            .map_err(store_error)?
+            .as_ref()
+            .is_some_and(may_replace)
+        {
+            return Ok(None);
+        }
+        let stamp = self.stamp();
+        let decide = |locked: &LockedRow| {
+            if !may_replace(&locked.row) {
+                return Err(None);
+            }
+            let set_flag = || plan_operation(cx.caller, &Operation::SetFlag, &locked.node, cx.rule, &stamp);
+            let plan = maintenance.then(set_flag).transpose().map_err(Some)?;
+            Ok(NodeChange { fields: fields.clone(), plan, remove_node: false })
+        };
+        match self.store.change_node(&key, &stamp, decide).await {
+            Ok(changed) => Ok(Some(changed.row)),
+            Err(ChangeError::Refused(Some(refusal))) => Err(refusal),
+            Err(ChangeError::Refused(None) | ChangeError::NotFound | ChangeError::Reserved { .. }) => {
+                Ok(None)
+            }
+            Err(failure) => Err(change_error(failure, uuid)),
         }
     }
 

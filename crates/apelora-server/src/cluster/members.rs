@@ -18,7 +18,7 @@ use serde_json::Value;
 use super::extractors::{AllowedRequest, Json, member_name};
 use super::snapshot::{ClusterSnapshot, secs};
 use super::{condition, fence_records};
-use crate::app::{App, store_error};
+use crate::app::{App, binding_remedy, store_error};
 use crate::error::ApiError;
 
 /// How many recent fence records and proofs a member's details include.
@@ -242,12 +242,18 @@ async fn member_detail(
     }
     let recoveries = store.recoveries(Some(name)).await.map_err(store_error)?;
     let inventory = store.inventory().await.map_err(store_error)?;
+    let own = snapshot.node(name).cloned().unwrap_or_default();
+    let node_remedy = match own.node {
+        Some(_) => None,
+        None => Some(binding_remedy(store, name, &own).await?),
+    };
     Ok(MemberDetail {
         leader: snapshot.leader(),
         member: member(snapshot, name),
         node_uuid: node_uuid(snapshot, name),
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),
         named_node_uuid: snapshot.node(name).and_then(|node| node.mapped_uuid.clone()),
+        node_remedy,
         mapped: snapshot.map_entry(name).map(MapEntry::from),
         guards: guards(snapshot, name),
         proofs: proofs.iter().map(proof).collect(),

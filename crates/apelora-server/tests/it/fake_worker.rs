@@ -67,6 +67,10 @@ impl FakeWorker {
         self.write(Write::Observed(seen)).await;
     }
 
+    pub(crate) async fn ensure_nodes(&self, members: &[&str]) {
+        self.leader.ensure_nodes(&members.iter().map(|member| (*member).into()).collect()).await.unwrap();
+    }
+
     pub(crate) async fn record_check(&self, member: &str, found: CheckFinding) {
         self.write(Write::Checked(vec![Check { member: member.into(), finding: found }])).await;
     }

@@ -65,6 +65,59 @@ async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
 }
 
 #[tokio::test]
+async fn a_members_new_node_is_like_one_of_the_api_and_a_program_may_still_create_it() {
+    let lab = Lab::sqlite().await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.fail_members(&["s1", "s2"]).await;
+    worker.ensure_nodes(&["s1", "s2"]).await;
+    lab.node("n1").await;
+    let (automatic, by_hand) = (lab.get("/v1/nodes/s1").await, lab.get("/v1/nodes/n1").await);
+    let own = ["uuid", "name", "description", "driver_internal_info", "created_at"];
+    for (field, value) in by_hand.as_object().unwrap() {
+        let is_link = value[0]["href"].is_string();
+        assert!(
+            is_link || own.contains(&field.as_str()) || automatic[field] == *value,
+            "{field}: {automatic}"
+        );
+    }
+
+    let create = async |name: &str, uuid: &Value| {
+        let node = json!({"driver": "ipmi", "name": name, "uuid": uuid, "maintenance": true});
+        lab.call("POST", "/v1/nodes", Some(node)).await
+    };
+    create("s1", &json!("0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a")).await.expect(409);
+    create("n1", &automatic["uuid"]).await.expect(409);
+    let created = create("s1", &automatic["uuid"]).await.expect(201).json();
+    assert_eq!((&created["driver"], &created["maintenance"]), (&json!("ipmi"), &json!(true)));
+    assert_eq!(lab.get(&format!("{MEMBERS}/s1")).await["node_uuid"], automatic["uuid"]);
+    create("s1", &automatic["uuid"]).await.expect(409);
+    // A node that is in use is never replaced.
+    lab.call("POST", "/v1/nodes/s2/maintenance", Some(lock("2026-07-02"))).await.expect(201);
+    create("s2", &lab.get("/v1/nodes/s2").await["uuid"]).await.expect(409);
+}
+
+#[tokio::test]
+async fn a_tenant_neither_takes_a_members_node_nor_learns_of_the_member() {
+    let cloud = Cloud::start().await;
+    let (anna, tenant) = (cloud.persona("system-admin"), cloud.persona("owner-a-admin"));
+    cloud.node(&anna, "s2", Some(&project("owner-a-member")), None).await;
+    let worker = FakeWorker::start(&cloud.lab.store).await;
+    worker.fail_members(&["s2"]).await;
+    worker.ensure_nodes(&["s2"]).await;
+
+    let path = "/v1/nodes/s2/maintenance";
+    let refused = cloud.call(&tenant, "POST", path, Some(lock("2026-07-02"))).await.expect(403).fault();
+    assert!(!refused.contains("member"), "{refused}");
+    let refused = cloud.call(&anna, "POST", path, Some(lock("2026-07-02"))).await.expect(409).fault();
+    assert!(refused.contains("The member's node is member-s2"), "{refused}");
+
+    let own = cloud.call(&anna, "GET", "/v1/nodes/member-s2", None).await.expect(200).json();
+    let same = json!({"driver": "fake-hardware", "uuid": own["uuid"]});
+    cloud.call(&tenant, "POST", "/v1/nodes", Some(same)).await.expect(409);
+    cloud.call(&anna, "POST", "/v1/nodes/member-s2/maintenance", Some(lock("2026-07-02"))).await.expect(201);
+}
+
+#[tokio::test]
 async fn a_locked_member_says_for_whom_and_until_when() {
     let lab = Lab::sqlite().await;
     let node = lab.node("n1").await;

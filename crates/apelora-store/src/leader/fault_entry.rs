@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use apelora_fencing::ids::{Incarnation, MemberName};
-use apelora_fencing::memory_store::StoredMember;
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Plan, Stamp, plan};
 use serde_json::Map;
@@ -15,6 +14,7 @@ use serde_json::Map;
 use super::Warning;
 use super::member::{self, FaultProgress, FaultState, MemberWithProof};
 use super::member_node;
+use super::node_links::NodeLinks;
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
 use crate::node_write::apply_plan;
@@ -86,9 +86,14 @@ impl FaultEntryTask {
 
     /// Finds the node to change: the member's node for `Assert`, or the node that has the entry for
     /// `Release`.
-    async fn find_node(&self, conn: &mut Conn, member: &StoredMember) -> Result<Option<NodeKey>, DbError> {
+    async fn find_node(&self, conn: &mut Conn, links: NodeLinks<'_>) -> Result<Option<NodeKey>, DbError> {
         match self {
-            Self::Assert { .. } => Ok(member_node::key(member)),
+            Self::Assert { .. } => {
+                let rows = member_node::read_nodes(conn, &[links]).await?;
+                let uuid = member_node::bound_index(links, &rows)
+                    .and_then(|index| rows[index].text(NodeColumn::Uuid));
+                Ok(uuid.map(|uuid| NodeKey::Uuid(uuid.to_owned())))
+            }
             Self::Release { reference } => {
                 Ok(entry::find_node_by_fault(conn, reference).await?.map(NodeKey::Uuid))
             }
@@ -131,7 +136,7 @@ impl PlannedFaultEntry {
         task: &FaultEntryTask,
         stamp: Stamp,
     ) -> Result<Self, DbError> {
-        let (change, warning, state) = match plan_task(tx, member, &before.model, task, stamp).await? {
+        let (change, warning, state) = match plan_task(tx, member, before, task, stamp).await? {
             TaskPlan::Update(update) => (Some(update), None, Some(FaultState::Asserted)),
             TaskPlan::Unchanged => (None, None, Some(FaultState::Asserted)),
             TaskPlan::Busy(warning) => (None, Some(warning), Some(FaultState::Due)),
@@ -176,23 +181,22 @@ impl PlannedFaultEntry {
 async fn plan_task(
     tx: &mut FencingTx<'_>,
     member: &MemberName,
-    before: &StoredMember,
+    before: &MemberWithProof,
     task: &FaultEntryTask,
     stamp: Stamp,
 ) -> Result<TaskPlan, DbError> {
-    if matches!(task, FaultEntryTask::Assert { .. })
-        && member_node::shares_node(tx.conn(), member, before).await?
-    {
+    let links = NodeLinks::new(member, before);
+    if matches!(task, FaultEntryTask::Assert { .. }) && member_node::shares_node(tx.conn(), links).await? {
         let reason = "another member reports the same hardware UUID; set `node` in the BMC map".to_owned();
         return Ok(TaskPlan::Impossible(Warning::NoEntry { member: member.clone(), reason }));
     }
-    let row = match task.find_node(tx.conn(), before).await? {
+    let row = match task.find_node(tx.conn(), links).await? {
         None => None,
         Some(key) => match lock_node(tx, member, &key).await? {
             // Check again under the lock: a node that has just been given an owner may no longer match.
             Ok(row) => row.filter(|row| {
                 matches!(task, FaultEntryTask::Release { .. })
-                    || member_node::is_node_of(&member_node::entry_node(row), before)
+                    || member_node::bound_index(links, std::slice::from_ref(row)).is_some()
             }),
             Err(busy) => return Ok(TaskPlan::Busy(busy)),
         },

@@ -20,7 +20,7 @@ use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
-const COLUMNS: [(&str, CellKind); 15] = [
+const COLUMNS: [(&str, CellKind); 16] = [
     ("member", CellKind::Text),
     ("incarnation", CellKind::Int),
     ("online", CellKind::Bool),
@@ -36,6 +36,7 @@ const COLUMNS: [(&str, CellKind); 15] = [
     ("fault_incarnation", CellKind::Int),
     ("fault_ref", CellKind::Text),
     ("fault_state", CellKind::Text),
+    ("kept_node_uuid", CellKind::Text),
 ];
 
 /// Members by name.
@@ -50,6 +51,8 @@ pub(super) struct MemberWithProof {
     pub(super) proof: Option<StoredProofRow>,
     /// The state of the `fault` entry on the member's node.
     pub(super) fault: FaultProgress,
+    /// The `uuid` of the node that the leader created or found for the member, as the node's row spells it.
+    pub(super) kept_node: Option<String>,
 }
 
 /// The stored state of the `fault` entry on a member's node.
@@ -110,7 +113,7 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             reference: row.opt_text(),
             state: row.opt_text().and_then(|text| text.parse().ok()),
         };
-        Ok((name, MemberWithProof { model, proof: None, fault }))
+        Ok((name, MemberWithProof { model, proof: None, fault, kept_node: row.opt_text() }))
     })
     .collect()
 }
@@ -257,6 +260,16 @@ pub(super) async fn clear_shutdown_lock(tx: &mut FencingTx<'_>, name: &MemberNam
         .and_where(Expr::col("shutdown_at").is_not_null())
         .take();
     Ok(tx.conn().execute(&update).await? > 0)
+}
+
+/// Stores the node that a member keeps. This locks the member's row.
+pub(super) async fn set_kept_node(
+    tx: &mut LeaderTx<'_>,
+    name: &MemberName,
+    node_uuid: &str,
+) -> Result<(), DbError> {
+    let conn = tx.lock(LockLevel::Member);
+    transaction::update(conn, TABLE, has_name(name), [("kept_node_uuid", node_uuid.into())]).await
 }
 
 /// Marks a member's BMC as trusted again. The member's row must already be locked.

@@ -1,24 +1,22 @@
 //! Finds the node that belongs to a member, and the `system` entries on it.
 //!
-//! Members are matched to nodes by UUID, never by name, because anyone who may create a node can choose its
-//! name. Only entries of scope `system` count, so that only operators influence the cluster.
+//! [`super::node_links`] has the rules. Only entries of scope `system` count, so that only operators influence
+//! the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::memory_store::StoredMember;
 use apelora_maintenance::{Entry, Scope};
 use futures_util::future::BoxFuture;
 use time::OffsetDateTime;
 
-use super::member::{self, MemberMap};
+use super::member::{self, MemberMap, MemberWithProof};
+use super::node_links::{LinkedNode, NodeLinks};
 use super::transaction::{FencingTx, LockLevel};
 use crate::engine::{Conn, DbError};
 use crate::table::{CHUNK_SIZE, entry, node};
-use crate::{
-    Cell, EntryNode, EntryWithNode, NodeColumn, NodeFilter, NodeKey, NodeQuery, NodeRow, Store, StoreError,
-};
+use crate::{Cell, EntryNode, EntryWithNode, NodeColumn, NodeFilter, NodeQuery, NodeRow, Store, StoreError};
 
 /// The node columns that this module needs.
 const COLUMNS: [NodeColumn; 7] = [
@@ -31,103 +29,76 @@ const COLUMNS: [NodeColumn; 7] = [
     NodeColumn::DisablePowerOff,
 ];
 
-/// Returns the candidate UUIDs of a member's node.
-///
-/// These are the node UUID from the BMC map and the member's hardware UUID.
-fn uuids(member: &StoredMember) -> [Option<String>; 2] {
-    [member.node.map(|uuid| uuid.to_string()), member.hardware.map(|uuid| uuid.to_string())]
-}
-
-/// Whether a node is the member's node.
-///
-/// If the BMC map names a node for the member, only that node matches. Otherwise a node matches if its uuid
-/// equals the member's hardware UUID and no project owns the node.
-pub(super) fn is_node_of(node: &EntryNode, member: &StoredMember) -> bool {
-    match uuids(member) {
-        [Some(mapped), _] => mapped.eq_ignore_ascii_case(&node.uuid),
-        [None, Some(hardware)] => hardware.eq_ignore_ascii_case(&node.uuid) && node.owner.is_none(),
-        [None, None] => false,
-    }
-}
-
-/// Returns the key for looking up the member's node. Check the node that is found with [`is_node_of`].
-pub(super) fn key(member: &StoredMember) -> Option<NodeKey> {
-    uuids(member).into_iter().flatten().next().map(NodeKey::Uuid)
-}
-
-/// Whether a power lock on `node` applies to `member`.
-///
-/// It applies if the node has any of the member's [`uuids`]. This is deliberately less strict than
-/// [`is_node_of`]: editing the BMC map or giving the node an owner must not disable a power lock.
-fn is_locked_by(member: &StoredMember, node: &EntryNode) -> bool {
-    uuids(member).into_iter().flatten().any(|uuid| uuid.eq_ignore_ascii_case(&node.uuid))
-}
-
 /// Whether a member's only link to a node is a hardware UUID that another running member reports too.
 ///
 /// Apelora asserts no entry on such a node, because the entry would take the other member out of service.
 /// Members that are not running do not count: a server that joined again under a new name leaves such a row.
-pub(super) async fn shares_node(
-    conn: &mut Conn,
-    name: &MemberName,
-    member: &StoredMember,
-) -> Result<bool, DbError> {
-    if member.node.is_some() || member.hardware.is_none() {
+pub(super) async fn shares_node(conn: &mut Conn, links: NodeLinks<'_>) -> Result<bool, DbError> {
+    if links.mapped.is_some() || links.kept.is_some() || links.hardware.is_none() {
         return Ok(false);
     }
     let all = member::read_rows(conn).await?;
-    Ok(all
-        .iter()
-        .any(|(other, row)| other != name && row.model.online && row.model.hardware == member.hardware))
+    Ok(all.iter().any(|(other, row)| {
+        other != links.member && row.model.online && row.model.hardware == links.hardware
+    }))
 }
 
 /// A node with its entries of scope `system`.
-struct NodeWithEntries {
-    node: EntryNode,
+pub(super) struct NodeWithEntries {
+    pub(super) node: LinkedNode,
     /// The active entries of scope `system`, oldest first.
     entries: Vec<Entry>,
     /// Whether operators have taken the node out of service.
-    in_maintenance: bool,
+    pub(super) in_maintenance: bool,
     disable_power_off: bool,
 }
 
 impl NodeWithEntries {
     fn new(row: &NodeRow, mut entries: Vec<Entry>) -> Self {
-        let node = entry_node(row);
+        let node = LinkedNode::new(row);
         // A flag without entries was set through Ironic. It counts only on a node without an owner, because
         // an owner could have set it.
         let only_flag =
-            entries.is_empty() && node.owner.is_none() && row.bool(NodeColumn::Maintenance) == Some(true);
+            entries.is_empty() && !node.is_owned() && row.bool(NodeColumn::Maintenance) == Some(true);
         entries.retain(|entry| entry.scope == Scope::System);
         let disable_power_off = row.bool(NodeColumn::DisablePowerOff) == Some(true);
         Self { in_maintenance: only_flag || !entries.is_empty(), node, entries, disable_power_off }
     }
 
-    /// Whether the node's `disable_power_off` counts for `member`.
-    ///
-    /// A project can set the field on a node that it creates, so an owned node counts only if the BMC map
-    /// names it.
-    fn disables_power_off_of(&self, member: &StoredMember) -> bool {
-        self.disable_power_off
-            && is_locked_by(member, &self.node)
-            && (self.node.owner.is_none() || is_node_of(&self.node, member))
+    pub(super) fn has_power_lock(&self) -> bool {
+        self.entries.iter().any(Entry::locks_power)
     }
 }
 
-/// Reads the nodes that match the [`uuids`] of any of `members`.
-async fn read_nodes(
-    conn: &mut Conn,
-    members: impl Iterator<Item = &StoredMember>,
-) -> Result<Vec<NodeRow>, DbError> {
-    let uuids: BTreeSet<String> = members.flat_map(uuids).flatten().collect();
-    let uuids: Vec<Cell> = uuids.into_iter().map(Cell::Text).collect();
-    let mut rows = Vec::new();
-    for uuids in uuids.chunks(CHUNK_SIZE) {
-        let mut query = NodeQuery::new(&COLUMNS, u32::try_from(CHUNK_SIZE).unwrap_or(u32::MAX));
-        query.filters.push(NodeFilter::OneOf(NodeColumn::Uuid, uuids.to_vec()));
-        rows.extend(node::list(conn, &query).await?.unwrap_or_default());
+/// Returns the member's own node among `nodes`.
+pub(super) fn bound<'n>(links: NodeLinks<'_>, nodes: &'n [NodeWithEntries]) -> Option<&'n NodeWithEntries> {
+    let id = links.bound_node(nodes.iter().map(|node| &node.node))?.id;
+    nodes.iter().find(|node| node.node.id == id)
+}
+
+/// Returns the index of the member's own node among `rows`.
+pub(super) fn bound_index(links: NodeLinks<'_>, rows: &[NodeRow]) -> Option<usize> {
+    let nodes: Vec<_> = rows.iter().map(LinkedNode::new).collect();
+    let id = links.bound_node(nodes.iter())?.id;
+    nodes.iter().position(|node| node.id == id)
+}
+
+/// Reads the nodes that have a UUID or the name of any of `members`.
+pub(super) async fn read_nodes(conn: &mut Conn, members: &[NodeLinks<'_>]) -> Result<Vec<NodeRow>, DbError> {
+    let uuids: BTreeSet<String> = members.iter().flat_map(|links| links.spellings()).collect();
+    let names: BTreeSet<String> = members.iter().map(|links| links.member.to_string()).collect();
+    let mut rows = BTreeMap::new();
+    for (column, texts) in [(NodeColumn::Uuid, uuids), (NodeColumn::Name, names)] {
+        let cells: Vec<Cell> = texts.into_iter().map(Cell::Text).collect();
+        for cells in cells.chunks(CHUNK_SIZE) {
+            let mut query = NodeQuery::new(&COLUMNS, u32::try_from(CHUNK_SIZE).unwrap_or(u32::MAX));
+            query.filters.push(NodeFilter::OneOf(column, cells.to_vec()));
+            rows.extend(
+                node::list(conn, &query).await?.into_iter().flatten().map(|row| (node::id(&row), row)),
+            );
+        }
     }
-    Ok(rows)
+    Ok(rows.into_values().collect())
 }
 
 /// Reads the maintenance entries of the nodes in `rows`.
@@ -143,26 +114,25 @@ async fn with_entries(conn: &mut Conn, rows: &[NodeRow]) -> Result<Vec<NodeWithE
     Ok(nodes)
 }
 
-/// Returns the node columns that are shown with an entry.
-pub(super) fn entry_node(row: &NodeRow) -> EntryNode {
-    let text = |column| row.text(column).map(str::to_owned);
-    EntryNode {
-        uuid: text(NodeColumn::Uuid).unwrap_or_default(),
-        name: text(NodeColumn::Name),
-        owner: text(NodeColumn::Owner),
-        lessee: text(NodeColumn::Lessee),
-    }
+/// Reads the nodes of all `members`, with their entries.
+async fn read_with_entries(conn: &mut Conn, members: &MemberMap) -> Result<Vec<NodeWithEntries>, DbError> {
+    let links: Vec<_> = members.iter().map(|(name, member)| NodeLinks::new(name, member)).collect();
+    let rows = read_nodes(conn, &links).await?;
+    with_entries(conn, &rows).await
 }
 
-/// Locks and reads the nodes that match the member's [`uuids`].
+/// Locks and reads the nodes whose power locks apply to the member.
 ///
 /// With `skip_locked`, nodes that another transaction has locked are left out.
 pub(super) async fn lock_nodes(
     tx: &mut FencingTx<'_>,
-    member: &StoredMember,
+    links: NodeLinks<'_>,
     skip_locked: bool,
 ) -> Result<Vec<NodeRow>, DbError> {
-    let ids: Vec<i64> = read_nodes(tx.conn(), [member].into_iter()).await?.iter().map(node::id).collect();
+    let found = read_nodes(tx.conn(), &[links]).await?;
+    // A project's node with the member's name is left out, so that the project cannot delay a power-off.
+    let locking = found.iter().map(LinkedNode::new).filter(|node| links.is_locked_by(node));
+    let ids: Vec<i64> = locking.map(|node| node.id).collect();
     if ids.is_empty() {
         return Ok(Vec::new());
     }
@@ -173,10 +143,10 @@ pub(super) async fn lock_nodes(
 pub(super) async fn lock_guards(
     tx: &mut FencingTx<'_>,
     name: &MemberName,
-    member: &mut StoredMember,
+    member: &mut MemberWithProof,
     types: &[String],
 ) -> Result<(), DbError> {
-    let rows = lock_nodes(tx, member, false).await?;
+    let rows = lock_nodes(tx, NodeLinks::new(name, member), false).await?;
     set_guards(name, member, &with_entries(tx.conn(), &rows).await?, types);
     Ok(())
 }
@@ -189,23 +159,33 @@ pub(super) async fn load_guards(
     members: &mut MemberMap,
     types: &[String],
 ) -> Result<(), DbError> {
-    let rows = read_nodes(conn, members.values().map(|member| &member.model)).await?;
-    let mut nodes = with_entries(conn, &rows).await?;
-    nodes.retain(|node| node.disable_power_off || !node.entries.is_empty());
+    let mut nodes = read_with_entries(conn, members).await?;
+    // A node without guards matters only if it can take precedence over an owned node that has one.
+    if !nodes.iter().any(|node| node.disable_power_off && node.node.is_owned()) {
+        nodes.retain(|node| node.disable_power_off || !node.entries.is_empty());
+    }
     for (name, member) in members {
-        set_guards(name, &mut member.model, &nodes, types);
+        set_guards(name, member, &nodes, types);
     }
     Ok(())
 }
 
-fn set_guards(name: &MemberName, member: &mut StoredMember, nodes: &[NodeWithEntries], types: &[String]) {
-    let entries = nodes.iter().filter(|node| is_locked_by(member, &node.node)).flat_map(|node| &node.entries);
+fn set_guards(name: &MemberName, member: &mut MemberWithProof, nodes: &[NodeWithEntries], types: &[String]) {
+    let links = NodeLinks::new(name, member);
+    let entries = nodes.iter().filter(|node| links.is_locked_by(&node.node)).flat_map(|node| &node.entries);
     let power_locked =
         entries.clone().any(|entry| types.contains(&entry.entry_type) && !entry.is_shutdown_lock());
     let shutdowns = entries.filter(|entry| entry.is_shutdown_lock_of(name.as_str()));
     let since_epoch = |entry: &Entry| entry.shutdown_at().assume_utc() - OffsetDateTime::UNIX_EPOCH;
     let shutdown_at = shutdowns.map(|entry| Duration::try_from(since_epoch(entry)).unwrap_or_default()).max();
-    member.disable_power_off = nodes.iter().any(|node| node.disables_power_off_of(member));
+    // A project can set `disable_power_off` on a node that it creates, so an owned node counts only if the
+    // BMC map names it.
+    let is_disabled = bound(links, nodes).is_some_and(|node| node.disable_power_off)
+        || nodes.iter().any(|node| {
+            node.disable_power_off && !node.node.is_owned() && links.shares_uuid_with(&node.node)
+        });
+    let member = &mut member.model;
+    member.disable_power_off = is_disabled;
     member.power_locked = power_locked;
     // The member's row can hold a shutdown lock too.
     member.shutdown_lock = member.shutdown_lock.max(shutdown_at);
@@ -229,24 +209,50 @@ pub struct MemberNode {
 }
 
 impl Store {
-    /// Reads each member's node. Skips members without a node uuid, a hardware UUID and a shutdown lock.
+    /// Reads each member's node. Skips members that have no UUID to find it by, and no lock.
     pub fn member_nodes(&self) -> BoxFuture<'_, Result<BTreeMap<MemberName, MemberNode>, StoreError>> {
         Box::pin(async move {
-            let mut conn = self.snapshot().await?;
-            let read = async {
-                let mut members = member::read_rows(&mut conn).await?;
-                members.retain(|_, m| key(&m.model).is_some() || m.model.shutdown_lock.is_some());
-                let rows = read_nodes(&mut conn, members.values().map(|member| &member.model)).await?;
-                let nodes = with_entries(&mut conn, &rows).await?;
-                Ok(members
-                    .into_iter()
-                    .map(|(name, member)| (name.clone(), member_node(&name, &member.model, &nodes)))
-                    .collect())
-            };
-            let result = read.await;
-            conn.rollback().await;
-            result
+            let (members, nodes) = self.members_and_nodes().await?;
+            let all = members.iter().map(|(name, member)| (name.clone(), member_node(name, member, &nodes)));
+            Ok(all.filter(|(_, node)| *node != MemberNode::default()).collect())
         })
+    }
+
+    /// Finds the member whose name `node` has without being bound to it. Letter case is ignored.
+    ///
+    /// `node` needs its id, UUID, name, owner and lessee. A node that has one of the member's UUIDs counts as bound,
+    /// because it can lock the member's power.
+    pub fn unbound_namesake<'a>(
+        &'a self,
+        node: &'a NodeRow,
+    ) -> BoxFuture<'a, Result<Option<MemberName>, StoreError>> {
+        Box::pin(async move {
+            let node = LinkedNode::new(node);
+            let Some(name) = &node.columns.name else { return Ok(None) };
+            let members = member::read_rows(&mut self.reader().await?).await?;
+            let all = || members.iter().map(|(name, member)| NodeLinks::new(name, member));
+            let named = || all().filter(|links| links.member.as_str().eq_ignore_ascii_case(name));
+            // An owner can rename its node. That must not block the locks of the member that the node belongs to.
+            let is_bound = if node.is_owned() {
+                all().any(|links| links.shares_uuid_with(&node))
+            } else {
+                named().any(|links| links.shares_uuid_with(&node))
+            };
+            Ok(named().next().filter(|_| !is_bound).map(|links| links.member.clone()))
+        })
+    }
+
+    /// Reads all members and their nodes from one snapshot.
+    pub(super) async fn members_and_nodes(&self) -> Result<(MemberMap, Vec<NodeWithEntries>), DbError> {
+        let mut conn = self.snapshot().await?;
+        let read = async {
+            let members = member::read_rows(&mut conn).await?;
+            let nodes = read_with_entries(&mut conn, &members).await?;
+            Ok((members, nodes))
+        };
+        let result = read.await;
+        conn.rollback().await;
+        result
     }
 
     /// Returns those members that shut down or whose nodes are out of service.
@@ -263,21 +269,22 @@ impl Store {
     }
 }
 
-fn member_node(name: &MemberName, member: &StoredMember, nodes: &[NodeWithEntries]) -> MemberNode {
-    let own_node = nodes.iter().find(|node| is_node_of(&node.node, member));
-    let locking = nodes.iter().filter(|node| is_locked_by(member, &node.node));
+fn member_node(name: &MemberName, member: &MemberWithProof, nodes: &[NodeWithEntries]) -> MemberNode {
+    let links = NodeLinks::new(name, member);
+    let own_node = bound(links, nodes);
+    let locking = nodes.iter().filter(|node| !node.entries.is_empty() && links.is_locked_by(&node.node));
     let locks = locking.flat_map(|node| {
         let is_foreign =
             |entry: &Entry| entry.is_shutdown_lock() && !entry.is_shutdown_lock_of(name.as_str());
         let locks = node.entries.iter().filter(move |entry| entry.locks_power() && !is_foreign(entry));
-        locks.map(|entry| EntryWithNode { node: node.node.clone(), entry: entry.clone() })
+        locks.map(|entry| EntryWithNode { node: node.node.columns.clone(), entry: entry.clone() })
     });
-    let [named_uuid, hardware_uuid] = uuids(member);
     MemberNode {
         power_locks: locks.collect(),
-        in_maintenance: own_node.is_some_and(|node| node.in_maintenance) || member.shutdown_lock.is_some(),
-        node: own_node.map(|node| node.node.clone()),
-        hardware_uuid,
-        mapped_uuid: named_uuid,
+        in_maintenance: own_node.is_some_and(|node| node.in_maintenance)
+            || member.model.shutdown_lock.is_some(),
+        node: own_node.map(|node| node.node.columns.clone()),
+        hardware_uuid: links.hardware.map(|uuid| uuid.to_string()),
+        mapped_uuid: links.mapped.map(|uuid| uuid.to_string()),
     }
 }

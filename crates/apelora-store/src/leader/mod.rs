@@ -22,6 +22,8 @@ mod lease;
 mod member;
 mod member_node;
 mod member_states;
+mod node_creation;
+mod node_links;
 mod operator_writes;
 mod proof;
 mod publish;
@@ -57,6 +59,7 @@ use crate::{Store, StoreError};
 
 pub use config::LeaderConfig;
 pub use member_node::MemberNode;
+pub use node_creation::CreatedNode;
 pub use operator_writes::{ConfirmedOff, OffConfirmation, OperatorWriteError};
 pub use row_types::{
     EvidenceRow, FenceRecord, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery, RecordQuery,

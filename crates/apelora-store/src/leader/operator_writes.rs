@@ -381,7 +381,7 @@ impl RetryableWrite for ClearBlock<'_> {
         let Some(stored) = members.get(*name) else { return Ok(false) };
         let mut tx = FencingTx::without_lease(conn, now);
         let was_shutting_down = *block == PowerOffBlock::Booting
-            && shutdown_lock::end(&mut tx, name, &stored.model, actor, stamp, false).await?;
+            && shutdown_lock::end(&mut tx, name, stored, actor, stamp, false).await?;
         if !block.is_set(stored) && !was_shutting_down {
             return Ok(false);
         }

@@ -82,9 +82,8 @@ impl fmt::Display for Warning {
         match self {
             Self::NoNode(member) => write!(
                 f,
-                "no node is bound to member {member}. Its failure is shown on no node, and nobody can lock its power. Set \
-                 `node` in the member's entry of the BMC map to the node's uuid, or create a node without an owner whose \
-                 uuid is the server's hardware UUID"
+                "no node is bound to member {member}. Its failure is shown on no node, and nobody can lock its power. \
+                 `apelora member work start {member}` says how to bind one"
             ),
             Self::NodeBusy { member, reserved_by: Some(host) } => write!(
                 f,

@@ -74,7 +74,7 @@ impl<W: LeaderWrite> RetryableWrite for UnderLease<'_, W> {
 impl LeaderHandle {
     /// Runs a transaction under the leader lease, with retries.
     ///
-    /// Every leader write except lease renewal goes through this method. `total` is the time limit, including
+    /// Every leader write except lease renewal and node creation goes through this method. `total` is the time limit, including
     /// retries but excluding the final `COMMIT`.
     pub(super) async fn run<W: LeaderWrite>(
         &self,

@@ -4,13 +4,14 @@
 //! node of its own, or another service has reserved the node, the lock is kept in the member's row instead.
 
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::memory_store::StoredMember;
 use apelora_fencing::reason::ReasonCode;
 use apelora_maintenance::{Authority, Operation, Stamp, plan, shutdown_lock};
 use futures_util::future::BoxFuture;
 use serde_json::json;
 use uuid::Uuid;
 
+use super::member::MemberWithProof;
+use super::node_links::{LinkedNode, NodeLinks};
 use super::operator_writes::{LockedMember, OperatorWriteError, audit_row, lock_member, row_id};
 use super::transaction::FencingTx;
 use super::{member, member_node};
@@ -77,20 +78,18 @@ impl RetryableWrite for TakeLock<'_> {
         let Self { member: name, actor, stamp, .. } = *self;
         let Some(stored) = members.get(name) else { return Ok(None) };
         let mut tx = FencingTx::without_lease(conn, now);
-        let is_shared = member_node::shares_node(tx.conn(), name, &stored.model).await?;
-        let rows = member_node::lock_nodes(&mut tx, &stored.model, false).await?;
-        let mut node = rows.into_iter().find(|row| {
-            !is_shared
-                && is_writable(row)
-                && member_node::is_node_of(&member_node::entry_node(row), &stored.model)
-        });
+        let links = NodeLinks::new(name, stored);
+        let is_shared = member_node::shares_node(tx.conn(), links).await?;
+        let mut rows = member_node::lock_nodes(&mut tx, links, false).await?;
+        let bound = member_node::bound_index(links, &rows).map(|index| rows.swap_remove(index));
+        let mut node = bound.filter(|row| !is_shared && is_writable(row));
         if let Some(row) = &mut node {
             let stamp = Stamp { change: row_id(stamp, "node"), ..stamp.clone() };
             change_node(tx.conn(), row, name, &shutdown_lock::assertion(now.utc()), &stamp).await?;
         }
         member::set_shutdown_lock(&mut tx, name, node.is_none().then_some(now)).await?;
 
-        let node = node.as_ref().map(member_node::entry_node);
+        let node = node.as_ref().map(|row| LinkedNode::new(row).columns);
         let node_uuid = node.as_ref().map(|node| node.uuid.clone());
         let row = NewAuditRow {
             node_uuid: node_uuid.clone(),
@@ -112,13 +111,17 @@ impl RetryableWrite for TakeLock<'_> {
 pub(super) async fn end(
     tx: &mut FencingTx<'_>,
     name: &MemberName,
-    stored: &StoredMember,
+    stored: &MemberWithProof,
     actor: &Authority,
     stamp: &Stamp,
     skip_locked: bool,
 ) -> Result<bool, DbError> {
     let mut has_ended = member::clear_shutdown_lock(tx, name).await?;
-    for mut row in member_node::lock_nodes(tx, stored, skip_locked).await?.into_iter().filter(is_writable) {
+    for mut row in member_node::lock_nodes(tx, NodeLinks::new(name, stored), skip_locked)
+        .await?
+        .into_iter()
+        .filter(is_writable)
+    {
         let entries = entry::read_for_node(tx.conn(), node::id(&row)).await?.entries;
         if let Some(lock) = entries.iter().find(|entry| entry.is_shutdown_lock_of(name.as_str())) {
             let stamp = Stamp { change: row_id(stamp, &lock.uuid.to_string()), ..stamp.clone() };

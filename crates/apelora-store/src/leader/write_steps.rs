@@ -17,7 +17,7 @@ use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::fence_record::{self, StoredRecord};
 use super::fencing_write::{FencingWrite, StoredWrite};
-use super::member::{self, FaultProgress, FaultState, MemberMap, MemberWithProof};
+use super::member::{self, FaultProgress, FaultState, MemberMap};
 use super::proof::{self, StoredProofRow};
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx};
 use super::{LeaderConfig, member_node, shutdown_lock};
@@ -131,9 +131,9 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     ///
     /// Also locks the node's row, so that nobody can change them during this transaction.
     pub(super) async fn lock_node_guards(&mut self, member: &MemberName) -> Result<(), DbError> {
-        if let Some(MemberWithProof { model, .. }) = self.members.get_mut(member) {
+        if let Some(row) = self.members.get_mut(member) {
             let types = &self.config.power_locking_types;
-            member_node::lock_guards(self.tx, member, model, types).await?;
+            member_node::lock_guards(self.tx, member, row, types).await?;
         }
         Ok(())
     }
@@ -144,8 +144,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             && self.model.members.get(name).is_some_and(|new| new.shutdown_lock.is_none())
         {
             let stamp = self.ids.stamp(self.tx.now(), &self.config.host);
-            shutdown_lock::end(self.tx, name, &old.model, &Authority::service(CONDUCTOR), &stamp, true)
-                .await?;
+            shutdown_lock::end(self.tx, name, old, &Authority::service(CONDUCTOR), &stamp, true).await?;
         }
         Ok(())
     }

@@ -115,6 +115,11 @@ pub(super) fn add_shutdown_locks_and_worlds(engine: Engine) -> Vec<String> {
     statements
 }
 
+/// Returns the statement that adds the node that a member keeps, whatever becomes of its hardware UUID.
+pub(super) fn add_kept_node(engine: Engine) -> String {
+    add_column(engine, "apelora_member", &ColumnDef::nullable("kept_node_uuid", Varchar(36)))
+}
+
 /// One row for each running worker, whether or not it leads.
 pub(super) fn worker() -> TableDef {
     let columns = vec![

@@ -97,7 +97,11 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         version: 11,
         name: "the workers, and messages to people",
         additive: true,
-        statements: |engine| create_tables(engine, &[fencing_tables::worker()]),
+        statements: |engine| {
+            let mut statements = create_tables(engine, &[fencing_tables::worker()]);
+            statements.push(fencing_tables::add_kept_node(engine));
+            statements
+        },
     },
 ];
 

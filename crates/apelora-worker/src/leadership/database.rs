@@ -14,7 +14,7 @@ use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Clock, Epoch, HolderId, MemberName};
 use apelora_maintenance::Entry;
-use apelora_store::{DatabaseSite, LeaderConfig, LeaderHandle, Store, StoredRecovery};
+use apelora_store::{CreatedNode, DatabaseSite, LeaderConfig, LeaderHandle, Store, StoredRecovery};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
@@ -75,6 +75,11 @@ pub(crate) trait LeaderLease: Send + Sync {
     fn save_inventory<'a>(&'a self, members: &'a BTreeMap<MemberName, Vec<Instance>>) -> WriteFuture<'a>;
     /// Stores the progress of a restart.
     fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a>;
+    /// Creates a node for each of `members` that has none. Returns the new nodes.
+    fn ensure_nodes<'a>(
+        &'a self,
+        members: &'a BTreeSet<MemberName>,
+    ) -> BoxFuture<'a, Result<Vec<CreatedNode>, CommitError>>;
     /// Releases the lease, if it is still held.
     fn resign(&self) -> BoxFuture<'_, ()>;
 }
@@ -214,6 +219,13 @@ impl LeaderLease for LeaderHandle {
 
     fn save_restart<'a>(&'a self, row: &'a RecoveryRow) -> WriteFuture<'a> {
         self.store_recovery(row).boxed()
+    }
+
+    fn ensure_nodes<'a>(
+        &'a self,
+        members: &'a BTreeSet<MemberName>,
+    ) -> BoxFuture<'a, Result<Vec<CreatedNode>, CommitError>> {
+        Self::ensure_nodes(self, members)
     }
 
     fn resign(&self) -> BoxFuture<'_, ()> {

@@ -22,6 +22,7 @@ use super::context::WorkerContext;
 use super::database::LeaderLease;
 use super::lease_renewal::{self, LoopProgress};
 use super::messages::{LoopMessage, LoopSender};
+use super::node_keeper::NodeKeeper;
 use super::pass::PassReading;
 use super::reporter::{Reporter, report_health};
 use super::status_publisher::StatusPublisher;
@@ -75,6 +76,7 @@ pub(super) struct LeaderLoop {
     /// The fencing rows from the most recent successful database read.
     stored: StoredState,
     publisher: StatusPublisher,
+    node_keeper: NodeKeeper,
     /// Whether a pass, a write or a recovery has ended since the status document was last built.
     pub(super) status_changed: bool,
     recovery: Recovery,
@@ -116,6 +118,8 @@ impl LeaderLoop {
             leader_loop: sender.clone(),
         };
         tasks.spawn(lease_renewal::run(term.clone(), Arc::clone(&progress), Arc::clone(&renew_now)));
+        let (node_keeper, task) = NodeKeeper::new(term.clone());
+        tasks.spawn(task);
         let (publisher, task) = StatusPublisher::new(term);
         tasks.spawn(task);
         context.metrics.set_leader(Some(epoch));
@@ -141,6 +145,7 @@ impl LeaderLoop {
             reporter,
             stored: StoredState::default(),
             publisher,
+            node_keeper,
             status_changed: true,
             recovery: Recovery::default(),
             step_down_reason: None,
@@ -297,6 +302,9 @@ impl LeaderLoop {
         self.reporter.on_pass_read(&self.context, &reading);
         if let Some(stored) = &reading.pass.stored {
             self.stored = stored.clone();
+        }
+        if self.supervisor.in_progress().is_none() {
+            self.node_keeper.on_pass(self.context.clock.boot(), &reading.pass);
         }
         self.handle_event(Event::Pass(Box::new(reading.pass)));
     }

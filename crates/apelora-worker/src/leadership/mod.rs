@@ -19,6 +19,7 @@ mod leader_loop;
 mod lease_renewal;
 mod member_reports;
 mod messages;
+mod node_keeper;
 mod pass;
 mod probe;
 mod reporter;

@@ -141,6 +141,7 @@ impl fmt::Display for Notice {
             Self::MapValid { members } => {
                 write!(f, "The BMC map is valid and names {}.", pluralize(*members, "member"))
             }
+            Self::NodeCreated(node) => write!(f, "{node}"),
             Self::Distrusted { member } => write!(
                 f,
                 "{member}'s BMC contradicts the cluster: its entry in the BMC map is no longer trusted. Check cables, address and UUID, then `apelora bmc trust {member} --reason TEXT`."

@@ -148,21 +148,14 @@ async fn assert_lock(
 /// Returns the error message for a member without a node. The message says how to bind one.
 fn missing_node_message(detail: &MemberDetail) -> String {
     let member = printable(&detail.member.name);
-    if let Some(named) = &detail.named_node_uuid {
-        return format!(
-            "the BMC map names node {named} for {member}, and that node does not exist: correct `node` in the member's entry, wait \
-             until the worker has read the map, and repeat this"
-        );
-    }
-    let uuid = detail.hardware_uuid.as_deref().unwrap_or("HARDWARE_UUID");
-    let hint = match detail.hardware_uuid {
-        Some(_) => String::new(),
-        None => format!(" (on {member}: `cat /sys/class/dmi/id/product_uuid`, in lower case)"),
-    };
+    // An older server sends no remedy.
+    let remedy = detail
+        .node_remedy
+        .as_deref()
+        .unwrap_or("Name the server's node in the member's entry of the BMC map: \"node\": \"UUID\"");
     format!(
-        "{member} has no node, and the lock is an entry of the node. Create one with the server's hardware UUID and without \
-         an owner{hint}:\n    apelora node create --driver fake-hardware --name {member} --uuid {uuid}\nIf the server already \
-         has a node, name that one in the member's entry of the BMC map: \"node\": \"UUID\". Then repeat this"
+        "{member} has no node, and the lock is an entry of the node. {}. Then repeat this",
+        printable(remedy)
     )
 }
 

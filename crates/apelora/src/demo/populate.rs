@@ -58,39 +58,19 @@ pub(crate) async fn populate(
 fn node_columns(node: &DemoNode, stamp: &Stamp) -> NodePatch {
     use NodeColumn as C;
     let in_use = node.lessee.is_some() || MEMBERS.contains(&node.name);
-    let mut patch = NodePatch::new()
+    // Nothing updates a node's power state. The servers of the cluster get none, because their power changes.
+    let power = match node.lessee {
+        _ if MEMBERS.contains(&node.name) => None,
+        Some(_) => Some("power on"),
+        None => Some("power off"),
+    };
+    NodePatch::fake_hardware()
         .with(C::Name, node.name)
-        .with(C::Driver, "fake-hardware")
         .with(C::ResourceClass, node.resource_class)
         .with(C::Description, node.description)
         .with(C::Owner, Cell::opt_text(node.owner))
         .with(C::Lessee, Cell::opt_text(node.lessee))
         .with(C::ProvisionState, if in_use { "active" } else { "available" })
         .with(C::ProvisionUpdatedAt, stamp.at)
-        .with(C::PowerState, if in_use { "power on" } else { "power off" });
-    for empty in [C::DriverInfo, C::DriverInternalInfo, C::Extra, C::InstanceInfo, C::Properties] {
-        patch.set(empty, Cell::Json("{}".to_owned()));
-    }
-    for interface in FAKE_INTERFACES {
-        patch.set(*interface, "fake");
-    }
-    for interface in [C::NetworkInterface, C::StorageInterface] {
-        patch.set(interface, "noop");
-    }
-    patch
+        .with(C::PowerState, Cell::opt_text(power))
 }
-
-/// The interfaces that are `fake` for the driver `fake-hardware`.
-const FAKE_INTERFACES: &[NodeColumn] = &[
-    NodeColumn::BiosInterface,
-    NodeColumn::BootInterface,
-    NodeColumn::ConsoleInterface,
-    NodeColumn::DeployInterface,
-    NodeColumn::FirmwareInterface,
-    NodeColumn::InspectInterface,
-    NodeColumn::ManagementInterface,
-    NodeColumn::PowerInterface,
-    NodeColumn::RaidInterface,
-    NodeColumn::RescueInterface,
-    NodeColumn::VendorInterface,
-];

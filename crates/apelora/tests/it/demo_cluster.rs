@@ -133,6 +133,7 @@ fn a_broken_server_is_fenced_and_its_node_has_a_fault() {
         "{fault}"
     );
     assert!(fault["extra"]["fence_record"].is_string(), "{fault}");
+    assert_eq!(demo.get("/v1/nodes/s3")["power_state"], Value::Null);
     let audit = demo.api_json(&["audit", "list", "--action", "cluster.member.power_off"]);
     let sent = audit.as_array().unwrap().iter().filter(|row| row["outcome"] == "success").count();
     assert_eq!(sent, 1, "{audit}");

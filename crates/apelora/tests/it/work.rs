@@ -55,18 +55,50 @@ impl Operators {
     }
 }
 
+/// Returns the arguments of the command in `message` that begins with `apelora {words}`.
+#[track_caller]
+fn suggested<'a>(message: &'a str, words: &str) -> Vec<&'a str> {
+    let mut commands = message.split('`').filter_map(|part| part.strip_prefix("apelora "));
+    commands.find(|command| command.starts_with(words)).expect(message).split(' ').collect()
+}
+
+#[test]
+fn a_lock_on_a_node_that_only_has_the_name_is_refused_and_the_remedy_works() {
+    let site = Operators::start();
+    sql(&site.0, "UPDATE apelora_member SET hardware_uuid = '0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a'");
+    site.ok("anna", &["node", "create", "--driver", "fake-hardware", "--name", "s2"]);
+    let lock = ["node", "maintenance", "add", "s2", "--type", "power_lock", "--reason", "BIOS"];
+    let refused = site.refused("anna", &lock);
+    assert!(refused.contains("the cluster member s2, but is not bound to it"), "{refused}");
+    assert_eq!(suggested(&site.refused("anna", &START), "node create"), suggested(&refused, "node create"));
+    site.ok("anna", &suggested(&refused, "node create"));
+    let refused = site.refused("anna", &lock);
+    assert!(site.ok("anna", &suggested(&refused, "member work start")).out.starts_with("s2 is locked"));
+}
+
+#[test]
+fn a_node_whose_uuid_has_no_dashes_locks_its_member() {
+    let site = Operators::start();
+    sql(&site.0, "UPDATE apelora_member SET hardware_uuid = '0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a'");
+    for uuid in ["0B9F5B0E5D0E4B7A9C1E2F6A1D2C3B4A", "{0b9f5b0e5d0e4b7a9c1e2f6a1d2c3b4a}"] {
+        site.ok("anna", &["node", "create", "--driver", "fake-hardware", "--name", "s2", "--uuid", uuid]);
+        assert!(site.ok("anna", &START).out.starts_with("s2 is locked"));
+        assert!(site.ok("anna", &["member", "work", "stop", "s2"]).out.starts_with("Released"));
+        site.ok("anna", &["node", "delete", "s2", "--yes"]);
+    }
+}
+
 #[test]
 fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     let site = Operators::start();
     // If the member has no node, the error suggests a command to create one. That command must work.
     let refused = site.refused("anna", &START);
-    assert!(refused.contains("s2 has no node") && refused.contains("product_uuid"), "{refused}");
+    assert!(refused.contains("s2 has no node") && refused.contains("worker creates the node"), "{refused}");
     let uuid = "0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a";
     sql(&site.0, &format!("UPDATE apelora_member SET hardware_uuid = '{uuid}'"));
     let refused = site.refused("anna", &START);
-    let command = refused.lines().find_map(|line| line.trim().strip_prefix("apelora ")).unwrap();
-    assert!(command.contains(uuid), "{refused}");
-    site.ok("anna", &command.split(' ').collect::<Vec<_>>());
+    assert!(refused.contains(uuid), "{refused}");
+    site.ok("anna", &suggested(&refused, "node create"));
 
     // Adding an ordinary hold warns that it does not prevent a power-off.
     let hold = site.ok("anna", &["node", "maintenance", "add", "s2", "--type", "operator_hold"]);

@@ -5,6 +5,7 @@ mod choice;
 mod entries;
 mod model;
 mod network;
+mod node_creation;
 mod pages;
 mod permits;
 mod races;

@@ -84,6 +84,9 @@ pub(crate) struct FakeDatabase {
     /// Every version of a restart row, in the order of writing.
     pub(crate) restart_log: Mutex<Vec<RecoveryRow>>,
     pub(crate) in_maintenance: Mutex<BTreeSet<MemberName>>,
+    /// The members that the leader last wanted nodes for. Such a request never ends if `hang_nodes` is set.
+    pub(crate) node_requests: Mutex<BTreeSet<MemberName>>,
+    pub(crate) hang_nodes: Mutex<bool>,
     pub(crate) renewals: AtomicU64,
     /// How many seconds the database's clock is ahead of the test's clock.
     pub(crate) ahead_secs: AtomicU64,
@@ -103,6 +106,8 @@ impl FakeDatabase {
             restart_times: Mutex::default(),
             restart_log: Mutex::default(),
             in_maintenance: Mutex::default(),
+            node_requests: Mutex::default(),
+            hang_nodes: Mutex::default(),
             renewals: AtomicU64::new(0),
             ahead_secs: AtomicU64::new(0),
             clock,
@@ -315,6 +320,20 @@ impl LeaderLease for FakeLease {
                 None => rows.push(row.clone()),
             }
             Ok(())
+        }
+        .boxed()
+    }
+
+    fn ensure_nodes<'a>(
+        &'a self,
+        members: &'a BTreeSet<MemberName>,
+    ) -> BoxFuture<'a, Result<Vec<apelora_store::CreatedNode>, CommitError>> {
+        async move {
+            self.database.node_requests.lock().unwrap().clone_from(members);
+            if *self.database.hang_nodes.lock().unwrap() {
+                std::future::pending::<()>().await;
+            }
+            Ok(Vec::new())
         }
         .boxed()
     }

@@ -173,3 +173,17 @@ async fn the_member_that_the_worker_runs_on_is_never_its_own_victim() {
             .any(|n| n.to_string().contains("reports the host that it runs on as Offline"))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn members_without_a_hardware_uuid_get_nodes_later_and_no_power_off_waits_for_that() {
+    let harness = Harness::new();
+    *harness.database.hang_nodes.lock().unwrap() = true;
+    let _worker = harness.start();
+    wait_secs(50).await;
+    assert_eq!(harness.database.node_requests.lock().unwrap().len(), 0, "they may still report a UUID");
+    wait_secs(30).await;
+    assert_eq!(harness.database.node_requests.lock().unwrap().len(), 5);
+    harness.fail("s3");
+    wait_secs(60).await;
+    assert!(harness.is_fenced("s3"));
+}

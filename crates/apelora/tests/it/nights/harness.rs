@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apelora_lab::site::Site;
 use apelora_maintenance::Stamp;
-use apelora_nights::{Case, Command, ServerEvent, Setup, Step, WorkerEvent};
+use apelora_nights::{Case, Command, Setup, WorkerEvent};
 use apelora_store::{Engine, NodeColumn, NodePatch, Store};
 use rustix::process::Signal;
 use sqlx::{Connection as _, Executor as _, SqliteConnection};
@@ -112,10 +112,8 @@ impl Harness {
                 .map_err(|error| format!("line {}: {error}", line.number))?;
         }
         harness.control_worker(0, WorkerEvent::Start).await?;
-        // Commands find a server's node by the hardware UUID, which the worker learns after the member list.
-        let needs_nodes =
-            commands && setup.nodes && !case.before.iter().any(|line| changes_uuid(&line.parsed));
-        harness.wait_until_known(&store, needs_nodes).await?;
+        // Commands need the servers' nodes, which the worker finds or creates after the member list.
+        harness.wait_until_known(&store, commands).await?;
         store.close().await;
         if setup.workers > 1 {
             harness.control_worker(1, WorkerEvent::Start).await?;
@@ -316,7 +314,7 @@ impl Harness {
     }
 }
 
-/// Creates a node for each server, as in a real deployment.
+/// Creates a node for each server before the worker does.
 async fn make_nodes(store: &Store, site: &Site) -> Result<(), String> {
     for (number, server) in (1..).zip(site.cluster().members()) {
         let node = NodePatch::new()
@@ -328,11 +326,6 @@ async fn make_nodes(store: &Store, site: &Site) -> Result<(), String> {
         store.create_node(&stamp, node, None).await.map_err(|error| format!("{error:?}"))?;
     }
     Ok(())
-}
-
-fn changes_uuid(step: &Step) -> bool {
-    use ServerEvent::{ReportSwappedUuid, ReportUuid, ReportUuidOf};
-    matches!(step, Step::Servers(_, ReportUuid(_) | ReportUuidOf(_) | ReportSwappedUuid))
 }
 
 async fn start_site(setup: &Setup, folder: PathBuf, seed: u64) -> Result<Site, String> {
