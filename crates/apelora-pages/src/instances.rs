@@ -1,6 +1,6 @@
 //! The Instances page: where each instance runs, and where it would go.
 
-use apelora_api::{Activity, Instances, PlacedInstance};
+use apelora_api::{Activity, Instances, PlacedInstance, Status};
 use maud::{Markup, html};
 
 use crate::form::Form;
@@ -8,6 +8,7 @@ use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
 use crate::text::{count, matches_search, prose, query_string, server_url};
+use crate::verdict;
 
 /// Maximum number of instances per page.
 const PAGE_SIZE: usize = 100;
@@ -63,14 +64,14 @@ impl InstanceFilter {
 }
 
 /// Renders the Instances page.
-pub fn instances(viewer: &Viewer, all: &Instances, filter: &InstanceFilter) -> String {
+pub fn instances(viewer: &Viewer, status: &Status, all: &Instances, filter: &InstanceFilter) -> String {
     let matching: Vec<_> = all.instances.iter().filter(|instance| filter.matches(instance)).collect();
     let pages = matching.len().div_ceil(PAGE_SIZE);
     // The list may have become shorter since the link was made.
     let skipped = filter.skipped.min(pages.saturating_sub(1));
     let visible = matching.chunks(PAGE_SIZE).nth(skipped).unwrap_or_default();
     let content = html! {
-        (headline(all).render(None))
+        (headline(status, all).render(None))
         (filter_form(filter))
         @if !visible.is_empty() {
             section #instances.card {
@@ -78,7 +79,7 @@ pub fn instances(viewer: &Viewer, all: &Instances, filter: &InstanceFilter) -> S
                     (count(matching.len(), "instance"))
                     @if pages > 1 { span.quiet { ", page " (skipped + 1) " of " (pages) } }
                 }
-                (table(visible, true))
+                (table(status, visible, true))
             }
         } @else if !all.instances.is_empty() {
             p { "No instance matches. " a href=(Section::Instances.url()) { "Show all" } }
@@ -93,7 +94,7 @@ pub fn instances(viewer: &Viewer, all: &Instances, filter: &InstanceFilter) -> S
     viewer.page(Some(Section::Instances), "Instances", &content)
 }
 
-fn headline(all: &Instances) -> Headline {
+fn headline(status: &Status, all: &Instances) -> Headline {
     let number = |test: fn(&PlacedInstance) -> bool| all.instances.iter().filter(|one| test(one)).count();
     let (total, protected) = (all.instances.len(), number(|instance| instance.protected));
     let of_all = |number: usize, state: &str| {
@@ -113,7 +114,7 @@ fn headline(all: &Instances) -> Headline {
             of_all(protected, "protected"),
         )
         .with_detail("If its server fails, a protected instance moves to another one without a person."),
-        down => Headline::new(Tone::Wrong, of_all(down, "down")),
+        down => Headline::new(verdict::tone(status), of_all(down, "down")),
     }
 }
 
@@ -133,14 +134,14 @@ fn filter_form(filter: &InstanceFilter) -> Markup {
 }
 
 /// Renders the card with the instances that are on the server `name` now.
-pub(crate) fn card(all: &Instances, name: &str) -> Markup {
+pub(crate) fn card(status: &Status, all: &Instances, name: &str) -> Markup {
     let filter = InstanceFilter { member: name.to_owned(), ..InstanceFilter::default() };
     let matching: Vec<_> = all.instances.iter().filter(|instance| filter.matches(instance)).collect();
     html! {
         section #instances.card {
             h2 { "Its instances" }
             @match matching.chunks(PAGE_SIZE).next() {
-                Some(visible) => (table(visible, false)),
+                Some(visible) => (table(status, visible, false)),
                 None => p.quiet { "No instance is on it." },
             }
             @if matching.len() > PAGE_SIZE { p { a href=(filter.url(1)) { "All " (matching.len()) " instances" } } }
@@ -148,7 +149,7 @@ pub(crate) fn card(all: &Instances, name: &str) -> Markup {
     }
 }
 
-fn table(instances: &[&PlacedInstance], has_servers: bool) -> Markup {
+fn table(status: &Status, instances: &[&PlacedInstance], has_servers: bool) -> Markup {
     html! {
         table.stacked {
             thead { tr {
@@ -158,9 +159,9 @@ fn table(instances: &[&PlacedInstance], has_servers: bool) -> Markup {
                 @for instance in instances {
                     tr {
                         th scope="row" { (instance.name) }
-                        td.long data-label="Project" { (instance.project) }
+                        td data-label="Project" { (instance.project) }
                         @if has_servers { td data-label="Server" { a href=(server_url(&instance.member)) { (instance.member) } } }
-                        td data-label="State" { (activity(instance)) }
+                        td data-label="State" { (activity(status, instance)) }
                         td.long data-label="After a failure" { (outlook(instance)) }
                     }
                 }
@@ -169,10 +170,13 @@ fn table(instances: &[&PlacedInstance], has_servers: bool) -> Markup {
     }
 }
 
-fn activity(instance: &PlacedInstance) -> Markup {
+fn activity(status: &Status, instance: &PlacedInstance) -> Markup {
     match instance.activity.known() {
         Some(Activity::Running) => badge(Tone::Fine, "Running"),
         Some(Activity::Stopped) => badge(Tone::Off, "Stopped"),
+        Some(Activity::Down) if status.server(&instance.member).is_some_and(|server| server.planned_work) => {
+            badge(Tone::Wait, "Down")
+        }
         Some(Activity::Down) => badge(Tone::Wrong, "Down"),
         Some(Activity::Unknown) | None => badge(Tone::Wait, "Not known"),
     }
@@ -183,8 +187,8 @@ fn outlook(instance: &PlacedInstance) -> Markup {
     html! {
         @match &instance.target {
             Some(target) if instance.protected => { "Moves to " a href=(server_url(target)) { (target) } }
-            _ if instance.protected || instance.activity == Activity::Down => (prose(&instance.sentence)),
-            _ => { b { "Not protected." } " " (prose(&instance.sentence)) }
+            None if instance.activity != Activity::Down => { b { "Stays." } " " (prose(&instance.sentence)) }
+            _ => (prose(&instance.sentence)),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The page of one server.
 
-use apelora_api::{Instances, Level, MaintenanceEntry, Member, MemberDetail, PastState, PowerLock, Status};
+use apelora_api::{
+    Finding, Instances, Level, MaintenanceEntry, Member, MemberDetail, PastState, PowerLock, Status,
+};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::guard::Guard;
 use apelora_fencing::proof::PowerState;
@@ -56,24 +58,26 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
     let clock = viewer.clock();
     let member = &detail.member;
     let server = status.server(&member.name);
-    let findings = status.findings.iter().filter(|finding| {
+    let is_relevant = |finding: &&Finding| {
         finding.members.contains(&member.name)
             || (finding.members.is_empty() && finding.level != Level::Protected)
-    });
+    };
+    let findings: Vec<_> = status.findings.iter().filter(is_relevant).collect();
     let may_confirm = permissions.confirm_off && may_be_confirmed(member);
     let breadcrumbs = html! { a href=(Section::Servers.url()) { "Servers" } " / " (member.name) };
     let content = html! {
         (headline(status, detail).render(Some(breadcrumbs)))
         @if let Some(server) = server { (server_summary::card(status, server, member)) }
-        (verdict::findings(findings))
+        (verdict::problems(&findings, Some(&member.name)))
         @if may_confirm && !member.held { (confirmation_card(viewer, member)) }
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
         @if has_failed(member) { (failure_timeline::card(clock, detail, true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
-        (instances::card(page.instances, &member.name))
+        (instances::card(status, page.instances, &member.name))
         @if let Some((server, node)) = server.zip(member.node_uuid.as_ref()) {
             (server_summary::health_card(viewer, server, node, page.holds, &permissions.holds))
         }
+        (verdict::notes(&findings, Some(&member.name)))
         @if may_confirm && member.held { (failed_work_card(viewer, member)) }
         div.columns {
             (decision_card(clock, detail))

@@ -53,12 +53,14 @@ pub struct ServersPage<'a> {
 pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
     let ServersPage { status, members, .. } = page;
     let clock = viewer.clock();
+    let findings: Vec<_> = status.findings.iter().collect();
     let content = html! {
         (verdict::headline(status).render(None))
-        (verdict::findings(status.findings.iter()))
+        (verdict::problems(&findings, None))
         @for detail in page.failures { (failure_timeline::card(clock, detail, false)) }
         (server_grid(status, &members.members))
         (simulation::form(viewer, page.simulated))
+        (verdict::notes(&findings, None))
         (state_timeline::card(&members.leader, page.past_states, page.span))
         (audit_text::recent_events(clock, page.audit_rows))
         p.quiet { (prose(&leader_summary(&members.leader))) }

@@ -5,8 +5,9 @@ use maud::{Markup, html};
 
 use crate::documents;
 use crate::headline::Headline;
+use crate::layout::Section;
 use crate::member_state::{Tone, badge};
-use crate::text::prose;
+use crate::text::{prose, server_url};
 
 /// Maximum number of findings that are not folded away.
 const OPEN_MAX: usize = 6;
@@ -42,13 +43,17 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
 
 /// The verdict as the headline of a page.
 pub(crate) fn headline(status: &Status) -> Headline {
-    let tone = match status.level() {
+    Headline::new(tone(status), status.headline.as_str())
+}
+
+/// The colour of the verdict. It is red only if a person is needed now, or if nobody can tell.
+pub(crate) fn tone(status: &Status) -> Tone {
+    match status.level() {
         Level::Protected => Tone::Fine,
         Level::Unknown => Tone::Wrong,
         Level::Down if status.findings.iter().any(is_urgent) => Tone::Wrong,
         Level::AtRisk | Level::Down => Tone::Wait,
-    };
-    Headline::new(tone, status.headline.as_str())
+    }
 }
 
 /// Whether a person must act now.
@@ -70,45 +75,56 @@ pub(crate) fn protection(server: &ServerStatus) -> Markup {
     }
 }
 
-/// Renders findings in the given order. Renders nothing if there are none.
-pub(crate) fn findings<'a>(findings: impl Iterator<Item = &'a Finding>) -> Markup {
-    let findings: Vec<_> = findings.collect();
+/// Renders the findings that are more than notes. `server` names the server whose page shows them.
+pub(crate) fn problems(findings: &[&Finding], server: Option<&str>) -> Markup {
+    let problems: Vec<_> = findings.iter().copied().filter(|finding| !is_note(finding)).collect();
+    let title =
+        if problems.iter().any(|finding| finding.needs_person) { "What to do" } else { "What is going on" };
+    card("findings", title, &problems, server)
+}
+
+/// Renders the findings that leave the cluster protected. `server` names the server whose page shows them.
+pub(crate) fn notes(findings: &[&Finding], server: Option<&str>) -> Markup {
+    let notes: Vec<_> = findings.iter().copied().filter(|finding| is_note(finding)).collect();
+    card("notes", "Worth knowing", &notes, server)
+}
+
+fn card(id: &str, title: &str, findings: &[&Finding], server: Option<&str>) -> Markup {
     let (open, folded) = findings.split_at(findings.len().min(OPEN_MAX));
-    let title = match () {
-        () if findings.iter().any(|finding| finding.needs_person && !is_note(finding)) => "What to do",
-        () if findings.iter().all(|finding| is_note(finding)) => "Worth knowing",
-        () => "What is going on",
-    };
+    let list = |findings: &[&Finding]| html! { ul.findings { @for finding in findings { (item(finding, server)) } } };
     html! {
         @if !findings.is_empty() {
-            section #findings.card {
+            section.card id=(id) {
                 h2 { (title) }
                 (list(open))
                 @if !folded.is_empty() {
-                    details #more-findings { summary { (folded.len()) " more" } (list(folded)) }
+                    details id={ "more-" (id) } { summary { (folded.len()) " more" } (list(folded)) }
                 }
             }
         }
     }
 }
 
-fn list(findings: &[&Finding]) -> Markup {
+fn item(finding: &Finding, server: Option<&str>) -> Markup {
+    let runbook = RUNBOOKS.iter().find(|(codes, ..)| codes.contains(&finding.code.as_str()));
+    let command = finding.command.as_deref().filter(|command| !finding.sentence.contains(command));
+    // A page replaces the commands that only show something.
+    let shown_server = command.and_then(|command| command.strip_prefix("apelora member show "));
+    let shows_instances = command == Some("apelora instance list");
     html! {
-        ul.findings {
-            @for finding in findings {
-                li {
-                    (urgency(finding))
-                    div {
-                        p {
-                            (prose(&finding.sentence))
-                            @if let Some((_, text, path)) = RUNBOOKS.iter().find(|(codes, ..)| codes.contains(&finding.code.as_str())) {
-                                " " a href=(documents::url(path)) { (text) }
-                            }
-                        }
-                        @if let Some(command) = finding.command.as_ref().filter(|command| !finding.sentence.contains(*command)) {
-                            pre { code { (command) } }
-                        }
+        li {
+            (urgency(finding))
+            div {
+                p {
+                    (prose(&finding.sentence))
+                    @if let Some((_, text, path)) = runbook { " " a href=(documents::url(path)) { (text) } }
+                    @if let Some(name) = shown_server.filter(|name| Some(*name) != server) {
+                        " " a href=(server_url(name)) { "Open " (name) }
                     }
+                    @if shows_instances { " " a href=(Section::Instances.url()) { "All instances" } }
+                }
+                @if let Some(command) = command.filter(|_| shown_server.is_none() && !shows_instances) {
+                    pre { code { (command) } }
                 }
             }
         }
@@ -117,7 +133,7 @@ fn list(findings: &[&Finding]) -> Markup {
 
 fn urgency(finding: &Finding) -> Markup {
     match (finding.level.known(), finding.needs_person) {
-        (Some(Level::Protected), _) => html! { span.quiet { "Note" } },
+        (Some(Level::Protected), _) => html! {},
         (Some(Level::Down), true) => badge(Tone::Wrong, "Needs you"),
         (Some(Level::AtRisk), true) => badge(Tone::Wait, "At risk"),
         (Some(Level::Down), false) => badge(Tone::Wait, "Under way"),

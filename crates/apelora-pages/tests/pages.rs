@@ -229,7 +229,9 @@ fn the_servers_page_tells_a_failure() {
     ]);
     assert_eq!(failures(&members), ["s3"]);
     let headline = "s3 is off. licence is down until you switch s3 on.";
-    let findings = [finding("proven_off", "down", true, "s3"), finding("not_mapped", "at_risk", true, "s2")];
+    let mut findings =
+        [finding("proven_off", "down", true, "s3"), finding("not_mapped", "at_risk", true, "s2")];
+    findings[1]["command"] = "apelora bmc check s2".into();
     let mut status = status(&members.members, "down", headline, &findings);
     status.servers[2].instances = 1;
     status.servers[2].immovable = vec!["shop/licence".to_owned()];
@@ -248,7 +250,8 @@ fn the_servers_page_tells_a_failure() {
             &format!("<title>{headline} · Servers · Apelora</title>"),
             &format!("<h1>{headline}</h1>"),
             "The finding proven_off about s3. <a href=\"/ui/docs/runbooks/night#bring-a-failed-server-back\">",
-            "<code>apelora member show s2</code>",
+            "<a href=\"/ui/servers/s3\">Open s3</a>",
+            "<code>apelora bmc check s2</code>",
             "<b>Not protected</b>: its BMC is not in the map",
             "1 instance; shop/licence cannot move",
             "Still silent after 30 s",
@@ -323,8 +326,8 @@ fn many_servers_are_small_and_problems_come_first() {
 
 #[test]
 fn five_thousand_instances_are_paged_and_searched() {
-    let all = placed_instances(5_000);
-    let page = |query| instances(&viewer(), &all, &InstanceFilter::parse(query));
+    let (all, status) = (placed_instances(5_000), status(&[], "down", "", &[]));
+    let page = |query| instances(&viewer(), &status, &all, &InstanceFilter::parse(query));
     let names = |query| -> Vec<String> {
         page(query).split("<th scope=\"row\">").skip(1).map(|row| row[..6].to_owned()).collect()
     };
@@ -349,7 +352,7 @@ fn five_thousand_instances_are_paged_and_searched() {
     assert_shows(&page("text=nowhere"), &["No instance matches."]);
     let outdated = Instances { current: false, ..placed_instances(1) };
     assert_shows(
-        &instances(&viewer(), &outdated, &InstanceFilter::default()),
+        &instances(&viewer(), &status, &outdated, &InstanceFilter::default()),
         &["<h1>This is the last known"],
     );
 }
@@ -753,9 +756,12 @@ fn hostile_text_is_escaped_on_every_page() {
         ),
         (
             "hostile-instances.html",
-            instances(&viewer, &poisoned(&placed_instances(3)), &InstanceFilter::default()),
+            instances(&viewer, &status, &poisoned(&placed_instances(3)), &InstanceFilter::default()),
         ),
-        ("hostile-search.html", instances(&viewer, &placed_instances(3), &InstanceFilter::parse(&query))),
+        (
+            "hostile-search.html",
+            instances(&viewer, &status, &placed_instances(3), &InstanceFilter::parse(&query)),
+        ),
         ("hostile-server.html", server_page(&viewer, &detail, &all_permissions())),
         ("hostile-refused.html", server_page(&refused, &poisoned(&silent), &all_permissions())),
         (

@@ -275,12 +275,10 @@ pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
 }
 
 async fn instances(page: PageRequest) -> Result<Success, ApiError> {
+    let status: Status = page.get(STATUS_URL).await?;
     let all = page.get(INSTANCES_URL).await?;
-    Ok(Success::html(apelora_pages::instances(
-        &page.viewer().await,
-        &all,
-        &InstanceFilter::parse(page.query()),
-    )))
+    let viewer = page.plain_viewer().with_verdict(Some(&status));
+    Ok(Success::html(apelora_pages::instances(&viewer, &status, &all, &InstanceFilter::parse(page.query()))))
 }
 
 async fn holds(page: PageRequest) -> Result<Success, ApiError> {

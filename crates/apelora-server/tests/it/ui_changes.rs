@@ -378,3 +378,24 @@ async fn forms_stand_where_policy_lets_the_reader_send_them() {
     let page = cloud.send(&headers, "GET", "/ui/nodes/n1", None).await.expect(200).body;
     assert_contains(&page, &["may be working there.", "name=\"note\""]);
 }
+
+#[tokio::test]
+async fn a_person_holds_a_server_whose_bmc_reports_bad_health() {
+    let lab = Lab::sqlite().await;
+    let node = lab.node("s1").await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    lab.bind("s1", &node).await;
+    let mut report = report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")]);
+    report.members[0].health = Some("critical".into());
+    worker.publish(&report).await;
+    let (path, reason) = ("/ui/servers/s1", "The BMC of s1 reports the health Critical");
+    assert_contains(&open(&lab, path).await, &[&format!("value=\"{reason}\"")]);
+    assert_eq!(lab.get("/v1/nodes/s1").await["maintenance"], false, "the hold is only offered");
+
+    let add = [("action", "add"), ("type", "hardware_failure"), ("reason", reason)];
+    assert_redirect(&send(&lab, path, &add).await, "/ui/servers/s1?done=add");
+    let hold = &lab.get("/v1/nodes/s1/maintenance").await["maintenance"][0];
+    assert_eq!((&hold["type"], &hold["reason"]), (&json!("hardware_failure"), &json!(reason)));
+    assert_contains(&open(&lab, path).await, &["a hold for a hardware failure"]);
+}
