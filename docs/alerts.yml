@@ -6,6 +6,25 @@
 groups:
   - name: apelora-fencing
     rules:
+      # The verdict of `apelora status`. These two rules are enough to be told; the others name the cause.
+      - alert: ApeloraPersonNeeded
+        expr: max(apelora_cluster_verdict == 2 and apelora_cluster_needs_person == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Something is down, and Apelora needs a person"
+          description: "`apelora status` says what is down and what to do."
+
+      - alert: ApeloraAtRisk
+        expr: max(apelora_cluster_verdict != 2 and apelora_cluster_needs_person == 1)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster is not known to survive the loss of any one server"
+          description: "`apelora status` names each cause, and the next command."
+
       - alert: ApeloraMemberFenced
         expr: sum by (kind) (increase(apelora_fence_proofs_total[10m])) > 0
         labels:
@@ -50,7 +69,7 @@ groups:
 
       # From the control plane, too.
       - alert: ApeloraMemberNotProvenOff
-        expr: max(apelora_cluster_members_unproven) > 0
+        expr: max(apelora_cluster_members_unproven - apelora_cluster_members_locked_offline) > 0
         for: 5m
         labels:
           severity: critical
@@ -62,7 +81,7 @@ groups:
       - alert: ApeloraFencingRefused
         expr: |
           sum by (reason) (increase(apelora_fence_refusals_total{reason!~"offline_too_short|another_in_progress|already_in_progress|already_fenced|person_confirmed"}[12m])) > 0
-            and on () max(apelora_cluster_members_unproven) > 0
+            and on () max(apelora_cluster_members_unproven - apelora_cluster_members_locked_offline) > 0
         for: 5m
         labels:
           severity: critical
@@ -70,9 +89,10 @@ groups:
           summary: "Switching a member off has been refused for over 5 minutes: {{ $labels.reason }}"
           description: "docs/fencing.md, Reasons, says what {{ $labels.reason }} means and what to do."
 
-      # At once: until somebody looks, a lock that was forgotten looks like an outage. A shutdown lock does not count.
+      # A reboot under a lock is planned work. After that, a forgotten lock looks like an outage.
       - alert: ApeloraLockedMemberOffline
         expr: max(apelora_cluster_members_locked_offline) > 0
+        for: 10m
         labels:
           severity: critical
         annotations:

@@ -50,6 +50,30 @@ tests:
       - {alertname: ApeloraHoldOutOfForce, eval_time: 55m, exp_alerts: []}
       - {alertname: ApeloraHoldsCleared, eval_time: 55m, exp_alerts: []}
 
+  - name: a failure that Apelora handles, one that needs a person, planned work, and a server that the map lacks
+    interval: 1m
+    input_series:
+      - {series: 'apelora_cluster_verdict{job="server", instance="c1"}', values: '2x4 2x4 1x19 1x19'}
+      - {series: 'apelora_cluster_needs_person{job="server", instance="c1"}', values: '0x4 1x4 0x19 1x19'}
+    alert_rule_test:
+      - {alertname: ApeloraPersonNeeded, eval_time: 4m, exp_alerts: []}
+      - alertname: ApeloraPersonNeeded
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "Something is down, and Apelora needs a person"
+              description: "`apelora status` says what is down and what to do."
+      - {alertname: ApeloraAtRisk, eval_time: 29m, exp_alerts: []}
+      - {alertname: ApeloraPersonNeeded, eval_time: 47m, exp_alerts: []}
+      - alertname: ApeloraAtRisk
+        eval_time: 47m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The cluster is not known to survive the loss of any one server"
+              description: "`apelora status` names each cause, and the next command."
+
   - name: a member is switched off and proven off
     interval: 30s
     input_series:
@@ -58,6 +82,7 @@ tests:
       - {series: 'apelora_bmc_power_offs_total{job="worker", instance="w1", outcome="success"}', values: '0x20 1x40'}
       # Offline for two minutes until it was proven off.
       - {series: 'apelora_cluster_members_unproven{job="server", instance="c1"}', values: '0x16 1x4 0x40'}
+      - {series: 'apelora_cluster_members_locked_offline{job="server", instance="c1"}', values: '0x62'}
     alert_rule_test:
       - {alertname: ApeloraMemberFenced, eval_time: 10m, exp_alerts: []}
       - alertname: ApeloraMemberFenced
@@ -78,6 +103,7 @@ tests:
       - {series: 'apelora_fence_refusals_total{job="worker", instance="w1", reason="offline_too_short"}', values: '0x10 1x60'}
       - {series: 'apelora_fence_refusals_total{job="worker", instance="w1", reason="not_mapped"}', values: '0x11 1x20 2x40'}
       - {series: 'apelora_cluster_members_unproven{job="server", instance="c1"}', values: '0x10 1x50 0x10'}
+      - {series: 'apelora_cluster_members_locked_offline{job="server", instance="c1"}', values: '0x72'}
     alert_rule_test:
       - {alertname: ApeloraFencingRefused, eval_time: 9m, exp_alerts: []}
       - {alertname: ApeloraMemberNotProvenOff, eval_time: 9m, exp_alerts: []}
@@ -127,18 +153,20 @@ tests:
   - name: a member is silent while somebody works on it, and the work takes longer
     interval: 30s
     input_series:
-      - {series: 'apelora_cluster_members_locked_offline{job="server", instance="c1"}', values: '0x4 1x10 0x20'}
+      - {series: 'apelora_cluster_members_locked_offline{job="server", instance="c1"}', values: '0x4 1x26 0x20'}
+      - {series: 'apelora_cluster_members_unproven{job="server", instance="c1"}', values: '0x4 1x26 0x20'}
       - {series: 'apelora_cluster_members_work_overdue{job="server", instance="c1"}', values: '0x20 1x14'}
     alert_rule_test:
-      - {alertname: ApeloraLockedMemberOffline, eval_time: 2m, exp_alerts: []}
+      - {alertname: ApeloraLockedMemberOffline, eval_time: 11m, exp_alerts: []}
+      - {alertname: ApeloraMemberNotProvenOff, eval_time: 11m, exp_alerts: []}
       - alertname: ApeloraLockedMemberOffline
-        eval_time: 3m
+        eval_time: 13m
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "A member is Offline, and a power lock keeps it from being switched off"
               description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it: ask. If nobody does, `apelora member work stop MEMBER --switch-off --note TEXT`."
-      - {alertname: ApeloraLockedMemberOffline, eval_time: 9m, exp_alerts: []}
+      - {alertname: ApeloraLockedMemberOffline, eval_time: 17m, exp_alerts: []}
       - {alertname: ApeloraPlannedWorkOverdue, eval_time: 9m, exp_alerts: []}
       - alertname: ApeloraPlannedWorkOverdue
         eval_time: 11m

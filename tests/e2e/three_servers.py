@@ -61,6 +61,14 @@ def members_online():
     poll(lambda: LAB.sql(LAB.databases()[-1], counts) == [(3, 3)], 90, 'all members Online')
 
 
+def all_protected():
+    """Each host has a worker and a copy of the database, so the verdict finds none that the cluster depends on."""
+    def protected():
+        return LAB.api(1)('GET', '/apelora/v1/status').json['protected'] == len(HOSTS)
+
+    poll(protected, 120, 'all servers are protected')
+
+
 WATCHES = []
 
 
@@ -486,6 +494,7 @@ def leases_end():
 def suite_cases(is_long):
     yield 'nobody joins without the certificate', no_stranger
     yield 'a host writes a backup', backup
+    yield 'the verdict calls all three protected', all_protected
     yield 'the watchdog kills only a database that stays stuck', lambda: check_decisions(LAB)
     yield 'the leading host loses its power: its instances run elsewhere', \
         lambda: failure_rounds(['power'] * (3 if is_long else 1), returns=is_long)

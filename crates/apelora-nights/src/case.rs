@@ -74,7 +74,7 @@ impl Case {
             _ => None,
         });
         let asked = all_checks.iter().filter_map(|check| match check {
-            Check::Command { command, .. } => Some(command.tenant),
+            Check::Command { command, .. } | Check::ExitCode { command, .. } => Some(command.tenant),
             _ => None,
         });
         let all: Vec<bool> = commands.chain(asked).collect();

@@ -14,6 +14,7 @@ pub enum Check {
     Metrics { worker: usize, text: String },
     Ready { worker: usize, ready: bool },
     Command { command: Command, says: bool, text: String },
+    ExitCode { command: Command, code: u64 },
 }
 
 /// The sentence patterns that a scenario can use as checks, each with its parser.
@@ -51,6 +52,12 @@ pub(crate) const CHECKS: &[Phrase<Check>] = &[
     ("WORKER is not ready", |f| Ok(Check::Ready { worker: f.workers[0], ready: false })),
     ("apelora COMMAND does not say TEXT", |f| command_check(f, false, false)),
     ("apelora COMMAND says TEXT", |f| command_check(f, false, true)),
+    ("apelora COMMAND exits with N", |f| {
+        Ok(Check::ExitCode {
+            command: Command { tenant: false, arguments: f.command.clone() },
+            code: f.numbers[0],
+        })
+    }),
     ("as a tenant apelora COMMAND does not say TEXT", |f| command_check(f, true, false)),
     ("as a tenant apelora COMMAND says TEXT", |f| command_check(f, true, true)),
 ];

@@ -48,6 +48,8 @@ const PERSONAS: [(&str, Access); 24] = [
 fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Access)> {
     let get = |path: &str, rule| ("GET", format!("/apelora/v1/{path}"), Value::Null, rule, Access::Read);
     vec![
+        get("status", "apelora:member:get"),
+        get("instances", "apelora:member:get"),
         get("members", "apelora:member:get"),
         get("members/s2", "apelora:member:get"),
         get("members/s2/explain", "apelora:member:get"),

@@ -95,6 +95,11 @@ impl DemoCluster {
         settings.map(|(name, value)| (name.into(), value)).into_iter().chain(secrets).collect()
     }
 
+    /// Returns the path of the BMC map.
+    pub(crate) fn bmc_map(&self) -> PathBuf {
+        self.site.bmc_map()
+    }
+
     /// Returns the hardware UUID of a member.
     pub(crate) fn hardware_uuid(&self, member: &str) -> Option<String> {
         self.site.bmc(member).ok().map(|bmc| bmc.uuid().to_owned())

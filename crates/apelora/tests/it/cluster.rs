@@ -118,7 +118,7 @@ fn entries_of_the_map_that_were_exchanged_are_named_by_day() {
         let told = worker.err(&format!("{member}: running, but its BMC belongs to another server"));
         assert!(told.contains(&format!("its own hardware UUID is {uuid}")), "{told}");
     }
-    until(|| cluster.server.ok(&["member", "list"]).out.ends_with("\n2 healthy: s3, s4\n"));
+    until(|| cluster.server.ok(&["member", "list"]).out.starts_with("2 of 4 servers are protected.\n"));
     let list = cluster.server.ok(&["member", "list"]).out;
     assert!(
         list.contains("Somebody is needed:\n  s1: running, but its BMC belongs to another server"),

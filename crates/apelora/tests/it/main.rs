@@ -29,6 +29,7 @@ mod policy;
 mod running;
 mod server;
 mod settings;
+mod status;
 mod terminal;
 mod work;
 mod worker;

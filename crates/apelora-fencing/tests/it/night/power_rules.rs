@@ -317,7 +317,7 @@ fn a_locked_account_is_left_alone_until_its_lock_ends() {
                 }
                 it.fault(Fault::PowerLoss { with_bmc: false });
                 it.during(400, |it| it.victim().refused_logins <= 5);
-                assert!(it.needs_person());
+                assert_eq!(it.needs_person(), !lock, "a locked server has ten minutes for a reboot");
                 it.within(1_100, Incident::is_recovered);
             },
         );

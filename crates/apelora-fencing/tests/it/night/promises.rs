@@ -293,6 +293,9 @@ impl Watched {
             () if server.bmc == BmcBehaviour::Ignores => {
                 Some("PROTECTED limit: the BMC passes its check and ignores the power-off")
             }
+            () if matches!(server.bmc, BmcBehaviour::Flickers | BmcBehaviour::Early(_)) => {
+                Some("PROTECTED limit: the BMC passes its check and reads Off while the server runs")
+            }
             () if has_bmc_fault => Some("PROTECTED limit: the BMC failed after its latest check"),
             () if now < self.event_at + TIME_TO_NOTICE => {
                 Some("PROTECTED limit: another fault began in the last minute")

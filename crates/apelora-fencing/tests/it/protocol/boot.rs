@@ -231,10 +231,10 @@ fn an_off_that_could_not_be_stored_at_once_is_remembered_without_heartbeats() {
 /// The periodic BMC check reads Off and then On before the leader knows that the member is down.
 #[test]
 fn a_power_cut_that_ends_before_the_member_counts_as_away_is_a_boot() {
-    for (offline_at, database_away) in [(45_000, None), (31_000, Some((30_500, 45_000)))] {
+    for (offline_at, database_away) in [(27_000, None), (21_000, Some((20_500, 35_000)))] {
         let mut rig = Rig::with_drill(3);
         rig.answers = Some(Box::new(|rig, member, _| {
-            let is_off = member == "m000" && rig.now < 30_000;
+            let is_off = member == "m000" && rig.now < 20_000;
             (0, power(member, if is_off { PowerState::Off } else { PowerState::On }))
         }));
         let (away, back) = database_away.unwrap_or((offline_at, offline_at));
@@ -247,7 +247,7 @@ fn a_power_cut_that_ends_before_the_member_counts_as_away_is_a_boot() {
         rig.database = true;
         let reads = rig.calls.iter().filter(|c| c.kind == "read" && c.member == "m000").map(|c| c.at);
         let reads: Vec<_> = reads.collect();
-        assert!(reads.iter().any(|at| *at < 30_000) && reads.iter().any(|at| *at > 30_000), "{reads:?}");
+        assert!(reads.iter().any(|at| *at < 20_000) && reads.iter().any(|at| *at > 20_000), "{reads:?}");
         rig.run(300_000);
         assert!(rig.call_times("send").is_empty(), "it boots: {reads:?}");
         assert_eq!(rig.store.members[&rig.names[0]].boot.as_str(), Some("since"));

@@ -241,7 +241,8 @@ fn the_drill_reads_one_bmc_every_ten_seconds_and_all_within_a_quarter_of_an_hour
     rig.answers = Some(Box::new(|_, member, _| (0, power(member, PowerState::On))));
     rig.run(100_000);
     let reads = rig.call_times("read");
-    assert!(reads.windows(2).all(|w| (10_000..15_000).contains(&(w[1] - w[0]))), "{reads:?}");
+    assert_eq!(reads[..3], [10_000, 11_000, 12_000], "the first round is quick");
+    assert!(reads[2..].windows(2).all(|w| (10_000..15_000).contains(&(w[1] - w[0]))), "{reads:?}");
     assert!((0..3).all(|m| !reads_of(&rig, m).is_empty()));
 
     let mut rig = Rig::with_drill(150);

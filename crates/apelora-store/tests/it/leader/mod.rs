@@ -15,3 +15,4 @@ mod rows;
 mod shutdown;
 mod states;
 mod storm;
+mod workers;

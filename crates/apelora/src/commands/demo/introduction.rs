@@ -10,9 +10,14 @@ use crate::output::print_raw;
 ///
 /// If `needs_endpoint` is set, the examples include `--endpoint`. `env_file` holds the worker's environment
 /// variables.
-pub(super) fn print(url: &str, needs_endpoint: bool, env_file: &Path) -> Result<(), CommandError> {
+pub(super) fn print(
+    url: &str,
+    needs_endpoint: bool,
+    env_file: &Path,
+    bmc_map: &Path,
+) -> Result<(), CommandError> {
     let program = program(std::env::args_os().next().as_deref());
-    print_raw(&render(url, needs_endpoint, &program, env_file))
+    print_raw(&render(url, needs_endpoint, &program, env_file, bmc_map))
 }
 
 /// Returns the program name for example commands: `argv[0]` if it includes a directory, otherwise `apelora`.
@@ -23,8 +28,8 @@ fn program(argv0: Option<&OsStr>) -> String {
     }
 }
 
-fn render(url: &str, needs_endpoint: bool, apelora: &str, env_file: &Path) -> String {
-    let env_file = env_file.display();
+fn render(url: &str, needs_endpoint: bool, apelora: &str, env_file: &Path, bmc_map: &Path) -> String {
+    let (env_file, bmc_map) = (env_file.display(), bmc_map.display());
     let endpoint_flag = if needs_endpoint { format!(" --endpoint {url}") } else { String::new() };
     format!(
         "Open {url}/ui/ in a browser, break a server there, and watch. The Bare Metal API is at {url}\n\
@@ -32,6 +37,9 @@ fn render(url: &str, needs_endpoint: bool, apelora: &str, env_file: &Path) -> St
          There are sixteen nodes. Some of them are out of service, one for several reasons. Four of them, s1 to s4, are a\n\
          cluster that a worker watches. The cluster and its BMCs are simulated: three with Redfish, one with IPMI. Try these\n\
          commands in another terminal:\n\
+         \n\
+         # Which servers are protected? To see the answer change, delete s2 from {bmc_map}\n\
+         {apelora} status{endpoint_flag}\n\
          \n\
          # Crash a server. Within two minutes it is switched off, and its instances run elsewhere. Watch this terminal.\n\
          {apelora} demo break s3\n\
@@ -85,12 +93,24 @@ mod tests {
         assert_eq!(program(Some("target/release/apelora".as_ref())), "target/release/apelora");
         assert_eq!(program(Some("apelora".as_ref())), "apelora");
         assert_eq!(program(None), "apelora");
-        let usual = render("http://127.0.0.1:6385", false, "apelora", Path::new("/tmp/demo/worker.env"));
+        let usual = render(
+            "http://127.0.0.1:6385",
+            false,
+            "apelora",
+            Path::new("/tmp/demo/worker.env"),
+            Path::new("/tmp/demo/map.json"),
+        );
         assert!(
             usual.contains("\napelora member list\n") && usual.contains("\napelora demo break s3\n"),
             "{usual}"
         );
-        let named = render("http://127.0.0.1:1", true, "apelora", Path::new("/tmp/demo/worker.env"));
+        let named = render(
+            "http://127.0.0.1:1",
+            true,
+            "apelora",
+            Path::new("/tmp/demo/worker.env"),
+            Path::new("/tmp/demo/map.json"),
+        );
         assert!(named.contains("\napelora audit list --endpoint http://127.0.0.1:1\n"), "{named}");
     }
 }

@@ -70,7 +70,7 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> 
     let port = url.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT);
     let control = ControlSocket::open(socket_dir, port).map_err(|e| CommandError::from_error(&e))?;
     let env_file = cluster.write_environment(folder)?;
-    introduction::print(&url, port != DEFAULT_PORT, &env_file)?;
+    introduction::print(&url, port != DEFAULT_PORT, &env_file, &cluster.bmc_map())?;
     let trail = event_log::AuditReader::from_now(store.clone()).await;
     let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
 

@@ -163,7 +163,11 @@ fn clip(text: &str) -> String {
 }
 
 fn poll_interval(check: &Check) -> Duration {
-    if matches!(check, Check::Command { .. }) { COMMAND_INTERVAL } else { POLL_INTERVAL }
+    if matches!(check, Check::Command { .. } | Check::ExitCode { .. }) {
+        COMMAND_INTERVAL
+    } else {
+        POLL_INTERVAL
+    }
 }
 
 /// Executes a step, during the scenario or its setup.
@@ -224,9 +228,17 @@ async fn mismatch(harness: &Harness, check: &Check, since_last_step: bool) -> Re
             let (status, answer) = harness.get(*worker, "/readyz").await?;
             unless((status == 200) == *ready, format!("/readyz answers {status} {answer}"))
         }
+        Check::ExitCode { command, code } => {
+            let done = harness.command(command).await?;
+            unless(
+                u64::try_from(done.code) == Ok(*code),
+                format!("it exits with {}: {}", done.code, done.text()),
+            )
+        }
         Check::Command { command, says, text } => {
             let done = harness.command(command).await?;
-            if done.code == 2 {
+            // Wrong usage prints no result. `apelora status` has this exit code for a verdict too.
+            if done.code == 2 && done.out.is_empty() {
                 return Err(done.text());
             }
             unless(done.text().contains(text) == *says, format!("it says: {}", done.text()))

@@ -1,0 +1,108 @@
+//! Tests `apelora status` and `apelora instance list` with real workers and a simulated cluster.
+
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::command::{folder, run};
+use crate::nodes::TestServer;
+use crate::running::{request, until};
+
+/// Waits until `apelora status` prints all of `texts` and ends with `code`. Returns what it printed.
+fn await_status(cluster: &Cluster, code: i32, texts: &[&str]) -> String {
+    let last = std::cell::RefCell::new(String::new());
+    until(|| {
+        let status = cluster.server.run(&["status"]);
+        let is_expected = status.code == code && texts.iter().all(|text| status.out.contains(text));
+        if last.replace(status.out.clone()) != status.out {
+            println!("{status:?}");
+        }
+        is_expected
+    });
+    last.into_inner()
+}
+
+#[test]
+fn only_the_servers_in_the_bmc_map_are_protected() {
+    let cluster = Cluster::start();
+    let worker = cluster.worker(&[]);
+    await_status(&cluster, 0, &["4 of 4 servers are protected. Nothing is needed from you.\n"]);
+    let instances = cluster.server.ok(&["instance", "list", "--format", "json"]).json();
+    let web3 = &instances["instances"][0];
+    assert_eq!(
+        (&web3["member"], &web3["activity"], &web3["protected"]),
+        (&json!("s3"), &json!("running"), &json!(true))
+    );
+
+    let path = cluster.site.bmc_map();
+    let whole: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    let write = |entries: &[(&str, &str)]| {
+        let members: serde_json::Map<_, _> = entries
+            .iter()
+            .map(|(name, member)| ((*name).to_owned(), whole["members"][member].clone()))
+            .collect();
+        std::fs::write(&path, json!({"members": members}).to_string()).unwrap();
+    };
+    write(&[("s1", "s1")]);
+    let status =
+        await_status(&cluster, 1, &["1 of 4 servers is protected.\n", "s2, s3 and s4 are not protected"]);
+    assert!(
+        status.contains("no: the BMC map does not name it") && status.contains("apelora bmc check s2"),
+        "{status}"
+    );
+    let list = cluster.server.ok(&["member", "list"]).out;
+    assert!(list.starts_with("1 of 4 servers is protected.\n"), "{list}");
+    let metrics = request(cluster.server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
+    for metric in ["verdict 1", "needs_person 1", "members 4", "members_protected 1", "instances_down 0"] {
+        assert!(metrics.contains(&format!("\napelora_cluster_{metric}\n")), "{metric}: {metrics}");
+    }
+    let instances = cluster.server.ok(&["instance", "list"]).out;
+    assert!(instances.contains("But s3 is not protected: the BMC map does not name it."), "{instances}");
+
+    write(&[]);
+    await_status(&cluster, 1, &["0 of 4 servers are protected.\n"]);
+    write(&[("s1", "s1"), ("s2", "s2"), ("S3", "s3"), ("s4", "s4")]);
+    await_status(&cluster, 1, &["3 of 4 servers are protected.\n", "The cluster spells it s3."]);
+    cluster.stop(worker);
+    await_status(&cluster, 1, &["0 of 4 servers are protected.\n"]);
+}
+
+#[test]
+fn a_server_is_not_protected_by_a_worker_or_a_database_that_fails_with_it() {
+    let cluster = Cluster::start();
+    let first = cluster.worker(&["--host", "s1"]);
+    await_status(
+        &cluster,
+        1,
+        &["3 of 4 servers are protected.\n", "s1 is not protected: no other worker could lead."],
+    );
+    // This worker says that the SQLite file is on s2, and the first one that it is on s1.
+    let second = cluster.worker(&["--host", "s2"]);
+    await_status(&cluster, 1, &["it runs Apelora's database"]);
+    cluster.stop(second);
+    cluster.stop(first);
+}
+
+#[test]
+fn a_dry_run_protects_nothing() {
+    let cluster = Cluster::start();
+    let worker = cluster.worker(&["--dry-run"]);
+    await_status(&cluster, 1, &["0 of 4 servers are protected.\n", "a worker runs with --dry-run"]);
+    cluster.stop(worker);
+}
+
+#[test]
+fn without_a_worker_a_person_is_needed_and_without_a_server_it_cannot_tell() {
+    let status = TestServer::start(&[]).run(&["status", "--format", "json"]);
+    let verdict = status.json();
+    assert_eq!(
+        (status.code, &verdict["level"], &verdict["findings"][0]["code"]),
+        (2, &json!("down"), &json!("no_leader"))
+    );
+    for endpoint in ["http://127.0.0.1:1", "no address"] {
+        let status = run(folder().path(), &[("APELORA_ENDPOINT", endpoint)], &["status"]);
+        assert!(
+            status.code == 3 && status.out.is_empty() && status.err.starts_with("apelora: "),
+            "{status:?}"
+        );
+    }
+}
