@@ -31,7 +31,7 @@ use restarts::{RestartSummary, describe_instances_in_need};
 /// How long a member must leave probes unanswered before people are told. A busy member can miss one.
 const PROBE_TOLERANCE: Duration = Duration::from_secs(10);
 /// How long a locked member may keep instances down before a person is told.
-const LONG_REBOOT: Duration = Duration::from_secs(600);
+pub(crate) const LONG_REBOOT: Duration = Duration::from_secs(600);
 
 /// The state of a member. The variants are ordered by urgency, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

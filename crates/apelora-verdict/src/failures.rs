@@ -48,7 +48,9 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
         _ if server.is_in_planned_work() => return Some(planned_work(server, down)),
         _ if server.runs() => return None,
         // The cluster never lists an evacuated server as Offline, and such servers are often switched off.
-        MemberState::Silent if server.is_evacuated() && down.is_empty() && !condition.needs_person => {
+        MemberState::Silent
+            if server.is_evacuated() && down.is_empty() && !is_recovering && !condition.needs_person =>
+        {
             let sentence = format!("{explanation} Look at it unless that is planned.");
             return Some(finding("evacuated_and_silent", Level::AtRisk, sentence).needing_person());
         }

@@ -135,9 +135,7 @@ impl Cause {
             Self::Away(text) => text,
             Self::OtherVersion => "the leading worker has another version",
             Self::LeaderChanges => "the workers are choosing a leader",
-            Self::Refused(ReasonCode::NotMinority) => {
-                "after its failure, half of the servers or more would be silent"
-            }
+            Self::Refused(ReasonCode::NotMinority) => "its failure would leave no majority",
             Self::Refused(ReasonCode::ViewDisagrees) => "no second member would confirm that it is silent",
             Self::Refused(ReasonCode::ViewUnreadable) => "the worker reads the cluster through it alone",
             Self::Refused(ReasonCode::FailureDomain) => "its whole failure domain would be silent",
@@ -187,22 +185,11 @@ impl Cause {
             Remedy::None(text) => (text, false, None),
             Remedy::Person(text, command) => (text, true, command),
         };
-        let (is, each) = (members.is(), members.pick("", " For each,"));
-        let sentence = match members.0.len() {
-            1 => format!("{members} {is} not protected: {}. {text}", self.summary()),
-            _ if self.is_about_cluster() => {
-                format!("{members} {is} not protected: {}. {text}", self.summary())
-            }
-            _ => format!("{members} {is} not protected.{each} {}. {text}", self.summary()),
-        };
+        let (is, because) = (members.is(), members.pick(":", ", each because"));
+        let sentence = format!("{members} {is} not protected{because} {}. {text}", self.summary());
         let level = if *self == Self::OtherVersion { Level::Unknown } else { Level::AtRisk };
         let draft = finding(self.code(), level, sentence).about(members);
         Some(draft.needing_person_if(needs_person).with_command(command).into())
-    }
-
-    /// Whether the summary does not refer to the member.
-    fn is_about_cluster(&self) -> bool {
-        !self.summary().split(' ').any(|word| matches!(word, "it" | "its"))
     }
 
     /// `member` is one of the members that have this cause. Returns `None` if another finding has the remedy.

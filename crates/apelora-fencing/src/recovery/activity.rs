@@ -8,8 +8,10 @@ use super::inventory::{Entry, UNREADABLE_LIMIT};
 use super::row::RestartStep;
 use crate::OpenEnum;
 use crate::cluster_view::ListedStatus;
+use crate::condition::LONG_REBOOT;
 use crate::forecast::Doubt;
 use crate::ids::MemberName;
+use crate::restart_plan::PlanKind;
 use crate::status::{Activity, InstanceStatus};
 use crate::stored_rows::MemberRow;
 use crate::supervisor::Supervisor;
@@ -39,6 +41,7 @@ impl Recovery {
         };
         let activity = self.activity(at.1, id, (entry, location));
         (status.location, status.activity) = (Some(location.clone()), Some(OpenEnum::Known(activity)));
+        status.needs_person &= !(status.plan == PlanKind::Stay && is_off_for_work(at.1, location));
         if location == member && !status.needs_person && self.is_start_overdue(at, entry, location) {
             status.needs_person = true;
             status.sentence = format!(
@@ -71,7 +74,7 @@ impl Recovery {
             || (is_off && self.should_start(id) == Some(true) && !self.is_parked(supervisor, location, id));
         let is_silent = is_off
             || (is_offline && !supervisor.answers(location))
-            || (is_evacuated && supervisor.tracker.silent_since(location).is_some());
+            || (is_evacuated && entry.sighting.as_ref().is_some_and(|seen| seen.problem.is_some()));
         match (is_expected, is_silent || state == Some(InstanceState::Stopped)) {
             (false, _) => Activity::Stopped,
             (true, true) => Activity::Down,
@@ -119,4 +122,11 @@ impl Recovery {
         let since = unreadable_since.or(read_at).max(online_since).unwrap_or(now);
         Some(if now.since(since) >= UNREADABLE_LIMIT { Doubt::InventoryStale } else { Doubt::NotListedYet })
     }
+}
+
+/// Whether a locked member is proven off, and has not been away for longer than a reboot takes.
+fn is_off_for_work(supervisor: &Supervisor, member: &MemberName) -> bool {
+    let proof = supervisor.stored_row(member).filter(|row| row.is_locked()).and_then(MemberRow::valid_proof);
+    let heartbeat = || supervisor.latest.as_ref()?.view.as_ref()?.listed(member)?.heartbeat;
+    proof.is_some_and(|proof| heartbeat().map_or(proof.age, |last| last.age.max(proof.age)) < LONG_REBOOT)
 }

@@ -296,6 +296,9 @@ impl Watched {
             () if matches!(server.bmc, BmcBehaviour::Flickers | BmcBehaviour::Early(_)) => {
                 Some("PROTECTED limit: the BMC passes its check and reads Off while the server runs")
             }
+            () if site.servers.iter().any(|other| other.powered && now < other.reads_off_until) => {
+                Some("PROTECTED limit: another BMC reads Off while its server runs")
+            }
             () if has_bmc_fault => Some("PROTECTED limit: the BMC failed after its latest check"),
             () if now < self.event_at + TIME_TO_NOTICE => {
                 Some("PROTECTED limit: another fault began in the last minute")
