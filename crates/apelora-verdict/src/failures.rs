@@ -40,9 +40,14 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
                 return Some(planned_work(server, down));
             }
             let level = if has_down { Level::Down } else { Level::AtRisk };
-            let advice = if is_recovering { "" } else { " Repair it and switch it on: Apelora never does." };
+            let needs_person = condition.needs_person || !has_down;
+            let advice = if needs_person && !is_recovering {
+                " Repair it and switch it on: Apelora never does."
+            } else {
+                ""
+            };
             let draft = finding(condition.state.as_str(), level, format!("{explanation}{advice}"));
-            return Some(draft.needing_person_if(condition.needs_person || !has_down));
+            return Some(draft.needing_person_if(needs_person));
         }
         MemberState::BeingSwitchedOff => (Level::Down, explanation),
         _ if server.is_in_planned_work() => return Some(planned_work(server, down)),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_api::{Finding, Level, OpenEnum};
+use apelora_api::{Finding, Level};
 use apelora_fencing::condition::{MemberState, persistent_reason_text};
 use apelora_fencing::forecast::Doubt;
 use apelora_fencing::reason::ReasonKind;
@@ -65,12 +65,9 @@ fn of_running_server(
         let is_older = leading.worker.is_none();
         return vec![if is_older { Cause::OtherVersion } else { Cause::Doubt(Doubt::NotListedYet) }];
     };
-    // Without a majority there is no second member to ask either.
-    let lacks_majority = forecast.refusals.contains(&OpenEnum::Known(ReasonCode::NotMinority));
     let refusals =
-        forecast.refusals.iter().filter(|reason| !lacks_majority || **reason != ReasonCode::ViewDisagrees);
-    let mut causes: Vec<_> =
-        refusals.map(|reason| reason.known().map_or(Cause::OtherVersion, Cause::Refused)).collect();
+        forecast.refusals.iter().map(|reason| reason.known().map_or(Cause::OtherVersion, Cause::Refused));
+    let mut causes: Vec<_> = refusals.collect();
     causes.extend(match leading.worker {
         Some(leader) => succession::obstacle(server.name, leader, &facts.workers, placed),
         None => Some(Cause::LeaderChanges),
@@ -86,6 +83,12 @@ fn of_running_server(
     causes.extend(stays.into_iter().map(|(reason, names)| Cause::Stays(reason, names)));
     causes
         .extend(forecast.doubts.iter().map(|doubt| doubt.known().map_or(Cause::OtherVersion, Cause::Doubt)));
+    if causes.contains(&Cause::Refused(ReasonCode::NotMinority)) {
+        // These would only repeat that too many servers are away.
+        causes.retain(|cause| {
+            !matches!(cause, Cause::Refused(ReasonCode::ViewDisagrees) | Cause::Doubt(Doubt::OtherFailure))
+        });
+    }
     causes
 }
 

@@ -70,7 +70,7 @@ impl Recovery {
         let is_evacuated = matches!(listed, Some(ListedStatus::Moved(_)));
         let is_expected = is_restarted
             || (entry.awaited_start.is_some() && !is_evacuated)
-            || entry.settings.as_ref().is_none_or(|settings| settings.is_running)
+            || entry.settings.as_ref().is_none_or(|settings| settings.is_running && !is_off)
             || (is_off && self.should_start(id) == Some(true) && !self.is_parked(supervisor, location, id));
         let is_silent = is_off
             || (is_offline && !supervisor.answers(location))

@@ -164,9 +164,6 @@ fn instance_table(list: &Instances, max_width: Option<usize>) -> String {
         .column("Instance", Fit::Full, |instance| &instance.name)
         .column("State", Fit::Full, |instance| &instance.activity)
         .column("On", Fit::Full, |instance| &instance.member)
-        .column("If that server fails", Fit::Wrap, |instance| match &instance.target {
-            Some(target) if instance.protected => format!("It goes to {target}."),
-            _ => instance.sentence.clone(),
-        });
+        .column("If that server fails", Fit::Wrap, |instance| &instance.sentence);
     format!("{warning}{}", table.render(max_width))
 }

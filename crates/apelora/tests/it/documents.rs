@@ -65,7 +65,7 @@ impl Shell {
         let shell = Self { folder, address: format!("http://{address}"), _demo: demo };
         // Wait for the worker's recovery plans. If a server failed before they exist, none of its instances
         // would restart.
-        shell.prepare("for member in s1 s2 s3; do await 'would be moved' apelora member show $member; done");
+        shell.prepare("await '4 of 4 servers are protected' apelora status");
         shell
     }
 

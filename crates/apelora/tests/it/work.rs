@@ -187,8 +187,11 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let on = cluster.site.cluster().running_on("default", "web3");
     assert!(on.len() == 1 && on[0] != "s3", "{on:?}");
 
-    let refused = worker.err("WARN apelora_worker::notice: s2: silent for");
-    assert!(refused.contains("it stays on: locked by noauth for \"new disk\""), "{refused}");
+    let silent = worker.err("INFO apelora_worker::notice: s2: silent for");
+    assert!(silent.contains("it stays on: locked by noauth for \"new disk\""), "{silent}");
+    let refusals =
+        ["audit", "list", "--member", "s2", "--action", "cluster.member.power_off", "--format", "json"];
+    until(|| server.ok(&refusals).json()[0]["reason_code"] == "held");
     let figures = request(server.url.trim_start_matches("http://"), "GET", "/metrics", "").1;
     assert!(figures.contains("apelora_cluster_members_locked_offline 1\n"), "{figures}");
     assert!(server.ok(&["member", "list"]).out.contains("stays on for noauth: new disk"));
