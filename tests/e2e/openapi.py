@@ -36,6 +36,8 @@ def document():
         settings.write_text(configuration(demo))
         program = pathlib.Path(sys.executable).with_name('schemathesis')
         done = subprocess.run([program, '--config-file', settings, 'run', f'{demo.url}/openapi.json', '--checks', CHECKS,
+                               # The server would connect to the addresses that schemathesis makes up.
+                               '--exclude-operation-id', 'AddTarget',
                                '--no-color', '--warnings', 'off', *sys.argv[1:]],
                               cwd=folder, text=True, stdin=subprocess.DEVNULL, capture_output=True, check=False)
         if done.returncode != 0:

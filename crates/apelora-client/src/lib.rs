@@ -27,6 +27,7 @@ mod keystone;
 mod node;
 mod openstack_env;
 mod retry;
+mod targets;
 mod version;
 
 pub use apelora_api as api;

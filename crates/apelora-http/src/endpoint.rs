@@ -154,12 +154,13 @@ impl HostPort {
         ServerName::try_from(self.host.clone()).ok()
     }
 
+    /// The host as a URL has it: an IPv6 address stands in brackets.
+    pub(crate) fn bracketed_host(&self) -> String {
+        if self.host.parse::<Ipv6Addr>().is_ok() { format!("[{}]", self.host) } else { self.host.clone() }
+    }
+
     fn authority(&self) -> String {
-        let host = if self.host.parse::<Ipv6Addr>().is_ok() {
-            format!("[{}]", self.host)
-        } else {
-            self.host.clone()
-        };
+        let host = self.bracketed_host();
         if self.port == self.default_port { host } else { format!("{host}:{}", self.port) }
     }
 }

@@ -106,6 +106,9 @@ pub enum Cause {
         /// The operating system's error.
         error: io::Error,
     },
+    /// The proxy refused to open a tunnel, with this HTTP status.
+    #[error("the proxy answered HTTP {0}; check its user and password, and whether it allows this host")]
+    Proxy(u16),
     /// The peer closed the connection.
     #[error("the peer closed the connection")]
     Closed,

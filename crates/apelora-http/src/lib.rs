@@ -4,7 +4,8 @@
 //! if explicitly requested. [`ConnectionPool`] shares such connections between tasks.
 //! [`PersistentConnection`] keeps a single one open. [`Forwarder`] streams bodies for a reverse proxy.
 //!
-//! By design, the client supports no outbound proxies, redirects, cookies, compression, `Expect` or HTTP/2.
+//! By design, the client supports no redirects, cookies, compression, `Expect` or HTTP/2. It uses a proxy only
+//! if the caller dials with a [`Tunnel`], and never because of the environment.
 //!
 //! * **Trust** ([`Trust`]): the system's root certificates, the certificates in one CA file, or a list of
 //!   pinned leaf certificates. Verification cannot be turned off.
@@ -34,6 +35,7 @@ mod pin;
 mod pool;
 mod tls_refusal;
 mod trust;
+mod tunnel;
 
 pub use certificate::{CertificateSummary, PinMismatch};
 pub use client_identity::{ClientIdentity, ClientIdentityError, IdentityProblem};
@@ -48,4 +50,5 @@ pub use peer_text::{in_brackets, one_line};
 pub use persistent_connection::{CertificateCheck, PersistentConnection, Traffic};
 pub use pool::ConnectionPool;
 pub use tls_refusal::TlsRefusal;
-pub use trust::{PinFileError, Trust};
+pub use trust::{PinFileError, Trust, install_crypto_provider};
+pub use tunnel::Tunnel;

@@ -75,6 +75,12 @@ fn pins_from_pem(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
     if pins.is_empty() { Err("it holds no certificate".to_owned()) } else { Ok(pins) }
 }
 
+/// Makes `ring` the default cryptography of this process, for libraries that set up TLS themselves.
+pub fn install_crypto_provider() {
+    // This fails only if a provider is installed already.
+    drop(default_provider().install_default());
+}
+
 /// Creates the TLS configuration of a connection. This function reads files, so call it on a blocking thread.
 pub(crate) fn client_config(
     trust: &Trust,

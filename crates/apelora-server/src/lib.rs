@@ -23,6 +23,7 @@ mod gateway;
 mod listener;
 mod machine_accounts;
 mod maintenance_version;
+mod messages;
 mod metrics;
 mod microversion;
 mod node;

@@ -30,7 +30,7 @@ use crate::policy::{Policy, PolicyReload};
 use crate::public_address::PublicAddress;
 use crate::request_pipeline::{self, Api};
 use crate::ui::OpenPages;
-use crate::{baremetal, cluster, openapi, reload, ui};
+use crate::{baremetal, cluster, messages, openapi, reload, ui};
 
 /// Database timeout for `/readyz` and `/metrics`.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -126,6 +126,7 @@ impl Server {
             () = watch_policy(Arc::clone(&api), config.limits.reload_interval) => {}
             () = log_in_to_keystone(&api) => {}
             () = open_pages.watch(&api.app) => {}
+            () = messages::run(&api.app, config.public_endpoint.as_deref()) => {}
         }
         // A request may still be running after its client disconnected.
         if tokio::time::timeout(config.limits.stop_timeout, api.admission.wait_until_idle()).await.is_err() {

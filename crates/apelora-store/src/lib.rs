@@ -17,6 +17,7 @@ mod deadline;
 mod engine;
 mod error;
 mod leader;
+mod messages;
 mod node_change;
 mod node_column;
 mod node_row;
@@ -42,6 +43,10 @@ pub use leader::{
     LeaseState, MemberDetails, MemberNode, OffConfirmation, OperatorWriteError, PastState, ProofDetails,
     ProofQuery, RecordQuery, StatusRow, StoredCheck, StoredInstance, StoredRecovery, TakenShutdownLock,
     Warning, WriteResult,
+};
+pub use messages::{
+    Announcement, AnnouncerState, AttemptResult, Claim, QueuedMessage, StoredHoldEvent, StoredTarget,
+    TargetSettings, WaitingMessage,
 };
 pub use node_change::{ChangedNode, LockedRow, NodeChange};
 pub use node_column::{CellKind, NodeColumn, TextLimit, UnknownColumn};

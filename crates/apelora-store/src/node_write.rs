@@ -6,6 +6,7 @@ use apelora_maintenance::{Entry, Outcome, Plan, Stamp};
 use uuid::Uuid;
 
 use crate::engine::{Conn, DbError, ErrorClass};
+use crate::messages::hold_events;
 use crate::retry::{Abort, RetryableWrite, WriteError};
 use crate::schema::AdoptedTables;
 use crate::table::{audit, change_feed, entry, history, node};
@@ -76,6 +77,7 @@ impl RetryableWrite for ChangeNode<'_> {
         let id = node::id(&row);
         if let Some(plan) = plan {
             write_plan(tx, id, plan, stamp).await?;
+            hold_events::insert(tx, plan).await?;
         }
         if remove_node {
             delete_node(tx, id, self.adopted).await?;
@@ -187,6 +189,7 @@ impl RetryableWrite for InsertNode<'_> {
             row.ok_or_else(|| DbError::new(ErrorClass::Other, "a node that was just made is not there"))?;
         if let Some(plan) = plan {
             write_plan(tx, node::id(&row), plan, stamp).await?;
+            hold_events::insert(tx, plan).await?;
         }
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         change_feed::insert(tx, stamp.change, change_feed::NODE, uuid, stamp.at).await?;

@@ -1,4 +1,4 @@
-//! Deletes old rows of history, audit trail, change feed and instance restarts.
+//! Deletes old rows of history, audit trail, change feed, instance restarts and outbox.
 //!
 //! Fence records, their evidence and proofs are never deleted.
 
@@ -10,6 +10,7 @@ use time::PrimitiveDateTime;
 
 use crate::engine::{Conn, DbError, clock};
 use crate::leader::recovery;
+use crate::messages::{OUTBOX, hold_events};
 use crate::retry::{Abort, RetryableWrite};
 use crate::table::{audit, change_feed, delete_oldest, history};
 use crate::{Store, StoreError};
@@ -95,6 +96,17 @@ impl Store {
         })
     }
 
+    /// Deletes messages and hold events that have waited for longer than `max_age`. Returns their number.
+    ///
+    /// # Errors
+    /// Fails only on a database error. Rows deleted before the error stay deleted.
+    pub fn prune_outbox(&self, max_age: Duration) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            let batch = |table| DeleteBatch::Waiting { table, max_age, clock_offset: self.clock_offset() };
+            Ok(self.delete_all(batch(OUTBOX)).await? + self.delete_all(batch(hold_events::TABLE)).await?)
+        })
+    }
+
     /// Repeats `batch` until no matching row is left. Returns the number of deleted rows.
     async fn delete_all(&self, mut batch: DeleteBatch) -> Result<u64, StoreError> {
         let mut deleted = 0;
@@ -116,6 +128,8 @@ enum DeleteBatch {
     Log { table: &'static str, before: PrimitiveDateTime },
     /// Obsolete instance restarts. Their age is measured on the database's clock.
     Recoveries { max_age: Duration, clock_offset: i64 },
+    /// The oldest rows of the outbox or of the hold events. Their age is measured on the database's clock.
+    Waiting { table: &'static str, max_age: Duration, clock_offset: i64 },
 }
 
 impl RetryableWrite for DeleteBatch {
@@ -134,6 +148,10 @@ impl RetryableWrite for DeleteBatch {
                 history::delete(tx, &records).await?
             }
             Self::Log { table, before } => delete_oldest(tx, table, before, BATCH_SIZE).await?,
+            Self::Waiting { table, max_age, clock_offset } => {
+                let before = clock::read(tx, clock_offset).await?.before(max_age);
+                delete_oldest(tx, table, before.0, BATCH_SIZE).await?
+            }
             Self::Recoveries { max_age, clock_offset } => {
                 let before = clock::read(tx, clock_offset).await?.before(max_age);
                 recovery::delete_obsolete(tx, before, BATCH_SIZE).await?

@@ -1,10 +1,11 @@
 //! Background tasks of `apelora server` that delete old rows.
 //!
-//! They prune the node history and the table of recent change ids. If configured, they also prune the audit
-//! trail and the records of finished instance restarts.
+//! They prune the node history, the table of recent change ids and the outbox. If configured, they also prune
+//! the audit trail and the records of finished instance restarts.
 
 use std::time::Duration;
 
+use apelora_notify::OUTBOX_RETENTION;
 use apelora_store::{Retention, Store};
 use time::PrimitiveDateTime;
 use tokio::task::JoinSet;
@@ -17,6 +18,8 @@ use crate::config::ServerSettings;
 const CHANGE_RETENTION: time::Duration = time::Duration::minutes(10);
 /// How often old change ids are deleted.
 const CHANGE_PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+/// How often undeliverable messages are deleted.
+const OUTBOX_PRUNE_INTERVAL: Duration = Duration::from_secs(3_600);
 const DAY: Duration = Duration::from_secs(86_400);
 /// How often the audit trail and the records of finished instance restarts are pruned.
 const AUDIT_PRUNE_INTERVAL: Duration = DAY;
@@ -36,6 +39,7 @@ pub(crate) fn start(store: &Store, settings: &ServerSettings, now: fn() -> Primi
         tasks.spawn(clean_history(store.clone(), history, period, now));
     }
     tasks.spawn(prune_changes(store.clone(), now));
+    tasks.spawn(prune_outbox(store.clone()));
     if settings.audit_min_days > 0 {
         tasks.spawn(prune_audit(store.clone(), settings.audit_min_days, now));
     }
@@ -61,6 +65,18 @@ async fn prune_changes(store: Store, now: fn() -> PrimitiveDateTime) {
         match store.prune_changes(now() - CHANGE_RETENTION).await {
             Ok(rows) => tracing::debug!(rows, "change table pruned"),
             Err(error) => log_failure("pruning of the change table", &error),
+        }
+    }
+}
+
+async fn prune_outbox(store: Store) {
+    let mut ticker = interval(OUTBOX_PRUNE_INTERVAL);
+    loop {
+        ticker.tick().await;
+        match store.prune_outbox(OUTBOX_RETENTION).await {
+            Ok(0) => {}
+            Ok(rows) => tracing::warn!(rows, "messages were deleted that could not be delivered for a week"),
+            Err(error) => log_failure("pruning of the outbox", &error),
         }
     }
 }

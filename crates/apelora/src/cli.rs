@@ -7,6 +7,7 @@ mod demo;
 mod examples;
 mod member;
 mod node;
+mod notify;
 mod parser;
 mod policy;
 mod status;
@@ -30,6 +31,7 @@ pub(crate) use node::{
     NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs, NodeListArgs,
     NodeSelectionArgs, NodeSetArgs,
 };
+pub(crate) use notify::{NotifyAddArgs, NotifyCommand};
 pub(crate) use parser::{public_command, try_parse};
 pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
 pub(crate) use status::{InstanceCommand, StatusArgs};
@@ -91,6 +93,9 @@ pub(crate) enum Command {
     /// Show the cluster's instances.
     #[command(subcommand)]
     Instance(InstanceCommand),
+    /// Send messages when the verdict changes: by mail, to a phone or to a chat.
+    #[command(subcommand)]
+    Notify(Box<NotifyCommand>),
     /// Check the management controllers (BMCs) of the servers.
     #[command(subcommand)]
     Bmc(Box<BmcCommand>),

@@ -2,6 +2,8 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+
 use crate::command_error::CommandError;
 
 /// Returns the `--reason` argument, or prompts the user with `question` if it is missing.
@@ -26,4 +28,26 @@ pub(crate) fn ask(question: &str) -> Result<String, CommandError> {
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Reads one line with a secret from standard input. A terminal shows `label`, and does not echo the answer.
+pub(crate) fn secret(label: &str) -> Result<String, CommandError> {
+    let stdin = io::stdin();
+    let mut line = String::new();
+    if let Ok(normal) = tcgetattr(&stdin) {
+        let mut silent = normal.clone();
+        silent.local_modes = (normal.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+        tcsetattr(&stdin, OptionalActions::Now, &silent).map_err(io::Error::from)?;
+        let answer = ask(&format!("{label} (not shown):"));
+        tcsetattr(&stdin, OptionalActions::Now, &normal).map_err(io::Error::from)?;
+        line = answer?;
+    } else {
+        stdin.read_line(&mut line)?;
+    }
+    match line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+        "" => {
+            Err(CommandError::usage(format!("standard input has no line with the {}", label.to_lowercase())))
+        }
+        secret => Ok(secret.to_owned()),
+    }
 }

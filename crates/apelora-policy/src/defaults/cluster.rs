@@ -62,4 +62,32 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
         &[("GET", "/apelora/v1/settings")],
     )
     .with_deprecated(DEPRECATED_READER),
+    rule(
+        rule_names::TARGET_GET,
+        SYSTEM_ADMIN,
+        "See the targets of messages: their names, hosts and states.",
+        &[("GET", "/apelora/v1/targets")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
+    rule(
+        rule_names::TARGET_ADD,
+        SYSTEM_ADMIN,
+        "Add a target of messages. The server then connects to its address.",
+        &[("POST", "/apelora/v1/targets")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
+    rule(
+        rule_names::TARGET_REMOVE,
+        SYSTEM_ADMIN,
+        "Remove a target of messages.",
+        &[("DELETE", "/apelora/v1/targets/{target}")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
+    rule(
+        rule_names::TARGET_TEST,
+        SYSTEM_ADMIN,
+        "Send a test message to a target.",
+        &[("POST", "/apelora/v1/targets/{target}/test")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
 ];

@@ -98,6 +98,10 @@ fn contract_default_rules() {
             "apelora:member:shutdown_lock",
             "apelora:audit:get",
             "apelora:settings:get",
+            "apelora:target:get",
+            "apelora:target:add",
+            "apelora:target:remove",
+            "apelora:target:test",
         ]
     );
 }
@@ -107,7 +111,7 @@ fn nothing_of_the_cluster_is_for_a_project() {
     let cluster: Vec<_> = defaults::all()
         .filter(|rule| rule.name.starts_with("apelora:") && !rule.name.starts_with("apelora:maintenance:"))
         .collect();
-    assert_eq!(cluster.len(), 7);
+    assert_eq!(cluster.len(), 11);
     for rule in cluster {
         assert!(!rule.check.contains("project_id"), "{}", rule.name);
         for part in rule.check.split(" or ") {

@@ -1,7 +1,7 @@
 //! The cluster API under `/apelora/v1`: members, fencing, audit trail, settings and maintenance entries.
 //!
 //! The API server never contacts a BMC or Incus. These endpoints read from the database. Their only writes
-//! are operator confirmations, for example that a member is off.
+//! are operator confirmations, for example that a member is off, and the targets of messages.
 
 mod audit;
 mod condition;
@@ -17,6 +17,7 @@ mod routes;
 mod settings;
 mod snapshot;
 mod status;
+mod targets;
 
 pub(crate) use metrics::ClusterGauges;
 pub(crate) use routes::routes;

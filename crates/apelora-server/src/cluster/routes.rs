@@ -13,7 +13,9 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
 use super::extractors::RouteAccess;
-use super::{audit, confirmations, fence_records, maintenance, members, past_states, settings, status};
+use super::{
+    audit, confirmations, fence_records, maintenance, members, past_states, settings, status, targets,
+};
 use crate::app::App;
 use crate::auth::Caller;
 use crate::authorise::{self, RuleName, VisibleNodes, authorise};
@@ -39,6 +41,10 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
         .add(authorise::MEMBER_GET, routes!(fence_records::world))
         .add(authorise::AUDIT_GET, routes!(audit::list))
         .add(authorise::SETTINGS_GET, routes!(settings::show))
+        .add(authorise::TARGET_GET, routes!(targets::list))
+        .add(authorise::TARGET_ADD, routes!(targets::add))
+        .add(authorise::TARGET_REMOVE, routes!(targets::remove))
+        .add(authorise::TARGET_TEST, routes!(targets::test))
         .add(
             RouteRules::Nodes { all: authorise::ENTRIES_LIST_ALL, own: authorise::ENTRIES_LIST },
             routes!(maintenance::list),
@@ -101,8 +107,9 @@ impl Routes {
             openapi::add_common_parts(operation, path, rules.main_rule());
             // The audit trail also has other formats and checks `Accept` itself.
             let json_only = path != audit::AUDIT;
+            let allow = if path == targets::TARGETS { "GET, POST" } else { method };
             let check = move |mut request: Request, next: Next| async move {
-                match check(rules, method, json_only, &request) {
+                match check(rules, method, allow, json_only, &request) {
                     Ok(visible_nodes) => {
                         request
                             .extensions_mut()
@@ -132,10 +139,11 @@ fn operation(item: &mut PathItem) -> Option<(&'static str, &mut Operation)> {
         .find_map(|(method, operation)| Some((method, operation.as_mut()?)))
 }
 
-/// Checks path, method, `Accept` header and policy, in this order.
+/// Checks path, method, `Accept` header and policy, in this order. `allow` lists all methods of the path.
 fn check(
     rules: RouteRules,
     method: &'static str,
+    allow: &'static str,
     json_only: bool,
     request: &Request,
 ) -> Result<VisibleNodes, ApiError> {
@@ -144,7 +152,7 @@ fn check(
         return Err(ApiError::route_not_found());
     }
     if request.method() != method {
-        return Err(ApiError::method_not_allowed(method));
+        return Err(ApiError::method_not_allowed(allow));
     }
     let authenticated =
         request.extensions().get::<Arc<AuthenticatedRequest>>().ok_or_else(ApiError::internal)?;

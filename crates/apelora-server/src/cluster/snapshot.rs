@@ -14,7 +14,7 @@ use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocu
 use apelora_fencing::time::format_duration;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_store::{
-    EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow,
+    EntryWithNode, FenceRecord, LeaseState, MemberDetails, MemberNode, RecordQuery, StatusRow, StoredTarget,
 };
 use serde_json::Value;
 use time::PrimitiveDateTime;
@@ -41,6 +41,7 @@ pub(crate) struct ClusterSnapshot {
     lease: LeaseState,
     /// The reports of the workers that run.
     workers: Vec<(HolderId, WorkerReport)>,
+    targets: Vec<StoredTarget>,
     row: Option<StatusRow>,
     report: Option<Report>,
     /// Why the leader's status report could not be parsed, if parsing failed.
@@ -64,6 +65,7 @@ impl App {
         let stored = store.stored_members().await.map_err(store_error)?;
         let nodes = store.member_nodes().await.map_err(store_error)?;
         let workers = store.worker_reports().await.map_err(store_error)?;
+        let targets = store.targets().await.map_err(store_error)?;
         let has_end =
             nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
         let now = has_end.then(|| self.now());
@@ -72,6 +74,7 @@ impl App {
             now,
             nodes,
             workers,
+            targets,
             has_majority,
             ..ClusterSnapshot::new(stored, open, lease, row)
         })
@@ -99,11 +102,17 @@ impl ClusterSnapshot {
             open,
             lease,
             workers: Vec::new(),
+            targets: Vec::new(),
             row,
             report,
             parse_error,
             has_majority: true,
         }
+    }
+
+    /// Returns the targets of messages.
+    pub(super) fn targets(&self) -> &[StoredTarget] {
+        &self.targets
     }
 
     pub(super) const fn report(&self) -> Option<&Report> {

@@ -9,6 +9,7 @@ use super::extractors::{AllowedRequest, Json};
 use super::snapshot::ClusterSnapshot;
 use crate::app::App;
 use crate::error::ApiError;
+use crate::messages;
 
 /// Says whether anything is down, and whether the cluster would survive the loss of any one server.
 #[utoipa::path(
@@ -57,8 +58,12 @@ impl ClusterSnapshot {
             watch: self.watch(),
             servers: names.iter().map(|name| self.server(name)).collect(),
             workers: self.workers().collect(),
-            failing_targets: Vec::new(),
-            has_targets: false,
+            failing_targets: self.targets().iter().filter_map(messages::describe_if_failing).collect(),
+            // A heartbeat gets no messages, but its failure must show.
+            has_targets: self
+                .targets()
+                .iter()
+                .any(|target| target.failing || !messages::is_heartbeat(target)),
         })
     }
 

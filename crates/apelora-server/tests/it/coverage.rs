@@ -28,7 +28,7 @@ struct TestCall {
 }
 
 /// Returns the test call for an endpoint. Every endpoint that changes something must be listed here.
-fn test_call(method: &str, operation: &str) -> TestCall {
+fn test_call(cloud: &Cloud, method: &str, operation: &str) -> TestCall {
     let changes = |body: Value, actions| TestCall { body, actions };
     match operation {
         _ if method == "GET" => changes(Value::Null, &[]),
@@ -39,6 +39,9 @@ fn test_call(method: &str, operation: &str) -> TestCall {
         "EndMemberBoot" => changes(json!({"reason": "r"}), &["cluster.member.boot_ended"]),
         "TakeShutdownLock" => changes(json!({}), &["cluster.member.shutdown_began"]),
         "TrustMember" => changes(json!({"reason": "r"}), &["cluster.bmc.trusted"]),
+        "AddTarget" => changes(new_target(cloud), &["notify.target.added"]),
+        "RemoveTarget" => changes(Value::Null, &["notify.target.removed"]),
+        "TestTarget" => changes(json!({}), &["notify.target.tested"]),
         // This operation is always refused, but only after the policy check.
         "ChangeState" => TestCall { body: json!({"target": "power on"}), actions: &[] },
         "CreateNode" => {
@@ -54,6 +57,12 @@ fn test_call(method: &str, operation: &str) -> TestCall {
         "DeleteNode" => changes(Value::Null, &["node.deleted"]),
         _ => panic!("{method} {operation} has no line in this test"),
     }
+}
+
+/// Returns a target with a new name, whose address is the server under test.
+fn new_target(cloud: &Cloud) -> Value {
+    let address = format!("http://{}/healthz", cloud.lab.address);
+    json!({"name": format!("t{}", crate::lab::new_id()), "kind": "heartbeat", "address": address})
 }
 
 struct Endpoint {
@@ -101,7 +110,12 @@ async fn fill_template(cloud: &Cloud, operator: &str, template: &str, fence_reco
     let path = format!("/v1/nodes/{node}/history");
     let record =
         cloud.call(operator, "GET", &path, None).await.expect(200).json()["history"][0]["uuid"].clone();
+    let target = new_target(cloud);
+    if template.contains("{target}") {
+        cloud.call(operator, "POST", "/apelora/v1/targets", Some(target.clone())).await.expect(201);
+    }
     template
+        .replace("{target}", target["name"].as_str().unwrap())
         .replace("{node_ident}", &node)
         .replace("{entry_uuid}", entry["uuid"].as_str().unwrap())
         .replace("{record_uuid}", record.as_str().unwrap())
@@ -138,7 +152,7 @@ async fn every_endpoint_is_governed_refuses_and_leaves_its_trace() {
     assert!(endpoints.len() >= 30, "only {} endpoints", endpoints.len());
     for Endpoint { method, template, operation, description } in &endpoints {
         let at = format!("{method} {template}");
-        let TestCall { body, actions } = test_call(method, operation);
+        let TestCall { body, actions } = test_call(&cloud, method, operation);
         let body = Some(&body).filter(|body| !body.is_null());
         let path = fill_template(&cloud, &operator, template, &fence_record).await;
         let before = audit_actions(&cloud).await;
@@ -203,7 +217,7 @@ async fn no_endpoint_runs_without_its_rule() {
         let own = format!("{rule}:self_owned_node");
         let rules = defaults::all().map(|known| known.name).filter(|name| [rule, &own].contains(name));
         let denying: String = rules.map(|name| format!("\"{name}\": \"!\"\n")).collect();
-        let body = test_call(method, operation).body;
+        let body = test_call(&cloud, method, operation).body;
         let path = fill_template(&cloud, &operator, template, &fence_record).await;
         for denied in [true, false] {
             let new = folder.path().join("new");

@@ -163,6 +163,22 @@ async fn every_route_for_every_persona() {
     assert!(cases >= 260, "only {cases} cases");
 }
 
+#[tokio::test]
+async fn only_a_system_admin_reaches_the_targets_of_messages() {
+    let cloud = Cloud::start().await;
+    for (persona, may) in PERSONAS {
+        let token = cloud.persona(persona);
+        // The admin's statuses show that the request passed the policy.
+        for (method, path, admin_status) in
+            [("GET", "", 200), ("POST", "", 400), ("DELETE", "/none", 404), ("POST", "/none/test", 404)]
+        {
+            let answer = cloud.call(&token, method, &format!("/apelora/v1/targets{path}"), None).await;
+            let expected = if may == Access::Confirm { admin_status } else { 403 };
+            assert_eq!(answer.status, expected, "{persona} {method} {path}: {}", answer.body);
+        }
+    }
+}
+
 async fn audit_rows(cloud: &Cloud) -> usize {
     let all = apelora_store::AuditQuery { limit: 10_000, ..apelora_store::AuditQuery::default() };
     cloud.lab.store.audit(&all).await.unwrap().len()

@@ -10,11 +10,11 @@ use crate::node_column::SqlType::{BigInt, Bool, Int, LongText, Text, Varchar};
 pub(crate) const LEASE_NAME: &str = "supervisor";
 
 /// An auto-increment primary key whose values are never reused.
-const SEQ: Option<AutoIncrementKey> =
+pub(super) const SEQ: Option<AutoIncrementKey> =
     Some(AutoIncrementKey { name: "seq", is_64_bit: true, never_reused: true });
 
 /// Defines a table without foreign keys.
-fn table(name: &'static str, columns: Vec<ColumnDef>) -> TableDef {
+pub(super) fn table(name: &'static str, columns: Vec<ColumnDef>) -> TableDef {
     TableDef { name, columns, ..TableDef::default() }
 }
 
@@ -131,7 +131,7 @@ pub(super) fn worker() -> TableDef {
     TableDef { primary_key: Some("holder"), ..table("apelora_worker", columns) }
 }
 
-fn insert_if_empty(table: &str, columns: &str, values: &str) -> String {
+pub(super) fn insert_if_empty(table: &str, columns: &str, values: &str) -> String {
     format!("INSERT INTO {table} ({columns}) SELECT {values} WHERE NOT EXISTS (SELECT 1 FROM {table})")
 }
 

@@ -3,7 +3,7 @@
 use sea_query::{Expr, ExprTrait, Query};
 
 use super::table_sql::create_tables;
-use super::{core_tables, fencing_tables, ironic_database};
+use super::{core_tables, fencing_tables, ironic_database, message_tables};
 use crate::engine::{Conn, DbError, Sql};
 use crate::{Cell, CellKind, ConnectError, Engine, SchemaStatus};
 
@@ -100,6 +100,7 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         statements: |engine| {
             let mut statements = create_tables(engine, &[fencing_tables::worker()]);
             statements.push(fencing_tables::add_kept_node(engine));
+            statements.extend(message_tables::create(engine));
             statements
         },
     },

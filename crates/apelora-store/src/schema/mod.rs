@@ -3,6 +3,7 @@
 mod core_tables;
 mod fencing_tables;
 mod ironic_database;
+mod message_tables;
 mod migrations;
 mod table_sql;
 mod upgrade;

@@ -21,6 +21,9 @@ pub(crate) const BACKFILL: &str = "backfill";
 /// Kind of feed row: data about a cluster member changed. The row's subject is the member's name.
 pub(crate) const MEMBER: &str = "member";
 
+/// Kind of feed row: a target of messages was added, removed or tested. The row's subject is its name.
+pub(crate) const TARGET: &str = "target";
+
 /// Inserts a row into the change feed.
 pub(crate) async fn insert(
     conn: &mut Conn,

@@ -11,8 +11,7 @@ mod row_reader;
 
 pub(crate) use row_reader::RowReader;
 
-use sea_query::{Expr, ExprTrait, Order, Query};
-use time::PrimitiveDateTime;
+use sea_query::{Expr, ExprTrait, Order, Query, SimpleExpr};
 
 use crate::engine::{Conn, DbError, IntoSql};
 use crate::{CellKind, Engine};
@@ -43,7 +42,7 @@ pub(crate) async fn explain(conn: &mut Conn, select: impl IntoSql) -> Result<Str
 pub(crate) async fn delete_oldest(
     conn: &mut Conn,
     table: &'static str,
-    before: PrimitiveDateTime,
+    before: impl Into<SimpleExpr>,
     limit: u64,
 ) -> Result<u64, DbError> {
     let select = Query::select()

@@ -12,6 +12,7 @@ mod concurrency;
 mod foreign_rows;
 mod lab;
 mod leader;
+mod messages;
 mod paging;
 mod proxy;
 mod repair;

@@ -24,6 +24,7 @@ mod member_move_back;
 mod member_shutdown;
 mod member_work;
 mod node;
+mod notify;
 mod package_files;
 mod policy;
 mod server;
@@ -56,6 +57,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::History(command) => history::run(command, environment),
         Command::Policy(command) => policy::run(command, environment),
         Command::Member(command) => member::run(*command, environment),
+        Command::Notify(command) => notify::run(*command, environment),
         Command::Bmc(command) => match *command {
             BmcCommand::Check(args) => bmc_check::run(args, &environment),
             BmcCommand::Certificate(args) => bmc_certificate::run(args, environment),

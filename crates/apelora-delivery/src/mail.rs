@@ -1,0 +1,200 @@
+//! Targets that are reached over SMTP.
+
+use apelora_api::NewTarget;
+use apelora_notify::{Failure, FailureKind, Message};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use lettre::address::Envelope;
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
+use lettre::transport::smtp::{self, AsyncSmtpTransport};
+use lettre::{AsyncTransport as _, Tokio1Executor};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
+
+use crate::address::Address;
+use crate::destination::{Attempt, InvalidTarget, invalid};
+use crate::text::{self, Markup};
+
+const RECIPIENTS_MAX: usize = 20;
+
+/// How the connection to a mail server is protected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Security {
+    Tls,
+    /// STARTTLS. If the server does not offer it, nothing is sent.
+    StartTls,
+    None,
+}
+
+/// A checked target that is reached over SMTP.
+pub(crate) struct MailServer {
+    host: String,
+    port: u16,
+    security: Security,
+    credentials: Option<Credentials>,
+    from: lettre::Address,
+    envelope: Envelope,
+}
+
+impl MailServer {
+    pub(crate) fn new(target: &NewTarget, address: Address) -> Result<Self, InvalidTarget> {
+        let (security, default_port) = match (address.scheme.as_str(), address.path.as_str()) {
+            ("smtps", "/") => (Security::Tls, 465),
+            ("smtp", "/") => (Security::StartTls, 587),
+            ("smtp+plain", "/") => (Security::None, 25),
+            _ => {
+                return Err(invalid("address")(
+                    "give smtp://USER@HOST for STARTTLS, smtps://USER@HOST for TLS, or smtp+plain://HOST for a \
+                     local relay, each with :PORT if necessary",
+                ));
+            }
+        };
+        if target.proxy.is_some() {
+            return Err(invalid("proxy")("a proxy is used only for an https address"));
+        }
+        let (host, port) = address.host_and_port().map_err(invalid("address"))?;
+        let credentials = match (address.login, target.secret.clone()) {
+            (None, None) => None,
+            _ if security == Security::None => {
+                return Err(invalid("address")(
+                    "a password is never sent without TLS; use smtp:// or smtps://",
+                ));
+            }
+            (Some((user, Some(password))), None) | (Some((user, None)), Some(password)) => {
+                Some(Credentials::new(user, password))
+            }
+            _ => {
+                return Err(invalid("secret")(
+                    "a login needs a user in the address, and one password: in the address or as the secret",
+                ));
+            }
+        };
+        let to: Result<Vec<_>, _> = target.to.iter().map(|to| mailbox(to)).collect();
+        let to = to.map_err(invalid("to"))?;
+        let no_recipient = || invalid("to")("mail needs 1 to 20 recipients");
+        let first = to.first().filter(|_| to.len() <= RECIPIENTS_MAX).ok_or_else(no_recipient)?;
+        let from =
+            target.from.as_deref().map_or_else(|| Ok(first.clone()), mailbox).map_err(invalid("from"))?;
+        let envelope = Envelope::new(Some(from.clone()), to).map_err(|_| no_recipient())?;
+        Ok(Self { host, port: port.unwrap_or(default_port), security, credentials, from, envelope })
+    }
+
+    pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<String, Failure> {
+        let Some(message) = attempt.message else { return Err(transient("there is no message to send")) };
+        let tls = match self.security {
+            Security::None => Tls::None,
+            Security::StartTls => Tls::Required(self.tls_parameters().await?),
+            Security::Tls => Tls::Wrapper(self.tls_parameters().await?),
+        };
+        // This builder is dangerous only in that it has no TLS until it is given some.
+        let mut builder =
+            AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&self.host).port(self.port).tls(tls);
+        if attempt.host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.')) {
+            builder = builder.hello_name(ClientId::Domain(attempt.host.to_owned()));
+        }
+        if let Some(credentials) = &self.credentials {
+            builder = builder.credentials(credentials.clone());
+        }
+        let mail = self.compose(message, attempt.now);
+        let transport = builder.build::<Tokio1Executor>();
+        let answer =
+            transport.send_raw(&self.envelope, mail.as_bytes()).await.map_err(|error| judge(&error))?;
+        Ok(format!("SMTP {}", answer.code()))
+    }
+
+    /// Reads the system's root certificates, on a thread that may block.
+    async fn tls_parameters(&self) -> Result<TlsParameters, Failure> {
+        apelora_http::install_crypto_provider();
+        let host = self.host.clone();
+        let loaded = tokio::task::spawn_blocking(move || TlsParameters::new(host)).await;
+        loaded.map_err(|error| transient(&error.to_string()))?.map_err(|error| judge(&error))
+    }
+
+    /// Writes the mail (RFC 5322). Subject and body are encoded, so no text can begin a header.
+    fn compose(&self, message: &Message, now: i64) -> String {
+        let date = OffsetDateTime::from_unix_timestamp(message.at).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+        let to: Vec<String> = self.envelope.to().iter().map(ToString::to_string).collect();
+        let body = format!("{}\n", text::body(message, Markup::Plain, now, 0)).replace('\n', "\r\n");
+        let mut lines = vec![
+            format!("Date: {}", date.format(&Rfc2822).unwrap_or_default()),
+            format!("From: Apelora <{}>", self.from),
+            format!("To: {}", to.join(",\r\n ")),
+            format!("Subject: {}", encode_subject(&text::title(message, Markup::Plain))),
+            format!("Message-ID: <{}@{}>", message.id, self.from.domain()),
+            "Auto-Submitted: auto-generated".to_owned(),
+            "MIME-Version: 1.0".to_owned(),
+            "Content-Type: text/plain; charset=utf-8".to_owned(),
+            "Content-Transfer-Encoding: base64".to_owned(),
+            String::new(),
+        ];
+        // 57 bytes make a line of 76 characters, the most that RFC 2045 allows.
+        lines.extend(body.as_bytes().chunks(57).map(|chunk| BASE64.encode(chunk)));
+        lines.join("\r\n")
+    }
+}
+
+/// Parses a bare address whose characters need no quoting in a header.
+fn mailbox(text: &str) -> Result<lettre::Address, &'static str> {
+    let is_plain = text.chars().all(|c| c.is_ascii_graphic() && !"\"(),:;<>[]\\".contains(c));
+    text.parse().ok().filter(|_| is_plain).ok_or("give a bare address in ASCII, such as ops@example.org")
+}
+
+/// Returns a subject as it is if that is safe, and otherwise as encoded words (RFC 2047).
+fn encode_subject(subject: &str) -> String {
+    if subject.chars().all(|c| c == ' ' || c.is_ascii_graphic()) && !subject.contains("=?") {
+        return subject.to_owned();
+    }
+    let (mut words, mut rest) = (Vec::new(), subject);
+    while !rest.is_empty() {
+        // A line with an encoded word has at most 76 characters, and a word holds whole characters.
+        let (word, tail) = rest.split_at(rest.floor_char_boundary(39));
+        words.push(format!("=?utf-8?B?{}?=", BASE64.encode(word)));
+        rest = tail;
+    }
+    words.join("\r\n ")
+}
+
+fn transient(cause: &str) -> Failure {
+    Failure { kind: FailureKind::Transient(None), cause: apelora_http::one_line(cause, 400) }
+}
+
+/// Classifies an error. The text of a server's reply is left out, because it may quote addresses.
+fn judge(error: &smtp::Error) -> Failure {
+    let Some(code) = error.status().map(u16::from) else {
+        let is_garbled = error.is_response();
+        return transient(&if is_garbled {
+            "no valid SMTP answer; check scheme and port".to_owned()
+        } else {
+            error.to_string()
+        });
+    };
+    let (kind, hint) = match code {
+        ..500 => (FailureKind::Transient(None), ""),
+        530 | 534 | 535 | 538 => (FailureKind::Refused, "; check the user and the password"),
+        552 => (FailureKind::Invalid, "; the mail server does not take this message"),
+        _ => (FailureKind::Refused, "; check sender and recipients, and read the mail server's log"),
+    };
+    Failure { kind, cause: format!("SMTP {code}{hint}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_is_encoded_in_whole_characters_if_it_must_be() {
+        assert_eq!(encode_subject("Apelora: All clear"), "Apelora: All clear");
+        for subject in
+            ["a\r\nBcc: b".to_owned(), "=?utf-8?B?eA==?=".to_owned(), format!("a{}", "ü€".repeat(30))]
+        {
+            let decode = |word: &str| {
+                assert!("Subject: ".len() + word.len() <= 76, "{word}");
+                let encoded = word.strip_prefix("=?utf-8?B?").unwrap().strip_suffix("?=").unwrap();
+                String::from_utf8(BASE64.decode(encoded).unwrap()).unwrap()
+            };
+            assert_eq!(encode_subject(&subject).split("\r\n ").map(decode).collect::<String>(), subject);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Targets that are reached over HTTP.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_api::{NewTarget, TargetKind};
+use apelora_http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
+use apelora_http::{
+    ConnectionLimits, Dial, Endpoint, HttpError, Method, Network, Peer, Request, Trust, Tunnel,
+};
+use apelora_notify::{Failure, FailureKind};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+
+use crate::address::Address;
+use crate::destination::{ATTEMPT_TIMEOUT, Attempt, InvalidTarget, invalid, timed_out};
+use crate::formats::{self, Format};
+
+/// Only the status of an answer counts, so a long body is not read.
+const LIMITS: ConnectionLimits =
+    ConnectionLimits { connect: ATTEMPT_TIMEOUT, head: 64 << 10, body: 16 << 10 };
+const AGENT: &str = concat!("apelora/", env!("CARGO_PKG_VERSION"));
+/// Discord asks for this form.
+const DISCORD_AGENT: &str = concat!("DiscordBot (apelora, ", env!("CARGO_PKG_VERSION"), ")");
+
+/// A checked target that is reached over HTTP.
+pub(crate) struct Webhook {
+    peer: Peer,
+    path: String,
+    authorization: Option<HeaderValue>,
+    format: Format,
+}
+
+impl Webhook {
+    pub(crate) fn new(target: &NewTarget, address: Address) -> Result<Self, InvalidTarget> {
+        let endpoint = address.endpoint().map_err(invalid("address"))?;
+        if !target.to.is_empty() || target.from.is_some() {
+            let field = if target.to.is_empty() { "from" } else { "to" };
+            return Err(invalid(field)("only mail has a sender and recipients; leave it out"));
+        }
+        let dial = dial(target.proxy.as_deref(), &endpoint).map_err(invalid("proxy"))?;
+        let mut authorization = basic(&address);
+        let mut path = address.path;
+        let secret = target.secret.as_deref();
+        let format = match target.kind {
+            TargetKind::Ntfy => Format::Ntfy { topic: take_topic(&mut path).map_err(invalid("address"))? },
+            TargetKind::Json => Format::Signed(secret.and_then(formats::signing_key).ok_or_else(|| {
+                invalid("secret")(
+                    "signed JSON needs a key: whsec_ and 24 to 64 bytes in Base64. \
+                     `echo whsec_$(openssl rand -base64 32)` makes one",
+                )
+            })?),
+            TargetKind::Heartbeat if target.only_needs_person => {
+                return Err(invalid("only_needs_person")("a heartbeat gets no messages; leave it out"));
+            }
+            TargetKind::Heartbeat => Format::Heartbeat,
+            _ if secret.is_some() => {
+                return Err(invalid("secret")(
+                    "the address of this kind of target is its only secret; leave it out",
+                ));
+            }
+            TargetKind::Discord => {
+                // Without this, Discord reports success before it has saved the message.
+                if !path.contains("wait=true") {
+                    path += if path.contains('?') { "&wait=true" } else { "?wait=true" };
+                }
+                Format::Discord
+            }
+            TargetKind::Teams => Format::Teams,
+            TargetKind::Slack | TargetKind::Mail => Format::Slack,
+        };
+        if let (Some(token), Format::Ntfy { .. } | Format::Heartbeat) = (secret, &format) {
+            if authorization.is_some() {
+                return Err(invalid("secret")("give either a token or a user in the address, not both"));
+            }
+            authorization = sensitive(&format!("Bearer {token}"));
+        }
+        let peer = Peer { dial, endpoint, trust: Trust::SystemRoots, identity: None, limits: LIMITS };
+        Ok(Self { peer, path, authorization, format })
+    }
+
+    pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<String, Failure> {
+        let exchange = async {
+            let mut connection = self.peer.connect(attempt.deadline).await?;
+            connection.send(self.request(attempt), attempt.deadline).await
+        };
+        match exchange.await {
+            Ok(answer) => judge(answer.status, answer.retry_after()),
+            Err(error) => match (error.status(), error) {
+                (Some(status), _) => judge(status, None),
+                (None, HttpError::Deadline { .. }) => Err(timed_out()),
+                (None, HttpError::NotSent(cause) | HttpError::MaybeSent { cause, .. }) => {
+                    Err(unreachable(&cause))
+                }
+                (None, error) => Err(unreachable(&error)),
+            },
+        }
+    }
+
+    fn request(&self, attempt: Attempt<'_>) -> Request {
+        let agent = if matches!(self.format, Format::Discord) { DISCORD_AGENT } else { AGENT };
+        let mut request =
+            Request::new(Method::Post, &self.path).header(USER_AGENT, HeaderValue::from_static(agent));
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization.clone());
+        }
+        let Some(message) = attempt.message else { return request };
+        let Some(body) = self.format.body(message, attempt.now).map(|body| body.to_string()) else {
+            return request;
+        };
+        if let Format::Signed(key) = &self.format {
+            for (name, value) in [
+                ("webhook-id", message.id.clone()),
+                ("webhook-timestamp", attempt.now.to_string()),
+                ("webhook-signature", formats::signature(key, &message.id, attempt.now, &body)),
+            ] {
+                if let Ok(value) = HeaderValue::from_str(&value) {
+                    request = request.header(HeaderName::from_static(name), value);
+                }
+            }
+        }
+        request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body)
+    }
+}
+
+fn unreachable(cause: &impl ToString) -> Failure {
+    Failure { kind: FailureKind::Transient(None), cause: apelora_http::one_line(&cause.to_string(), 400) }
+}
+
+fn judge(status: u16, retry_after: Option<Duration>) -> Result<String, Failure> {
+    let (kind, hint) = match status {
+        200..=299 => return Ok(format!("HTTP {status}")),
+        300..=399 => (FailureKind::Refused, "; redirects are not followed, so give the final address"),
+        400 | 413 | 422 => (FailureKind::Invalid, "; check that the kind of the target fits its address"),
+        401 | 403 => (FailureKind::Refused, "; check the address and the token"),
+        404 | 410 => (FailureKind::Gone, "; check that the address still exists"),
+        408 | 425 | 429 | 500.. => (FailureKind::Transient(retry_after), ""),
+        _ => (FailureKind::Refused, ""),
+    };
+    Err(Failure { kind, cause: format!("HTTP {status}{hint}") })
+}
+
+/// Removes the last segment from the path of an ntfy topic, and returns it.
+fn take_topic(path: &mut String) -> Result<String, &'static str> {
+    let (whole, query) = path.split_at(path.find('?').unwrap_or(path.len()));
+    let (root, topic) = whole.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
+    let is_topic_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    if !(1..=64).contains(&topic.len()) || !topic.chars().all(is_topic_char) {
+        return Err("give https://SERVER/TOPIC; a topic has 1 to 64 letters, digits, - and _");
+    }
+    let topic = topic.to_owned();
+    *path = format!("{root}/{query}");
+    Ok(topic)
+}
+
+fn dial(proxy: Option<&str>, target: &Endpoint) -> Result<Arc<dyn Dial>, &'static str> {
+    let Some(proxy) = proxy else { return Ok(Arc::new(Network)) };
+    if !matches!(target, Endpoint::Https(_)) {
+        return Err("a proxy is used only for an https address");
+    }
+    let address = Address::parse(proxy)?;
+    if address.scheme != "http" || address.path != "/" {
+        return Err("give http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
+    }
+    Ok(Arc::new(Tunnel { proxy: address.endpoint()?, authorization: basic(&address) }))
+}
+
+/// Returns the header value for the user and password in an address.
+fn basic(address: &Address) -> Option<HeaderValue> {
+    let (user, password) = address.login.as_ref()?;
+    sensitive(&format!("Basic {}", BASE64.encode(format!("{user}:{}", password.as_deref().unwrap_or("")))))
+}
+
+/// Converts a text without control characters to a header value that is never logged.
+fn sensitive(text: &str) -> Option<HeaderValue> {
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).ok()?;
+    value.set_sensitive(true);
+    Some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ntfy_is_called_at_its_root() {
+        for (path, root) in [("/ops", "/"), ("/ops/", "/"), ("/push/ops?auth=a/b", "/push/?auth=a/b")] {
+            let mut path = path.to_owned();
+            assert_eq!((take_topic(&mut path).unwrap().as_str(), path.as_str()), ("ops", root));
+        }
+    }
+
+    #[test]
+    fn only_a_2xx_is_a_delivery() {
+        use FailureKind::{Gone, Invalid, Refused, Transient};
+        let pause = Some(Duration::from_secs(7));
+        assert_eq!(judge(204, None).unwrap(), "HTTP 204");
+        let kinds = [302, 400, 403, 404, 405, 429, 503].map(|status| judge(status, pause).unwrap_err().kind);
+        assert_eq!(kinds, [Refused, Invalid, Refused, Gone, Refused, Transient(pause), Transient(pause)]);
+    }
+}

@@ -1,0 +1,127 @@
+//! The announcer: everything that is said in one round, and to whom.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use apelora_api::{Level, Status};
+use apelora_maintenance::HoldEvent;
+use serde::{Deserialize, Serialize};
+
+use crate::health::HealthMemory;
+use crate::holds::HoldMemory;
+use crate::message::Content;
+use crate::verdict::{self, VerdictMemory};
+
+/// A target that takes messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// The target's id.
+    pub id: String,
+    /// Whether it gets everything. Otherwise it gets only what needs a person.
+    pub everything: bool,
+}
+
+/// The facts of one round. Times are Unix time.
+#[derive(Clone, Copy, Debug)]
+pub struct Input<'a> {
+    /// The current time.
+    pub now: Duration,
+    /// The verdict.
+    pub status: &'a Status,
+    /// The hold events that are not yet announced, each with its time, oldest first.
+    pub hold_events: &'a [(Duration, HoldEvent)],
+    /// The targets that take messages.
+    pub listeners: &'a [Listener],
+}
+
+/// What people were last told. It changes only if something happens, so it is rarely written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// The ids of the targets that got their first message.
+    greeted: BTreeSet<String>,
+    verdict: VerdictMemory,
+    health: HealthMemory,
+    holds: HoldMemory,
+}
+
+impl Memory {
+    /// Parses a stored memory. If it is empty or unreadable, every target is told the verdict afresh.
+    pub fn from_json(json: &str) -> Self {
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
+    /// Returns the memory as JSON.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}
+
+/// A message and its recipients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outgoing {
+    /// The ids of the targets.
+    pub to: Vec<String>,
+    /// What they are told.
+    pub content: Content,
+}
+
+/// The result of one round.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Announced {
+    /// The memory for the next round.
+    pub memory: Memory,
+    /// The messages, in the order of delivery.
+    pub messages: Vec<Outgoing>,
+    /// Whether the hold events of the input are dealt with.
+    pub covers_hold_events: bool,
+}
+
+/// Decides what to tell whom. It is meant to be called about once a second.
+pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
+    let Input { now, status, listeners, .. } = *input;
+    let (known, new): (Vec<&Listener>, Vec<&Listener>) =
+        listeners.iter().partition(|listener| memory.greeted.contains(&listener.id));
+    let mut memory = if known.is_empty() {
+        // Nobody has listened, so the memory is out of date. The greeting tells the present state.
+        Memory {
+            verdict: VerdictMemory::told(status, now),
+            health: HealthMemory::told(status),
+            ..Memory::default()
+        }
+    } else {
+        memory.clone()
+    };
+    memory.greeted = listeners.iter().map(|listener| listener.id.clone()).collect();
+
+    let mut messages = Vec::new();
+    let mut send = |to: &[&Listener], is_for_all: bool, content: Content| {
+        let to = to.iter().filter(|listener| is_for_all || listener.everything);
+        let to: Vec<String> = to.map(|listener| listener.id.clone()).collect();
+        if !to.is_empty() {
+            messages.push(Outgoing { to, content });
+        }
+    };
+    for listener in new {
+        send(&[listener], true, verdict::greeting(status, listener.everything));
+    }
+    if let Some((content, is_for_all)) = memory.verdict.update(status, now) {
+        send(&known, is_for_all, content);
+    }
+    let all: Vec<&Listener> = listeners.iter().collect();
+    let holds = memory.holds.summarise(input.hold_events, now);
+    let covers_hold_events = holds.is_some();
+    for content in [memory.health.update(status, now), holds].into_iter().flatten() {
+        send(&all, false, content);
+    }
+    Announced { memory, messages, covers_hold_events }
+}
+
+/// Whether the heartbeat URL may be called: a worker watches the cluster, and messages would reach somebody.
+///
+/// `failing` says for each target that takes messages whether it keeps failing.
+pub fn may_beat(status: &Status, failing: &[bool]) -> bool {
+    let is_watched =
+        status.level() != Level::Unknown && status.findings.iter().all(|f| f.code != "no_leader");
+    is_watched && (failing.is_empty() || failing.contains(&false))
+}

@@ -1,0 +1,113 @@
+//! A message, independent of the format in which it is sent.
+
+use serde::{Deserialize, Serialize};
+
+/// What a message is about. The names are the `type` of signed JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Topic {
+    /// The verdict has changed.
+    #[serde(rename = "verdict.changed")]
+    VerdictChanged,
+    /// A failed server is proven off, and its instances were restarted as far as possible.
+    #[serde(rename = "recovery.finished")]
+    RecoveryFinished,
+    /// The cluster is protected again.
+    #[serde(rename = "verdict.all_clear")]
+    AllClear,
+    /// A person is still needed.
+    #[serde(rename = "verdict.reminder")]
+    Reminder,
+    /// A BMC reports another health.
+    #[serde(rename = "health.changed")]
+    HealthChanged,
+    /// Holds were placed or released.
+    #[serde(rename = "holds.changed")]
+    HoldsChanged,
+    /// The first message to a new target.
+    #[serde(rename = "target.added")]
+    TargetAdded,
+    /// Somebody tests the target.
+    #[serde(rename = "target.test")]
+    Test,
+}
+
+/// How loudly a message should arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Nothing is wrong.
+    Info,
+    /// Something is wrong, but need not wake anybody.
+    Warning,
+    /// Something is down and a person is needed.
+    Critical,
+}
+
+/// What a message says.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Content {
+    /// What it is about.
+    pub topic: Topic,
+    /// How loudly it should arrive.
+    pub severity: Severity,
+    /// Whether it asks a person to act.
+    pub needs_person: bool,
+    /// The members that it is about.
+    pub members: Vec<String>,
+    /// One short line.
+    pub title: String,
+    /// The text, in lines without control characters. It may quote other people and is not escaped.
+    pub lines: Vec<String>,
+    /// Apelora's own commands, which stand between backticks in the text and must stay fit to be copied.
+    pub commands: Vec<String>,
+}
+
+impl Content {
+    /// Creates a message that asks for nothing.
+    pub fn new(topic: Topic, title: &str, lines: impl IntoIterator<Item = String>) -> Self {
+        Self {
+            topic,
+            severity: Severity::Info,
+            needs_person: false,
+            members: Vec::new(),
+            title: one_line(title),
+            lines: lines.into_iter().map(|line| one_line(&line)).collect(),
+            commands: Vec::new(),
+        }
+    }
+}
+
+/// A message as the outbox stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    /// A unique id without dots. A retry keeps it.
+    pub id: String,
+    /// When the message was written, in seconds of Unix time.
+    pub at: i64,
+    /// The address of the web pages, if it is known.
+    pub link: Option<String>,
+    /// What it says.
+    pub content: Content,
+}
+
+/// Replaces line breaks and control characters with spaces, and drops characters that hide or reorder text.
+fn one_line(text: &str) -> String {
+    let is_invisible = |c: &char| {
+        matches!(c, '\u{ad}' | '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}'
+            | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
+    };
+    let breaks_line = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
+    text.chars().filter(|c| !is_invisible(c)).map(|c| if breaks_line(c) { ' ' } else { c }).collect()
+}
+
+/// Lists names as "a, b and c". Beyond ten, the rest is only counted.
+pub(crate) fn list<T: AsRef<str>>(names: &[T]) -> String {
+    const SHOWN: usize = 10;
+    let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+    match names.as_slice() {
+        [] => String::new(),
+        [only] => (*only).to_owned(),
+        _ if names.len() > SHOWN => format!("{} and {} more", names[..SHOWN].join(", "), names.len() - SHOWN),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}

@@ -1,0 +1,55 @@
+//! Asks `apelora-notify` what to say, and stores its answer in the outbox.
+
+use apelora_api::Status;
+use apelora_notify::{HOLD_BATCH, Input, Listener, Memory, Message, Outgoing};
+use apelora_store::{Announcement, AnnouncerState, QueuedMessage, StoreError};
+
+use super::{is_heartbeat, message_id};
+use crate::app::App;
+
+/// Queues the messages that are due. Returns the verdict, or `None` if it could not be read.
+pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Option<Status>, StoreError> {
+    // The memory is read first. If the decision is stored, its facts are therefore newer than the memory's.
+    let AnnouncerState { now, version, memory, hold_events } =
+        app.store().announcer_state(HOLD_BATCH).await?;
+    let targets = app.store().targets().await?;
+    let Ok(status) = app.status().await else { return Ok(None) };
+
+    let listeners: Vec<Listener> = targets
+        .iter()
+        .filter(|target| !is_heartbeat(target))
+        .map(|target| Listener { id: target.id.to_string(), everything: target.settings.everything })
+        .collect();
+    if listeners.is_empty() {
+        return Ok(Some(status));
+    }
+    let (mut keys, events): (Vec<_>, Vec<_>) =
+        hold_events.into_iter().map(|stored| (stored.seq, (stored.at, stored.event))).unzip();
+    let memory = Memory::from_json(&memory);
+    let input = Input { now, status: &status, hold_events: &events, listeners: &listeners };
+    let announced = apelora_notify::announce(&memory, &input);
+    if announced.memory == memory && announced.messages.is_empty() {
+        return Ok(Some(status));
+    }
+    if !announced.covers_hold_events {
+        keys.clear();
+    }
+    let queued = |Outgoing { to, content }| {
+        let at = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        let message = Message { id: message_id(app), at, link: link.map(str::to_owned), content };
+        QueuedMessage {
+            targets: targets
+                .iter()
+                .map(|target| target.id)
+                .filter(|id| to.contains(&id.to_string()))
+                .collect(),
+            message: serde_json::to_string(&message).unwrap_or_default(),
+        }
+    };
+    let messages = announced.messages.into_iter().map(queued).collect();
+    // If this is not stored, another server was faster.
+    app.store()
+        .announce(&Announcement { version, memory: announced.memory.to_json(), hold_events: keys, messages })
+        .await?;
+    Ok(Some(status))
+}

@@ -1,0 +1,179 @@
+//! Tests of targets, hold events and the outbox.
+
+use std::time::Duration;
+
+use apelora_maintenance::Operation;
+use apelora_store::{Announcement, AttemptResult, Claim, QueuedMessage, Store, StoredTarget, TargetSettings};
+use futures_util::future::join_all;
+
+use crate::lab::{add, make_node, on_every_engine, operate, stamp, system};
+
+/// Longer than any test runs, so that only a shifted clock ends a claim or a pause.
+const LONG: Duration = Duration::from_secs(1_800);
+
+fn settings(name: &str, everything: bool) -> TargetSettings {
+    let (kind, host) = ("ntfy".to_owned(), "example.org".to_owned());
+    TargetSettings { name: name.to_owned(), kind, host, everything, secrets: "{\"a\": \"SECRET\"}".into() }
+}
+
+async fn add_target(store: &Store, name: &str, everything: bool) -> StoredTarget {
+    assert!(store.add_target(&settings(name, everything), &system(), &stamp()).await.unwrap());
+    target(store, name).await
+}
+
+async fn target(store: &Store, name: &str) -> StoredTarget {
+    store.targets().await.unwrap().into_iter().find(|target| target.settings.name == name).unwrap()
+}
+
+/// Returns an announcement of `messages`, based on the present memory, that covers all hold events.
+async fn announcement(store: &Store, to: &[&StoredTarget], messages: &[&str]) -> Announcement {
+    let state = store.announcer_state(100).await.unwrap();
+    let targets: Vec<_> = to.iter().map(|target| target.id).collect();
+    let queued = |message: &&str| QueuedMessage { targets: targets.clone(), message: (*message).to_owned() };
+    Announcement {
+        version: state.version,
+        memory: messages.concat(),
+        hold_events: state.hold_events.iter().map(|event| event.seq).collect(),
+        messages: messages.iter().map(queued).collect(),
+    }
+}
+
+async fn queue(store: &Store, to: &[&StoredTarget], messages: &[&str]) {
+    assert!(store.announce(&announcement(store, to, messages).await).await.unwrap());
+}
+
+async fn claim(store: &Store, target: &StoredTarget) -> Option<Claim> {
+    store.claim_target(target.id, LONG, true).await.unwrap()
+}
+
+fn text(claim: &Claim) -> &str {
+    &claim.message.as_ref().unwrap().message
+}
+
+const DELIVERED: AttemptResult =
+    AttemptResult { error: None, failing: false, keep_message: false, pause: Duration::ZERO };
+
+fn failed() -> AttemptResult {
+    AttemptResult { error: Some("HTTP 503".to_owned()), failing: true, keep_message: true, pause: LONG }
+}
+
+#[tokio::test]
+async fn of_several_servers_one_queues_and_one_sends() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let (a, b) = (add_target(&store, "a", true).await, add_target(&store, "b", false).await);
+        let same = announcement(&store, &[&a, &b], &["first 🔥", "second"]).await;
+        let stored = join_all((0..5).map(|_| store.announce(&same))).await;
+        assert_eq!(stored.into_iter().filter(|stored| *stored.as_ref().unwrap()).count(), 1);
+        queue(&store, &[&a], &["third"]).await;
+
+        for expected in ["first 🔥", "second", "third"] {
+            let claims: Vec<_> =
+                join_all((0..5).map(|_| claim(&store, &a))).await.into_iter().flatten().collect();
+            assert_eq!(claims.iter().map(text).collect::<Vec<_>>(), [expected]);
+            assert!(!target(&store, "a").await.is_due && target(&store, "b").await.is_due);
+            store.record_attempt(&claims[0], &DELIVERED).await.unwrap();
+        }
+        assert_eq!(claim(&store, &a).await, None);
+        let (a, b) = (target(&store, "a").await, target(&store, "b").await);
+        assert_eq!((a.waiting, a.delivered_at.is_some(), b.waiting, b.delivered_at), (0, true, 2, None));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_expired_claim_is_taken_over_and_its_late_failure_is_ignored() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let a = add_target(&store, "a", true).await;
+        queue(&store, &[&a], &["first"]).await;
+        let old = claim(&store, &a).await.unwrap();
+        store.shift_clock(LONG);
+        let new = claim(&store, &a).await.unwrap();
+        assert_eq!(text(&new), "first");
+        store.record_attempt(&old, &AttemptResult { pause: Duration::ZERO, ..failed() }).await.unwrap();
+        let now = target(&store, "a").await;
+        assert_eq!((now.is_due, now.error, now.waiting), (false, None, 1));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_good_test_ends_a_pause_but_not_a_claim() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let a = add_target(&store, "a", true).await;
+        queue(&store, &[&a], &["first"]).await;
+        store.record_attempt(&claim(&store, &a).await.unwrap(), &failed()).await.unwrap();
+        let now = target(&store, "a").await;
+        assert_eq!((now.is_due, now.failing, now.error.as_deref()), (false, true, Some("HTTP 503")));
+
+        store.shift_clock(LONG);
+        let again = claim(&store, &a).await.unwrap();
+        assert_eq!((again.failures, again.message.as_ref().unwrap().failures), (1, 1));
+        store.record_target_works(a.id).await.unwrap();
+        assert!(!target(&store, "a").await.is_due);
+        store.record_attempt(&again, &failed()).await.unwrap();
+        store.record_target_works(a.id).await.unwrap();
+        let now = target(&store, "a").await;
+        assert_eq!((now.is_due, now.failing, now.error, now.waiting), (true, false, None, 1));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn hold_events_are_stored_only_for_a_listener_and_end_with_their_message() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let events = async || {
+            let stored = store.announcer_state(100).await.unwrap().hold_events;
+            stored
+                .into_iter()
+                .map(|stored| (stored.event.released, stored.event.entry_type))
+                .collect::<Vec<_>>()
+        };
+        let node = make_node(&store, "n1").await;
+        add_target(&store, "pager", false).await;
+        operate(&store, &node, &add("operator_hold", None), &system(), &stamp()).await.unwrap();
+        assert_eq!(events().await, []);
+
+        let all = add_target(&store, "all", true).await;
+        let long = "🔥".repeat(16_000);
+        operate(&store, &node, &add("hardware_failure", Some(&long)), &system(), &stamp()).await.unwrap();
+        assert_eq!(events().await, [(false, "hardware_failure".to_owned())]);
+        let decided = announcement(&store, &[&all], &["placed"]).await;
+        operate(&store, &node, &Operation::ReleaseAll, &system(), &stamp()).await.unwrap();
+        assert!(store.announce(&decided).await.unwrap());
+        let mut left = events().await;
+        left.sort();
+        assert_eq!(left, [(true, "hardware_failure".to_owned()), (true, "operator_hold".to_owned())]);
+
+        assert_eq!(store.prune_outbox(LONG).await.unwrap(), 0);
+        store.shift_clock(2 * LONG);
+        assert_eq!(store.prune_outbox(LONG).await.unwrap(), 3);
+        assert_eq!((events().await, target(&store, "all").await.waiting), (vec![], 0));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_removed_target_takes_its_messages_along_and_no_secret_is_audited() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let a = add_target(&store, "a", true).await;
+        assert!(!store.add_target(&settings("a", false), &system(), &stamp()).await.unwrap());
+        queue(&store, &[&a], &["first", "second"]).await;
+        let outdated = announcement(&store, &[&a], &["third"]).await;
+        assert_eq!(store.remove_target(&a, &system(), &stamp()).await.unwrap(), Some(2));
+        assert_eq!(store.remove_target(&a, &system(), &stamp()).await.unwrap(), None);
+        assert!(!store.announce(&outdated).await.unwrap());
+        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_outbox").await, 0);
+
+        let query = apelora_store::AuditQuery { limit: 10, ..Default::default() };
+        let rows = store.audit(&query).await.unwrap();
+        let actions: Vec<_> = rows.iter().map(|row| row.action.as_str()).collect();
+        assert_eq!(actions, ["notify.target.added", "notify.target.removed"]);
+        assert!(!format!("{rows:?} {a:?}").contains("SECRET"));
+    })
+    .await;
+}
