@@ -22,6 +22,9 @@ RESULTS=$WORK/results/${SUITE:-}
 # Why the suite replay is skipped, which is allowed at every level.
 # shellcheck disable=SC2034 # used by the scripts that read this one
 NO_PUBLISHED_ANSWERS="the published BMC and MAAS answers are not in ../shared/contracts"
+# Why the suite notify skips its case with a real ntfy server, which is allowed at every level.
+# shellcheck disable=SC2034 # used by the scripts that read this one
+NO_NTFY="ntfy needs micromamba and conda-forge"
 
 die() { printf 'scripts/test: %s\n' "$*" >&2; exit 2; }
 say() { printf '\n== %s\n' "$*"; }
