@@ -109,11 +109,8 @@ fn headline(status: &Status, all: &Instances) -> Headline {
         _ if !all.current => {
             Headline::new(Tone::Wrong, "This is the last known state, and it may be outdated.")
         }
-        0 => Headline::new(
-            if protected == total { Tone::Fine } else { Tone::Wait },
-            of_all(protected, "protected"),
-        )
-        .with_detail("If its server fails, a protected instance moves to another one without a person."),
+        0 => Headline::new(verdict::tone(status), of_all(protected, "protected"))
+            .with_detail("If its server fails, a protected instance moves to another one without a person."),
         down => Headline::new(verdict::tone(status), of_all(down, "down")),
     }
 }
