@@ -89,12 +89,12 @@ groups:
           summary: "Switching a member off has been refused for over 5 minutes: {{ $labels.reason }}"
           description: "docs/fencing.md, Reasons, says what {{ $labels.reason }} means and what to do."
 
-      # A reboot under a lock is planned work. After that, a forgotten lock looks like an outage.
+      # A reboot under a lock is planned work. If instances wait longer, ApeloraPersonNeeded fires too.
       - alert: ApeloraLockedMemberOffline
         expr: max(apelora_cluster_members_locked_offline) > 0
         for: 10m
         labels:
-          severity: critical
+          severity: warning
         annotations:
           summary: "A member is Offline, and a power lock keeps it from being switched off"
           description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it: ask. If nobody does, `apelora member work stop MEMBER --switch-off --note TEXT`."

@@ -162,7 +162,7 @@ tests:
       - alertname: ApeloraLockedMemberOffline
         eval_time: 13m
         exp_alerts:
-          - exp_labels: {severity: critical}
+          - exp_labels: {severity: warning}
             exp_annotations:
               summary: "A member is Offline, and a power lock keeps it from being switched off"
               description: "Its instances do not start elsewhere before it is proven off. `apelora member list` says who works on it: ask. If nobody does, `apelora member work stop MEMBER --switch-off --note TEXT`."

@@ -14,6 +14,9 @@ use crate::reason::ReasonCode;
 use crate::time::BootTime;
 use crate::write::{Check, CheckFinding};
 
+/// How soon a BMC is read again after it has missed one check.
+const SECOND_CHANCE: Duration = Duration::from_secs(30);
+
 /// The state of the drill, the periodic check of all BMCs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Drill {
@@ -28,6 +31,8 @@ pub(crate) struct DrillState {
     entry: Option<Arc<MapEntry>>,
     pub(crate) read_at: Option<BootTime>,
     pub(crate) finding: Option<CheckFinding>,
+    /// Whether the latest check got no proper answer, although the one before had passed.
+    pub(crate) has_missed_once: bool,
     /// When the BMC first read Off while the cluster listed the member as Online.
     pub(crate) off_while_online_since: Option<BootTime>,
 }
@@ -41,7 +46,7 @@ impl Drill {
     /// Chooses the member whose BMC is read next. The candidates are, in order of priority:
     ///
     /// * An Online member whose BMC read Off at least `distrust_after` ago. A second Off reading would show
-    ///   that the BMC contradicts the cluster.
+    ///   that the BMC contradicts the cluster. Or a BMC that has missed one check.
     /// * A member that fell silent since its BMC was last read.
     /// * The member whose BMC was read least recently. A changed entry counts as never read.
     ///
@@ -59,7 +64,8 @@ impl Drill {
             let state = map.get(member).and_then(|entry| self.state_for(member, entry)).unwrap_or(&unread);
             let is_overdue =
                 state.off_while_online_since.is_some_and(|since| now.since(since) >= limits.distrust_after);
-            let needs_second_reading = is_overdue && state.finding != Some(CheckFinding::Contradiction);
+            let needs_second_reading = (is_overdue && state.finding != Some(CheckFinding::Contradiction))
+                || (state.has_missed_once && state.read_at.is_some_and(|at| now.since(at) >= SECOND_CHANCE));
             // A silent member's power state shows whether it may be booting. A person who wants to confirm
             // the member off needs that state too.
             let fell_silent =
@@ -103,6 +109,9 @@ impl Drill {
     ) -> Option<Check> {
         let state = self.members.entry(member.clone()).or_default();
         (state.entry, state.read_at) = (Some(Arc::clone(entry)), Some(now));
+        let is_missed =
+            matches!(result, Err(ReasonCode::BmcUnreachable | ReasonCode::Deadline | ReasonCode::HttpStatus));
+        state.has_missed_once = is_missed && state.finding == Some(CheckFinding::Good);
         let first = state.off_while_online_since.take();
         let finding = match (result, context.cluster) {
             (Err(reason), _) => CheckFinding::Bad(*reason),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
+use crate::OpenEnum;
 use crate::cluster_view::{EvacuationStatus, Healing, ListedStatus};
 use crate::decide::{Action, Verdict};
 use crate::decision_input::{HardwareMatch, LastSignOfLife, MemberFacts, World};
@@ -19,7 +20,7 @@ use crate::event::SignOfLife;
 use crate::guard::MeasuredValue;
 use crate::reason::ReasonCode;
 use crate::restart_plan::PlanKind;
-use crate::status::{CheckStatus, InstanceStatus};
+use crate::status::{Activity, CheckStatus, InstanceStatus};
 use crate::stored_rows::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
 use crate::supervisor::{Obstacle, Retries};
 use crate::time::format_duration;
@@ -471,7 +472,9 @@ impl Situation<'_> {
 
     /// Whether instances are down for as long as the member is.
     fn has_waiting_instances(&self) -> bool {
-        self.instances.iter().any(|instance| instance.plan != PlanKind::Move)
+        let is_stopped =
+            |instance: &InstanceStatus| instance.activity == Some(OpenEnum::Known(Activity::Stopped));
+        self.instances.iter().any(|instance| instance.plan != PlanKind::Move && !is_stopped(instance))
     }
 
     /// The age of the member's shutdown lock, if that is its only power lock.

@@ -35,7 +35,7 @@ pub struct Forecast {
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Doubt {
-    /// This leader has no result for the member's entry in the BMC map yet.
+    /// This leader has no result for the member's entry in the BMC map yet, or must read the BMC once more.
     NotCheckedYet,
     /// The member's BMC has not been checked for much longer than a round of checks takes.
     CheckOverdue,
@@ -121,7 +121,7 @@ impl Supervisor {
         let state = self.drill.state_for(member, entry);
         let is_old = |at: BootTime| now.since(at) > 2 * self.limits.drill_round;
         match state.and_then(|state| Some((state, state.finding?))) {
-            Some((_, CheckFinding::Bad(reason))) => Ok(Some(reason)),
+            Some((state, CheckFinding::Bad(reason))) if !state.has_missed_once => Ok(Some(reason)),
             Some((state, _)) if state.read_at.is_some_and(is_old) => Err(Doubt::CheckOverdue),
             // An Off reading means that the member has just died, or that the BMC is another server's.
             Some((state, CheckFinding::Good)) if state.off_while_online_since.is_none() => Ok(None),

@@ -64,6 +64,8 @@ pub struct Instance {
     pub was_running: bool,
     /// Whether the instance really ran. An evacuation stops instances and keeps their last power state.
     pub is_running: bool,
+    /// Whether the instance has not started since its member was away. Only the stored inventory sets this.
+    pub awaits_start: bool,
     /// Whether the instance has a saved memory image. A start without it would delete the image.
     pub stateful: bool,
     /// The instance's `cluster.evacuate` setting.
@@ -100,6 +102,7 @@ impl Instance {
             delay: Duration::ZERO,
             was_running: true,
             is_running: true,
+            awaits_start: false,
             stateful: false,
             evacuate: Evacuate::Auto,
             group: None,

@@ -50,6 +50,9 @@ pub struct PassStatus<W = World> {
     pub second: Option<MemberName>,
     /// Why the member list could not be read.
     pub problem: Option<String>,
+    /// How long ago this leader last read the member list, or was elected.
+    #[serde(default)]
+    pub list_age_ms: u64,
     /// The complete input of the decision. `apelora fence replay` can replay the decision from it.
     pub world: W,
 }

@@ -168,6 +168,11 @@ impl Supervisor {
         self.latest.as_ref().map(|l| l.decided_at)
     }
 
+    /// When the latest readable member list was requested, or when this leader was elected.
+    pub const fn listed_at(&self) -> BootTime {
+        self.tracker.latest_view_at
+    }
+
     /// The member and the record of the power-off in progress.
     pub fn in_progress(&self) -> Option<(&MemberName, RecordId)> {
         self.power_off.as_ref().map(|e| (&e.member, e.record))

@@ -21,22 +21,24 @@ pub struct WorkerReport {
     pub host: Host,
     /// Whether the worker runs with `--dry-run`.
     pub dry_run: bool,
-    /// Whether the worker competes for the leader lease, and reads the cluster as well as a leader must.
-    pub may_lead: bool,
+    /// Whether the worker competes for the leader lease.
+    pub competes: bool,
+    /// Whether the worker gets the member lists that the guards ask for.
+    pub reads_cluster: bool,
     /// The members for which the worker has an entry in its BMC map, and that entry's passwords.
     pub bmcs: Vec<MemberName>,
     /// The host of the database server that the worker is connected to.
     pub database: Host,
     /// How many Galera servers have the data. It is 1 for any other database.
     pub database_copies: usize,
-    /// The operator's assurance that the database survives its host (`APELORA_DATABASE_FAILS_OVER`).
-    pub database_fails_over: bool,
+    /// Whether the operator has named `database` (`APELORA_DATABASE_RUNS_ON`).
+    pub is_database_attested: bool,
 }
 
 /// A host, which may be a member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Host {
-    /// Its name or address.
+    /// Its name or address. An instance of the cluster can be named as `project/name`.
     pub name: String,
     /// The member that it is, if it is one.
     pub member: Option<MemberName>,

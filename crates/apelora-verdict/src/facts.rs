@@ -1,5 +1,7 @@
 //! The input of the verdict.
 
+use std::time::Duration;
+
 use apelora_api::Level;
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
@@ -7,11 +9,14 @@ use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::status::{InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::worker_report::WorkerReport;
 
+/// How long the member list may be unreadable before a person is asked. An election in Incus is over sooner.
+const UNREADABLE_LIMIT: Duration = Duration::from_secs(45);
+
 /// Everything that the verdict depends on.
 #[derive(Clone, Debug)]
 pub struct Facts<'a> {
     /// Whether a leader watches the cluster.
-    pub watch: Watch<'a>,
+    pub watch: LeaderView<'a>,
     /// The members, and the names that only the BMC map or the database has, sorted by name.
     pub servers: Vec<Server<'a>>,
     /// The workers that run, with the leader.
@@ -24,9 +29,11 @@ pub struct Facts<'a> {
 
 /// Whether a leader watches the cluster. The texts explain the problem and its remedy in whole sentences.
 #[derive(Clone, Debug)]
-pub enum Watch<'a> {
+pub enum LeaderView<'a> {
     /// The leader's latest pass is recent.
-    Current(Leading<'a>),
+    Current(CurrentPass<'a>),
+    /// The leader has only just stopped, and another worker is about to make its first pass.
+    Changing(String),
     /// No worker has finished a pass lately.
     Stale(String),
     /// The leader's report cannot be read, or the database of this host has lost its majority.
@@ -35,11 +42,11 @@ pub enum Watch<'a> {
 
 /// What the leader's latest pass says about the cluster as a whole.
 #[derive(Clone, Debug)]
-pub struct Leading<'a> {
+pub struct CurrentPass<'a> {
     /// The leader's report about itself; `None` if there is none yet, or it has given up the leader lease.
     pub worker: Option<&'a WorkerReport>,
-    /// Why the member list could not be read.
-    pub problem: Option<&'a str>,
+    /// Why the member list could not be read, and for how long it has not been.
+    pub problem: Option<(&'a str, Duration)>,
     /// The leader's BMC map.
     pub map: &'a MapStatus,
 }
@@ -66,42 +73,53 @@ pub struct Server<'a> {
 }
 
 /// Why nothing can be said about the members.
-pub(crate) struct Blind {
+pub(crate) struct MissingView {
     pub(crate) code: &'static str,
     pub(crate) level: Level,
+    pub(crate) needs_person: bool,
     pub(crate) headline: &'static str,
     pub(crate) sentence: String,
 }
 
-impl<'a> Watch<'a> {
+impl<'a> LeaderView<'a> {
     /// Returns the leader's pass, if it shows the members as they are now.
-    pub(crate) fn usable(&self) -> Result<&Leading<'a>, Blind> {
-        let blind = |code, level, headline, sentence| Err(Blind { code, level, headline, sentence });
-        match self {
-            Self::Current(Leading { problem: Some(problem), .. }) => blind(
+    pub(crate) fn usable(&self) -> Result<&CurrentPass<'a>, MissingView> {
+        let (code, level, needs_person, headline, sentence) = match self {
+            Self::Current(CurrentPass { problem: Some((problem, time)), .. }) => (
                 "cluster_unreadable",
                 Level::Down,
-                "The cluster does not answer, so no server is protected. You are needed.",
+                *time >= UNREADABLE_LIMIT,
+                "The cluster does not answer, so no server is protected.",
                 format!(
-                    "Nothing is switched off or restarted while the member list cannot be read. Look at the servers, \
-                     their network and APELORA_INCUS_URL. The worker says: {}.",
+                    "Nothing is switched off or restarted while the member list cannot be read. If that lasts, look at \
+                     the servers, their network and APELORA_INCUS_URL. The worker says: {}.",
                     problem.trim_end_matches('.')
                 ),
             ),
-            Self::Current(leading) => Ok(leading),
-            Self::Stale(sentence) => blind(
+            Self::Current(leading) => return Ok(leading),
+            Self::Changing(text) => (
+                "leader_changes",
+                Level::Down,
+                false,
+                "No server is watched until a worker has taken the lead.",
+                text.clone(),
+            ),
+            Self::Stale(text) => (
                 "no_leader",
                 Level::Down,
-                "Nobody watches the servers, so none is protected. You are needed.",
-                sentence.clone(),
+                true,
+                "Nobody watches the servers, so none is protected.",
+                text.clone(),
             ),
-            Self::Unknown(sentence) => blind(
+            Self::Unknown(text) => (
                 "cannot_tell",
                 Level::Unknown,
+                true,
                 "This host cannot tell how the servers are.",
-                sentence.clone(),
+                text.clone(),
             ),
-        }
+        };
+        Err(MissingView { code, level, needs_person, headline, sentence })
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     let is_settled =
         off.0.len() == failed.len() && !has_code("other_failure") && outcome.restarting.is_empty();
     match (off.is_empty(), status.protected) {
-        _ if !is_settled => {}
+        _ if !is_settled && !sentences.is_empty() => {}
         (false, 0) if outcome.waiting.is_empty() => {
             sentences.push(format!("Until you switch {off} on, a second failure needs you."));
         }

@@ -17,7 +17,7 @@ mod text;
 
 use apelora_api::{Activity, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
 
-pub use facts::{Facts, Leading, Server, Watch};
+pub use facts::{CurrentPass, Facts, LeaderView, Server};
 
 use crate::findings::finding;
 use crate::instances::Placed;
@@ -35,9 +35,15 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             findings.extend(notes::about_cluster(facts, leading, &placed));
             (Some(causes), None)
         }
-        Err(blind) => {
-            findings.push(finding(blind.code, blind.level, blind.sentence).needing_person().into());
-            (None, Some(blind.headline))
+        Err(missing) => {
+            let call =
+                if missing.needs_person && missing.level == Level::Down { " You are needed." } else { "" };
+            findings.push(
+                finding(missing.code, missing.level, missing.sentence)
+                    .needing_person_if(missing.needs_person)
+                    .into(),
+            );
+            (None, Some(format!("{}{call}", missing.headline)))
         }
     };
     findings.extend(notes::about_messages(facts));
@@ -60,13 +66,13 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         instances: placed.len(),
         down: placed.iter().filter(|instance| instance.is_down()).map(Placed::label).collect(),
     };
-    status.headline = headline.map_or_else(|| headline::compose(facts, &placed, &status), str::to_owned);
+    status.headline = headline.unwrap_or_else(|| headline::compose(facts, &placed, &status));
     status
 }
 
 /// Lists all instances with the members that they are on and would go to.
 pub fn instances(facts: &Facts<'_>) -> Instances {
-    let (status, current) = (verdict(facts), facts.watch.usable().is_ok());
+    let current = facts.watch.usable().is_ok();
     let placed = instances::place(&facts.servers);
     let causes = facts.watch.usable().ok().map(|leading| protection::causes(facts, leading, &placed));
     let describe = |instance: &Placed<'_>| {
@@ -82,7 +88,7 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
             activity: activity.unwrap_or(OpenEnum::Known(Activity::Unknown)),
             protected: is_recovered && instance.status.step.is_none() && instance.status.target.is_some(),
             target: instance.status.target.as_ref().map(ToString::to_string),
-            sentence: match status.server(instance.member.as_str()).and_then(|server| server.cause.as_ref()) {
+            sentence: match causes.and_then(|causes| causes.first()).map(Cause::summary) {
                 Some(cause) if !is_recovered && instance.status.step.is_none() => {
                     format!("{} But {} is not protected: {cause}.", instance.status.sentence, instance.member)
                 }

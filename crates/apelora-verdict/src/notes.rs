@@ -1,24 +1,35 @@
 //! Findings that do not depend on a failure: instances that cannot move, nodes, hardware health and messages.
 
+use std::net::IpAddr;
+
 use apelora_api::{Finding, Level};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::Health;
 
-use crate::facts::{Facts, Leading, Server};
+use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
 use crate::instances::Placed;
 use crate::text::Names;
 
 /// Returns notes, which leave a protected cluster protected.
-pub(crate) fn about_cluster(facts: &Facts<'_>, leading: &Leading<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
+pub(crate) fn about_cluster(
+    facts: &Facts<'_>,
+    leading: &CurrentPass<'_>,
+    placed: &[Placed<'_>],
+) -> Vec<Finding> {
     let is_mapped =
         |server: &&Server<'_>| leading.map.members.iter().any(|entry| entry.member == *server.name);
-    let strangers = facts.servers.iter().filter(|server| server.condition.state == MemberState::NotAMember);
+    let others = facts.servers.iter().filter(|server| server.condition.state == MemberState::NotAMember);
     let notes = facts
         .members()
         .filter_map(health)
-        .chain(strangers.filter(is_mapped).map(|server| stranger(server, facts)));
-    notes.chain(unbound(facts)).chain(immovable(facts, placed)).map(Finding::from).collect()
+        .chain(others.filter(is_mapped).map(|server| unknown_map_entry(server, facts)));
+    notes
+        .chain(unbound(facts))
+        .chain(unknown_database(leading))
+        .chain(immovable(facts, placed))
+        .map(Finding::from)
+        .collect()
 }
 
 pub(crate) fn about_messages(facts: &Facts<'_>) -> Option<Finding> {
@@ -37,11 +48,7 @@ pub(crate) fn about_messages(facts: &Facts<'_>) -> Option<Finding> {
 }
 
 fn health(server: &Server<'_>) -> Option<Draft> {
-    let word = match server.status?.health.as_ref()?.known()? {
-        Health::Ok => return None,
-        Health::Warning => "Warning",
-        Health::Critical => "Critical",
-    };
+    let word = server.status?.health.as_ref()?.known().filter(|health| *health != Health::Ok)?.redfish_name();
     let node = server.node.filter(|_| !server.is_in_maintenance);
     let offer =
         if node.is_some() { " Look at the BMC's log. If hardware has failed, place a hold." } else { "" };
@@ -60,7 +67,7 @@ fn health(server: &Server<'_>) -> Option<Draft> {
 }
 
 /// Describes an entry of the BMC map that names no member.
-fn stranger(server: &Server<'_>, facts: &Facts<'_>) -> Draft {
+fn unknown_map_entry(server: &Server<'_>, facts: &Facts<'_>) -> Draft {
     let name = server.name;
     let short = |name: &str| name.trim().split('.').next().unwrap_or_default().to_lowercase();
     let similar = facts.members().find(|member| short(member.name.as_str()) == short(name.as_str()));
@@ -69,6 +76,20 @@ fn stranger(server: &Server<'_>, facts: &Facts<'_>) -> Draft {
     });
     let sentence = format!("The BMC map names {name}, which is not a member of the cluster. {advice}");
     finding("not_a_member", Level::Protected, sentence).with_command("apelora bmc check".to_owned())
+}
+
+/// Says what is assumed about a database server that is known only by an address of no member.
+fn unknown_database(leading: &CurrentPass<'_>) -> Option<Draft> {
+    let leader =
+        leading.worker.filter(|leader| !leader.is_database_attested && leader.database != leader.host)?;
+    let address: IpAddr = leader.database.name.parse().ok()?;
+    leader.database.member.is_none().then(|| {
+        let sentence = format!(
+            "Apelora's database is at {address}, which is taken to be outside the cluster. Confirm that with \
+             APELORA_DATABASE_RUNS_ON=none, or name the member or instance there."
+        );
+        finding("database_host_unknown", Level::Protected, sentence)
+    })
 }
 
 fn unbound(facts: &Facts<'_>) -> Option<Draft> {

@@ -10,10 +10,10 @@ use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::MapCondition;
 use apelora_fencing::{MemberName, ReasonCode};
 
-use crate::facts::{Facts, Leading, Server};
+use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::finding;
 use crate::instances::Placed;
-use crate::succession;
+use crate::succession::{self, LocatedWorker};
 use crate::text::Names;
 
 /// Why a member is not protected.
@@ -36,6 +36,8 @@ pub(crate) enum Cause {
     Database,
     /// The named worker could lead next, and cannot use the member's BMC.
     SuccessorLacksBmc(String),
+    /// The named worker could lead next, and does not get the member lists that the guards ask for.
+    SuccessorLacksCluster(String),
     /// The named instances would find no target.
     Stays(StayReason, Names),
 }
@@ -43,33 +45,35 @@ pub(crate) enum Cause {
 /// The causes of each member, the most important first. A protected member has none.
 pub(crate) type Causes<'a> = BTreeMap<&'a MemberName, Vec<Cause>>;
 
-pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &Leading<'_>, placed: &[Placed<'_>]) -> Causes<'a> {
+pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Causes<'a> {
+    let leader = leading.worker.map(|leader| LocatedWorker::new(leader, placed));
+    let workers: Vec<_> = facts.workers.iter().map(|worker| LocatedWorker::new(worker, placed)).collect();
     let of_server = |server: &Server<'_>| match server.condition.state {
         _ if server.is_in_planned_work() => vec![Cause::Away("it is in planned work")],
         _ if server.is_off() => vec![Cause::Away("it is off")],
         MemberState::Unknown if server.runs() => vec![Cause::OtherVersion],
         MemberState::Unknown => vec![Cause::Away("its state is not known")],
         _ if !server.runs() => vec![Cause::Away("it is silent")],
-        _ => of_running_server(server, facts, leading, placed),
+        _ => of_running_server(server, leader.as_ref(), &workers, placed),
     };
     facts.members().map(|server| (server.name, of_server(server))).collect()
 }
 
 fn of_running_server(
     server: &Server<'_>,
-    facts: &Facts<'_>,
-    leading: &Leading<'_>,
+    leader: Option<&LocatedWorker<'_>>,
+    workers: &[LocatedWorker<'_>],
     placed: &[Placed<'_>],
 ) -> Vec<Cause> {
     let Some(forecast) = server.status.and_then(|status| status.forecast.as_ref()) else {
-        let is_older = leading.worker.is_none();
+        let is_older = leader.is_none();
         return vec![if is_older { Cause::OtherVersion } else { Cause::Doubt(Doubt::NotListedYet) }];
     };
     let refusals =
         forecast.refusals.iter().map(|reason| reason.known().map_or(Cause::OtherVersion, Cause::Refused));
     let mut causes: Vec<_> = refusals.collect();
-    causes.extend(match leading.worker {
-        Some(leader) => succession::obstacle(server.name, leader, &facts.workers, placed),
+    causes.extend(match leader {
+        Some(leader) => succession::obstacle(server.name, leader, workers),
         None => Some(Cause::LeaderChanges),
     });
     let mut stays: BTreeMap<StayReason, Names> = BTreeMap::new();
@@ -93,7 +97,7 @@ fn of_running_server(
 }
 
 /// Returns one finding for each cause, with all the members that have it.
-pub(crate) fn findings(facts: &Facts<'_>, leading: &Leading<'_>, causes: &Causes<'_>) -> Vec<Finding> {
+pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Causes<'_>) -> Vec<Finding> {
     let mut groups: Vec<(&Cause, Names)> = Vec::new();
     for (member, cause) in
         causes.iter().flat_map(|(member, all)| all.iter().map(move |cause| (member, cause)))
@@ -105,7 +109,7 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &Leading<'_>, causes: &Causes
     }
     let away: Names = facts.members().filter(|server| !server.runs()).map(|server| server.name).collect();
     let has_planned_work = facts.members().any(Server::is_in_planned_work);
-    let context = Context { leading, away, has_planned_work };
+    let context = RemedyContext { leading, away, has_planned_work };
     let mut findings: Vec<_> =
         groups.iter().filter_map(|(cause, members)| cause.finding(members, &context)).collect();
     if causes.is_empty() {
@@ -116,8 +120,8 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &Leading<'_>, causes: &Causes
 }
 
 /// What the remedy of a cause depends on.
-struct Context<'a> {
-    leading: &'a Leading<'a>,
+struct RemedyContext<'a> {
+    leading: &'a CurrentPass<'a>,
     /// The members that do not run, or are evacuated.
     away: Names,
     has_planned_work: bool,
@@ -157,7 +161,12 @@ impl Cause {
             Self::OnlyWorker => "no other worker could lead",
             Self::Database => "it runs Apelora's database",
             Self::SuccessorLacksBmc(worker) => {
-                return format!("worker {worker} would lead, and cannot use its BMC");
+                return format!("worker {worker} could lead, and cannot use its BMC");
+            }
+            Self::SuccessorLacksCluster(worker) => {
+                return format!(
+                    "worker {worker} could lead, and does not get the member list from two members"
+                );
             }
             Self::Stays(StayReason::NoRoom, instances) => {
                 return format!("no other server has room for {instances}");
@@ -178,17 +187,18 @@ impl Cause {
             Self::OnlyWorker => "only_worker",
             Self::Database => "only_database",
             Self::SuccessorLacksBmc(_) => "successor_lacks_bmc",
+            Self::SuccessorLacksCluster(_) => "successor_lacks_cluster",
             Self::Stays(StayReason::NoRoom, _) => "no_room",
             Self::Stays(..) => "no_restart_target",
         }
     }
 
-    fn finding(&self, members: &Names, context: &Context<'_>) -> Option<Finding> {
+    fn finding(&self, members: &Names, context: &RemedyContext<'_>) -> Option<Finding> {
         let (text, needs_person, command) = match self.remedy(members.first(), context)? {
             Remedy::None(text) => (text, false, None),
             Remedy::Person(text, command) => (text, true, command),
         };
-        let (is, because) = (members.is(), members.pick(":", ", each because"));
+        let (is, because) = (members.is(), members.pick(":", ". For each,"));
         let sentence = format!("{members} {is} not protected{because} {}. {text}", self.summary());
         let level = if *self == Self::OtherVersion { Level::Unknown } else { Level::AtRisk };
         let draft = finding(self.code(), level, sentence).about(members);
@@ -196,7 +206,7 @@ impl Cause {
     }
 
     /// `member` is one of the members that have this cause. Returns `None` if another finding has the remedy.
-    fn remedy(&self, member: &str, context: &Context<'_>) -> Option<Remedy> {
+    fn remedy(&self, member: &str, context: &RemedyContext<'_>) -> Option<Remedy> {
         let passes = || Remedy::None("That passes by itself.".to_owned());
         let person = |text: &str, command: Option<String>| Remedy::Person(text.to_owned(), command);
         Some(match self {
@@ -225,17 +235,31 @@ impl Cause {
                  --dry-run.",
                 Some("apelora bmc check".into()),
             ),
+            Self::OnlyWorker
+            | Self::Database
+            | Self::SuccessorLacksCluster(_)
+            | Self::Stays(StayReason::NoRoom | StayReason::NoTarget, _)
+                if context.has_planned_work || !context.away.is_empty() =>
+            {
+                Remedy::None("That may pass when all servers are back in service.".to_owned())
+            }
+            Self::SuccessorLacksCluster(worker) => Remedy::Person(
+                format!(
+                    "Look at APELORA_INCUS_URL and the client certificate on {worker}, or stop that worker."
+                ),
+                None,
+            ),
             Self::OnlyWorker => Remedy::Person(
                 format!(
                     "A failure of {member} would end the leading worker too. Run a second worker on another host, with \
-                     a database that both reach, or move Apelora to a host outside the cluster. A worker that runs \
-                     already must get the member list from two members."
+                     a database that both reach, or move Apelora to a host outside the cluster. A worker of an \
+                     older version does not count."
                 ),
                 None,
             ),
             Self::Database => person(
-                "Move the database to a host outside the cluster, or run it on three servers with Galera. If it fails \
-                 over by itself, set APELORA_DATABASE_FAILS_OVER=1.",
+                "Move the database to a host outside the cluster, or run it on three servers with Galera. If it runs \
+                 elsewhere or fails over by itself, set APELORA_DATABASE_RUNS_ON=none.",
                 None,
             ),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(
@@ -244,11 +268,6 @@ impl Cause {
                 ),
                 Some(format!("apelora bmc check {member}")),
             ),
-            Self::Stays(StayReason::NoRoom | StayReason::NoTarget, _)
-                if context.has_planned_work || !context.away.is_empty() =>
-            {
-                Remedy::None("That may pass when all servers are back in service.".to_owned())
-            }
             Self::Stays(reason, _) => {
                 let advice = match reason {
                     StayReason::NoRoom => "Free memory on the other servers, or add some.",
@@ -263,7 +282,7 @@ impl Cause {
 }
 
 /// Returns `None` if the refusal passes by itself.
-fn refusal_remedy(reason: ReasonCode, member: &str, context: &Context<'_>) -> Option<Remedy> {
+fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>) -> Option<Remedy> {
     use ReasonCode as R;
     let (away, map) = (&context.away, context.leading.map);
     let check = || Some(format!("apelora bmc check {member}"));

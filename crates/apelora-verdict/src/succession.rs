@@ -1,52 +1,80 @@
 //! Works out who would lead after a member has failed, and whether the database would still answer.
 
+use std::collections::BTreeSet;
+
+use apelora_api::Activity;
 use apelora_fencing::MemberName;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 
-use crate::instances::Placed;
+use crate::instances::{Placed, has_activity};
 use crate::protection::Cause;
 
 /// The number of Galera servers that keeps its majority when one is lost.
 const SAFE_COPIES: usize = 3;
+
+/// A worker, with the members whose failure would end it or its database server.
+pub(crate) struct LocatedWorker<'a> {
+    report: &'a WorkerReport,
+    hosts: BTreeSet<&'a MemberName>,
+    database_hosts: BTreeSet<&'a MemberName>,
+}
+
+impl<'a> LocatedWorker<'a> {
+    pub(crate) fn new(report: &'a WorkerReport, placed: &[Placed<'a>]) -> Self {
+        Self {
+            report,
+            hosts: members_of(&report.host, placed),
+            database_hosts: members_of(&report.database, placed),
+        }
+    }
+}
 
 /// Returns why no able worker would lead if `member` failed now; `None` if one would.
 ///
 /// Any surviving worker can win the leader lease, so all of them must be able to switch the member off.
 pub(crate) fn obstacle(
     member: &MemberName,
-    leader: &WorkerReport,
-    workers: &[&WorkerReport],
-    placed: &[Placed<'_>],
+    leader: &LocatedWorker<'_>,
+    workers: &[LocatedWorker<'_>],
 ) -> Option<Cause> {
-    let is_lost = |host: &Host| member_of(host, placed) == Some(member);
     // Workers that reach one database by different ways may disagree. One that finds it on the member is enough.
-    let is_database_lost = workers.iter().any(|worker| is_lost(&worker.database));
-    let has_database = |worker: &WorkerReport| match worker.database_copies {
-        _ if worker.database_fails_over => true,
-        copies if copies >= SAFE_COPIES => !is_lost(&worker.database),
+    let is_database_lost = workers.iter().any(|worker| worker.database_hosts.contains(member));
+    let has_database = |worker: &LocatedWorker<'_>| match worker.report.database_copies {
+        SAFE_COPIES.. => !worker.database_hosts.contains(member),
         _ => !is_database_lost,
     };
-    if !is_lost(&leader.host) && has_database(leader) {
-        return leader.dry_run.then_some(Cause::DryRun);
+    if !leader.hosts.contains(member) && has_database(leader) {
+        return leader.report.dry_run.then_some(Cause::DryRun);
     }
-    let elsewhere = || workers.iter().filter(|worker| worker.may_lead && !is_lost(&worker.host));
-    let successors: Vec<_> = elsewhere().filter(|worker| has_database(worker)).collect();
-    match successors.as_slice() {
-        [] if elsewhere().next().is_none() => Some(Cause::OnlyWorker),
-        [] => Some(Cause::Database),
-        all if all.iter().any(|worker| worker.dry_run) => Some(Cause::DryRun),
-        all => {
-            let unable = all.iter().find(|worker| !worker.bmcs.contains(member));
-            unable
-                .filter(|_| leader.bmcs.contains(member))
-                .map(|worker| Cause::SuccessorLacksBmc(worker.host.name.clone()))
+    let elsewhere =
+        || workers.iter().filter(|worker| worker.report.competes && !worker.hosts.contains(member));
+    let weakness = |report: &WorkerReport| match () {
+        () if report.dry_run => Some(Cause::DryRun),
+        () if !report.reads_cluster => Some(Cause::SuccessorLacksCluster(report.host.name.clone())),
+        () if leader.report.bmcs.contains(member) && !report.bmcs.contains(member) => {
+            Some(Cause::SuccessorLacksBmc(report.host.name.clone()))
         }
+        () => None,
+    };
+    match () {
+        () if elsewhere().next().is_none() => Some(Cause::OnlyWorker),
+        () if !elsewhere().any(has_database) => Some(Cause::Database),
+        () => elsewhere().filter(|worker| has_database(worker)).find_map(|worker| weakness(worker.report)),
     }
 }
 
-/// Returns the member that a host is, or that runs the instance of the host's name.
-fn member_of<'a>(host: &'a Host, placed: &[Placed<'a>]) -> Option<&'a MemberName> {
-    let short_name = host.name.split('.').next().unwrap_or_default();
-    let instance = || placed.iter().find(|instance| instance.status.name.eq_ignore_ascii_case(short_name));
-    host.member.as_ref().or_else(|| Some(instance()?.member))
+/// Returns the member that a host is, or those that run an instance of the host's name.
+fn members_of<'a>(host: &'a Host, placed: &[Placed<'a>]) -> BTreeSet<&'a MemberName> {
+    if let Some(member) = &host.member {
+        return BTreeSet::from([member]);
+    }
+    let (project, name) =
+        host.name.split_once('/').map_or((None, &*host.name), |(project, name)| (Some(project), name));
+    let name = name.split('.').next().unwrap_or_default();
+    let is_host = |instance: &&Placed<'_>| {
+        instance.status.name.eq_ignore_ascii_case(name)
+            && project.is_none_or(|project| instance.status.project == project)
+            && !has_activity(instance.status, Activity::Stopped)
+    };
+    placed.iter().filter(is_host).map(|instance| instance.member).collect()
 }

@@ -37,7 +37,8 @@ fn worker(on: &str, database: &str, database_copies: usize) -> WorkerReport {
     let bmcs = NAMES.map(Into::into).into();
     WorkerReport {
         host: host(on),
-        may_lead: true,
+        competes: true,
+        reads_cluster: true,
         bmcs,
         database: host(database),
         database_copies,
@@ -115,7 +116,7 @@ impl Cluster {
         member
     }
 
-    fn judge<T>(&self, watch: Option<Watch<'_>>, judge: fn(&Facts<'_>) -> T) -> T {
+    fn judge<T>(&self, watch: Option<LeaderView<'_>>, judge: fn(&Facts<'_>) -> T) -> T {
         let entry = |member: &Member| MappedStatus {
             member: member.status.member.clone(),
             provider: "redfish".into(),
@@ -142,7 +143,7 @@ impl Cluster {
             is_in_maintenance: false,
         });
         judge(&Facts {
-            watch: watch.unwrap_or(Watch::Current(Leading {
+            watch: watch.unwrap_or(LeaderView::Current(CurrentPass {
                 worker: self.workers.first(),
                 problem: None,
                 map: &map,
@@ -216,11 +217,22 @@ fn the_worker_and_its_database_must_outlive_a_member() {
         // The second worker reaches the database at an address that the cluster does not list.
         (vec![worker("s1", "s1", 1), worker("s2", "10.9.0.1", 1)], &["only_database s1"]),
         (vec![worker("ops", "s4", 1)], &["only_database s4"]),
-        (vec![WorkerReport { database_fails_over: true, ..worker("ops", "s4", 1) }], &[]),
+        (vec![worker("ops", "", 1)], &[]),
+        (vec![worker("ops", "10.9.0.1", 1)], &["database_host_unknown"]),
+        (vec![worker("ops", "default/tools", 1)], &["only_database s2"]),
+        (vec![worker("ops", "infra/tools", 1)], &[]),
+        (
+            vec![
+                worker("s1", "db", 1),
+                worker("s2", "db", 1),
+                WorkerReport { reads_cluster: false, ..worker("s3", "db", 1) },
+            ],
+            &["successor_lacks_cluster s1"],
+        ),
         (galera(3), &[]),
         (galera(2), &["only_database s1,s2"]),
         (
-            vec![worker("s1", "db", 1), WorkerReport { may_lead: false, ..worker("s2", "db", 1) }],
+            vec![worker("s1", "db", 1), WorkerReport { competes: false, ..worker("s2", "db", 1) }],
             &["only_worker s1"],
         ),
         (vec![worker("s1", "db", 1), worker("s2", "db", 1), dry(worker("s3", "db", 1))], &["dry_run s1"]),
@@ -333,11 +345,42 @@ fn an_instance_that_needs_a_person_counts_on_a_running_server_too() {
 #[test]
 fn without_a_view_of_the_cluster_nothing_is_protected() {
     let cluster = Cluster::new();
-    for (watch, exit_code) in [(Watch::Stale(String::new()), 2), (Watch::Unknown(String::new()), 3)] {
+    for (watch, exit_code) in [(LeaderView::Stale(String::new()), 2), (LeaderView::Unknown(String::new()), 3)]
+    {
         let status = cluster.judge(Some(watch.clone()), verdict);
         assert_eq!((status.level().exit_code(), status.protected, status.needs_person), (exit_code, 0, true));
         assert!(!cluster.judge(Some(watch), instances).current);
     }
+}
+
+#[test]
+fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
+    let cluster = Cluster::new();
+    let map = MapStatus {
+        condition: MapCondition::None,
+        sha256: None,
+        problem: None,
+        warnings: Vec::new(),
+        members: Vec::new(),
+    };
+    let unreadable = |secs| {
+        let problem = Some(("no answer", std::time::Duration::from_secs(secs)));
+        LeaderView::Current(CurrentPass { worker: None, problem, map: &map })
+    };
+    for (watch, needs_person) in
+        [(LeaderView::Changing(String::new()), false), (unreadable(10), false), (unreadable(45), true)]
+    {
+        let status = cluster.judge(Some(watch), verdict);
+        assert_eq!((status.level(), status.protected, status.needs_person), (Level::Down, 0, needs_person));
+        assert_eq!(status.headline.ends_with("You are needed."), needs_person);
+    }
+}
+
+#[test]
+fn planned_work_on_the_second_worker_s_host_needs_nobody() {
+    let mut cluster = Cluster { workers: vec![worker("s1", "db", 1)], ..Cluster::new() };
+    cluster.member("s2").is_locked = true;
+    cluster.assert(1, false, "2 of 4 servers are protected. s2 is in planned work.");
 }
 
 #[test]

@@ -39,8 +39,8 @@ pub struct WorkerConfig {
     pub verified_only: bool,
     /// Whether to refuse power-offs while a whole failure domain is Offline (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// The operator's assurance that the database survives its host (`APELORA_DATABASE_FAILS_OVER`).
-    pub database_fails_over: bool,
+    /// The member or instance that runs the database, if the operator names it (`APELORA_DATABASE_RUNS_ON`).
+    pub database_runs_on: Option<String>,
     /// The storage lease configuration (`APELORA_SANLOCK_HOSTS`), from [`crate::storage_leases::load_hosts`].
     pub leases: LeaseConfig,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
@@ -162,7 +162,7 @@ impl WorkerConfig {
             bmc_map: None,
             providers: ProviderSettings::default(),
             verified_only: false,
-            database_fails_over: false,
+            database_runs_on: None,
             failure_domain_rule: false,
             leases: LeaseConfig::default(),
             dry_run: false,

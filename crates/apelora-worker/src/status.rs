@@ -131,7 +131,7 @@ impl StatusBuilder {
             pass: supervisor
                 .world()
                 .zip(supervisor.decided_at())
-                .map(|(world, at)| self.pass_status(now, at, world)),
+                .map(|(world, at)| self.pass_status(now, (at, supervisor.listed_at()), world)),
             in_progress: in_progress.map(|(member, record)| InProgress { member: member.clone(), record }),
             map: self.map_status(),
             members,
@@ -170,12 +170,18 @@ impl StatusBuilder {
         Some(situation.condition())
     }
 
-    fn pass_status(&self, now: BootTime, judged_at: BootTime, world: &World) -> PassStatus {
+    fn pass_status(
+        &self,
+        now: BootTime,
+        (judged_at, listed_at): (BootTime, BootTime),
+        world: &World,
+    ) -> PassStatus {
         PassStatus {
             age_ms: millis(now.since(judged_at)),
             responder: self.view.as_ref().map(|view| view.responder().clone()),
             second: self.second.clone(),
             problem: self.problem.clone(),
+            list_age_ms: millis(now.since(listed_at)),
             world: world.clone(),
         }
     }

@@ -254,7 +254,7 @@ fn somebody_works_on_it() {
     assert_condition(&case, MemberState::Locked, false, locked);
     case.facts().offline_for = Some(secs(600));
     assert!(case.condition().needs_person, "its instance has been down for longer than a reboot takes");
-    case.instances.clear();
+    case.instances[0].activity = Some("stopped".into());
     assert!(!case.condition().needs_person, "nothing is down");
     case.lock =
         Some(PowerLock { set_by: "ada".to_owned(), reason: None, since: NOW.saturating_sub(secs(172_800)) });

@@ -29,7 +29,8 @@ impl Recovery {
     pub(super) fn describe_activity(
         &self,
         at: (BootTime, &Supervisor),
-        (member, id): (&MemberName, &InstanceId),
+        (member, autostart_time): (&MemberName, Duration),
+        id: &InstanceId,
         status: &mut InstanceStatus,
     ) {
         let Some((entry, location)) =
@@ -42,7 +43,7 @@ impl Recovery {
         let activity = self.activity(at.1, id, (entry, location));
         (status.location, status.activity) = (Some(location.clone()), Some(OpenEnum::Known(activity)));
         status.needs_person &= !(status.plan == PlanKind::Stay && is_off_for_work(at.1, location));
-        if location == member && !status.needs_person && self.is_start_overdue(at, entry, location) {
+        if location == member && !status.needs_person && time_waited(at, entry, location) >= autostart_time {
             status.needs_person = true;
             status.sentence = format!(
                 "It ran before {location} was away, and has not started since. Start it, or set its boot.autostart to \
@@ -82,19 +83,12 @@ impl Recovery {
         }
     }
 
-    /// Whether the instance's member is back and has had the time to start it.
-    fn is_start_overdue(
-        &self,
-        (now, supervisor): (BootTime, &Supervisor),
-        entry: &Entry,
-        member: &MemberName,
-    ) -> bool {
-        let Some(awaited) = entry.awaited_start else { return false };
-        let online_since = supervisor.tracker.members.get(member).and_then(|tracked| tracked.online_since);
-        let settings = self.inventory.on_member(member).filter_map(|(_, other)| other.settings.as_ref());
-        let starts = settings.filter(|other| other.should_run()).map(|other| other.delay + TIME_PER_START);
-        let limit = starts.fold(AUTOSTART_TIME, Duration::saturating_add);
-        online_since.is_some_and(|since| now.since(since.max(awaited.since)) >= limit)
+    /// How long `member` may need to start its instances once it is back.
+    pub(super) fn autostart_time(&self, member: &MemberName) -> Duration {
+        let settings = self.inventory.on_member(member).filter_map(|(_, entry)| entry.settings.as_ref());
+        let starts =
+            settings.filter(|settings| settings.should_run()).map(|settings| settings.delay + TIME_PER_START);
+        starts.fold(AUTOSTART_TIME, Duration::saturating_add)
     }
 
     /// Whether a restart has a target and has not ended.
@@ -129,4 +123,13 @@ fn is_off_for_work(supervisor: &Supervisor, member: &MemberName) -> bool {
     let proof = supervisor.stored_row(member).filter(|row| row.is_locked()).and_then(MemberRow::valid_proof);
     let heartbeat = || supervisor.latest.as_ref()?.view.as_ref()?.listed(member)?.heartbeat;
     proof.is_some_and(|proof| heartbeat().map_or(proof.age, |last| last.age.max(proof.age)) < LONG_REBOOT)
+}
+
+/// For how long the instance has waited for its start while `member` was Online.
+fn time_waited((now, supervisor): (BootTime, &Supervisor), entry: &Entry, member: &MemberName) -> Duration {
+    let online_since = supervisor.tracker.members.get(member).and_then(|tracked| tracked.online_since);
+    entry
+        .awaited_start
+        .zip(online_since)
+        .map_or(Duration::ZERO, |(awaited, since)| now.since(since.max(awaited.since)))
 }

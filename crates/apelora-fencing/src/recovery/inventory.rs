@@ -74,7 +74,8 @@ impl Entry {
         let before = self.settings.as_ref().filter(|before| before.member == listed.member)?;
         let Ok(after) = &listed.settings else { return self.awaited_start };
         let was_away = self.sighting.as_ref().is_some_and(|sighting| sighting.problem.is_some());
-        let first = before.is_running.then_some(AwaitedStart { since: now, is_after_outage: was_away });
+        let has_stopped = before.is_running && (was_away || listed.state == InstanceState::Stopped);
+        let first = has_stopped.then_some(AwaitedStart { since: now, is_after_outage: was_away });
         let awaited = self.awaited_start.or(first)?;
         let is_awaited = listed.state != InstanceState::Running
             && after.autostart != Some(false)
@@ -107,9 +108,12 @@ pub(super) struct Inventory {
 
 impl Inventory {
     pub(super) fn load(&mut self, stored: Vec<Instance>) {
-        for instance in stored {
+        for mut instance in stored {
             let id = InstanceId::new(&instance.project, &instance.name);
-            self.entries.insert(id, Entry { settings: Some(Arc::new(instance)), ..Entry::default() });
+            let awaited = AwaitedStart { since: BootTime::default(), is_after_outage: true };
+            let awaited_start = std::mem::take(&mut instance.awaits_start).then_some(awaited);
+            self.entries
+                .insert(id, Entry { settings: Some(Arc::new(instance)), sighting: None, awaited_start });
         }
     }
 
@@ -247,7 +251,10 @@ impl Inventory {
         if entry.sighting.as_ref().is_some_and(|newer| newer.ticket > ticket) {
             return;
         }
-        entry.awaited_start = entry.awaited_start_after(now, &listed);
+        let awaited_start = entry.awaited_start_after(now, &listed);
+        if std::mem::replace(&mut entry.awaited_start, awaited_start).is_some() != awaited_start.is_some() {
+            self.unsaved.insert(listed.member.clone());
+        }
         let ListedInstance { member, state, settings, .. } = listed;
         let missing_since = entry.sighting.as_ref().and_then(|seen| Some(seen.problem.as_ref()?.1));
         let problem =
@@ -276,9 +283,12 @@ impl Inventory {
             let unsaved = std::mem::take(&mut self.unsaved);
             let mut members: BTreeMap<_, _> =
                 unsaved.into_iter().map(|member| (member, Vec::new())).collect();
-            for settings in self.entries.values().filter_map(|entry| entry.settings.as_deref()) {
-                if let Some(instances) = members.get_mut(&settings.member) {
-                    instances.push(settings.clone());
+            for entry in self.entries.values() {
+                if let Some(settings) = entry.settings.as_deref()
+                    && let Some(instances) = members.get_mut(&settings.member)
+                {
+                    instances
+                        .push(Instance { awaits_start: entry.awaited_start.is_some(), ..settings.clone() });
                 }
             }
             self.saving = members.keys().cloned().collect();

@@ -63,8 +63,9 @@ impl Recovery {
                 }
             }
         }
+        let autostart_time = self.autostart_time(member);
         for (id, status) in &mut statuses {
-            self.describe_activity((now, supervisor), (member, id), status);
+            self.describe_activity((now, supervisor), (member, autostart_time), id, status);
         }
         statuses.into_values().collect()
     }

@@ -207,6 +207,13 @@ impl ClusterSnapshot {
         !self.has_majority || (self.has_leader() && self.parse_error.is_some())
     }
 
+    /// Whether a worker can be expected to publish its first pass soon, after a leader has failed or at the start.
+    pub(super) fn is_taking_over(&self) -> bool {
+        let is_recent = self.pass_age().is_some_and(|age| age <= 2 * PASS_AGE_MAX);
+        (self.row.is_none() && self.has_leader())
+            || (is_recent && self.workers().any(|worker| worker.competes))
+    }
+
     /// Returns the reports of all workers that run.
     pub(super) fn workers(&self) -> impl Iterator<Item = &WorkerReport> {
         self.workers.iter().map(|(_, report)| report)

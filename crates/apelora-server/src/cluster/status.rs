@@ -2,7 +2,7 @@
 
 use apelora_api::{Instances, Status};
 use apelora_fencing::MemberName;
-use apelora_verdict::{Facts, Leading, Server, Watch};
+use apelora_verdict::{CurrentPass, Facts, LeaderView, Server};
 
 use super::condition;
 use super::extractors::{AllowedRequest, Json};
@@ -67,15 +67,19 @@ impl ClusterSnapshot {
         })
     }
 
-    fn watch(&self) -> Watch<'_> {
+    fn watch(&self) -> LeaderView<'_> {
         match self.report() {
-            Some(report) if self.is_current() => Watch::Current(Leading {
+            Some(report) if self.is_current() => LeaderView::Current(CurrentPass {
                 worker: self.leading_worker(),
-                problem: report.pass.as_ref().and_then(|pass| pass.problem.as_deref()),
+                problem: report
+                    .pass
+                    .as_ref()
+                    .and_then(|pass| Some((pass.problem.as_deref()?, self.current_age(pass.list_age_ms)?))),
                 map: &report.map,
             }),
-            _ if self.is_in_doubt() => Watch::Unknown(self.leader().sentence),
-            _ => Watch::Stale(self.leader().sentence),
+            _ if self.is_in_doubt() => LeaderView::Unknown(self.leader().sentence),
+            _ if self.is_taking_over() => LeaderView::Changing(self.leader().sentence),
+            _ => LeaderView::Stale(self.leader().sentence),
         }
     }
 

@@ -222,6 +222,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
         worker: WORKER.to_owned(),
         dry_run: false,
         pass: Some(PassStatus {
+            list_age_ms: 0,
             age_ms: 1_000,
             responder: Some("s1".into()),
             second: Some("s3".into()),

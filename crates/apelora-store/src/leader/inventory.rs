@@ -36,6 +36,7 @@ fn instance_json(instance: &Instance) -> Value {
         "local_device": instance.local_device,
         "memory": instance.memory,
         "is_running": instance.is_running,
+        "awaits_start": instance.awaits_start,
         "is_vm": instance.is_vm,
         "hugepages": instance.hugepages,
         "delay": instance.delay.as_secs(),
@@ -64,6 +65,7 @@ fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
         memory: value["memory"].as_u64(),
         // Programs for schema 8 write none of the rest.
         is_running: value["is_running"].as_bool().unwrap_or(false),
+        awaits_start: value["awaits_start"].as_bool().unwrap_or(false),
         is_vm: value["is_vm"].as_bool().unwrap_or(false),
         hugepages: value["hugepages"].as_bool().unwrap_or(false),
         delay: Duration::from_secs(value["delay"].as_u64().unwrap_or(0)),

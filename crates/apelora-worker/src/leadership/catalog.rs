@@ -137,6 +137,7 @@ impl Catalog {
             local_device: config.has_local_device(bridges),
             memory: config.memory_bytes().or((is_vm && config.memory.is_none()).then_some(DEFAULT_VM_MEMORY)),
             hugepages: config.hugepages,
+            awaits_start: false,
         })
     }
 

@@ -325,7 +325,7 @@ async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> Endpoint
 /// Whether `address` belongs to this host. Sends no packets.
 ///
 /// An address is local if the kernel, given it as the destination, picks the same address as the source.
-fn is_own_address(address: IpAddr) -> bool {
+pub(super) fn is_own_address(address: IpAddr) -> bool {
     let any: (IpAddr, u16) = match address {
         IpAddr::V4(_) => (std::net::Ipv4Addr::UNSPECIFIED.into(), 0),
         IpAddr::V6(_) => (std::net::Ipv6Addr::UNSPECIFIED.into(), 0),

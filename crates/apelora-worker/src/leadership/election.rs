@@ -16,7 +16,7 @@ use super::database::LeaderLease;
 use super::leader_loop::LeaderLoop;
 use super::member_reports::ReportRequest;
 use super::reporter::Reporter;
-use super::self_report::{self, Standing};
+use super::self_report::{self, ElectionState};
 use crate::notice::{Notice, StepDownReason};
 use crate::status::millis;
 
@@ -45,15 +45,15 @@ struct Follower {
 /// Competes for the leader lease, and leads while holding it. Returns when `stop` becomes true.
 pub(crate) async fn run(context: Arc<WorkerContext>, stop: watch::Receiver<bool>) {
     let holder = HolderId((context.new_id)());
-    let (standing, standings) = watch::channel(Standing::default());
-    let reports = self_report::run(Arc::clone(&context), holder, standings, stop.clone());
-    tokio::join!(compete(context, holder, &standing, stop), reports);
+    let (state, states) = watch::channel(ElectionState::default());
+    let reports = self_report::run(Arc::clone(&context), holder, states, stop.clone());
+    tokio::join!(compete(context, holder, &state, stop), reports);
 }
 
 async fn compete(
     context: Arc<WorkerContext>,
     holder: HolderId,
-    standing: &watch::Sender<Standing>,
+    state: &watch::Sender<ElectionState>,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut reporter = Reporter::default();
@@ -74,7 +74,7 @@ async fn compete(
             _ = stop.wait_for(|stop| *stop) => return,
             lease = follower.campaign() => lease,
         };
-        follower.publish(standing, lease.is_some());
+        follower.publish(state, lease.is_some());
         let Some(lease) = lease else {
             follower.pause(&mut stop).await;
             continue;
@@ -92,13 +92,13 @@ async fn compete(
 
 impl Follower {
     /// Passes the worker's part in the election on to its report, if that has changed.
-    fn publish(&self, standing: &watch::Sender<Standing>, is_leading: bool) {
-        let new = Standing {
+    fn publish(&self, state: &watch::Sender<ElectionState>, is_leading: bool) {
+        let new = ElectionState {
             own_host: self.own_host.clone().filter(|_| self.knows_own_host),
             competes: !self.own_host_offline && !self.is_foreign_database,
             is_leading,
         };
-        standing.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
+        state.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
     }
 
     /// Tries to acquire the leader lease, if this worker may become leader.

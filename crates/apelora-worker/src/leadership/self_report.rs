@@ -10,10 +10,12 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::cluster::read_cluster;
+use super::cluster::{is_own_address, read_cluster};
 use super::context::WorkerContext;
 use super::database::timed_read;
 
+/// The value of `APELORA_DATABASE_RUNS_ON` for a database that no member's failure ends.
+const NO_HOST: &str = "none";
 /// Time limit for one statement.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Time limit for deleting the report when the worker stops.
@@ -21,7 +23,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The worker's part in the leader election.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct ElectionState {
     /// The member that the worker runs on.
     pub(super) own_host: Option<MemberName>,
     /// Whether the worker tries to take the leader lease.
@@ -29,11 +31,11 @@ pub(super) struct Standing {
     pub(super) is_leading: bool,
 }
 
-/// Reports at a fixed interval, and whenever `standing` changes. Deletes the report when `stop` becomes true.
+/// Reports at a fixed interval, and whenever `state` changes. Deletes the report when `stop` becomes true.
 pub(super) async fn run(
     context: Arc<WorkerContext>,
     holder: HolderId,
-    mut standing: watch::Receiver<Standing>,
+    mut state: watch::Receiver<ElectionState>,
     mut stop: watch::Receiver<bool>,
 ) {
     let reports = async {
@@ -41,12 +43,12 @@ pub(super) async fn run(
         let _ = timed_read(DATABASE_TIMEOUT, context.database.report(holder, None)).await;
         loop {
             tokio::select! {
-                Ok(()) = standing.changed() => {}
+                Ok(()) = state.changed() => {}
                 () = sleep(REPORT_INTERVAL) => {}
             }
-            let standing = standing.borrow_and_update().clone();
+            let state = state.borrow_and_update().clone();
             // The election and the passes already tell operators that the database is away.
-            if let Err(problem) = report(&context, holder, standing).await {
+            if let Err(problem) = report(&context, holder, state).await {
                 debug!(problem, "the worker's report about itself was not stored");
             }
         }
@@ -59,9 +61,9 @@ pub(super) async fn run(
     let _ = timed_read(DELETE_TIMEOUT, context.database.report(holder, None)).await;
 }
 
-async fn report(context: &WorkerContext, holder: HolderId, standing: Standing) -> Result<(), String> {
+async fn report(context: &WorkerContext, holder: HolderId, state: ElectionState) -> Result<(), String> {
     let config = &context.config;
-    let may_lead = standing.is_leading || (standing.competes && reads_cluster(context).await);
+    let reads_cluster = state.is_leading || reads_cluster(context).await;
     let bmcs = match context.bmc_map.load().await.state {
         MapState::Valid(map) => {
             let usable = map.iter().filter(|(_, entry)| context.bmcs.has_access(entry));
@@ -69,20 +71,25 @@ async fn report(context: &WorkerContext, holder: HolderId, standing: Standing) -
         }
         MapState::Absent | MapState::Invalid => Vec::new(),
     };
-    let host = Host { name: config.host.clone(), member: standing.own_host };
+    let host = Host { name: config.host.clone(), member: state.own_host };
     let site = timed_read(DATABASE_TIMEOUT, context.database.site()).await?;
-    let database = match site.host.filter(|name| !config.host_names().contains(name)) {
-        Some(name) => Host { member: context.cluster.member_at(&name), name },
-        None => host.clone(),
+    let is_local =
+        |name: &String| config.host_names().contains(name) || name.parse().is_ok_and(is_own_address);
+    let database = match (&config.database_runs_on, site.host.filter(|name| !is_local(name))) {
+        (Some(name), _) if name == NO_HOST => Host::default(),
+        (Some(name), _) => Host { member: context.cluster.member_at(name), name: name.clone() },
+        (None, Some(name)) => Host { member: context.cluster.member_at(&name), name },
+        (None, None) => host.clone(),
     };
     let report = WorkerReport {
         host,
         dry_run: config.dry_run,
-        may_lead,
+        competes: state.competes,
+        reads_cluster,
         bmcs,
         database,
         database_copies: site.copies,
-        database_fails_over: config.database_fails_over,
+        is_database_attested: config.database_runs_on.is_some(),
     };
     timed_read(DATABASE_TIMEOUT, context.database.report(holder, Some(&report))).await
 }

@@ -131,7 +131,7 @@ pub(super) fn worker_config(
         providers,
         failure_domain_rule: settings.worker.failure_domain_rule,
         verified_only: settings.worker.bmc_require_verified,
-        database_fails_over: settings.worker.database_fails_over,
+        database_runs_on: settings.worker.database_runs_on.clone(),
         leases,
         dry_run,
         effective_settings: provenance.effective,

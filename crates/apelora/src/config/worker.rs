@@ -27,9 +27,9 @@ settings! {
         bmc_boot_secs: u32 = Default("1200"), "SECONDS", number(60..=3_600);
         /// If 1, a member is switched off only if it has reported a hardware UUID that matches the BMC map
         bmc_require_verified: bool = Default("0"), "0|1", RawValues::flag;
-        /// Set to 1 if the database fails over by itself when its host fails. Otherwise a member that runs the
-        /// database counts as protected only with three Galera servers
-        database_fails_over: bool = Default("0"), "0|1", RawValues::flag;
+        /// The member, or the instance as PROJECT/NAME, whose failure ends the database. `none` if it is outside
+        /// the cluster or fails over by itself. By default, the database server is asked where it runs
+        database_runs_on: Option<String> = Example("none"), "NAME", RawValues::optional;
         /// If 1, a member is not switched off while its whole failure domain is Offline. Does not apply to
         /// domains with only one member
         failure_domain_rule: bool = Default("0"), "0|1", RawValues::flag;

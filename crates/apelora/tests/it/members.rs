@@ -125,6 +125,7 @@ fn report(age: Duration) -> StatusDocument {
         worker: "w1".to_owned(),
         dry_run: false,
         pass: Some(PassStatus {
+            list_age_ms: 0,
             age_ms: u64::try_from(age.as_millis()).unwrap(),
             responder: Some("s1".into()),
             second: Some("s4".into()),

@@ -14,12 +14,14 @@ use apelora_api::{Level, Status};
 use apelora_fencing::status::{MapCondition, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::worker_report::{Host, WorkerReport};
-use apelora_verdict::{Facts, Leading, Server, Watch, verdict};
+use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
 
 use super::instance_rules::Excuse;
+use super::instances::Workload;
+use super::rng::Rng;
 use super::script::{Fault, ScriptEvent};
 use super::server::{BmcBehaviour, Partition};
-use super::site::ms;
+use super::site::{Site, ms};
 use super::workers::{Action, Night};
 use super::{END, perform, prepare};
 
@@ -60,7 +62,8 @@ impl Watched {
                 worker.host.as_ref().is_none_or(|host| night.site.is_connected(night.site.index(host)));
             (worker.away_until <= night.now).then(|| WorkerReport {
                 host: Host { name: format!("w{w}"), member: worker.host.clone() },
-                may_lead: !worker.barred && is_connected,
+                competes: !worker.barred && is_connected,
+                reads_cluster: true,
                 bmcs: night.site.servers.iter().map(|server| server.name.clone()).collect(),
                 database_copies: 1,
                 ..WorkerReport::default()
@@ -96,12 +99,12 @@ impl Watched {
             members: Vec::new(),
         };
         let watch = match leader.zip(world) {
-            Some(((w, _), world)) => Watch::Current(Leading {
+            Some(((w, _), world)) => LeaderView::Current(CurrentPass {
                 worker: workers[w].as_ref(),
-                problem: (!world.view.readable).then_some("no answer"),
+                problem: (!world.view.readable).then_some(("no answer", ms(0))),
                 map: &map,
             }),
-            None => Watch::Stale(String::new()),
+            None => LeaderView::Stale(String::new()),
         };
         Some(verdict(&Facts {
             watch,
@@ -362,6 +365,63 @@ fn run(seeds: std::ops::Range<u64>) {
             counts.get(promise) > Some(&((seeds.end - seeds.start) / 10)),
             "{promise}: too rarely checked"
         );
+    }
+}
+
+impl Watched {
+    /// Creates five healthy servers that have been watched for a minute.
+    fn healthy(seed: u64) -> Self {
+        let mut rng = Rng::new(seed);
+        let site = Site::new(5, &mut rng, true);
+        let mut night = Night::new(rng, site, Workload::Plain, false, true, false);
+        night.is_single_fault = false;
+        let mut watched =
+            Self { night, down_since: BTreeMap::new(), event_at: 0, locked_away: BTreeMap::new() };
+        watched.wait(60);
+        watched
+    }
+
+    fn fault(&mut self, fault: Fault, server: usize) {
+        perform(&mut self.night, Action::Script(ScriptEvent::Fault(fault, server)));
+    }
+
+    /// Lets time pass. Returns the level, and whether a person is needed.
+    fn wait(&mut self, seconds: u64) -> (Level, bool) {
+        self.play_until(self.night.now + seconds * 1_000, true);
+        assert_eq!(self.night.invariants.violations, [""; 0]);
+        let status = self.verdict().unwrap();
+        (status.level(), status.needs_person)
+    }
+}
+
+#[test]
+fn an_instance_that_fails_to_start_after_a_clean_reboot_needs_a_person_under_any_leader() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.night.site.servers[2].boot_duration = 40_000;
+        let g = site.night.guests.all.iter().position(|guest| guest.location == 2).unwrap();
+        site.night.guests.all[g].fails_on = Some(2);
+        site.fault(Fault::Shutdown { reboots: true }, 2);
+        assert_eq!(site.wait(50), (Level::AtRisk, false), "a reboot is planned work");
+        // RED does not hold while the member gets its time for the starts.
+        site.night.guests.all[g].is_wanted = false;
+        assert_eq!(site.wait(250), (Level::Down, true));
+        site.fault(Fault::Kill, 0);
+        assert_eq!(site.wait(250), (Level::Down, true), "the next leader knows it too");
+        site.night.guests.all[g].fails_on = None;
+        site.night.guests.start(g, site.night.now);
+        assert_eq!(site.wait(15), (Level::Protected, false));
+    }
+}
+
+#[test]
+fn a_bmc_that_misses_one_check_needs_nobody() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.fault(Fault::BmcAway(END), 2);
+        let missed = (0..60).map(|_| site.wait(1)).find(|(level, _)| *level != Level::Protected);
+        assert_eq!(missed, Some((Level::AtRisk, false)));
+        assert_eq!(site.wait(45), (Level::AtRisk, true), "the second reading comes before its turn");
     }
 }
 

@@ -55,6 +55,7 @@ pub fn instance(name: &str, member: &str) -> Instance {
         is_running: true,
         is_vm: true,
         hugepages: true,
+        awaits_start: true,
         delay: Duration::from_secs(7),
         stateful: true,
         group: Some("gpu".into()),

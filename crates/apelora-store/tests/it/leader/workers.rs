@@ -12,7 +12,7 @@ async fn a_report_counts_until_it_is_old_or_deleted() {
         let store = lab.store().await;
         let [first, second] = [1, 2].map(|id| HolderId(Uuid::from_u128(id)));
         let (idle, able) =
-            (WorkerReport::default(), WorkerReport { may_lead: true, ..WorkerReport::default() });
+            (WorkerReport::default(), WorkerReport { competes: true, ..WorkerReport::default() });
         for (holder, report) in [(first, &idle), (second, &idle), (first, &able)] {
             store.set_worker_report(holder, Some(report)).await.unwrap();
         }
