@@ -97,8 +97,8 @@ fn unbound(facts: &Facts<'_>) -> Option<Draft> {
         facts.members().filter(|server| server.node.is_none()).map(|server| server.name).collect();
     (!names.is_empty()).then(|| {
         let sentence = format!(
-            "{names} {} bound to no node, so no hold or power lock applies to {}. Name a member's node in the BMC map, \
-             as \"node\": \"UUID\".",
+            "{names} {} bound to no node, so no hold or power lock applies to {}. The worker creates missing nodes, except in \
+             Ironic's database. There, name each node in the BMC map, as \"node\": \"UUID\".",
             names.is(),
             names.it()
         );

@@ -1,24 +1,25 @@
 //! Tests `apelora status` and `apelora instance list` with real workers and a simulated cluster.
 
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::command::{folder, run};
 use crate::nodes::TestServer;
-use crate::running::{request, until};
+use crate::running::{TIMEOUT, request};
 
 /// Waits until `apelora status` prints all of `texts` and ends with `code`. Returns what it printed.
 fn await_status(cluster: &Cluster, code: i32, texts: &[&str]) -> String {
-    let last = std::cell::RefCell::new(String::new());
-    until(|| {
+    let began = Instant::now();
+    loop {
         let status = cluster.server.run(&["status"]);
-        let is_expected = status.code == code && texts.iter().all(|text| status.out.contains(text));
-        if last.replace(status.out.clone()) != status.out {
-            println!("{status:?}");
+        if status.code == code && texts.iter().all(|text| status.out.contains(text)) {
+            return status.out;
         }
-        is_expected
-    });
-    last.into_inner()
+        assert!(began.elapsed() < TIMEOUT, "never {code} with {texts:?}: {status:?}");
+        std::thread::sleep(Duration::from_millis(250));
+    }
 }
 
 #[test]
