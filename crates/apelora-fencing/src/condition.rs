@@ -469,7 +469,8 @@ impl Situation<'_> {
         // Instances that cannot move gain nothing from a person while the boot takes its usual time.
         let is_usual = matches!(self.row.map(|row| row.boot), Some(Boot::Since(ago)) if ago < LONG_REBOOT)
             && self.instances.iter().all(|instance| instance.plan != PlanKind::Restart);
-        let condition = Condition::new(MemberState::Booting, sentence).with_needs_person(has_waiting && !is_usual);
+        let condition =
+            Condition::new(MemberState::Booting, sentence).with_needs_person(has_waiting && !is_usual);
         condition.with_reason(ReasonCode::Booting.as_str())
     }
 

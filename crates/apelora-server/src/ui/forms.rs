@@ -275,9 +275,8 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
     let before: MemberDetail = page.get(member_path).await?;
     let name = &before.member.name;
     let node = before.member.node_uuid.as_ref().ok_or_else(|| {
-        ApiError::conflict(format!(
-            "{name} has no node, and the lock is a hold of the node. Create its node first."
-        ))
+        let remedy = before.node_remedy.as_deref().unwrap_or_default();
+        ApiError::conflict(format!("{name} has no node, and the lock is a hold of the node. {remedy}"))
     })?;
     let hold = json!({"type": entry_types::POWER_LOCK, "reason": reason, "extra": extra});
     let added = page.add_hold(node, &hold).await?;

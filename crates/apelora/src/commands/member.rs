@@ -158,7 +158,10 @@ fn details_text(detail: &MemberDetail, health: Option<&impl ToString>) -> String
         ("last check", member.check.as_ref().map(check_details)),
         ("health", health.map(ToString::to_string)),
         ("hardware UUID", detail.hardware_uuid.clone()),
-        ("node", member.node_uuid.clone().or_else(|| Some(format!("none. {}", detail.node_remedy.as_ref()?)))),
+        (
+            "node",
+            member.node_uuid.clone().or_else(|| Some(format!("none. {}", detail.node_remedy.as_ref()?))),
+        ),
     ])
 }
 
