@@ -23,7 +23,7 @@ pub struct AnnouncerState {
     pub now: Duration,
     /// The version of `memory`.
     pub version: i64,
-    /// What people were last told, as JSON. Empty in a new database.
+    /// What was last announced, as JSON. Empty in a new database.
     pub memory: String,
     /// The oldest hold events that are not yet announced.
     pub hold_events: Vec<StoredHoldEvent>,

@@ -25,6 +25,8 @@ pub struct Claim {
     /// The target's id.
     pub target: Uuid,
     turn: i64,
+    /// The target's latest success, on the database's clock. During a claim, only a test changes it.
+    delivered_at: Option<i64>,
     /// How many attempts at this target have failed in a row.
     pub failures: u64,
     /// The target's oldest message. `None` if none waits.
@@ -72,6 +74,8 @@ impl Store {
     }
 
     /// Stores the result of an attempt and ends its claim. A later claim is left alone.
+    ///
+    /// A failure does not count if the target has passed a test since the claim. It is then due at once.
     pub fn record_attempt<'a>(
         &'a self,
         claim: &'a Claim,
@@ -129,11 +133,12 @@ impl RetryableWrite for ClaimTarget {
             .and_where(is_target())
             .take();
         tx.execute(&update).await?;
-        let select =
-            Query::select().columns(["turn", "failures"]).from(TARGETS).and_where(is_target()).take();
-        let mut rows = tx.fetch_rows(TARGETS, &select, &[CellKind::Int, CellKind::Int]).await?;
+        let columns = ["turn", "delivered_at", "failures"];
+        let select = Query::select().columns(columns).from(TARGETS).and_where(is_target()).take();
+        let mut rows = tx.fetch_rows(TARGETS, &select, &[CellKind::Int; 3]).await?;
         let Some(mut row) = rows.next() else { return Ok(None) };
-        Ok(Some(Claim { target: self.target, turn: row.int()?, failures: row.count()?, message }))
+        let (turn, delivered_at, failures) = (row.int()?, row.opt_int(), row.count()?);
+        Ok(Some(Claim { target: self.target, turn, delivered_at, failures, message }))
     }
 }
 
@@ -157,7 +162,7 @@ struct RecordAttempt<'a> {
 }
 
 impl RetryableWrite for RecordAttempt<'_> {
-    /// Whether the claim was still the latest.
+    /// Whether the result counts: no later claim or test has overtaken it.
     type Locked = bool;
     type Output = ();
     type Refusal = Infallible;
@@ -165,30 +170,40 @@ impl RetryableWrite for RecordAttempt<'_> {
     async fn lock(&mut self, tx: &mut Conn) -> Result<bool, DbError> {
         let AttemptResult { error, failing, pause, .. } = self.result;
         let (engine, clock_offset) = (tx.engine(), self.clock_offset);
-        let mut update = Query::update()
-            .table(TARGETS)
-            .value("turn", self.claim.turn + 1)
-            .value("due_at", engine.now(clock_offset).add(micros(*pause)))
-            .value("claimed", false)
-            .value("error", error.clone())
-            .value("failing", *failing)
-            .and_where(Expr::col("id").eq(self.claim.target.to_string()))
-            .and_where(Expr::col("turn").eq(self.claim.turn))
-            .take();
+        let end_claim = |pause: Duration| {
+            Query::update()
+                .table(TARGETS)
+                .value("turn", self.claim.turn + 1)
+                .value("due_at", engine.now(clock_offset).add(micros(pause)))
+                .value("claimed", false)
+                .and_where(Expr::col("id").eq(self.claim.target.to_string()))
+                .and_where(Expr::col("turn").eq(self.claim.turn))
+                .take()
+        };
+        let is_untested = match self.claim.delivered_at {
+            None => Expr::col("delivered_at").is_null(),
+            Some(at) => Expr::col("delivered_at").eq(at),
+        };
+        let mut update = end_claim(*pause);
+        update.value("error", error.clone()).value("failing", *failing);
         match error {
             None => update.value("failures", 0_i64).value("delivered_at", engine.now(clock_offset)),
-            Some(_) => update.value("failures", Expr::col("failures").add(1)),
+            Some(_) => update.value("failures", Expr::col("failures").add(1)).and_where(is_untested),
         };
-        Ok(tx.execute(&update).await? == 1)
+        let counts = tx.execute(&update).await? == 1;
+        if !counts {
+            tx.execute(&end_claim(Duration::ZERO)).await?;
+        }
+        Ok(counts)
     }
 
-    async fn write(&mut self, tx: &mut Conn, is_latest: bool) -> Result<(), Abort<Infallible>> {
+    async fn write(&mut self, tx: &mut Conn, counts: bool) -> Result<(), Abort<Infallible>> {
         let Some(message) = &self.claim.message else { return Ok(()) };
         let is_message = Expr::col("seq").eq(message.seq);
         if !self.result.keep_message {
             let delete = Query::delete().from_table(OUTBOX).and_where(is_message).take();
             tx.execute(&delete).await?;
-        } else if is_latest {
+        } else if counts {
             let failures = Expr::col("failures").add(1);
             let update =
                 Query::update().table(OUTBOX).value("failures", failures).and_where(is_message).take();

@@ -114,6 +114,16 @@ async fn a_good_test_ends_a_pause_but_not_a_claim() {
         store.record_target_works(a.id).await.unwrap();
         assert!(!target(&store, "a").await.is_due);
         store.record_attempt(&again, &failed()).await.unwrap();
+        let now = target(&store, "a").await;
+        assert_eq!(
+            (now.is_due, now.failing, now.error),
+            (true, false, None),
+            "the attempt is older than the test"
+        );
+
+        store.record_attempt(&claim(&store, &a).await.unwrap(), &failed()).await.unwrap();
+        let now = target(&store, "a").await;
+        assert_eq!((now.is_due, now.failing), (false, true));
         store.record_target_works(a.id).await.unwrap();
         let now = target(&store, "a").await;
         assert_eq!((now.is_due, now.failing, now.error, now.waiting), (true, false, None, 1));
