@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use apelora_api::{NewTarget, TargetKind};
+use apelora_api::NewTarget;
 use apelora_notify::{Failure, FailureKind, Message};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use crate::address::Address;
 use crate::mail::MailServer;
-use crate::webhook::Webhook;
+use crate::webhook::{Webhook, choose_format};
 
 /// Maximum duration of one attempt, from resolving the name to the end of the answer.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -76,11 +76,11 @@ impl Destination {
                 return Err(invalid(field)("give one line of 1 to 4096 bytes"));
             }
         }
-        let address = Address::parse(&target.address).map_err(invalid("address"))?;
+        let mut address = Address::parse(&target.address).map_err(invalid("address"))?;
         let (host, _) = address.host_and_port().map_err(invalid("address"))?;
-        let transport = match target.kind {
-            TargetKind::Mail => Transport::Mail(MailServer::new(target, address)?),
-            _ => Transport::Http(Box::new(Webhook::new(target, address)?)),
+        let transport = match choose_format(target, &mut address.path)? {
+            None => Transport::Mail(MailServer::new(target, address)?),
+            Some(format) => Transport::Http(Box::new(Webhook::new(target, address, format)?)),
         };
         Ok(Self { host, transport })
     }

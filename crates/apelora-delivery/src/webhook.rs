@@ -16,9 +16,8 @@ use crate::address::Address;
 use crate::destination::{ATTEMPT_TIMEOUT, Attempt, InvalidTarget, invalid, timed_out};
 use crate::formats::{self, Format};
 
-/// Only the status of an answer counts, so a long body is not read.
-const LIMITS: ConnectionLimits =
-    ConnectionLimits { connect: ATTEMPT_TIMEOUT, head: 64 << 10, body: 16 << 10 };
+/// An answer with a larger body yields its status, but not its `Retry-After`. So any error page must fit.
+const LIMITS: ConnectionLimits = ConnectionLimits { connect: ATTEMPT_TIMEOUT, head: 64 << 10, body: 4 << 20 };
 const AGENT: &str = concat!("apelora/", env!("CARGO_PKG_VERSION"));
 /// Discord asks for this form.
 const DISCORD_AGENT: &str = concat!("DiscordBot (apelora, ", env!("CARGO_PKG_VERSION"), ")");
@@ -32,7 +31,7 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
-    pub(crate) fn new(target: &NewTarget, address: Address) -> Result<Self, InvalidTarget> {
+    pub(crate) fn new(target: &NewTarget, address: Address, format: Format) -> Result<Self, InvalidTarget> {
         let endpoint = address.endpoint().map_err(invalid("address"))?;
         if !target.to.is_empty() || target.from.is_some() {
             let field = if target.to.is_empty() { "from" } else { "to" };
@@ -40,43 +39,14 @@ impl Webhook {
         }
         let dial = dial(target.proxy.as_deref(), &endpoint).map_err(invalid("proxy"))?;
         let mut authorization = basic(&address);
-        let mut path = address.path;
-        let secret = target.secret.as_deref();
-        let format = match target.kind {
-            TargetKind::Ntfy => Format::Ntfy { topic: take_topic(&mut path).map_err(invalid("address"))? },
-            TargetKind::Json => Format::Signed(secret.and_then(formats::signing_key).ok_or_else(|| {
-                invalid("secret")(
-                    "signed JSON needs a key: whsec_ and 24 to 64 bytes in Base64. \
-                     `echo whsec_$(openssl rand -base64 32)` makes one",
-                )
-            })?),
-            TargetKind::Heartbeat if target.only_needs_person => {
-                return Err(invalid("only_needs_person")("a heartbeat gets no messages; leave it out"));
-            }
-            TargetKind::Heartbeat => Format::Heartbeat,
-            _ if secret.is_some() => {
-                return Err(invalid("secret")(
-                    "the address of this kind of target is its only secret; leave it out",
-                ));
-            }
-            TargetKind::Discord => {
-                // Without this, Discord reports success before it has saved the message.
-                if !path.contains("wait=true") {
-                    path += if path.contains('?') { "&wait=true" } else { "?wait=true" };
-                }
-                Format::Discord
-            }
-            TargetKind::Teams => Format::Teams,
-            TargetKind::Slack | TargetKind::Mail => Format::Slack,
-        };
-        if let (Some(token), Format::Ntfy { .. } | Format::Heartbeat) = (secret, &format) {
+        if let (Some(token), Format::Ntfy { .. } | Format::Heartbeat) = (target.secret.as_deref(), &format) {
             if authorization.is_some() {
                 return Err(invalid("secret")("give either a token or a user in the address, not both"));
             }
             authorization = sensitive(&format!("Bearer {token}"));
         }
         let peer = Peer { dial, endpoint, trust: Trust::SystemRoots, identity: None, limits: LIMITS };
-        Ok(Self { peer, path, authorization, format })
+        Ok(Self { peer, path: address.path, authorization, format })
     }
 
     pub(crate) async fn send(&self, attempt: Attempt<'_>) -> Result<String, Failure> {
@@ -121,6 +91,39 @@ impl Webhook {
         }
         request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body)
     }
+}
+
+/// Chooses the format of a target, and adapts `path` to it. Returns `None` for mail, which is no webhook.
+pub(crate) fn choose_format(target: &NewTarget, path: &mut String) -> Result<Option<Format>, InvalidTarget> {
+    let secret = target.secret.as_deref();
+    Ok(Some(match target.kind {
+        TargetKind::Mail => return Ok(None),
+        TargetKind::Ntfy => Format::Ntfy { topic: take_topic(path).map_err(invalid("address"))? },
+        TargetKind::Json => Format::Signed(secret.and_then(formats::signing_key).ok_or_else(|| {
+            invalid("secret")(
+                "signed JSON needs a key: whsec_ and 24 to 64 bytes in Base64. \
+                     `echo whsec_$(openssl rand -base64 32)` makes one",
+            )
+        })?),
+        TargetKind::Heartbeat if target.only_needs_person => {
+            return Err(invalid("only_needs_person")("a heartbeat gets no messages; leave it out"));
+        }
+        TargetKind::Heartbeat => Format::Heartbeat,
+        _ if secret.is_some() => {
+            return Err(invalid("secret")(
+                "the address of this kind of target is its only secret; leave it out",
+            ));
+        }
+        TargetKind::Discord => {
+            // Without this, Discord reports success before it has saved the message.
+            if !path.contains("wait=true") {
+                *path += if path.contains('?') { "&wait=true" } else { "?wait=true" };
+            }
+            Format::Discord
+        }
+        TargetKind::Teams => Format::Teams,
+        TargetKind::Slack => Format::Slack,
+    }))
 }
 
 fn unreachable(cause: &impl ToString) -> Failure {
@@ -180,7 +183,31 @@ fn sensitive(text: &str) -> Option<HeaderValue> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
     use super::*;
+    use crate::Destination;
+
+    #[test]
+    fn retry_after_counts_with_a_large_error_page() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}/", listener.local_addr().unwrap());
+        let receiver = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            let page = "x".repeat(1 << 20);
+            let head = format!("HTTP/1.1 429 Busy\r\nRetry-After: 70\r\nContent-Length: {}", page.len());
+            write!(stream, "{head}\r\n\r\n{page}")
+        });
+        let target = serde_json::json!({"name": "t", "kind": "heartbeat", "address": address});
+        let destination = Destination::new(&serde_json::from_value(target).unwrap()).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(180);
+        let outcome =
+            runtime.block_on(destination.send(Attempt { message: None, now: 0, host: "h", deadline }));
+        assert_eq!(outcome.unwrap_err().kind, FailureKind::Transient(Some(Duration::from_secs(70))));
+        receiver.join().unwrap().unwrap();
+    }
 
     #[test]
     fn ntfy_is_called_at_its_root() {
