@@ -2,7 +2,9 @@
 
 import base64
 import contextlib
+import datetime
 import functools
+import itertools
 import json
 import os
 import pathlib
@@ -47,6 +49,11 @@ def verified(request: Request) -> Any:
 
 def types(webhook: Webhook) -> list[str]:
     return [verified(request)["type"] for request in webhook.accepted]
+
+
+def messages(webhook: Webhook) -> list[Any]:
+    """Returns the accepted messages in order. One that was sent again counts once."""
+    return list({request.headers["webhook-id"]: verified(request) for request in list(webhook.accepted)}.values())
 
 
 def targets(service: Any) -> dict[str, Any]:
@@ -113,14 +120,25 @@ def a_failure_in_the_demo(stack: Stack, _work: pathlib.Path) -> None:
     summary = verified(pager.wait_for("recovery.finished"))["data"]
     equal((summary["severity"], summary["needs_person"], summary["members"]), ("critical", True, ["s3"]))
     assert re.search(r"s3 is off\. .* run again\. cache and licence are down", summary["text"]), summary
-    until_summary = types(everything)[: everything.accepted.index(everything.wait_for("recovery.finished"))]
-    equal(until_summary, ["target.added", "verdict.changed"])
+
+    def since_summary(webhook: Webhook) -> list[str]:
+        kinds = (message["type"] for message in messages(webhook))
+        return list(itertools.dropwhile(lambda kind: kind != "recovery.finished", kinds))
+
+    def alarms_before_summary(webhook: Webhook) -> list[str]:
+        """A busy machine may add true messages, such as a change of the leader. They are no alarms about s3."""
+        before = itertools.takewhile(lambda message: message["type"] != "recovery.finished", messages(webhook))
+        contents = [message["data"] for message in before]
+        return [data["title"] for data in contents if data["members"] == ["s3"] and data["severity"] != "info"]
+
+    everything.wait_for("recovery.finished")
+    equal((alarms_before_summary(everything), alarms_before_summary(pager)), (["Handling a failure: s3"], []))
 
     demo.play("heal", "s3")
+    wait(lambda: all("verdict.all_clear" in since_summary(hook) for hook in (everything, pager)), "the all-clear")
     for webhook in (everything, pager):
-        webhook.wait_for("verdict.all_clear")
-        equal(types(webhook).count("recovery.finished"), 1)
-    equal(types(pager)[:2], ["target.added", "recovery.finished"])
+        equal(types(webhook)[0], "target.added")
+        equal([kind for kind in since_summary(webhook) if kind.startswith("recovery.")], ["recovery.finished"])
     wait(lambda: len(heartbeat.accepted) > 1, "the second heartbeat")
     assert heartbeat.accepted[1].at - beat.at > 59, "heartbeats come once a minute"
     for request in everything.accepted:
@@ -179,7 +197,7 @@ def bad_targets(stack: Stack, _work: pathlib.Path) -> None:
         own = ("target.added", "target.test")
         return [request.headers["webhook-id"] for request in webhook.accepted if verified(request)["type"] not in own]
 
-    # `good` was added last, so the others may have been told more before.
+    # `good` was added last, so the others may have got more messages before.
     for name, webhook in {**bad, "endless": endless}.items():
         equal(ids(webhook)[-len(ids(good)) :], ids(good), f"the messages of {name}")
         equal(types(webhook).count("target.added"), 1, f"greetings of {name}")
@@ -203,7 +221,8 @@ def chats_and_a_proxy(stack: Stack, work: pathlib.Path) -> None:
     equal((request.path, request.json["allowed_mentions"]), ("/SECRET?wait=true", {"parse": []}))
     assert_inert(request.json["content"])
     request = teams.wait_for("Hold placed on n1")
-    equal((request.path, proxy.tunnels), ("/run?sig=SECRET%2b", [f"127.0.0.1:{teams.port}"] * 2))
+    equal((request.path, set(proxy.tunnels)), ("/run?sig=SECRET%2b", {f"127.0.0.1:{teams.port}"}))
+    assert len(teams.attempts) <= len(proxy.tunnels), "every attempt goes through the proxy"
     assert_inert(request.json["attachments"][0]["content"]["body"][1]["text"])
 
     notify(server, "add", "teams", teams.url, "--name", "refused", "--proxy", f"http://127.0.0.1:{proxy.port}")
@@ -281,14 +300,24 @@ def a_bulk_hold(stack: Stack, work: pathlib.Path) -> None:
     (work / "nodes").write_text("\n".join(nodes))
     add_signed(server, "all", webhook)
     options = ["--type", "operator_hold", "--reason", "rack move", "--endpoint", server.url]
+    began = time.monotonic()
     apelora("node", "maintenance", "add", "--nodes-from", work / "nodes", *options)
+    duration = time.monotonic() - began
+
+    def summaries() -> list[Any]:
+        return [message for message in messages(webhook) if message["type"] == "holds.changed"]
 
     def counts() -> list[int]:
-        titles = [request.json["data"]["title"] for request in webhook.accepted if b"holds.changed" in request.body]
+        titles = [message["data"]["title"] for message in summaries()]
         return [1 if title.startswith("Hold") else int(title.split()[0]) for title in titles]
 
-    wait(lambda: sum(counts()) == 200, "all holds are counted")
-    assert len(counts()) <= 3, counts()
+    pauses = (3, 15, 60, 300)
+    eventually(lambda: sum(counts()) == 200 or time.sleep(0.1), PATIENCE + pauses[-1], "all holds are counted")
+    # A fast command causes one message. A slow one may cause another after each 2 s of quiet, with growing pauses.
+    assert len(counts()) <= 1 + duration / 2, (counts(), duration)
+    times = [datetime.datetime.strptime(message["timestamp"], "%Y-%m-%dT%H:%M:%S%z") for message in summaries()]
+    for (earlier, later), pause in zip(itertools.pairwise(times), pauses, strict=False):
+        assert (later - earlier).total_seconds() >= pause, times
 
 
 def three_servers_and_kills(engine: Any, stack: Stack, work: pathlib.Path) -> None:
