@@ -10,7 +10,11 @@ use serde::{Deserialize, Serialize};
 use crate::health::HealthMemory;
 use crate::holds::HoldMemory;
 use crate::message::Content;
-use crate::verdict::{self, VerdictMemory};
+use crate::proofs::{Proof, ProofMemory};
+use crate::verdict::{Update, VerdictMemory};
+
+/// How long a server that cannot tell waits for another one that can.
+const DOUBT_WAIT: Duration = Duration::from_secs(10);
 
 /// A target that takes messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,11 +34,13 @@ pub struct Input<'a> {
     pub status: &'a Status,
     /// The hold events that are not yet announced, each with its time, oldest first.
     pub hold_events: &'a [(Duration, HoldEvent)],
+    /// The newest proofs that a member is off, newest first. They must be read before `status`.
+    pub proofs: &'a [Proof],
     /// The targets that take messages.
     pub listeners: &'a [Listener],
 }
 
-/// What people were last told. It changes only if something happens, so it is rarely written.
+/// What was last announced. It changes only if something happens, so it is rarely written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
@@ -43,10 +49,13 @@ pub struct Memory {
     verdict: VerdictMemory,
     health: HealthMemory,
     holds: HoldMemory,
+    proofs: ProofMemory,
+    /// Since when only servers that cannot tell have made a round.
+    doubt_since: Option<Duration>,
 }
 
 impl Memory {
-    /// Parses a stored memory. If it is empty or unreadable, every target is told the verdict afresh.
+    /// Parses a stored memory. If it is empty or unreadable, every target is greeted afresh.
     pub fn from_json(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
     }
@@ -62,7 +71,7 @@ impl Memory {
 pub struct Outgoing {
     /// The ids of the targets.
     pub to: Vec<String>,
-    /// What they are told.
+    /// The message.
     pub content: Content,
 }
 
@@ -79,19 +88,27 @@ pub struct Announced {
 
 /// Decides what to tell whom. It is meant to be called about once a second.
 pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
-    let Input { now, status, listeners, .. } = *input;
+    let Input { now, status, proofs, listeners, .. } = *input;
+    // All servers share the memory. If their verdicts took turns in it, none would last long enough to be sent.
+    let doubt_since = (status.level() == Level::Unknown).then(|| memory.doubt_since.unwrap_or(now));
+    if doubt_since.is_some_and(|since| now.abs_diff(since) < DOUBT_WAIT) {
+        let memory = Memory { doubt_since, ..memory.clone() };
+        return Announced { memory, messages: Vec::new(), covers_hold_events: false };
+    }
     let (known, new): (Vec<&Listener>, Vec<&Listener>) =
         listeners.iter().partition(|listener| memory.greeted.contains(&listener.id));
     let mut memory = if known.is_empty() {
-        // Nobody has listened, so the memory is out of date. The greeting tells the present state.
+        // Nobody has listened, so the memory is out of date. The greeting announces the present state.
         Memory {
-            verdict: VerdictMemory::told(status, now),
-            health: HealthMemory::told(status),
+            verdict: VerdictMemory::new(status, now),
+            health: HealthMemory::new(status),
+            proofs: ProofMemory::new(proofs),
             ..Memory::default()
         }
     } else {
         memory.clone()
     };
+    memory.doubt_since = doubt_since;
     memory.greeted = listeners.iter().map(|listener| listener.id.clone()).collect();
 
     let mut messages = Vec::new();
@@ -102,11 +119,14 @@ pub fn announce(memory: &Memory, input: &Input<'_>) -> Announced {
             messages.push(Outgoing { to, content });
         }
     };
-    for listener in new {
-        send(&[listener], true, verdict::greeting(status, listener.everything));
-    }
-    if let Some((content, is_for_all)) = memory.verdict.update(status, now) {
+    if let Some(Update { content, is_for_all }) = memory.verdict.update(status, now) {
         send(&known, is_for_all, content);
+    }
+    if let Some(content) = memory.proofs.update(proofs, status, memory.verdict.announced_off()) {
+        send(&known, false, content);
+    }
+    for listener in new {
+        send(&[listener], true, memory.verdict.greeting(status, listener.everything));
     }
     let all: Vec<&Listener> = listeners.iter().collect();
     let holds = memory.holds.summarise(input.hold_events, now);

@@ -34,11 +34,11 @@ fn readings(status: &Status) -> impl Iterator<Item = (&String, Health)> {
 
 impl HealthMemory {
     /// The memory of people who know the health in `status`.
-    pub(crate) fn told(status: &Status) -> Self {
-        let told = |(name, health): (&String, _)| {
+    pub(crate) fn new(status: &Status) -> Self {
+        let entry = |(name, health): (&String, _)| {
             (name.clone(), AnnouncedHealth { health, got_worse: false, improved_at: None })
         };
-        Self(readings(status).map(told).collect())
+        Self(readings(status).map(entry).collect())
     }
 
     /// Returns one message about all members whose health has changed. A missing reading is no change.

@@ -21,12 +21,12 @@ const STREAK_END: Duration = Duration::from_secs(60);
 /// Maximum number of lines about single changes in a message.
 const LINES_MAX: usize = 8;
 
-/// What people were told about holds.
+/// What was announced about holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HoldMemory {
     /// When the latest message about hold events was written, as Unix time.
-    told_at: Duration,
+    announced_at: Duration,
     /// How many messages came shortly before that one.
     streak: usize,
 }
@@ -35,14 +35,14 @@ impl HoldMemory {
     /// Returns one message about all `events`, once it is time for it.
     pub(crate) fn summarise(&mut self, events: &[(Duration, HoldEvent)], now: Duration) -> Option<Content> {
         let (&(first, _), &(last, _)) = (events.first()?, events.last()?);
-        let continues = first < self.told_at + STREAK_END;
+        let continues = first < self.announced_at + STREAK_END;
         let pause =
             Duration::from_secs(if continues { PAUSES[self.streak.min(PAUSES.len() - 1)] } else { 0 });
         let is_complete = now.abs_diff(last) >= QUIET || now.abs_diff(first) >= COLLECT_MAX;
-        if events.len() < HOLD_BATCH && (!is_complete || now.abs_diff(self.told_at) < pause) {
+        if events.len() < HOLD_BATCH && (!is_complete || now.abs_diff(self.announced_at) < pause) {
             return None;
         }
-        (self.told_at, self.streak) = (now, if continues { self.streak + 1 } else { 0 });
+        (self.announced_at, self.streak) = (now, if continues { self.streak + 1 } else { 0 });
         Some(describe_events(&events.iter().map(|(_, event)| event).collect::<Vec<_>>()))
     }
 }

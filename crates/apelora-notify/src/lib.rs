@@ -1,12 +1,13 @@
 //! Decides which messages people get about the cluster, and when.
 //!
-//! [`announce`] compares the verdict, the holds and the list of targets with the [`Memory`] of what people were
-//! last told. [`after_attempt`] decides when a delivery is tried again. Neither does I/O or reads a clock.
+//! [`announce`] compares the verdict, the holds and the list of targets with the [`Memory`] of what was
+//! last announced. [`after_attempt`] decides when a delivery is tried again. Neither does I/O or reads a clock.
 
 mod announce;
 mod health;
 mod holds;
 mod message;
+mod proofs;
 mod retry;
 #[cfg(test)]
 mod tests;
@@ -15,4 +16,5 @@ mod verdict;
 pub use announce::{Announced, Input, Listener, Memory, Outgoing, announce, may_beat};
 pub use holds::HOLD_BATCH;
 pub use message::{Content, Message, Severity, Topic};
+pub use proofs::{PROOF_BATCH, Proof};
 pub use retry::{Failure, FailureKind, HEARTBEAT_INTERVAL, NextStep, OUTBOX_RETENTION, after_attempt};

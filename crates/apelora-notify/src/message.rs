@@ -11,6 +11,9 @@ pub enum Topic {
     /// A failed server is proven off, and its instances were restarted as far as possible.
     #[serde(rename = "recovery.finished")]
     RecoveryFinished,
+    /// A server was proven off and is back, and no summary has reported that.
+    #[serde(rename = "recovery.missed")]
+    RecoveryMissed,
     /// The cluster is protected again.
     #[serde(rename = "verdict.all_clear")]
     AllClear,

@@ -7,8 +7,11 @@ use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::Health;
 use apelora_maintenance::HoldEvent;
 
-use crate::Topic::{AllClear, HealthChanged, HoldsChanged, RecoveryFinished, Reminder, VerdictChanged};
-use crate::{Content, Input, Listener, Memory, Severity, Topic, announce, may_beat};
+use crate::Topic::{
+    AllClear, HealthChanged, HoldsChanged, RecoveryFinished, RecoveryMissed, Reminder, TargetAdded,
+    VerdictChanged,
+};
+use crate::{Content, Input, Listener, Memory, Proof, Severity, Topic, announce, may_beat};
 
 const HOUR: u64 = 3_600;
 
@@ -63,11 +66,26 @@ fn silent() -> Status {
 }
 
 fn off() -> Status {
-    status(MemberState::ProvenOff, &[finding("off", Level::Down, true, &["s3"])], &["b"])
+    status(MemberState::ProvenOff, &[finding("proven_off", Level::Down, true, &["s3"])], &["b"])
 }
 
 fn no_leader() -> Status {
     status(MemberState::Unknown, &[finding("no_leader", Level::Down, true, &[])], &[])
+}
+
+fn without_view(code: &str, level: Level, needs_person: bool) -> Status {
+    status(MemberState::Unknown, &[finding(code, level, needs_person, &[])], &[])
+}
+
+fn cannot_tell() -> Status {
+    without_view("cannot_tell", Level::Unknown, true)
+}
+
+/// s1 lacks room elsewhere. During planned work on s3, the verdict asks no person for that.
+fn no_room(has_planned_work: bool) -> Status {
+    let mut findings = vec![finding("no_room", Level::AtRisk, !has_planned_work, &["s1"])];
+    findings.extend(has_planned_work.then(|| finding("planned_work", Level::AtRisk, false, &["s3"])));
+    status(MemberState::Healthy, &findings, &[])
 }
 
 /// An announcer with two targets: `all` gets everything, and `pager` only what needs a person.
@@ -77,6 +95,7 @@ struct Rig {
     writes: usize,
     listeners: Vec<Listener>,
     events: Vec<(Duration, HoldEvent)>,
+    proofs: Vec<Proof>,
     /// The second, the target and the content of each message.
     sent: Vec<(u64, String, Content)>,
 }
@@ -90,13 +109,11 @@ impl Rig {
             writes: 0,
             listeners: vec![listener("all"), listener("pager")],
             events: Vec::new(),
+            proofs: Vec::new(),
             sent: Vec::new(),
         };
         rig.play(&protected(), 1);
-        assert_eq!(
-            (rig.topics("all"), rig.topics("pager")),
-            (vec![Topic::TargetAdded], vec![Topic::TargetAdded])
-        );
+        assert_eq!((rig.topics("all"), rig.topics("pager")), (vec![TargetAdded], vec![TargetAdded]));
         rig.sent.clear();
         rig
     }
@@ -110,6 +127,7 @@ impl Rig {
                 now: Duration::from_secs(self.now),
                 status: &status,
                 hold_events: &self.events,
+                proofs: &self.proofs,
                 listeners: &self.listeners,
             };
             let announced = announce(&memory, &input);
@@ -132,6 +150,15 @@ impl Rig {
 
     fn topics(&self, target: &str) -> Vec<Topic> {
         self.contents(target).iter().map(|content| content.topic).collect()
+    }
+
+    fn add_target(&mut self, everything: bool) {
+        self.listeners.push(Listener { id: "new".to_owned(), everything });
+    }
+
+    fn prove_off(&mut self, member: &str, age: u64) {
+        let seq = self.proofs.first().map_or(1, |newest| newest.seq + 1);
+        self.proofs.insert(0, Proof { seq, member: member.to_owned(), age: Duration::from_secs(age) });
     }
 
     fn hold(&mut self, node: &str, released: bool, reason: &str) {
@@ -310,15 +337,197 @@ fn a_clock_that_is_set_back_delays_nothing() {
 }
 
 #[test]
-fn a_new_target_is_told_the_present_state_and_the_others_nothing() {
+fn a_new_target_gets_the_present_state_and_the_others_nothing() {
     let mut rig = Rig::new();
     rig.play(&off(), 10);
     rig.sent.clear();
-    rig.listeners.push(Listener { id: "new".to_owned(), everything: false });
+    rig.add_target(false);
     rig.play(&off(), 10);
     let [(_, to, content)] = &rig.sent[..] else { panic!("{:?}", rig.sent) };
     assert_eq!((to.as_str(), content.needs_person), ("new", true));
     assert_eq!(content.title, "Messages are set up. You are needed: s3");
+}
+
+#[test]
+fn a_target_that_is_added_while_a_server_flaps_gets_no_false_all_clear() {
+    let mut rig = Rig::new();
+    rig.play(&off(), 60);
+    rig.play(&protected(), 5);
+    rig.add_target(false);
+    rig.play(&protected(), 1);
+    rig.play(&off(), 60);
+    let [greeting] = rig.contents("new")[..] else { panic!("{:?}", rig.sent) };
+    assert_eq!(
+        (greeting.title.as_str(), greeting.needs_person),
+        ("Messages are set up. You are needed: s3", true)
+    );
+    rig.play(&protected(), 11);
+    assert_eq!(rig.topics("new"), [TargetAdded, AllClear]);
+}
+
+#[test]
+fn a_target_that_is_added_during_a_blip_is_called_only_if_it_lasts() {
+    for (seconds, expected) in [(1, &[false][..]), (3, &[false, true, false])] {
+        let mut rig = Rig::new();
+        rig.add_target(false);
+        rig.play(&no_leader(), seconds);
+        rig.play(&protected(), 60);
+        let calls: Vec<bool> = rig.contents("new").iter().map(|content| content.needs_person).collect();
+        assert_eq!(calls, expected);
+    }
+}
+
+#[test]
+fn a_call_stands_while_the_verdict_has_no_view() {
+    for code in ["leader_changes", "cluster_unreadable"] {
+        for call in [off(), no_room(false), no_leader()] {
+            let mut rig = Rig::new();
+            rig.play(&call, 60);
+            rig.play(&without_view(code, Level::Down, false), 30);
+            rig.play(&call, 60);
+            assert_eq!(rig.topics("pager").len(), 1, "{code}: {:?}", rig.sent);
+            assert!(rig.contents("all").iter().all(|content| content.needs_person), "{:?}", rig.sent);
+            rig.play(&protected(), 11);
+            assert_eq!(rig.topics("pager")[1..], [AllClear]);
+        }
+    }
+
+    let mut rig = Rig::new();
+    rig.play(&no_room(false), 60);
+    rig.play(&cannot_tell(), 60);
+    assert_eq!(
+        rig.contents("pager")[1].lines.last().unwrap(),
+        "You are still needed for s1, as announced before."
+    );
+    rig.play(&no_room(false), 5);
+    assert_eq!(rig.topics("pager").len(), 2, "the lack of room is no news");
+}
+
+#[test]
+fn a_call_stands_during_planned_work_on_another_server() {
+    let mut rig = Rig::new();
+    for has_planned_work in [false, true, false] {
+        rig.play(&no_room(has_planned_work), 600);
+    }
+    assert_eq!(rig.topics("pager"), [VerdictChanged]);
+    rig.play(&no_room(true), 4 * HOUR);
+    let reminder = rig.contents("pager")[1];
+    assert_eq!(
+        (reminder.title.as_str(), reminder.needs_person),
+        ("Reminder. At risk until you act: s1", true)
+    );
+
+    let mut only_work = no_room(true);
+    only_work.findings.remove(0);
+    rig.play(&only_work, 11);
+    assert!(!rig.contents("pager")[2].needs_person);
+}
+
+#[test]
+fn changes_that_are_no_news_do_not_flood() {
+    let urgent =
+        |state: MemberState| status(state, &[finding(state.as_str(), Level::Down, true, &["s3"])], &[]);
+    let turns = [urgent(MemberState::NotProvenOff), urgent(MemberState::Booting)];
+    for statuses in [turns, [no_room(false), no_room(true)]] {
+        for seconds in [15, 100, 400] {
+            let mut rig = Rig::new();
+            for status in statuses.iter().cycle().take(usize::try_from(3 * HOUR / seconds).unwrap()) {
+                rig.play(status, seconds);
+            }
+            assert!(rig.topics("all").len() <= 8, "{seconds}: {:?}", rig.topics("all"));
+            rig.play(&protected(), HOUR);
+            assert_eq!(rig.topics("pager").last(), Some(&AllClear));
+        }
+    }
+}
+
+#[test]
+fn the_long_steps_of_a_repair_do_not_delay_the_all_clear() {
+    let mut rig = Rig::new();
+    rig.play(&off(), 600);
+    rig.play(&status(MemberState::Booting, &[finding("booting", Level::Down, true, &["s3"])], &["b"]), 60);
+    rig.play(
+        &status(MemberState::Healthy, &[finding("starting", Level::AtRisk, false, &["s3"])], &["b"]),
+        60,
+    );
+    rig.play(&protected(), 11);
+    assert_eq!(rig.topics("pager").last(), Some(&AllClear));
+}
+
+#[test]
+fn different_troubles_of_the_cluster_are_no_relapse() {
+    let mut rig = Rig::new();
+    for code in ["no_leader", "target_failing", "cluster_unreadable"] {
+        rig.play(&without_view(code, Level::Down, true), 5);
+        rig.play(&protected(), 11);
+    }
+    assert_eq!(rig.topics("pager"), [VerdictChanged, AllClear].repeat(3));
+}
+
+#[test]
+fn the_crash_of_a_server_with_a_stuck_instance_is_bad_news() {
+    let mut rig = Rig::new();
+    let stuck =
+        status(MemberState::Healthy, &[finding("instances_down", Level::Down, true, &["s3"])], &["a"]);
+    rig.play(&stuck, 60);
+    rig.play(&silent(), 3);
+    assert_eq!(rig.contents("all").last().unwrap().title, "Handling a failure: s3");
+}
+
+#[test]
+fn a_recovery_that_no_server_saw_is_announced_once() {
+    let mut rig = Rig::new();
+    for (member, age) in [("s3", 7_200), ("s2", 900), ("s3", 600)] {
+        rig.prove_off(member, age);
+    }
+    rig.play(&no_leader(), 1);
+    assert_eq!(rig.sent, []);
+    rig.play(&protected(), 60);
+    rig.play(&protected(), 60);
+    assert_eq!((rig.topics("all"), rig.topics("pager")), (vec![RecoveryMissed], vec![]));
+    let content = rig.contents("all")[0];
+    assert_eq!(content.title, "Off in the meantime: s2 and s3");
+    assert_eq!(content.lines[1], "s3 was proven off 10 min ago, and no longer counts as off.");
+}
+
+#[test]
+fn a_proof_with_a_summary_or_from_before_the_first_target_causes_no_message() {
+    let mut rig = Rig::new();
+    rig.memory.clear();
+    rig.prove_off("s2", 7_200);
+    rig.play(&protected(), 5);
+    // The verdict shows a proof a moment after it is stored.
+    rig.prove_off("s3", 0);
+    rig.play(&silent(), 5);
+    rig.proofs[0].age = Duration::from_secs(60);
+    rig.play(&handling(MemberState::RestartingElsewhere, &["b"]), 60);
+    rig.play(&off(), 60);
+    rig.play(&protected(), 60);
+    assert_eq!(rig.topics("all"), [TargetAdded, VerdictChanged, RecoveryFinished, AllClear]);
+}
+
+#[test]
+fn a_server_that_cannot_tell_leaves_the_messages_to_one_that_can() {
+    let mut rig = Rig::new();
+    for status in [off(), protected()] {
+        for _ in 0..15 {
+            rig.play(&status, 1);
+            rig.play(&cannot_tell(), 1);
+        }
+    }
+    assert_eq!(rig.topics("pager"), [RecoveryFinished, AllClear]);
+    rig.play(&cannot_tell(), 12);
+    assert_eq!(rig.topics("pager")[2..], [VerdictChanged]);
+}
+
+#[test]
+fn the_commands_in_a_sentence_stay_fit_to_be_copied() {
+    let sentence =
+        "A ` and `rm x`. If it is off: `apelora member confirm-off s3.lan`, or `apelora bmc check`.";
+    let finding = Finding { sentence: sentence.to_owned(), ..finding("a", Level::Down, true, &["s3"]) };
+    let mut rig = Rig::new();
+    rig.play(&status(MemberState::NotProvenOff, &[finding], &[]), 3);
+    assert_eq!(rig.contents("all")[0].commands, ["apelora member confirm-off s3.lan", "apelora bmc check"]);
 }
 
 #[test]
@@ -383,7 +592,7 @@ fn a_reason_stays_on_its_line() {
 }
 
 #[test]
-fn a_change_of_health_is_told_and_its_flapping_is_not() {
+fn a_change_of_health_is_announced_and_its_flapping_is_not() {
     let with_health = |health: Option<Health>| {
         let mut status = protected();
         status.servers[1].health = health.map(OpenEnum::Known);

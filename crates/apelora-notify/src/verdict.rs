@@ -10,13 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_api::{Level, Status};
-use apelora_fencing::condition::MemberState;
 use apelora_fencing::time::format_duration;
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Content, Topic};
+pub(crate) use gist::shows_members;
 use gist::{Concern, Gist, Urgency};
-pub(crate) use text::greeting;
 
 /// How long bad news must last. This skips the moment between two leaders, and between a proof and its restarts.
 const CONFIRMATION: Duration = Duration::from_secs(2);
@@ -29,12 +28,14 @@ const RECOVERY_WAIT: Duration = Duration::from_secs(120);
 /// The time between two reminders.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
 
-/// What people were told about the verdict. Times are Unix time.
+/// What was announced about the verdict. Times are Unix time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct VerdictMemory {
     /// The verdict of the latest message.
     announced: Gist,
+    /// The words for `announced`.
+    description: Option<Content>,
     /// All concerns that were announced since the latest good news.
     reported: BTreeSet<Concern>,
     /// The verdict of the latest round, and since when it has been the same.
@@ -44,7 +45,7 @@ pub(crate) struct VerdictMemory {
     news_since: Option<Duration>,
     /// When a person was last called. `None` after the all-clear.
     called_at: Option<Duration>,
-    /// The members that got better recently. The empty name stands for the cluster.
+    /// What got better recently, by [`Concern::subject`].
     flapping: BTreeMap<String, Flapping>,
 }
 
@@ -53,6 +54,15 @@ struct Flapping {
     relapses: usize,
     /// When good news was announced. `None` once bad news has followed.
     improved_at: Option<Duration>,
+    /// The concerns that have ended since the latest bad news.
+    ended: BTreeSet<Concern>,
+}
+
+/// A message about the verdict that is due.
+pub(crate) struct Update {
+    pub(crate) content: Content,
+    /// Whether targets that want only what needs a person get it too.
+    pub(crate) is_for_all: bool,
 }
 
 /// Why a message is sent now.
@@ -65,26 +75,42 @@ enum Occasion {
 }
 
 impl VerdictMemory {
-    /// The memory of people who have just been told `status`.
-    pub(crate) fn told(status: &Status, now: Duration) -> Self {
+    /// The memory of people who know `status`.
+    pub(crate) fn new(status: &Status, now: Duration) -> Self {
         let gist = Gist::of(status);
         Self {
             reported: gist.concerns.clone(),
             called_at: gist.needs_person().then_some(now),
             announced: gist.clone(),
+            description: Some(text::describe(status, Topic::VerdictChanged, &[], &[])),
             latest: gist,
             latest_since: now,
             ..Self::default()
         }
     }
 
-    /// Returns the message that is due, and whether targets that want only what needs a person get it too.
-    pub(crate) fn update(&mut self, status: &Status, now: Duration) -> Option<(Content, bool)> {
+    /// The members that are announced as off.
+    pub(crate) const fn announced_off(&self) -> &BTreeSet<String> {
+        &self.announced.off
+    }
+
+    /// Returns the first message to a new target.
+    ///
+    /// It describes the announced verdict, because later messages report only what differs from that.
+    pub(crate) fn greeting(&self, status: &Status, everything: bool) -> Content {
         let mut gist = Gist::of(status);
-        // While nobody watches, a member stays off. Otherwise the next leader would cause a second summary.
-        let is_unknown =
-            |name: &&String| status.server(name).is_some_and(|server| server.state == MemberState::Unknown);
-        gist.off.extend(self.announced.off.iter().filter(is_unknown).cloned());
+        let standing = gist.carry_over(&self.announced, status);
+        let earlier = self.description.clone().filter(|_| gist != self.announced);
+        let is_current = earlier.is_none();
+        let content =
+            earlier.unwrap_or_else(|| text::describe(status, Topic::VerdictChanged, &[], &standing));
+        text::greeting(content, is_current, everything)
+    }
+
+    /// Returns the message that is due.
+    pub(crate) fn update(&mut self, status: &Status, now: Duration) -> Option<Update> {
+        let mut gist = Gist::of(status);
+        let standing = gist.carry_over(&self.announced, status);
         if gist != self.latest {
             (self.latest, self.latest_since) = (gist, now);
         }
@@ -106,26 +132,26 @@ impl VerdictMemory {
             self.called_at = (!is_all_clear).then_some(now);
         }
         let newly_off: Vec<&String> = self.latest.off.difference(&self.announced.off).collect();
-        let mut content = text::describe(status, topic, &newly_off);
-        if occasion == Occasion::Settled {
-            self.note_improvements(now);
-        } else if let relapses @ 1.. = self.note_relapses(now) {
+        let mut content = text::describe(status, topic, &newly_off, &standing);
+        let relapses =
+            if occasion == Occasion::Settled { self.note_settled(now) } else { self.note_news(now) };
+        if relapses > 0 {
             content.lines.push(format!(
                 "This is not the first trouble within an hour. Good news now has to last {} before it is sent.",
                 format_duration(settling_time(relapses))
             ));
         }
         (self.announced, self.news_since) = (self.latest.clone(), None);
-        Some((content, is_for_all))
+        self.description = Some(text::describe(status, Topic::VerdictChanged, &[], &standing));
+        Some(Update { content, is_for_all })
     }
 
     /// The concerns that people have not heard of, and that should not wait.
     fn news(&self) -> impl Iterator<Item = &Concern> {
-        // A person who was called to a member need not hear at once of each step while they repair it.
+        // A person who was called to a failed member need not hear at once of each step while they repair it.
         let is_called_to = |member: &str| {
             let mut concerns = self.announced.concerns.iter();
-            !member.is_empty()
-                && concerns.any(|told| told.member == member && told.urgency == Urgency::Urgent)
+            concerns.any(|concern| concern.member == member && concern.is_call_to_failed_member())
         };
         self.latest.concerns.iter().filter(move |concern| {
             !self.reported.contains(concern)
@@ -172,32 +198,51 @@ impl VerdictMemory {
 
     /// How long the verdict must stay the same before good news is announced.
     fn settling_time(&self) -> Duration {
-        let relapses = |concern: &Concern| self.flapping.get(&concern.member).map(|member| member.relapses);
+        let relapses = |concern: &Concern| self.flapping.get(&concern.subject()).map(|entry| entry.relapses);
         let ending = self.reported.iter().filter(|concern| !self.latest.concerns.contains(concern));
         settling_time(ending.filter_map(relapses).max().unwrap_or(0))
     }
 
-    fn note_improvements(&mut self, now: Duration) {
+    /// Records a change that had to last. Returns the highest count of relapses that it has raised.
+    fn note_settled(&mut self, now: Duration) -> usize {
+        // Each step of a repair is a new concern. Only one that comes back is a relapse.
+        let has_ended_before = |concern: &&Concern| {
+            self.flapping.get(&concern.subject()).is_some_and(|entry| entry.ended.contains(concern))
+        };
+        let returned = self.latest.concerns.difference(&self.reported).filter(has_ended_before);
+        let relapses = self.count_relapses(&returned.map(Concern::subject).collect(), now);
+
         let is_recent = |at: Duration| now.abs_diff(at) < RELAPSE_WINDOW;
-        self.flapping.retain(|_, member| member.improved_at.is_none_or(is_recent));
+        self.flapping.retain(|_, entry| entry.improved_at.is_none_or(is_recent));
         for concern in self.reported.difference(&self.latest.concerns) {
-            self.flapping.entry(concern.member.clone()).or_default().improved_at = Some(now);
+            let entry = self.flapping.entry(concern.subject()).or_default();
+            entry.improved_at = Some(now);
+            entry.ended.insert(concern.clone());
         }
         self.reported.clone_from(&self.latest.concerns);
+        relapses
     }
 
-    /// Counts a relapse for each member with news that was better a short while ago. Returns the highest count.
-    fn note_relapses(&mut self, now: Duration) -> usize {
-        let members: BTreeSet<String> = self.news().map(|concern| concern.member.clone()).collect();
-        let mut most = 0;
-        for name in members {
-            let Some(member) = self.flapping.get_mut(&name) else { continue };
-            let Some(improved_at) = member.improved_at.take() else { continue };
-            let is_relapse = now.abs_diff(improved_at) < RELAPSE_WINDOW;
-            member.relapses = if is_relapse { member.relapses + 1 } else { 0 };
-            most = most.max(member.relapses);
+    /// Records that the news is announced. Returns the highest count of relapses that it has raised.
+    fn note_news(&mut self, now: Duration) -> usize {
+        let subjects: BTreeSet<String> = self.news().map(Concern::subject).collect();
+        for (_, entry) in self.flapping.iter_mut().filter(|(subject, _)| subjects.contains(*subject)) {
+            entry.ended.clear();
         }
         self.reported.extend(self.latest.concerns.iter().cloned());
+        self.count_relapses(&subjects, now)
+    }
+
+    /// Counts a relapse for each subject that was better a short while ago. Returns the highest count.
+    fn count_relapses(&mut self, subjects: &BTreeSet<String>, now: Duration) -> usize {
+        let mut most = 0;
+        for subject in subjects {
+            let Some(entry) = self.flapping.get_mut(subject) else { continue };
+            let Some(improved_at) = entry.improved_at.take() else { continue };
+            let is_relapse = now.abs_diff(improved_at) < RELAPSE_WINDOW;
+            entry.relapses = if is_relapse { entry.relapses + 1 } else { 0 };
+            most = most.max(entry.relapses);
+        }
         most
     }
 }

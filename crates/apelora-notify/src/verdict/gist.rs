@@ -6,6 +6,9 @@ use apelora_api::{Finding, Level, Status};
 use apelora_fencing::condition::MemberState;
 use serde::{Deserialize, Serialize};
 
+/// The codes of the findings that replace all findings about members.
+const MISSING_VIEW_CODES: [&str; 4] = ["cannot_tell", "cluster_unreadable", "leader_changes", "no_leader"];
+
 /// What a finding means for people, from least to most urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -43,8 +46,49 @@ pub(super) struct Concern {
     /// The member. Empty if the finding is about none in particular.
     pub(super) member: String,
     pub(super) urgency: Urgency,
-    /// The finding's code. Empty if no person is needed: the steps that Apelora takes by itself are one concern.
+    /// The finding's code. Empty for a member that needs no person: Apelora's own steps are one concern.
     code: String,
+}
+
+impl Concern {
+    /// The name under which relapses are counted: the member, or else the code.
+    pub(super) fn subject(&self) -> String {
+        if self.member.is_empty() { format!("cluster/{}", self.code) } else { self.member.clone() }
+    }
+
+    /// Whether it calls a person to a member that is off or silent.
+    pub(super) fn is_call_to_failed_member(&self) -> bool {
+        use MemberState as S;
+        // The code of a finding about a failed member is the member's state.
+        let is_failed = matches!(
+            MemberState::from_name(&self.code),
+            S::NotProvenOff
+                | S::ProvenOff
+                | S::RestartingElsewhere
+                | S::BeingSwitchedOff
+                | S::Silent
+                | S::Booting
+                | S::Locked
+        );
+        self.urgency == Urgency::Urgent && (is_failed || self.code == "locked_and_silent")
+    }
+
+    /// Whether `finding` has the same code and is about the same member.
+    fn matches(&self, finding: &Finding) -> bool {
+        finding.code == self.code && (self.member.is_empty() || finding.members.contains(&self.member))
+    }
+}
+
+/// Returns the finding that says why the verdict has no view of the members.
+fn missing_view(status: &Status) -> Option<&Finding> {
+    // With members, `leader_changes` only says that they are not protected.
+    let mut findings = status.findings.iter();
+    findings.find(|finding| finding.members.is_empty() && MISSING_VIEW_CODES.contains(&finding.code.as_str()))
+}
+
+/// Whether the verdict shows the members as they are now.
+pub(crate) fn shows_members(status: &Status) -> bool {
+    missing_view(status).is_none()
 }
 
 /// A verdict without its sentences.
@@ -65,7 +109,8 @@ impl Gist {
         let mut concerns = BTreeSet::new();
         for finding in &status.findings {
             let Some(urgency) = Urgency::of(finding) else { continue };
-            let code = if urgency.needs_person() { finding.code.as_str() } else { "" };
+            let has_code = urgency.needs_person() || finding.members.is_empty();
+            let code = if has_code { finding.code.as_str() } else { "" };
             let cluster = finding.members.is_empty().then(String::new);
             let members = finding.members.iter().cloned().chain(cluster);
             concerns.extend(members.map(|member| Concern { member, urgency, code: code.to_owned() }));
@@ -79,6 +124,36 @@ impl Gist {
         recovering.extend(handled.map(|concern| concern.member.clone()));
         let off = &members_in(&[MemberState::ProvenOff]) - &recovering;
         Self { concerns, down: status.down.iter().cloned().collect(), recovering, off }
+    }
+
+    /// Adds what was `announced` and has not ended, although `status` does not show it.
+    ///
+    /// Returns the calls for a person that it has added.
+    pub(super) fn carry_over(&mut self, announced: &Self, status: &Status) -> Vec<Concern> {
+        let missing_view = missing_view(status);
+        // While nobody watches, a member stays off. Otherwise the next leader would cause a second summary.
+        let is_unknown = |name: &&String| {
+            missing_view.is_some()
+                || status.server(name).is_some_and(|server| server.state == MemberState::Unknown)
+        };
+        self.off.extend(announced.off.iter().filter(is_unknown).cloned());
+
+        let stands = |call: &&Concern| {
+            let is_hidden = missing_view.is_some_and(|cause| {
+                // Without a view, the verdict still knows its targets. A new call may replace one about the view.
+                !call.member.is_empty()
+                    || (MISSING_VIEW_CODES.contains(&call.code.as_str()) && !cause.needs_person)
+            });
+            // While any server is away, the verdict expects that a lack of room or of workers may pass.
+            let is_muted = |finding: &Finding| call.matches(finding) && !finding.needs_person;
+            !self.concerns.contains(call) && (is_hidden || status.findings.iter().any(is_muted))
+        };
+        let calls: Vec<Concern> = announced.for_person().filter(stands).cloned().collect();
+        // The call replaces its muted finding, whose return would otherwise count as a relapse.
+        let has_call = |member: &String| calls.iter().any(|call| call.member == *member);
+        self.concerns.retain(|concern| concern.urgency != Urgency::Passing || !has_call(&concern.member));
+        self.concerns.extend(calls.iter().cloned());
+        calls
     }
 
     /// The concerns that last until a person acts.

@@ -4,26 +4,40 @@ use std::collections::BTreeSet;
 
 use apelora_api::{Finding, Level, Status};
 
-use super::gist::Urgency;
+use super::gist::{Concern, Urgency};
 use crate::message::{Content, Severity, Topic, list};
 
 /// Maximum number of findings in a message.
 const FINDINGS_MAX: usize = 5;
 
-/// Describes the verdict. `newly_off` are the members whose recovery has just ended.
-pub(super) fn describe(status: &Status, topic: Topic, newly_off: &[&String]) -> Content {
+/// Describes the verdict.
+///
+/// `newly_off` are the members whose recovery has just ended. `standing` are the earlier calls for a person that
+/// `status` does not show.
+pub(super) fn describe(
+    status: &Status,
+    topic: Topic,
+    newly_off: &[&String],
+    standing: &[Concern],
+) -> Content {
     let mut findings: Vec<(&Finding, Urgency)> =
         status.findings.iter().filter_map(|finding| Some((finding, Urgency::of(finding)?))).collect();
-    let worst = findings.iter().map(|&(_, urgency)| urgency).max();
-    if worst >= Some(Urgency::Handled) {
+    let worst_finding = findings.iter().map(|&(_, urgency)| urgency).max();
+    let worst = worst_finding.max(standing.iter().map(|call| call.urgency).max());
+    if worst_finding >= Some(Urgency::Handled) {
         // While something is down, risks that pass by themselves would only bury what matters.
         findings.retain(|&(_, urgency)| urgency != Urgency::Passing);
     }
-    let members: BTreeSet<&String> = findings
+    let called_to: BTreeSet<&String> =
+        standing.iter().map(|call| &call.member).filter(|member| !member.is_empty()).collect();
+    let mut members: BTreeSet<&String> = findings
         .iter()
         .filter(|&&(_, urgency)| Some(urgency) == worst)
         .flat_map(|(finding, _)| &finding.members)
         .collect();
+    if worst > worst_finding {
+        members.clone_from(&called_to);
+    }
     let members: Vec<String> = members.into_iter().cloned().collect();
 
     let state = match worst {
@@ -59,20 +73,40 @@ pub(super) fn describe(status: &Status, topic: Topic, newly_off: &[&String]) -> 
     }
     if findings.len() > FINDINGS_MAX {
         lines.push(format!("`apelora status` shows {} more.", findings.len() - FINDINGS_MAX));
-        commands.push("apelora status".to_owned());
+    }
+    if !called_to.is_empty() {
+        let names: Vec<&String> = called_to.into_iter().collect();
+        lines.push(format!("You are still needed for {}, as announced before.", list(&names)));
+    } else if !standing.is_empty() {
+        lines.push("You are still needed, as announced before.".to_owned());
+    }
+    // No line quotes a reason that a user gave, so these commands are Apelora's own.
+    for command in lines.iter().flat_map(|line| quoted_commands(line)) {
+        if !commands.contains(&command) {
+            commands.push(command);
+        }
     }
     let severity = match worst {
         None | Some(Urgency::Passing) => Severity::Info,
         Some(Urgency::NeedsPerson | Urgency::Handled) => Severity::Warning,
         Some(Urgency::Urgent) => Severity::Critical,
     };
-    let needs_person = status.needs_person;
+    let needs_person = status.needs_person || !standing.is_empty();
     Content { severity, needs_person, members, commands, ..Content::new(topic, &title, lines) }
 }
 
-/// The first message to a new target: what it will get, and the present verdict.
-pub(crate) fn greeting(status: &Status, everything: bool) -> Content {
-    let mut content = describe(status, Topic::TargetAdded, &[]);
+/// Returns the commands that stand between backticks in `line`.
+fn quoted_commands(line: &str) -> impl Iterator<Item = String> {
+    line.split("`apelora ").skip(1).filter_map(|rest| Some(format!("apelora {}", rest.split_once('`')?.0)))
+}
+
+/// Turns the description of a verdict into the first message to a new target.
+pub(super) fn greeting(mut content: Content, is_current: bool, everything: bool) -> Content {
+    content.topic = Topic::TargetAdded;
+    if !is_current {
+        content.lines.push("This was announced last. `apelora status` shows the present verdict.".to_owned());
+        content.commands.push("apelora status".to_owned());
+    }
     content.title = format!("Messages are set up. {}", content.title);
     let scope =
         if everything { "every change of the verdict and of the holds" } else { "what needs a person" };

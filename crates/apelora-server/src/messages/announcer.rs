@@ -1,19 +1,21 @@
 //! Asks `apelora-notify` what to say, and stores its answer in the outbox.
 
 use apelora_api::Status;
-use apelora_notify::{HOLD_BATCH, Input, Listener, Memory, Message, Outgoing};
-use apelora_store::{Announcement, AnnouncerState, QueuedMessage, StoreError};
+use apelora_notify::{HOLD_BATCH, Input, Listener, Memory, Message, Outgoing, PROOF_BATCH, Proof};
+use apelora_store::{Announcement, AnnouncerState, ProofQuery, QueuedMessage};
 
-use super::{is_heartbeat, message_id};
+use super::{RoundError, is_heartbeat, message_id};
 use crate::app::App;
 
-/// Queues the messages that are due. Returns the verdict, or `None` if it could not be read.
-pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Option<Status>, StoreError> {
+/// Queues the messages that are due. Returns the verdict.
+pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Status, RoundError> {
     // The memory is read first. If the decision is stored, its facts are therefore newer than the memory's.
     let AnnouncerState { now, version, memory, hold_events } =
         app.store().announcer_state(HOLD_BATCH).await?;
     let targets = app.store().targets().await?;
-    let Ok(status) = app.status().await else { return Ok(None) };
+    let newest = ProofQuery { limit: PROOF_BATCH, ..ProofQuery::default() };
+    let proofs = app.store().proofs(&newest).await?;
+    let status = app.status().await.map_err(RoundError::Status)?;
 
     let listeners: Vec<Listener> = targets
         .iter()
@@ -21,15 +23,19 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Option<Sta
         .map(|target| Listener { id: target.id.to_string(), everything: target.settings.everything })
         .collect();
     if listeners.is_empty() {
-        return Ok(Some(status));
+        return Ok(status);
     }
     let (mut keys, events): (Vec<_>, Vec<_>) =
         hold_events.into_iter().map(|stored| (stored.seq, (stored.at, stored.event))).unzip();
+    let proofs: Vec<Proof> = proofs
+        .into_iter()
+        .map(|proof| Proof { seq: proof.seq, member: proof.member.to_string(), age: proof.age })
+        .collect();
     let memory = Memory::from_json(&memory);
-    let input = Input { now, status: &status, hold_events: &events, listeners: &listeners };
+    let input = Input { now, status: &status, hold_events: &events, proofs: &proofs, listeners: &listeners };
     let announced = apelora_notify::announce(&memory, &input);
     if announced.memory == memory && announced.messages.is_empty() {
-        return Ok(Some(status));
+        return Ok(status);
     }
     if !announced.covers_hold_events {
         keys.clear();
@@ -51,5 +57,5 @@ pub(super) async fn announce(app: &App, link: Option<&str>) -> Result<Option<Sta
     app.store()
         .announce(&Announcement { version, memory: announced.memory.to_json(), hold_events: keys, messages })
         .await?;
-    Ok(Some(status))
+    Ok(status)
 }

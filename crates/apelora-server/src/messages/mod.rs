@@ -15,10 +15,20 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use crate::app::App;
+use crate::error::ApiError;
 pub(crate) use sender::send_test;
 
 /// The pause between two rounds.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a round could not announce anything.
+#[derive(Debug, thiserror::Error)]
+enum RoundError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("the verdict cannot be read: {0:?}")]
+    Status(ApiError),
+}
 
 /// Announces and delivers, forever. Dropping the future ends all attempts; their messages are sent again.
 ///
@@ -40,7 +50,7 @@ pub(crate) async fn run(app: &Arc<App>, public_endpoint: Option<&str>) {
     }
 }
 
-async fn round(app: &Arc<App>, link: Option<&str>, deliveries: &mut JoinSet<()>) -> Result<(), StoreError> {
+async fn round(app: &Arc<App>, link: Option<&str>, deliveries: &mut JoinSet<()>) -> Result<(), RoundError> {
     if app.store().targets().await?.is_empty() {
         return Ok(());
     }
@@ -49,7 +59,7 @@ async fn round(app: &Arc<App>, link: Option<&str>, deliveries: &mut JoinSet<()>)
     let targets = app.store().targets().await?;
     let failing: Vec<bool> =
         targets.iter().filter(|t| !is_heartbeat(t)).map(|target| target.failing).collect();
-    let may_beat = matches!(&status, Ok(Some(status)) if apelora_notify::may_beat(status, &failing));
+    let may_beat = matches!(&status, Ok(status) if apelora_notify::may_beat(status, &failing));
     for target in targets {
         if target.is_due && if is_heartbeat(&target) { may_beat } else { target.waiting > 0 } {
             deliveries.spawn(sender::deliver(Arc::clone(app), target));
