@@ -56,10 +56,15 @@ impl Recovery {
         let mut world = World::clone(&latest.world);
         // Power-offs take turns, and the lease is renewed.
         (world.open, world.lease) = (None, LeaseFacts { held: true, remaining: supervisor.limits.lease_ttl });
-        let is_busy = self.is_restarting() || supervisor.has_open_failure(latest);
+        let is_busy = self.is_restarting(supervisor) || supervisor.has_open_failure(latest);
         let running =
             latest.world.members.iter().enumerate().filter(|(_, facts)| supervisor.is_up(&facts.name));
         let forecast = |(index, facts): (usize, &MemberFacts)| {
+            // The guards still see the member's last failure until its return is stored.
+            if !supervisor.stored_row(&facts.name).is_some_and(|row| row.online) {
+                let doubts = vec![OpenEnum::Known(Doubt::NotListedYet)];
+                return (facts.name.clone(), Forecast { refusals: Vec::new(), doubts });
+            }
             let mut refusals = supervisor.refusals_after_failure(latest, &mut world, index);
             let mut doubts = Vec::new();
             match supervisor.check_result(now, latest, &facts.name) {

@@ -27,6 +27,8 @@ pub(crate) struct TrackedMember {
     pub(crate) alive_at: Option<BootTime>,
     /// The member's latest sign of life since it was last listed as alive, and when it was asked.
     pub(crate) life: Option<(SignOfLife, BootTime)>,
+    /// When the member showed the first of these signs. It is for display only.
+    pub(crate) life_since: Option<BootTime>,
     /// The start and end of a long time without a readable member list, after which the member was not back.
     pub(crate) blackout: Option<(BootTime, BootTime)>,
     /// The first and the last pass that saw the member's latest power lock.
@@ -221,7 +223,9 @@ impl MemberTracker {
             if let Some(sign) = reports.get(member).and_then(|report| report.life)
                 && tracked.away_since.is_some()
             {
-                tracked.life = Some((sign, probed_at));
+                if tracked.life.replace((sign, probed_at)).is_none() {
+                    tracked.life_since = Some(probed_at);
+                }
             }
             if let (Reachability::Answers, Some(watch)) = (tracked.reachability, &mut tracked.watch) {
                 watch.streak.interrupt();

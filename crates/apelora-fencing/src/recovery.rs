@@ -86,6 +86,11 @@ impl Recovery {
         cx.effects
     }
 
+    /// Whether the machine knows the instances and restarts of earlier leaders. Until then it lists none.
+    pub const fn is_loaded(&self) -> bool {
+        self.is_loaded
+    }
+
     /// When the machine needs [`RecoveryEvent::Woke`], unless another event comes first.
     pub const fn wake_at(&self) -> Option<BootTime> {
         self.wake_at

@@ -143,6 +143,7 @@ impl Supervisor {
                 away_since,
                 alive_at,
                 life,
+                life_since: _,
                 blackout,
                 locked: _,
                 bmc_pause,

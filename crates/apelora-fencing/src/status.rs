@@ -134,6 +134,9 @@ pub struct MemberStatus {
     /// Whether the member answers requests sent directly to its address.
     #[serde(default)]
     pub answers: bool,
+    /// Whether the member is Offline, and may be listed as Online again in a few seconds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_returning: bool,
     /// The instances that the member ran, and what happens to them.
     pub instances: Vec<InstanceStatus>,
     /// What would happen if the member failed now; `None` if it does not run, or the leader's version is too old.
@@ -287,6 +290,7 @@ impl MemberStatus {
             power: None,
             health: None,
             answers: false,
+            may_be_returning: false,
             instances: Vec::new(),
             forecast: None,
         }

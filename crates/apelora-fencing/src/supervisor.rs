@@ -17,6 +17,7 @@ use crate::bmc_map::{MapEntry, MapState, Provider};
 use crate::cluster_view::{ClusterView, Healing, ListedStatus};
 use crate::decide::Decision;
 use crate::decision_input::World;
+use crate::event::SignOfLife;
 use crate::ids::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
 use crate::login_backoff::LoginBackoff;
@@ -181,6 +182,16 @@ impl Supervisor {
     /// Whether `member` answered the latest request sent directly to its address.
     pub fn answers(&self, member: &MemberName) -> bool {
         self.tracker.members.get(member).is_some_and(TrackedMember::answers)
+    }
+
+    /// Whether `member` has only just begun to reach the cluster's database again.
+    ///
+    /// A member that comes back does so until the cluster's next heartbeat finds it.
+    pub fn may_be_returning(&self, now: BootTime, member: &MemberName) -> bool {
+        let Some(tracked) = self.tracker.members.get(member) else { return false };
+        let time_to_list = self.limits.heartbeat_round + self.limits.pass_interval;
+        matches!(tracked.life, Some((SignOfLife::ReachesDatabase, _)))
+            && tracked.life_since.is_some_and(|since| now.since(since) < time_to_list)
     }
 
     /// Whether the power-off of `member` is being repeated, and with what prospects.

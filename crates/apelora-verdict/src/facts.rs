@@ -66,7 +66,7 @@ pub struct Server<'a> {
     pub is_locked: bool,
     /// Whether a power lock is past its planned end.
     pub is_overdue: bool,
-    /// The name of its node, or else the node's UUID; `None` if it is bound to no node.
+    /// The name or the UUID of its node; `None` if it is bound to no node.
     pub node: Option<&'a str>,
     /// Whether its node is out of service.
     pub is_in_maintenance: bool,

@@ -52,6 +52,13 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
         MemberState::BeingSwitchedOff => (Level::Down, explanation),
         _ if server.is_in_planned_work() => return Some(planned_work(server, down)),
         _ if server.runs() => return None,
+        MemberState::Silent
+            if server.status.is_some_and(|status| status.may_be_returning) && !server.is_evacuated() =>
+        {
+            let sentence =
+                format!("{name} is Offline, but reaches the cluster's database. It may be coming back.");
+            return Some(finding(condition.state.as_str(), Level::Down, sentence));
+        }
         // The cluster never lists an evacuated server as Offline, and such servers are often switched off.
         MemberState::Silent
             if server.is_evacuated() && down.is_empty() && !is_recovering && !condition.needs_person =>

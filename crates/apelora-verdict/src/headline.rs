@@ -44,6 +44,13 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         facts.members().filter(|server| is_planned(server)).map(|server| server.name).collect();
     if !planned.is_empty() {
         sentences.push(format!("{planned} {} in planned work.", planned.is()));
+        let on_planned =
+            placed.iter().filter(|instance| planned.0.iter().any(|name| name == instance.member.as_str()));
+        let waits = |instance: &&Placed<'_>| {
+            instance.is_down() && !instance.status.needs_person && !is_restarting(instance.status)
+        };
+        let down: Names = on_planned.filter(waits).map(Placed::label).collect();
+        sentences.extend((!down.is_empty()).then(|| format!("{down} {} down meanwhile.", down.is())));
     }
     if has_code("target_failing") {
         sentences.push("Messages do not reach a target.".to_owned());
@@ -99,8 +106,8 @@ fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
             ("is Offline in the cluster, but still runs", "are Offline in the cluster, but still run")
         }
         _ if condition.will_be_switched_off => (
-            "is silent, and is switched off unless it comes back",
-            "are silent, and are switched off unless they come back",
+            "is silent, and will be switched off unless it comes back",
+            "are silent, and will be switched off unless they come back",
         ),
         _ => ("is silent and cannot be switched off", "are silent and cannot be switched off"),
     }

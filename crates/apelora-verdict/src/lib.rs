@@ -88,8 +88,16 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
             activity: activity.unwrap_or(OpenEnum::Known(Activity::Unknown)),
             protected: is_recovered && instance.status.step.is_none() && instance.status.target.is_some(),
             target: instance.status.target.as_ref().map(ToString::to_string),
-            sentence: match causes.and_then(|causes| causes.first()).map(Cause::summary) {
-                Some(cause) if !is_recovered && instance.status.step.is_none() => {
+            sentence: match causes
+                .and_then(|all| all.first())
+                .filter(|cause| !matches!(cause, Cause::Away(_)))
+                .map(Cause::summary)
+            {
+                Some(cause)
+                    if !is_recovered
+                        && instance.status.step.is_none()
+                        && instance.status.target.is_some() =>
+                {
                     format!("{} But {} is not protected: {cause}.", instance.status.sentence, instance.member)
                 }
                 _ => instance.status.sentence.clone(),

@@ -53,6 +53,7 @@ pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &
         _ if server.is_off() => vec![Cause::Away("it is off")],
         MemberState::Unknown if server.runs() => vec![Cause::OtherVersion],
         MemberState::Unknown => vec![Cause::Away("its state is not known")],
+        MemberState::Booting => vec![Cause::Away("it may be booting")],
         _ if !server.runs() => vec![Cause::Away("it is silent")],
         _ => of_running_server(server, leader.as_ref(), &workers, placed),
     };
@@ -147,6 +148,10 @@ impl Cause {
             Self::Refused(ReasonCode::ViewUnreadable) => "the worker reads the cluster through it alone",
             Self::Refused(ReasonCode::FailureDomain) => "its whole failure domain would be silent",
             Self::Refused(ReasonCode::NeverOnline) => "the worker has only just found it",
+            Self::Refused(ReasonCode::MappingInvalid) => "the BMC map is invalid",
+            Self::Refused(ReasonCode::PoweredOffRecently) => {
+                "it was sent a power-off in the last ten minutes"
+            }
             Self::Refused(ReasonCode::HistoryLost) => "the database was restored recently",
             Self::Refused(reason) => {
                 persistent_reason_text(*reason).unwrap_or("a guard would refuse its power-off")
@@ -310,7 +315,7 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
             Remedy::Person(format!("The worker says: {problem}."), Some("apelora bmc check".into()))
         }
         R::PowerOffDisabled => Remedy::None("A failure needs you, unless that field is cleared.".to_owned()),
-        R::NeverOnline => return None,
+        R::NeverOnline | R::PoweredOffRecently => return None,
         R::BmcUnreachable => Remedy::Person("Check its address and the management network.".into(), check()),
         R::HardwareMismatch | R::HardwareUnverified | R::Distrusted => Remedy::Person(own_remedy, check()),
         _ if reason.kind() == ReasonKind::Bmc => Remedy::Person(own_remedy, check()),

@@ -57,6 +57,7 @@ fn member(name: &str) -> Member {
         power: None,
         health: None,
         answers: true,
+        may_be_returning: false,
         instances: Vec::new(),
         forecast: Some(Forecast::default()),
     };
@@ -317,12 +318,22 @@ fn a_failure_that_apelora_handles_is_down_and_needs_nobody() {
 }
 
 #[test]
+fn a_server_that_is_just_coming_back_wakes_nobody() {
+    let mut cluster = Cluster::new();
+    let s3 = &mut cluster.fail("s3", MemberState::Silent, true).status;
+    (s3.condition.as_mut().unwrap().reason, s3.may_be_returning) = (Some("still_runs".to_owned()), true);
+    cluster.assert(2, false, "s3 is Offline in the cluster, but still runs.");
+    cluster.member("s3").status.may_be_returning = false;
+    cluster.assert(2, true, "s3 is Offline in the cluster, but still runs. You are needed.");
+}
+
+#[test]
 fn a_locked_server_that_reboots_is_planned_work_until_it_takes_too_long() {
     let mut cluster = Cluster::new();
     let s2 = cluster.fail("s2", MemberState::Locked, false);
     s2.is_locked = true;
     s2.status.instances = vec![InstanceStatus { activity: Some("down".into()), ..instance("web", "s2") }];
-    cluster.assert(1, false, "0 of 4 servers are protected. s2 is in planned work.");
+    cluster.assert(1, false, "0 of 4 servers are protected. s2 is in planned work. web is down meanwhile.");
     assert!(cluster.verdict().findings[0].sentence.ends_with("does not answer. web is down meanwhile."));
     cluster.member("s2").status.condition = condition(MemberState::Locked, true);
     cluster.assert(2, true, "s2 is silent, and a power lock keeps it on. web is down. You are needed.");

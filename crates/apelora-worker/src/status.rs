@@ -121,6 +121,7 @@ impl StatusBuilder {
                 state: OpenEnum::Known(*power),
             });
             status.answers = supervisor.answers(&status.member);
+            status.may_be_returning = supervisor.may_be_returning(now, &status.member);
             status.instances = input.recovery.instances(now, supervisor, &status.member);
             status.condition = self.condition(input, status);
         }

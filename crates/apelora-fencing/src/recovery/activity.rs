@@ -10,10 +10,10 @@ use crate::OpenEnum;
 use crate::cluster_view::ListedStatus;
 use crate::condition::LONG_REBOOT;
 use crate::forecast::Doubt;
-use crate::ids::MemberName;
+use crate::ids::{Incarnation, MemberName};
 use crate::restart_plan::PlanKind;
 use crate::status::{Activity, InstanceStatus};
-use crate::stored_rows::MemberRow;
+use crate::stored_rows::{MemberRow, ProofRow};
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 
@@ -91,11 +91,20 @@ impl Recovery {
         starts.fold(AUTOSTART_TIME, Duration::saturating_add)
     }
 
-    /// Whether a restart has a target and has not ended.
-    pub(crate) fn is_restarting(&self) -> bool {
+    /// Whether instances of a failed member are still going to take room on the others.
+    pub(crate) fn is_restarting(&self, supervisor: &Supervisor) -> bool {
+        let has_unplanned = |member: &MemberName, incarnation: Incarnation| {
+            self.inventory.on_member(member).any(|(id, _)| {
+                !self.restarts_of(id).any(|(key, _)| key.member == *member && key.incarnation == incarnation)
+                    && !self.is_parked(supervisor, member, id)
+            })
+        };
+        let mut proofs =
+            self.old_servers.iter().filter_map(|(member, server)| Some((member, server.proof.as_ref()?)));
         self.restarts
             .values()
             .any(|restart| restart.row.step < RestartStep::Done && restart.row.target.is_some())
+            || proofs.any(|(member, proof)| has_unplanned(member, proof.row.incarnation))
     }
 
     /// Returns why the restart plan of `member` may be out of date; `None` if it is fresh.
@@ -120,9 +129,10 @@ impl Recovery {
 
 /// Whether a locked member is proven off, and has not been away for longer than a reboot takes.
 fn is_off_for_work(supervisor: &Supervisor, member: &MemberName) -> bool {
-    let proof = supervisor.stored_row(member).filter(|row| row.is_locked()).and_then(MemberRow::valid_proof);
-    let heartbeat = || supervisor.latest.as_ref()?.view.as_ref()?.listed(member)?.heartbeat;
-    proof.is_some_and(|proof| heartbeat().map_or(proof.age, |last| last.age.max(proof.age)) < LONG_REBOOT)
+    let Some(row) = supervisor.stored_row(member).filter(|row| row.is_locked()) else { return false };
+    let heartbeat = || Some(supervisor.latest.as_ref()?.view.as_ref()?.listed(member)?.heartbeat?.age);
+    let away_for = |proof: &ProofRow| Some(proof.age).max(heartbeat()).max(row.sole_shutdown_lock());
+    row.valid_proof().is_some_and(|proof| away_for(proof) < Some(LONG_REBOOT))
 }
 
 /// For how long the instance has waited for its start while `member` was Online.

@@ -93,7 +93,9 @@ impl ClusterSnapshot {
             status: self.verdict(name),
             is_locked: self.stored_member(name).is_some_and(|stored| stored.row.is_locked()),
             is_overdue: self.power_locks(name).iter().any(|lock| self.is_overdue(lock)),
-            node: bound.map(|node| node.name.as_deref().unwrap_or(&node.uuid)),
+            // A tenant can choose a node's name, and commands in findings are not escaped.
+            node: bound
+                .map(|node| node.name.as_deref().filter(|own| *own == name.as_str()).unwrap_or(&node.uuid)),
             is_in_maintenance: node.is_some_and(|node| node.in_maintenance),
         }
     }

@@ -203,7 +203,7 @@ impl LeaderLoop {
             && self.publisher.is_due(now, std::mem::take(&mut self.status_changed))
         {
             let status = self.reporter.status(&self.context, &self.supervisor, &self.stored, &self.recovery);
-            self.publisher.publish(now, &status);
+            self.publisher.publish(now, &status, self.recovery.is_loaded());
         }
     }
 

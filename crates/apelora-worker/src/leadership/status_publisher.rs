@@ -25,15 +25,15 @@ pub(super) struct StatusPublisher {
     newest: watch::Sender<Option<Arc<str>>>,
     /// When the last document was published, and its [`change_key`].
     last: Option<(BootTime, String)>,
-    /// When this leader first had a document without a pass.
-    without_pass_since: Option<BootTime>,
+    /// When this leader first had an incomplete document.
+    incomplete_since: Option<BootTime>,
 }
 
 impl StatusPublisher {
     /// Returns the publisher and the task that writes status documents to the database.
     pub(super) fn new(term: LeaderTerm) -> (Self, impl Future<Output = ()> + Send) {
         let (newest, documents) = watch::channel(None);
-        (Self { newest, last: None, without_pass_since: None }, write_documents(term, documents))
+        (Self { newest, last: None, incomplete_since: None }, write_documents(term, documents))
     }
 
     /// Whether it is time to build a new status document.
@@ -42,9 +42,11 @@ impl StatusPublisher {
     }
 
     /// Publishes the status document if it has changed or [`INTERVAL`] has passed.
-    pub(super) fn publish(&mut self, now: BootTime, status: &StatusDocument) {
-        // The last leader's document says more than one without a pass, unless the first pass fails to come.
-        if status.pass.is_none() && now.since(*self.without_pass_since.get_or_insert(now)) < 2 * INTERVAL {
+    ///
+    /// `is_complete` says that the leader has made a pass and knows the instances. Until then, and for a limited
+    /// time, the last leader's document stays.
+    pub(super) fn publish(&mut self, now: BootTime, status: &StatusDocument, is_complete: bool) {
+        if !is_complete && now.since(*self.incomplete_since.get_or_insert(now)) < 2 * INTERVAL {
             return;
         }
         let change_key = change_key(status);

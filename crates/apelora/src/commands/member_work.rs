@@ -174,7 +174,7 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
         };
         return Err(CommandError::Failed(format!(
             "{member} is not Online: without its lock, Apelora switches it off {when}. Wait until \
-             `apelora member list` says Online, and repeat this. If it has failed and nobody works on it, add --switch-off"
+             `apelora member list` says that it is running, and repeat this. If it has failed and nobody works on it, add --switch-off"
         )));
     }
     if is_evacuated && before.condition.state == MemberState::Silent && before.has_work_lock() && !switch_off

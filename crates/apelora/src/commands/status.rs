@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use apelora_client::Client;
-use apelora_client::api::{Finding, Instances, Level, ServerStatus, Status};
+use apelora_client::api::{Finding, Instances, Level, OpenEnum, ServerStatus, Status};
 use apelora_fencing::condition::MemberState;
 
 use super::api_client;
@@ -23,13 +23,32 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Runs `apelora status`. Whatever keeps it from getting a verdict ends with the exit code 3.
 pub(super) fn run(args: StatusArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let format = args.common.output.format;
     let level = show(args, environment).unwrap_or_else(|failure| {
         print_error(&failure);
+        if format == Format::Json {
+            // The exit code says the same if the output is closed.
+            let _ = print(format, "", &no_verdict(&failure));
+        }
         Level::Unknown
     });
     match level.exit_code() {
         0 => Ok(()),
         code => Err(CommandError::Exit(code)),
+    }
+}
+
+/// Returns what programs read if the command got no verdict.
+fn no_verdict(failure: &CommandError) -> Status {
+    Status {
+        level: OpenEnum::Known(Level::Unknown),
+        needs_person: true,
+        headline: format!("There is no verdict: {failure}"),
+        protected: 0,
+        servers: Vec::new(),
+        findings: Vec::new(),
+        instances: 0,
+        down: Vec::new(),
     }
 }
 

@@ -100,6 +100,8 @@ fn without_a_worker_a_person_is_needed_and_without_a_server_it_cannot_tell() {
         (2, &json!("down"), &json!("no_leader"))
     );
     for endpoint in ["http://127.0.0.1:1", "no address"] {
+        let json = run(folder().path(), &[("APELORA_ENDPOINT", endpoint)], &["status", "--format", "json"]);
+        assert_eq!((json.code, &json.json()["level"]), (3, &json!("unknown")));
         let status = run(folder().path(), &[("APELORA_ENDPOINT", endpoint)], &["status"]);
         assert!(
             status.code == 3 && status.out.is_empty() && status.err.starts_with("apelora: "),

@@ -71,10 +71,9 @@ impl Watched {
         };
         let workers = [report(0), report(1)];
         let leader = (0..workers.len()).find_map(|w| {
-            let supervisor = night.workers[w]
-                .supervisor
-                .as_ref()
-                .filter(|_| night.workers[w].epoch == night.store.lease.epoch)?;
+            let supervisor = night.workers[w].supervisor.as_ref().filter(|_| {
+                night.workers[w].epoch == night.store.lease.epoch && night.workers[w].recovery.is_loaded()
+            })?;
             (night.boot(w).since(supervisor.decided_at()?) <= ms(30_000)).then_some((w, supervisor))
         });
         let members = leader.map(|(w, _)| self.member_statuses(w)).unwrap_or_default();
@@ -237,7 +236,7 @@ impl Watched {
                     .all(|other| other.settings.shared_storage || !other.settings.shares_volume_with(own))
         };
         let movable: Vec<_> = (0..guests.len())
-            .filter(|g| guests[*g].is_wanted && guests[*g].location == n)
+            .filter(|g| guests[*g].is_wanted && guests[*g].runs_on.contains(&n))
             .filter(is_movable)
             .collect();
         let (crashed_at, excuse) = (self.night.now, self.protected_excuse(n));
@@ -288,6 +287,8 @@ impl Watched {
     fn protected_excuse(&self, n: usize) -> Excuse {
         let (site, now) = (&self.night.site, self.night.now);
         let server = &site.servers[n];
+        let stored = self.night.store.read(self.night.db_now());
+        let proven_off = || site.servers.iter().filter(|other| stored.members[&other.name].is_proven_off());
         let has_bmc_fault = now < server.bmc_away_until.max(server.wrong_password_until);
         match () {
             () if site.controlled_server(n) != n && !site.capabilities.reports_hardware => {
@@ -299,8 +300,13 @@ impl Watched {
             () if matches!(server.bmc, BmcBehaviour::Flickers | BmcBehaviour::Early(_)) => {
                 Some("PROTECTED limit: the BMC passes its check and reads Off while the server runs")
             }
-            () if site.servers.iter().any(|other| other.powered && now < other.reads_off_until) => {
+            () if proven_off().any(|other| other.reads_off_until > 0 && other.powered) => {
                 Some("PROTECTED limit: another BMC reads Off while its server runs")
+            }
+            () if !site.capabilities.reports_heartbeats
+                && (site.outage_at.is_some() || proven_off().count() > 0) =>
+            {
+                Some("PROTECTED limit: the cluster tells no heartbeats, so an earlier failure counts again")
             }
             () if has_bmc_fault => Some("PROTECTED limit: the BMC failed after its latest check"),
             () if now < self.event_at + TIME_TO_NOTICE => {
@@ -415,6 +421,21 @@ fn an_instance_that_fails_to_start_after_a_clean_reboot_needs_a_person_under_any
 }
 
 #[test]
+fn a_repaired_server_needs_nobody_from_the_moment_it_is_switched_on() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.night.site.servers[2].boot_duration = 40_000;
+        site.fault(Fault::Hang, 2);
+        assert_eq!(site.wait(240), (Level::AtRisk, true), "somebody must switch it on");
+        site.fault(Fault::Return, 2);
+        site.wait(25);
+        let verdicts: Vec<_> = (0..120).map(|_| site.wait(1)).collect();
+        assert!(verdicts.iter().all(|(_, needs_person)| !needs_person), "{verdicts:?}");
+        assert_eq!(verdicts.last(), Some(&(Level::Protected, false)));
+    }
+}
+
+#[test]
 fn a_bmc_that_misses_one_check_needs_nobody() {
     for seed in 0..10 {
         let mut site = Watched::healthy(seed);
@@ -428,6 +449,14 @@ fn a_bmc_that_misses_one_check_needs_nobody() {
 #[test]
 fn the_verdict_keeps_its_promises() {
     run(0..2_000);
+}
+
+/// Replays the seeds with which longer runs have found false verdicts.
+#[test]
+fn nights_that_once_broke_a_promise() {
+    for seed in [3_857, 5_373, 20_681, 58_748, 96_566, 96_627] {
+        assert_eq!(night(seed, false).invariants.violations, [""; 0], "seed {seed}");
+    }
 }
 
 #[test]
