@@ -1,6 +1,6 @@
 //! Decides which messages people get about the cluster, and when.
 //!
-//! [`announce`] compares the verdict, the holds and the list of targets with the [`Memory`] of what was
+//! [`announce()`] compares the verdict, the holds and the list of targets with the [`Memory`] of what was
 //! last announced. [`after_attempt`] decides when a delivery is tried again. Neither does I/O or reads a clock.
 
 mod announce;

@@ -304,6 +304,21 @@ fn a_flapping_server_does_not_flood_and_still_gets_its_all_clear() {
 }
 
 #[test]
+fn the_failure_of_one_server_does_not_delay_the_all_clear_of_the_next() {
+    let mut rig = Rig::new();
+    for (failed, others) in [("s3", ["s1", "s2"]), ("s1", ["s2", "s3"]), ("s2", ["s1", "s3"])] {
+        let findings = [
+            finding("silent", Level::Down, false, &[failed]),
+            finding("not_minority", Level::AtRisk, false, &others),
+        ];
+        rig.sent.clear();
+        rig.play(&status(MemberState::Healthy, &findings, &[]), 20);
+        rig.play(&protected(), 11);
+        assert_eq!(rig.topics("all"), [VerdictChanged, AllClear], "{failed}");
+    }
+}
+
+#[test]
 fn flapping_hides_no_real_failure() {
     let mut rig = Rig::new();
     for _ in 0..20 {

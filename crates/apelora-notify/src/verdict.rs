@@ -225,7 +225,10 @@ impl VerdictMemory {
 
     /// Records that the news is announced. Returns the highest count of relapses that it has raised.
     fn note_news(&mut self, now: Duration) -> usize {
-        let subjects: BTreeSet<String> = self.news().map(Concern::subject).collect();
+        // Every failure has the same passing effects on the other members. Only its cause can be a relapse.
+        let has_cause = self.news().any(|concern| concern.urgency != Urgency::Passing);
+        let causes = self.news().filter(|concern| !has_cause || concern.urgency != Urgency::Passing);
+        let subjects: BTreeSet<String> = causes.map(Concern::subject).collect();
         for (_, entry) in self.flapping.iter_mut().filter(|(subject, _)| subjects.contains(*subject)) {
             entry.ended.clear();
         }

@@ -19,7 +19,7 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     };
     let failed: Vec<_> = facts.members().filter(|server| !server.runs() && !is_planned(server)).collect();
     let off: Names = failed.iter().filter(|server| server.is_off()).map(|server| server.name).collect();
-    let outcome = Outcome::of(&failed, placed);
+    let outcome = Outcome::of(facts, &failed, placed);
     let mut sentences = describe_servers(&failed);
     sentences.extend(outcome.describe(&off));
     let is_settled =
@@ -126,12 +126,12 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn of(failed: &[&Server<'_>], placed: &[Placed<'_>]) -> Self {
-        let off = || failed.iter().filter(|server| server.is_off());
+    fn of(facts: &Facts<'_>, failed: &[&Server<'_>], placed: &[Placed<'_>]) -> Self {
+        let off = facts.members().filter(|server| server.is_off());
         let runs_again = |instance: &&InstanceStatus| {
             step(instance) == Some(RestartStep::Done) && has_activity(instance, Activity::Running)
         };
-        let restarted = off().flat_map(|server| server.instances()).filter(runs_again).map(label);
+        let restarted = off.flat_map(|server| server.instances()).filter(runs_again).map(label);
         let mut outcome = Self { restarted: restarted.collect(), ..Self::default() };
         for instance in placed.iter().filter(|instance| instance.is_down()) {
             let server = failed.iter().find(|server| server.name == instance.member);

@@ -183,6 +183,7 @@ pub(crate) enum HistoryCommand {
 
 #[cfg(test)]
 mod tests {
+    #[cfg(feature = "demo")]
     use clap::CommandFactory as _;
 
     #[test]

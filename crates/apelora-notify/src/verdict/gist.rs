@@ -52,8 +52,11 @@ pub(super) struct Concern {
 
 impl Concern {
     /// The name under which relapses are counted: the member, or else the code.
+    ///
+    /// What passes by itself is no trouble of the member: it is planned, or follows from another one's failure.
     pub(super) fn subject(&self) -> String {
-        if self.member.is_empty() { format!("cluster/{}", self.code) } else { self.member.clone() }
+        let is_members_trouble = !self.member.is_empty() && self.urgency != Urgency::Passing;
+        if is_members_trouble { self.member.clone() } else { format!("{}/{}", self.member, self.code) }
     }
 
     /// Whether it calls a person to a member that is off or silent.
