@@ -19,7 +19,7 @@ fn with_small_files(command: &Command, blocks: u32) -> Command {
 fn a_disk_that_takes_no_more_is_told_at_once_and_nothing_that_was_acknowledged_is_lost() {
     let dir = folder();
     let arguments = ["server", "--listen", "127.0.0.1:0"];
-    let server = Running::start(&mut with_small_files(&apelora(dir.path(), &[], &arguments), 1024));
+    let server = Running::start(&mut with_small_files(&apelora(dir.path(), &[], &arguments), 2048));
     let at = address(&server.err("http://"));
     assert_eq!(request(&at, "POST", "/v1/nodes", r#"{"driver": "fake-hardware", "name": "n"}"#).0, 201);
     let mut kept = String::new();
