@@ -223,9 +223,10 @@ impl MemberTracker {
             if let Some(sign) = reports.get(member).and_then(|report| report.life)
                 && tracked.away_since.is_some()
             {
-                if tracked.life.replace((sign, probed_at)).is_none() {
+                if tracked.life.is_none() {
                     tracked.life_since = Some(probed_at);
                 }
+                tracked.life = Some((sign, probed_at));
             }
             if let (Reachability::Answers, Some(watch)) = (tracked.reachability, &mut tracked.watch) {
                 watch.streak.interrupt();

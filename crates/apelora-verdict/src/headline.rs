@@ -131,7 +131,7 @@ impl Outcome {
         let runs_again = |instance: &&InstanceStatus| {
             step(instance) == Some(RestartStep::Done) && has_activity(instance, Activity::Running)
         };
-        let restarted = off.flat_map(|server| server.instances()).filter(runs_again).map(label);
+        let restarted = off.flat_map(Server::instances).filter(runs_again).map(label);
         let mut outcome = Self { restarted: restarted.collect(), ..Self::default() };
         for instance in placed.iter().filter(|instance| instance.is_down()) {
             let server = failed.iter().find(|server| server.name == instance.member);
