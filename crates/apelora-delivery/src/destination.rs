@@ -106,6 +106,11 @@ impl Destination {
     }
 }
 
+/// Returns a failure after which another attempt can succeed.
+pub(crate) fn transient(cause: &str) -> Failure {
+    Failure { kind: FailureKind::Transient(None), cause: apelora_http::one_line(cause, 400) }
+}
+
 pub(crate) fn timed_out() -> Failure {
     let cause = format!("no answer within {} s", ATTEMPT_TIMEOUT.as_secs());
     Failure { kind: FailureKind::Transient(None), cause }

@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use crate::address::Address;
-use crate::destination::{Attempt, InvalidTarget, invalid};
+use crate::destination::{Attempt, InvalidTarget, invalid, transient};
 use crate::text::{self, Markup};
 
 const RECIPIENTS_MAX: usize = 20;
@@ -154,10 +154,6 @@ fn encode_subject(subject: &str) -> String {
         rest = tail;
     }
     words.join("\r\n ")
-}
-
-fn transient(cause: &str) -> Failure {
-    Failure { kind: FailureKind::Transient(None), cause: apelora_http::one_line(cause, 400) }
 }
 
 /// Classifies an error. The text of a server's reply is left out, because it may quote addresses.

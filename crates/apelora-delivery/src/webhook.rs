@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::address::Address;
-use crate::destination::{ATTEMPT_TIMEOUT, Attempt, InvalidTarget, invalid, timed_out};
+use crate::destination::{ATTEMPT_TIMEOUT, Attempt, InvalidTarget, invalid, timed_out, transient};
 use crate::formats::{self, Format};
 
 /// An answer with a larger body yields its status, but not its `Retry-After`. So any error page must fit.
@@ -60,9 +60,9 @@ impl Webhook {
                 (Some(status), _) => judge(status, None),
                 (None, HttpError::Deadline { .. }) => Err(timed_out()),
                 (None, HttpError::NotSent(cause) | HttpError::MaybeSent { cause, .. }) => {
-                    Err(unreachable(&cause))
+                    Err(transient(&cause.to_string()))
                 }
-                (None, error) => Err(unreachable(&error)),
+                (None, error) => Err(transient(&error.to_string())),
             },
         }
     }
@@ -124,10 +124,6 @@ pub(crate) fn choose_format(target: &NewTarget, path: &mut String) -> Result<Opt
         TargetKind::Teams => Format::Teams,
         TargetKind::Slack => Format::Slack,
     }))
-}
-
-fn unreachable(cause: &impl ToString) -> Failure {
-    Failure { kind: FailureKind::Transient(None), cause: apelora_http::one_line(&cause.to_string(), 400) }
 }
 
 fn judge(status: u16, retry_after: Option<Duration>) -> Result<String, Failure> {
