@@ -1,0 +1,130 @@
+"""Forms the cluster once and saves it, and restores it for each lab.
+
+Forming takes minutes, and so does a failed member's return. Restoring the guests' memory and disks takes seconds.
+Everything here runs inside `network.isolated`.
+"""
+
+import pathlib
+import shutil
+import subprocess
+import tempfile
+import time
+
+from . import formation, incus, network
+from .guest import HARDWARE, KERNEL_OPTIONS, Folders, Guest
+from .host import RARELY, SOURCES, cached, in_parallel, run, say, wait_until
+from .image import program, system_image
+from .witness import Witness
+
+INITRD_SCRIPT = """#!/busybox sh
+for module in /modules/*; do /busybox insmod "$module"; done
+/busybox mkdir -p /dev /disk
+/busybox mount -t devtmpfs devtmpfs /dev
+/busybox mount -t ext4 /dev/vda /disk
+/busybox mount -t devtmpfs devtmpfs /disk/dev
+/busybox cp /boot.sh /disk
+exec /busybox switch_root /disk /boot.sh
+"""
+# For how many seconds all members must be Online: before the cluster is saved, and after it is restored.
+SETTLE_NEW, SETTLE_RESTORED = 30, 5
+
+
+class Cluster:
+    """Three running guests. They end with the namespaces."""
+
+    def __init__(self, uuids: dict[str, str], folders: Folders, *, restore: bool) -> None:
+        network.create()
+        self.folders = folders
+        self.witness = Witness()
+        self.guests = {
+            name: Guest(name, uuids[name], folders, self.witness.port(name), restore=restore)
+            for name in network.MEMBERS
+        }
+
+    def settle(self, seconds: float) -> None:
+        def stays_well() -> bool:
+            began = time.time()
+            while incus.all_online():
+                if time.time() - began > seconds:
+                    return bool(self.witness.stored_since(began))
+                time.sleep(RARELY)
+            return False
+
+        wait_until(stays_well, f"all members are Online for {seconds} s, and the container counts", every=RARELY)
+
+    def power_off_command(self) -> str:
+        """A shell command that cuts the power of the member "$1"."""
+        pid_file = f'"{self.folders.disks}/$1.pid"'
+        return f'{{ [ ! -e {pid_file} ] || kill -KILL "$(cat {pid_file})"; }}'
+
+    def forward_sanlock(self, member: str) -> pathlib.Path:
+        """Returns a Unix socket that leads to the sanlock daemon of this member."""
+        path = self.folders.disks / f"{member}-sanlock.sock"
+        target = f"TCP:{network.address(member, 'control')}:{network.SANLOCK_SOCKET_PORT},nodelay"
+        subprocess.Popen(["socat", "-t", "10", f"UNIX-LISTEN:{path},fork", target], stdin=subprocess.DEVNULL)
+        wait_until(path.exists, "socat listens")
+        return path
+
+
+def saved_cluster(uuids: dict[str, str]) -> pathlib.Path:
+    """Returns the folder of the saved cluster whose members have these hardware UUIDs, and forms it if need be."""
+    image = system_image()
+    sources = [(SOURCES / name).read_bytes() for name in ("boot.sh", "workload.sh", "formation.py")]
+    settings = repr((str(image), sorted(uuids.items()), HARDWARE, KERNEL_OPTIONS, INITRD_SCRIPT))
+    return cached("cluster", [settings.encode(), *sources], lambda folder: form_and_save(uuids, image, folder))
+
+
+def form_and_save(uuids: dict[str, str], image: pathlib.Path, folder: pathlib.Path) -> None:
+    say(f"forming the cluster; the guests' consoles are in {folder}")
+    write_initrd(image, folder / "initrd")
+    run("truncate", "--size=2G", folder / "shared.raw")
+    for member in network.MEMBERS:
+        create_overlay(image, image / "root.raw", folder / f"{member}.qcow2")
+    cluster = Cluster(uuids, Folders(image, saved=folder, disks=folder, logs=folder), restore=False)
+    guests = list(cluster.guests.values())
+    formation.form(guests, image, folder)
+    cluster.settle(SETTLE_NEW)
+    # All stop before one is saved, so that none sees another miss a renewal of its lease.
+    for guest in guests:
+        guest.pause()
+    in_parallel(Guest.save, guests)
+    run("fallocate", "--dig-holes", folder / "shared.raw")
+
+
+def restore(uuids: dict[str, str], logs: pathlib.Path) -> Cluster:
+    """Returns a settled copy of the saved cluster."""
+    image, saved = system_image(), saved_cluster(uuids)
+    # Only this lab sees the mount, and the disks vanish with it.
+    disks = pathlib.Path("/run")
+    run("mount", "-t", "tmpfs", "tmpfs", disks)
+    run("cp", "--sparse=always", saved / "shared.raw", disks)
+    for member in network.MEMBERS:
+        create_overlay(image, saved / f"{member}.qcow2", disks / f"{member}.qcow2")
+    cluster = Cluster(uuids, Folders(image, saved, disks, logs), restore=True)
+    guests = cluster.guests.values()
+    wait_until(lambda: all(guest.monitor.state() == "paused" for guest in guests), "the guests' memory is loaded")
+    for guest in guests:
+        guest.resume()
+    # The first time, the emulator has yet to translate the programs, which takes long enough to set a clock late.
+    for _ in range(2):
+        in_parallel(Guest.set_clock, guests)
+    cluster.settle(SETTLE_RESTORED)
+    return cluster
+
+
+def create_overlay(image: pathlib.Path, base: pathlib.Path, overlay: pathlib.Path) -> None:
+    run(*program(image, "bin/qemu-img"), "create", "-f", "qcow2", "-b", base, "-F", base.suffix[1:], overlay)
+
+
+def write_initrd(image: pathlib.Path, path: pathlib.Path) -> None:
+    busybox = image / "tree/usr/bin/busybox"
+    with tempfile.TemporaryDirectory() as name, path.open("wb") as archive:
+        folder = pathlib.Path(name)
+        shutil.copy(busybox, folder)
+        shutil.copy(SOURCES / "boot.sh", folder)
+        shutil.copytree(image / "modules", folder / "modules")
+        (folder / "init").write_text(INITRD_SCRIPT)
+        (folder / "init").chmod(0o755)
+        names = "".join(f"{entry.relative_to(folder)}\n" for entry in sorted(folder.rglob("*")))
+        command = [str(busybox), "cpio", "-o", "-H", "newc"]
+        subprocess.run(command, input=names.encode(), cwd=folder, stdout=archive, stderr=subprocess.PIPE, check=True)
