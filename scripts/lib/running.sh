@@ -82,11 +82,11 @@ choose_forms() {
 declare -A RUNNING=() BEGAN=()
 DONE=0
 
-# run_suites NAME...: starts them in this order. A `ci` form runs alone.
+# run_suites NAME...: starts them in this order. A `ci` form runs alone, and so does a suite that suites.txt marks.
 run_suites() {
   local name told=$SECONDS
   for name in "$@"; do
-    if [[ ${FORMS[$name]} = ci ]]; then
+    if [[ ${FORMS[$name]} = ci ]] || grep -qx "$name alone" scripts/lib/suites.txt; then
       wait_until_fewer_than 1
       start_suite "$name"
       wait_until_fewer_than 1

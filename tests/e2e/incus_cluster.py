@@ -118,6 +118,10 @@ class Cluster:
         told = {member: self.ask('GET', f'/1.0/resources?target={member}')['system']['uuid'] for member in MEMBERS}
         equal(told, self.hardware, 'the hardware UUIDs that the members report')
 
+    def power_off_command(self) -> str:
+        """A shell command that cuts the power of the member "$1"."""
+        return f'bash "{SCRIPT}" poweroff "$1" "{self.folder}"'
+
     def end(self):
         self.ended = True
         self.script('destroy', check=False)
@@ -470,7 +474,7 @@ class Bmcs:
         self.ended = self.folder / 'ended'
         hook = self.folder / 'hook'
         hook.write_text(f'#!/bin/sh\nrm "{self.folder}/spare-$1" 2>/dev/null && exit\n'
-                        f'bash "{SCRIPT}" poweroff "$1" "{cluster.folder}" &&\n'
+                        f'{cluster.power_off_command()} &&\n'
                         f'  echo "$1 $(date +%s.%N)" >>"{self.ended}"\n')
         hook.chmod(0o700)
         with open(self.folder / 'log', 'ab') as log:
@@ -497,9 +501,13 @@ class Bmcs:
 
     def reads_off(self, member):
         """From now on this BMC reads Off although the member runs, until it is asked for a power-off: that one is real."""
-        (self.folder / f'spare-{member}').touch()
+        self.lie_once(member)
         self.tell(f'lose {member}')
         eventually(lambda: f'{member}=off,asked' in self.tell('status'), 30, f'the BMC of {member} reads Off')
+
+    def lie_once(self, member: str) -> None:
+        """This BMC answers its next power-off and reads Off from then on, but the member keeps running."""
+        (self.folder / f'spare-{member}').touch()
 
     def entries(self):
         """The members of the BMC map."""

@@ -1,0 +1,101 @@
+"""Plays the scenarios of real_storage_scenarios.py, each in namespaces of its own. For the suite and the benchmark.
+
+This file is also the program that runs inside the namespaces.
+"""
+
+import dataclasses
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import time
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "labs"))
+
+from guests import cluster, network
+from guests.host import CACHE, locked
+from guests.image import system_image, versions
+from harness import Work
+from real_storage_scenarios import FOR_THE_BENCHMARK, SCENARIOS
+from real_storage_site import Site, hardware_uuids
+
+__all__ = ["FOR_THE_BENCHMARK", "SCENARIOS", "SIDE_BY_SIDE", "Times", "play", "prepare", "software", "table"]
+
+THIS_FILE = pathlib.Path(__file__).resolve()
+# With less than two cores for a cluster, its heartbeats are late and healthy members are listed as Offline.
+SIDE_BY_SIDE = int(os.environ.get("APELORA_CLUSTERS", max(1, len(os.sched_getaffinity(0)) // 2)))
+
+
+@dataclasses.dataclass(frozen=True)
+class Times:
+    """What a scenario measured, in seconds after the failure. None for what did not happen."""
+
+    offline: float | None
+    proven: float | None
+    proof: str | None
+    moved: float | None
+    running: float | None
+
+
+def prepare() -> None:
+    """Builds the image and forms the cluster, unless both are cached."""
+    # An exception would wait for the scenarios that run. Ending at once ends their namespaces too.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    # Outside the namespaces, which cannot reach a mirror.
+    system_image()
+    if subprocess.run(network.isolated(THIS_FILE), stdin=subprocess.DEVNULL).returncode:
+        sys.exit("the guests could not be prepared")
+
+
+def software() -> str:
+    """The versions that the guests run."""
+    return versions(system_image())
+
+
+def play(name: str, program: pathlib.Path, delay: float = 0) -> Times:
+    """Plays one scenario, whose failure comes `delay` seconds after Apelora is ready. Raises if a check fails."""
+    with Work() as work:
+        command = network.isolated(THIS_FILE, name, program, work, delay)
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        if done.returncode:
+            raise AssertionError(f"{name} failed; see {work}\n{done.stderr}")
+        return Times(**json.loads(done.stdout))
+
+
+def table(rows: list[tuple[str, Times]]) -> list[str]:
+    def line(title: str, *cells: float | str | None) -> str:
+        texts = (f"{cell:.0f}" if isinstance(cell, float) else cell or "-" for cell in cells)
+        return f"{title:26}" + "".join(f"{text:>15}" for text in texts)
+
+    heading = line("seconds after the failure", "Offline", "proven off", "proof", "moved", "running again")
+    return [heading, *(line(title, *dataclasses.astuple(times)) for title, times in rows)]
+
+
+def play_here(name: str, program: pathlib.Path, work: pathlib.Path, delay: float) -> Times:
+    scenario = SCENARIOS[name]
+    # A restored cluster is busy at first. One starts at a time, which also spreads the recoveries.
+    with locked(CACHE / "starting.lock"):
+        site = Site(program, work, takeover=scenario.takeover)
+    try:
+        time.sleep(delay)
+        site.fail_now()
+        scenario.play(site)
+    finally:
+        site.save_evidence()
+        site.expect_nothing_ran_twice()
+    return Times(proof=", ".join(site.proofs()) or None, **site.times())
+
+
+def main() -> None:
+    if len(sys.argv) == 1:
+        cluster.saved_cluster(hardware_uuids())
+        return
+    name, program, work, delay = sys.argv[1:]
+    times = play_here(name, pathlib.Path(program), pathlib.Path(work), float(delay))
+    print(json.dumps(dataclasses.asdict(times)))
+
+
+if __name__ == "__main__":
+    main()
