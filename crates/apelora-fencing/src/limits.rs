@@ -117,10 +117,6 @@ pub struct Limits {
     /// Incus needs a while to notice that a member is down, so the reboot may have begun before the release.
     /// A member that sent a heartbeat after the release does not count as rebooting.
     pub unlock_pause: Duration,
-    /// The longest time to delay a recovery while the switched-off member still holds a storage lease.
-    ///
-    /// A storage lease counts as dead about 160 s after its host goes off.
-    pub lease_delay: Duration,
     /// The interval between audit rows while a power-off keeps being refused for the same reasons.
     pub audit_repeat_interval: Duration,
 }
@@ -207,7 +203,6 @@ impl Limits {
         silent_after_send: secs(60),
         heartbeat_round: secs(10),
         unlock_pause: secs(60),
-        lease_delay: secs(200),
         audit_repeat_interval: secs(600),
     };
 

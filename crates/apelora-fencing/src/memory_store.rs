@@ -18,7 +18,8 @@ use crate::reason::ReasonCode;
 use crate::stored_rows::{Boot, BootSign, OpenRecord, ProofKind, RecordStatus, SendRow, StoredState};
 use crate::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
-    FinalRecord, Intent, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal, Write,
+    FinalRecord, Intent, LockTakeover, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal,
+    Write,
 };
 
 mod row;
@@ -239,6 +240,7 @@ impl MemoryStore {
             Write::SeenAlive { member, incarnation, kind } => {
                 self.change_proof(member, *incarnation, |proof| proof.seen_alive |= proof.kind == *kind)
             }
+            Write::LockTakeover(takeover) => self.audit_takeover(takeover, &mut audit_rows),
         };
         (result, audit_rows)
     }
@@ -285,6 +287,22 @@ impl MemoryStore {
                 audit_rows.push(audit(AuditAction::BmcDistrusted, &check.member, None));
             }
         }
+        Ok(Committed::Done)
+    }
+
+    fn audit_takeover(&self, takeover: &LockTakeover, audit_rows: &mut Vec<AuditRow>) -> CommitResult {
+        let LockTakeover { member, incarnation, result, .. } = takeover;
+        let row = self.members.get(member).filter(|row| row.incarnation == *incarnation);
+        let proof = row.and_then(StoredMember::valid_proof);
+        let (action, outcome) = match result {
+            Some(Ok(())) => (AuditAction::LocksTakenOver, RecordOutcome::Success),
+            Some(Err(_)) => (AuditAction::LocksTakenOver, RecordOutcome::Failed),
+            None if proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff && !proof.seen_alive) => {
+                (AuditAction::TakeoverPermitted, RecordOutcome::Success)
+            }
+            None => return refused(ReasonCode::BackOnline),
+        };
+        audit_rows.push(AuditRow { outcome: Some(outcome), ..audit(action, member, None) });
         Ok(Committed::Done)
     }
 

@@ -25,6 +25,7 @@ mod row;
 mod start_order;
 mod status;
 mod steps;
+mod takeover;
 
 use std::collections::BTreeMap;
 
@@ -39,6 +40,7 @@ use self::placement::CapacityCache;
 use self::reports::Reports;
 use self::restart::Restart;
 pub use self::row::{RecoveryRow, RestartStep, StoredRestart};
+use self::takeover::Takeover;
 use crate::ids::{Incarnation, MemberName, Ticket};
 use crate::supervisor::{Obstacle, Supervisor};
 use crate::time::BootTime;
@@ -54,6 +56,7 @@ pub struct Recovery {
     /// All stored restarts, and those that are about to be stored.
     restarts: BTreeMap<RestartKey, Restart>,
     old_servers: BTreeMap<MemberName, OldServer>,
+    takeovers: BTreeMap<MemberName, Takeover>,
     /// For each proven-off member, the latest list that was searched for its instances.
     searched: BTreeMap<MemberName, Ticket>,
     /// For each failed member, when the latest `boot.autostart.delay` ends.
@@ -134,6 +137,12 @@ impl Recovery {
             }
             RecoveryEvent::UptimeRead(member, uptime) => self.old_server(&member).on_uptime(uptime),
             RecoveryEvent::ProofMarked(member, is_stored) => self.old_server(&member).on_marked(is_stored),
+            RecoveryEvent::TakeoverAudited(member, is_stored) => {
+                self.takeovers.entry(member).or_default().on_audited(cx.now, is_stored);
+            }
+            RecoveryEvent::DeclaredDead(member, result) => {
+                self.takeovers.entry(member).or_default().on_answer(cx, result);
+            }
             RecoveryEvent::Saved(key, is_stored) => self.on_saved(cx, &key, is_stored),
             RecoveryEvent::InventorySaved(is_stored) => self.inventory.on_saved(is_stored),
             RecoveryEvent::OperationEnded(key, result) => {
@@ -175,6 +184,7 @@ impl Recovery {
         // A dry run shows the plan, and restarts nothing.
         if !cx.supervisor.settings.dry_run {
             self.old_servers.iter_mut().for_each(|(member, server)| server.check_storage_leases(cx, member));
+            self.take_over_locks(cx);
             self.review_failures(cx);
             needs_list |= self.begin_restarts(cx);
             self.observe_instances(cx);
@@ -190,6 +200,14 @@ impl Recovery {
         self.inventory.request_list(cx, needs_list, newest_proof.0);
         self.inventory.request_save(cx);
         self.capacity.request(cx, newest_proof.1);
+    }
+
+    fn take_over_locks(&mut self, cx: &mut RecoveryContext<'_>) {
+        if cx.supervisor.settings.take_over_locks {
+            for (member, server) in &mut self.old_servers {
+                self.takeovers.entry(member.clone()).or_default().advance(cx, member, server);
+            }
+        }
     }
 
     fn old_server(&mut self, member: &MemberName) -> &mut OldServer {

@@ -253,6 +253,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
         Write::SeenAlive { member, incarnation, kind } => {
             sink.add_for(member, ("seen alive", incarnation, kind));
         }
+        Write::LockTakeover(takeover) => sink.add_for(&takeover.member, ("takeover", takeover.incarnation)),
     }
 }
 

@@ -5,7 +5,9 @@
 
 mod hosts_file;
 mod owner;
+mod proposal;
 mod report;
+mod takeover;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +19,9 @@ use crate::ids::MemberName;
 use crate::time::BootTime;
 
 pub use hosts_file::LeaseConfigError;
+pub use proposal::HostsProposal;
 pub use report::{LeaseCode, LeaseReason, LeaseReportRow, ProofProgress};
+pub use takeover::TakeoverLimit;
 
 /// The state of a host's storage lease, as reported by the sanlock daemon.
 ///
@@ -61,6 +65,12 @@ pub struct HostRow {
     pub io_timeout: u64,
     /// The host's name in the lease.
     pub owner_name: String,
+    /// How long a watchdog takes to reset the host, in seconds (`watchdog_fire_timeout`).
+    pub watchdog_timeout: u64,
+    /// Whether sanlock says that no watchdog guards this lease, whatever the operator attests.
+    pub is_unguarded: bool,
+    /// Whether somebody told sanlock that this generation is dead. Its state is then a claim, not a finding.
+    pub is_declared_dead: bool,
 }
 
 /// The state of the observer: the sanlock daemon that reports the leases.
@@ -86,6 +96,8 @@ pub struct Observer {
     pub renewal_last_result: i64,
     /// When the local sanlock daemon last renewed its own lease.
     pub renewal_last_success: u64,
+    /// Why the daemon cannot declare a host of this lockspace dead; `None` if it can.
+    pub takeover_limit: Option<TakeoverLimit>,
 }
 
 /// A complete reading of one lockspace.
@@ -141,10 +153,10 @@ impl DistrustReason {
 const FRESH_TIMEOUTS: u64 = 3;
 /// A host counts as failing once its storage lease is unchanged for this many I/O timeouts.
 const FAIL_TIMEOUTS: u64 = 8;
-/// How long a watchdog takes to reset its host, in seconds (`watchdog_fire_timeout`).
-const WATCHDOG_SECONDS: u64 = 60;
 /// The renewal interval of a storage lease, as a multiple of sanlock's I/O timeout.
 const RENEWAL_TIMEOUTS: u64 = 2;
+/// How many renewal intervals restarts wait beyond a lease's expiry, because the observer sees changes late.
+const LATE_RENEWALS: u64 = 3;
 
 impl LeaseReading {
     /// The row of `host_id`; `None` unless there is exactly one.
@@ -152,6 +164,14 @@ impl LeaseReading {
         let mut rows = self.hosts.iter().filter(|h| h.host_id == host_id);
         let row = rows.next()?;
         rows.next().is_none().then_some(row)
+    }
+
+    /// Two renewal intervals of the host or of the observer, whichever are longer.
+    ///
+    /// Within this time, the observer sees a renewal of a host that is alive.
+    fn two_renewals(&self, row: &HostRow) -> Duration {
+        let renewal = row.renewal_s().max(self.observer.io_timeout.saturating_mul(RENEWAL_TIMEOUTS));
+        Duration::from_secs(renewal.saturating_mul(2))
     }
 
     /// All reasons not to trust what this reading says about `host_id`.
@@ -193,7 +213,7 @@ impl HostRow {
 
     /// How long the storage lease must stay unchanged before the host counts as dead, in seconds.
     pub const fn dead_after_s(&self) -> u64 {
-        self.io_timeout.saturating_mul(FAIL_TIMEOUTS).saturating_add(WATCHDOG_SECONDS)
+        self.io_timeout.saturating_mul(FAIL_TIMEOUTS).saturating_add(self.watchdog_timeout)
     }
 
     /// The time between two renewals of the storage lease, in seconds.
@@ -210,7 +230,21 @@ impl HostRow {
             && self.owner_id == self.host_id
             && self.timestamp != 0
             && self.io_timeout != 0
+            && !self.is_unguarded
+            && !self.is_declared_dead
             && self.unchanged_over_dead_time()
+    }
+
+    /// How long after the host's power-off the observer has seen its lease expire.
+    const fn wait_for_expiry(&self) -> Duration {
+        Duration::from_secs(
+            self.dead_after_s().saturating_add(self.renewal_s().saturating_mul(LATE_RENEWALS)),
+        )
+    }
+
+    /// Whether sanlock still refuses other hosts the locks of this one.
+    fn holds_locks(&self) -> bool {
+        matches!(self.state, Some(HostState::Live | HostState::Fail)) && !self.is_declared_dead
     }
 }
 
@@ -300,13 +334,13 @@ impl FirstDeadReading {
 pub struct LeaseWatch {
     latest: BTreeMap<String, LeaseReading>,
     dead: BTreeMap<(String, u64), FirstDeadReading>,
+    /// The leases that held locks at their latest trusted reading, each with the time that restarts wait for it.
+    held: BTreeMap<(String, u64), Duration>,
 }
 
 impl LeaseWatch {
-    /// Forgets all storage lease readings. Call this after a gap between passes or a jump of the worker's
-    /// clock.
+    /// Forgets which leases were dead. Call this after a gap between passes or a jump of the worker's clock.
     pub fn reset(&mut self) {
-        self.latest.clear();
         self.dead.clear();
     }
 
@@ -316,13 +350,17 @@ impl LeaseWatch {
         let mut dead = BTreeMap::new();
         for (lockspace, reading) in &self.latest {
             for row in &reading.hosts {
-                if reading.host(row.host_id).is_none()
-                    || !row.is_dead()
-                    || !reading.distrust_reasons(row.host_id).is_empty()
-                {
+                if self.trusted_row(lockspace, row.host_id).is_none() {
                     continue;
                 }
                 let key = (lockspace.clone(), row.host_id);
+                match row.holds_locks() {
+                    true => self.held.insert(key.clone(), row.wait_for_expiry()),
+                    false => self.held.remove(&key),
+                };
+                if !row.is_dead() {
+                    continue;
+                }
                 let first = self.dead.get(&key).filter(|d| {
                     let same = (&d.row.owner_name, d.row.generation, d.row.timestamp)
                         == (&row.owner_name, row.generation, row.timestamp);
@@ -343,11 +381,9 @@ impl LeaseWatch {
     pub fn live_leases(&self, config: &LeaseConfig, member: &MemberName) -> Vec<RecordedLease> {
         let Some(host) = config.members.get(member) else { return Vec::new() };
         let leases = host.host_ids.iter().filter_map(|(lockspace, id)| {
-            let reading = self.latest.get(lockspace)?;
-            let row = reading.host(*id)?;
+            let (_, row) = self.trusted_row(lockspace, *id)?;
             let alive = row.state == Some(HostState::Live)
                 && row.owner_id == *id
-                && reading.distrust_reasons(*id).is_empty()
                 && config.other_owner(member, &row.owner_name).is_none();
             alive.then(|| RecordedLease {
                 lockspace: lockspace.clone(),
@@ -359,17 +395,18 @@ impl LeaseWatch {
         leases.collect()
     }
 
-    /// Whether the host of `member` still holds a storage lease that is not dead.
+    /// Returns the row of a host and its reading, if that reading can be trusted.
+    fn trusted_row(&self, lockspace: &str, host_id: u64) -> Option<(&LeaseReading, &HostRow)> {
+        let reading = self.latest.get(lockspace).filter(|r| r.distrust_reasons(host_id).is_empty())?;
+        Some((reading, reading.host(host_id)?))
+    }
+
+    /// If `member` still holds a storage lease, returns how long after its power-off restarts wait for that.
     ///
-    /// Returns `false` if there is no trusted reading, so that an unreadable lease does not delay restarts.
-    pub fn holds_lease(&self, config: &LeaseConfig, member: &MemberName) -> bool {
-        let Some(host) = config.members.get(member) else { return false };
-        host.host_ids.iter().any(|(lockspace, id)| {
-            let reading =
-                self.latest.get(lockspace).filter(|reading| reading.distrust_reasons(*id).is_empty());
-            let row = reading.and_then(|reading| reading.host(*id));
-            row.is_some_and(|row| matches!(row.state, Some(HostState::Live | HostState::Fail)))
-        })
+    /// The latest trusted reading counts, however old it is. A lease that was never readable delays nothing.
+    pub fn lease_wait(&self, config: &LeaseConfig, member: &MemberName) -> Option<Duration> {
+        let ids = config.members.get(member)?.host_ids.iter();
+        ids.filter_map(|(lockspace, id)| self.held.get(&(lockspace.clone(), *id)).copied()).max()
     }
 
     /// Returns the timestamps of the member's storage leases that cannot predate a power-off at `off_at`.
@@ -384,11 +421,8 @@ impl LeaseWatch {
     ) -> impl Iterator<Item = (&'a String, u64)> {
         let ids = config.members.get(member).into_iter().flat_map(|host| &host.host_ids);
         ids.filter_map(move |(lockspace, id)| {
-            let reading =
-                self.latest.get(lockspace).filter(|reading| reading.distrust_reasons(*id).is_empty())?;
-            let row = reading.host(*id)?;
-            let renewal = row.renewal_s().max(reading.observer.io_timeout.saturating_mul(RENEWAL_TIMEOUTS));
-            let is_late = reading.read_at.since(off_at) > Duration::from_secs(renewal.saturating_mul(2));
+            let (reading, row) = self.trusted_row(lockspace, *id)?;
+            let is_late = reading.read_at.since(off_at) > reading.two_renewals(row);
             is_late.then_some((lockspace, row.timestamp))
         })
     }

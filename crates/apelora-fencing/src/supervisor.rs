@@ -51,6 +51,8 @@ pub struct SupervisorSettings {
     pub dry_run: bool,
     /// The configuration of the storage leases (`APELORA_SANLOCK_HOSTS`).
     pub leases: LeaseConfig,
+    /// Whether to tell sanlock that a switched-off member is dead (`APELORA_SANLOCK_TAKEOVER`).
+    pub take_over_locks: bool,
 }
 
 impl SupervisorSettings {

@@ -7,6 +7,7 @@
 //! then runs the same code on them.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,6 +124,46 @@ pub enum Write {
         /// The kind of the proof.
         kind: ProofKind,
     },
+    /// Audits one step of taking a member's storage locks over.
+    ///
+    /// The permit is refused unless the member has a valid `power-off` proof and was not seen alive since. A
+    /// result is stored whatever has become of the proof.
+    LockTakeover(LockTakeover),
+}
+
+/// One attempt to tell sanlock that a member's storage lease is dead.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct LockTakeover {
+    /// The member that is switched off.
+    pub member: MemberName,
+    /// The incarnation that its proof is for.
+    pub incarnation: Incarnation,
+    /// The lease that it held while it was Online.
+    pub lease: RecordedLease,
+    /// The lease's last renewal, on the member's clock.
+    pub timestamp: u64,
+    /// What sanlock answered; `None` before it is asked.
+    pub result: Option<Result<(), String>>,
+}
+
+/// Formats the step as a sentence, for the audit trail and the log.
+impl fmt::Display for LockTakeover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (member, RecordedLease { lockspace, host_id, generation, .. }) = (&self.member, &self.lease);
+        let lease = format_args!("host {host_id}, generation {generation}, in {lockspace}");
+        match &self.result {
+            None => write!(
+                f,
+                "{member} is off and has stopped renewing its lease, so sanlock may be told that it is dead ({lease})."
+            ),
+            Some(Ok(())) => {
+                write!(f, "sanlock was told that {member} is dead ({lease}). Its locks can be taken over.")
+            }
+            Some(Err(problem)) => {
+                write!(f, "sanlock did not confirm that it frees the locks of {member} ({lease}): {problem}.")
+            }
+        }
+    }
 }
 
 impl Write {
@@ -401,7 +442,7 @@ pub struct AuditRow {
     pub member: MemberName,
     /// The fence record that this row is about, if any.
     pub record: Option<RecordId>,
-    /// The outcome of the power-off, if the row's action is `cluster.member.power_off`.
+    /// The outcome, if the row is about a power-off or about locks that were taken over.
     pub outcome: Option<RecordOutcome>,
     /// The code that explains the action or its outcome, if any.
     pub reason: Option<ReasonCode>,
@@ -426,6 +467,10 @@ pub enum AuditAction {
     BmcChecked,
     /// A BMC is no longer trusted (`cluster.bmc.distrusted`).
     BmcDistrusted,
+    /// sanlock may be told that a member is dead (`cluster.member.lock_takeover_permitted`).
+    TakeoverPermitted,
+    /// sanlock was told that a member is dead, or that failed (`cluster.member.locks_taken_over`).
+    LocksTakenOver,
 }
 
 impl AuditAction {
@@ -439,6 +484,8 @@ impl AuditAction {
             Self::ProofWithdrawn => "cluster.member.proof_withdrawn",
             Self::BmcChecked => "cluster.bmc.checked",
             Self::BmcDistrusted => "cluster.bmc.distrusted",
+            Self::TakeoverPermitted => "cluster.member.lock_takeover_permitted",
+            Self::LocksTakenOver => "cluster.member.locks_taken_over",
         }
     }
 }

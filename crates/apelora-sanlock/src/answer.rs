@@ -20,6 +20,11 @@ const EAGAIN: i32 = -11;
 /// The daemon's error code for an unknown lockspace (from `host_status`) or for a truncated list of records.
 const ENOSPC: i32 = -28;
 
+/// `watchdog_fire_timeout` of a daemon that does not report it, where it is a constant.
+const FIXED_WATCHDOG_TIMEOUT: u64 = 60;
+/// The first on-disk format of a lockspace whose leases can be declared dead.
+const DEAD_EXT_FORMAT: u64 = 0x0004_0000;
+
 /// An entry of the daemon's list of lockspaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LockspaceEntry {
@@ -28,6 +33,8 @@ pub(crate) struct LockspaceEntry {
     pub(crate) name: Vec<u8>,
     pub(crate) host_id: u64,
     pub(crate) membership: Membership,
+    /// The whole record without its flags, as commands that write expect it.
+    pub(crate) description: Vec<u8>,
 }
 
 /// A host in the answer to `get_hosts`.
@@ -89,7 +96,8 @@ pub(crate) fn lockspaces(header: &Header, bytes: &[u8]) -> Result<Vec<LockspaceE
     let mut cursor = counted_records(header, bytes, LOCKSPACE_BYTES)?;
     let mut entries = Vec::new();
     while !cursor.is_empty() {
-        let mut record = Cursor::new(cursor.take(LOCKSPACE_BYTES, PART)?);
+        let bytes = cursor.take(LOCKSPACE_BYTES, PART)?;
+        let mut record = Cursor::new(bytes);
         let name = until_nul(record.take(NAME_BYTES, PART)?).to_vec();
         let host_id = record.u64(PART)?;
         let membership = match record.u32(PART)? & 3 {
@@ -98,7 +106,9 @@ pub(crate) fn lockspaces(header: &Header, bytes: &[u8]) -> Result<Vec<LockspaceE
             2 => Membership::Leaving,
             _ => return Err(DecodeError::Value("flags")),
         };
-        entries.push(LockspaceEntry { name, host_id, membership });
+        let mut description = bytes.to_vec();
+        description[NAME_BYTES + size_of::<u64>()..][..size_of::<u32>()].fill(0);
+        entries.push(LockspaceEntry { name, host_id, membership, description });
     }
     Ok(entries)
 }
@@ -138,22 +148,30 @@ pub(crate) fn host_status(
     let mut hosts = BTreeMap::new();
     while !cursor.is_empty() {
         let record = StateRecord::take(&mut cursor)?;
-        if record.kind != StateKind::Host {
-            return Err(DecodeError::Contradiction("the answer and the kind of its records"));
+        match record.kind {
+            StateKind::Host => {}
+            StateKind::Other => continue,
+            _ => return Err(DecodeError::Contradiction("the answer and the kind of its records")),
         }
         let host_id = u64::from(record.data32);
         // The last value, `owner_name`, is free text from the lease.
         let pairs = Pairs::parse(record.text, Some("owner_name"))?;
+        let generation = pairs.unsigned("owner_generation")?;
+        // The daemon knows what it wrote or met in a lock, before its next look at the leases shows the flag.
+        let is_noted = |key| Ok(pairs.optional(key, Pairs::unsigned)? == Some(generation) && generation != 0);
+        let is_noted = is_noted("wrote_dead_ext_gen")? || is_noted("found_dead_ext_gen")?;
         let host = LockspaceHost {
             host_id,
             state: None,
             owner_id: pairs.unsigned("owner_id")?,
-            generation: pairs.unsigned("owner_generation")?,
+            generation,
             timestamp: pairs.unsigned("timestamp")?,
             last_check: pairs.unsigned("last_check")?,
             last_live: pairs.unsigned("last_live")?,
             io_timeout: pairs.io_timeout()?,
             owner_name: escape_name(pairs.bytes("owner_name")?),
+            no_timeout: pairs.optional("no_timeout", Pairs::is_set)?.unwrap_or(false),
+            declared_dead: pairs.optional("dead_ext", Pairs::is_set)?.map(|flag| flag || is_noted),
         };
         if host.timestamp != record.data64 {
             return Err(DecodeError::Contradiction("the two timestamps of a host"));
@@ -180,8 +198,8 @@ pub(crate) fn status(
         match record.kind {
             StateKind::Daemon if daemon.is_some() => return Err(DecodeError::Contradiction("two daemons")),
             StateKind::Daemon => daemon = Some(daemon_status(&record, pid)?),
-            // The daemon's clients are not needed.
-            StateKind::Client => {}
+            // The daemon's clients and threads are not needed.
+            StateKind::Client | StateKind::Other => {}
             StateKind::Lockspace => lockspaces.push(lockspace(&record)?),
             StateKind::Host => {
                 return Err(DecodeError::Contradiction("the answer and the kind of its records"));
@@ -198,12 +216,16 @@ fn daemon_status(record: &StateRecord<'_>, pid: Option<i32>) -> Result<DaemonSta
         pid,
         monotime: pairs.unsigned("monotime")?,
         use_watchdog: pairs.is_set("use_watchdog")?,
+        watchdog_timeout: pairs
+            .optional("watchdog_fire_timeout", Pairs::unsigned)?
+            .unwrap_or(FIXED_WATCHDOG_TIMEOUT),
         version: escape_name(pairs.bytes("version_str")?),
     })
 }
 
 fn lockspace(record: &StateRecord<'_>) -> Result<Lockspace, DecodeError> {
     let pairs = Pairs::parse(record.text, None)?;
+    let is_set = |key| Ok(pairs.optional(key, Pairs::is_set)?.unwrap_or(false));
     Ok(Lockspace {
         name: escape_name(record.name),
         host_id: record.data64,
@@ -221,6 +243,8 @@ fn lockspace(record: &StateRecord<'_>) -> Result<Lockspace, DecodeError> {
         corrupt_result: pairs.signed("corrupt_result")?,
         renewal_last_result: pairs.signed("renewal_last_result")?,
         renewal_last_success: pairs.unsigned("renewal_last_success")?,
+        no_watchdog: is_set("no_timeout")? || is_set("no_watchdog")?,
+        has_old_format: pairs.optional("version", Pairs::hexadecimal)?.is_some_and(|v| v < DEAD_EXT_FORMAT),
         hosts: Vec::new(),
     })
 }

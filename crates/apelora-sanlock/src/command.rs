@@ -1,8 +1,8 @@
-//! The four supported sanlock commands, all of which are read-only.
+//! The supported sanlock commands.
 
 use std::fmt;
 
-use crate::wire::{HEADER_BYTES, LOCKSPACE_BYTES, MAGIC, NAME_BYTES, PROTOCOL, StateKind};
+use crate::wire::{HEADER_BYTES, HOST_BYTES, LOCKSPACE_BYTES, MAGIC, NAME_BYTES, PROTOCOL, StateKind};
 
 /// The name of a lockspace: 1 to 48 bytes without NUL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,7 +27,20 @@ impl fmt::Display for LockspaceName {
     }
 }
 
-/// The commands that this crate can send to a daemon. None of them changes anything.
+/// The operation of `set_host` that declares a host dead (`SANLK_SET_HOST_DEAD_EXT`).
+const DEAD_EXT: u32 = 1;
+
+/// The arguments of [`DaemonCommand::DeclareDead`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct DeadHost {
+    /// The local host's description of the lockspace. The daemon refuses a name without the path.
+    pub(crate) lockspace: Vec<u8>,
+    pub(crate) io_timeout: u32,
+    pub(crate) host_id: u64,
+    pub(crate) generation: u64,
+}
+
+/// The commands that this crate can send to a daemon. All but the last only read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum DaemonCommand {
     /// The lockspaces that the daemon has joined, is joining or is leaving (`SM_CMD_GET_LOCKSPACES`).
@@ -39,6 +52,8 @@ pub enum DaemonCommand {
     HostStatus(LockspaceName),
     /// The status of the daemon and its own leases (`SM_CMD_STATUS`, without resources).
     Status,
+    /// Marks one generation of a host as dead on the shared storage (`SM_CMD_SET_HOST`).
+    DeclareDead(DeadHost),
 }
 
 impl DaemonCommand {
@@ -49,6 +64,7 @@ impl DaemonCommand {
             Self::HostStatus(_) => 15,
             Self::Lockspaces => 22,
             Self::Hosts(_) => 23,
+            Self::DeclareDead(_) => 44,
         }
     }
 
@@ -59,29 +75,33 @@ impl DaemonCommand {
             Self::Hosts(_) => 128 << 10,
             Self::HostStatus(_) => 1 << 20,
             Self::Status => 2 << 20,
+            Self::DeclareDead(_) => HEADER_BYTES,
         }
     }
 
-    /// Encodes the request: a header, followed by a lockspace record if the command names a lockspace.
+    /// Encodes the request: a header, then the records that the command needs.
     pub(crate) fn request(&self) -> Vec<u8> {
-        let (data, name) = match self {
+        let mut payload = Vec::new();
+        let (data, data2) = match self {
             // Ask the daemon to omit the resource records, which may be numerous and are not needed.
-            Self::Status => (StateKind::MAX_REQUESTED, None),
-            Self::Lockspaces => (0, None),
-            Self::Hosts(name) | Self::HostStatus(name) => (0, Some(name)),
+            Self::Status => (StateKind::MAX_REQUESTED, 0),
+            Self::Lockspaces => (0, 0),
+            Self::Hosts(name) | Self::HostStatus(name) => {
+                payload.extend_from_slice(name.as_str().as_bytes());
+                // Host id 0 means every host with a timestamp. The daemon ignores path and offset.
+                payload.resize(LOCKSPACE_BYTES, 0);
+                (0, 0)
+            }
+            Self::DeclareDead(host) => {
+                payload.extend_from_slice(&host.lockspace);
+                payload.extend([host.host_id, host.generation].map(u64::to_ne_bytes).as_flattened());
+                payload.resize(LOCKSPACE_BYTES + HOST_BYTES, 0);
+                (DEAD_EXT, host.io_timeout)
+            }
         };
-        let payload = name.map_or(0, |_| LOCKSPACE_BYTES);
-        let length = u32::try_from(HEADER_BYTES + payload).unwrap_or(u32::MAX);
-        let mut request = Vec::with_capacity(HEADER_BYTES + payload);
-        for word in [MAGIC, PROTOCOL, self.code(), 0, length, 0, data, 0] {
-            request.extend_from_slice(&word.to_ne_bytes());
-        }
-        if let Some(name) = name {
-            request.extend_from_slice(name.as_str().as_bytes());
-            // Host id 0 means every host with a timestamp. The daemon ignores path and offset.
-            request.resize(HEADER_BYTES + payload, 0);
-        }
-        request
+        let length = u32::try_from(HEADER_BYTES + payload.len()).unwrap_or(u32::MAX);
+        let header = [MAGIC, PROTOCOL, self.code(), 0, length, 0, data, data2].map(u32::to_ne_bytes);
+        [header.as_flattened(), &payload].concat()
     }
 }
 
@@ -92,6 +112,7 @@ impl fmt::Display for DaemonCommand {
             Self::Hosts(name) => write!(f, "get_hosts {name}"),
             Self::HostStatus(name) => write!(f, "host_status {name}"),
             Self::Status => f.write_str("status"),
+            Self::DeclareDead(host) => write!(f, "set_host {} {} DEAD_EXT", host.host_id, host.generation),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads from a sanlock daemon, with one connection and one timeout for each command.
+//! Talks to a sanlock daemon, with one connection and one timeout for each command.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::answer::{self, LockspaceEntry};
-use crate::command::{DaemonCommand, LockspaceName};
+use crate::command::{DaemonCommand, DeadHost, LockspaceName};
 use crate::decode_error::DecodeError;
 use crate::error::SanlockError;
 use crate::snapshot::{DaemonSnapshot, Lockspace, LockspaceHost, Membership, Unreadable};
@@ -90,6 +90,40 @@ impl Daemon {
         let (lockspaces, unreadable) = assemble(&list, hosts_by_name, current);
         Ok(DaemonSnapshot { daemon, lockspaces, unreadable })
     }
+
+    /// Tells sanlock that one generation of a host is dead, which frees its locks at once.
+    ///
+    /// sanlock does not check this claim. A host that is alive loses its lease, and its watchdog resets it.
+    ///
+    /// # Errors
+    /// Fails if the lease has another generation or timestamp than the caller saw, or is this host's own.
+    /// After [`SanlockError::Deadline`] or [`SanlockError::Io`], the claim may have been written all the same.
+    pub async fn declare_dead(
+        &self,
+        name: &str,
+        host_id: u64,
+        (generation, timestamp): (u64, u64),
+    ) -> Result<(), SanlockError> {
+        let deadline = Instant::now() + 2 * CALL_LIMIT;
+        let mut reader = SnapshotReader { socket: &self.socket, deadline, pid: None };
+        let list = reader.query(DaemonCommand::Lockspaces, answer::lockspaces).await?;
+        let entry = list.into_iter().find(|entry| entry.name == name.as_bytes());
+        let entry = entry.ok_or_else(|| SanlockError::NoLockspace { name: name.to_owned() })?;
+        // sanlock refuses a generation below the lease's, but overwrites the lease's with a higher one.
+        let hosts = reader.hosts(&entry, name.to_owned()).await??;
+        let lease = hosts.iter().find(|host| {
+            (host.host_id, host.generation, host.timestamp) == (host_id, generation, timestamp)
+                && host_id != entry.host_id
+        });
+        let lease = lease.ok_or_else(|| SanlockError::LeaseChanged { name: name.to_owned(), host_id })?;
+        let io_timeout = u32::try_from(lease.io_timeout).unwrap_or(u32::MAX);
+        let host = DeadHost { lockspace: entry.description, io_timeout, host_id, generation };
+        let command = DaemonCommand::DeclareDead(host);
+        // The daemon reads the lease and writes it, each within the I/O timeout.
+        let deadline = Instant::now() + 2 * Duration::from_secs(lease.io_timeout) + CALL_LIMIT;
+        let answer = timeout_at(deadline, reader.exchange(&command)).await;
+        answer.map_err(|_| SanlockError::Deadline { command })?.map(drop)
+    }
 }
 
 impl SnapshotReader<'_> {
@@ -162,7 +196,9 @@ impl SnapshotReader<'_> {
             if header.is_none() && (bytes.len() >= HEADER_BYTES || read == 0) {
                 header = Some(answer::header(command, &bytes)?);
             }
-            if let (0, Some(header)) = (read, header) {
+            // After a write, the daemon keeps the connection open.
+            let is_whole = read == 0 || matches!(command, DaemonCommand::DeclareDead(_));
+            if let Some(header) = header.filter(|_| is_whole) {
                 return Ok(RawAnswer { header, bytes, pid });
             }
         }

@@ -1,4 +1,4 @@
-//! Errors from querying the sanlock daemon. A failed query never changes anything.
+//! Errors from talking to the sanlock daemon.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ pub enum SanlockError {
     /// The socket does not exist.
     #[error(
         "no sanlock daemon at {socket}: the socket does not exist; start the daemon (systemctl start sanlock) on this host, \
-         or correct the path (its folder is the daemon's SANLOCK_RUN_DIR)"
+         or correct APELORA_SANLOCK_SOCKET (its folder is the daemon's SANLOCK_RUN_DIR)"
     )]
     NoSocket {
         /// The path of the socket.
@@ -150,6 +150,14 @@ pub enum SanlockError {
     Inconsistent {
         /// The lockspace's name.
         name: String,
+    },
+    /// The lease that was to be declared dead is not as the caller saw it.
+    #[error("the lease of host {host_id} in lockspace `{name}` has changed, or is this host's own")]
+    LeaseChanged {
+        /// The lockspace's name.
+        name: String,
+        /// The host id.
+        host_id: u64,
     },
     /// The sanlock daemon was restarted in the middle of a reading.
     #[error("the daemon was restarted while it was asked; ask again")]

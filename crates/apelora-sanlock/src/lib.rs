@@ -1,13 +1,13 @@
-//! Reads the states of storage leases from a sanlock daemon, without changing them.
+//! Reads the states of storage leases from a sanlock daemon, and tells it that a host is dead.
 //!
 //! With sanlock, each host holds a lease on the shared storage and renews it every few seconds. The daemon on
 //! each host watches the leases of all hosts. [`Daemon::read`] queries the local daemon over its Unix socket
 //! and returns plain data. Interpreting the data is left to the caller (`docs/storage-leases.md`), because a
 //! state such as `DEAD` is only this one daemon's view.
 //!
-//! There are four commands, and all of them only read ([`DaemonCommand`]). Each uses its own connection, because
-//! the daemon closes it after the answer. Answers have a maximum length and an absolute deadline, and
-//! incomplete ones are refused. The protocol is documented in tests/data/fencing/sanlock.md section 3.
+//! Only [`Daemon::declare_dead`] changes anything. Each command ([`DaemonCommand`]) uses its own connection.
+//! Answers have a maximum length and an absolute deadline, and incomplete ones are refused. The protocol is
+//! documented in tests/data/fencing/sanlock.md section 3.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), apelora_sanlock::SanlockError> {
@@ -32,7 +32,7 @@ mod snapshot;
 mod text;
 mod wire;
 
-pub use command::{DaemonCommand, LockspaceName};
+pub use command::{DaemonCommand, DeadHost, LockspaceName};
 pub use daemon::{CALL_LIMIT, DEFAULT_SOCKET, Daemon};
 pub use decode_error::DecodeError;
 pub use error::SanlockError;

@@ -54,6 +54,8 @@ pub struct DaemonStatus {
     pub monotime: u64,
     /// Whether the local daemon uses a watchdog. The setting of other hosts is not visible.
     pub use_watchdog: bool,
+    /// How long a watchdog takes to reset its host, in seconds. sanlock requires the same value on all hosts.
+    pub watchdog_timeout: u64,
     /// The daemon's version, such as `3.8.5`.
     pub version: String,
 }
@@ -82,6 +84,10 @@ pub struct LockspaceHost {
     pub io_timeout: u64,
     /// The host name stored in the storage lease. Bytes that are not valid text are escaped.
     pub owner_name: String,
+    /// Whether the lease never expires, so that no watchdog resets its holder.
+    pub no_timeout: bool,
+    /// Whether somebody declared this generation dead; `None` if the daemon is too old to know such a claim.
+    pub declared_dead: Option<bool>,
 }
 
 /// A lockspace that the local host has joined.
@@ -109,6 +115,10 @@ pub struct Lockspace {
     pub renewal_last_result: i64,
     /// When the local host last renewed its storage lease, in seconds of the daemon's monotonic clock.
     pub renewal_last_success: u64,
+    /// `no_timeout` or `no_watchdog`: no watchdog resets a host that stops renewing in this lockspace.
+    pub no_watchdog: bool,
+    /// Whether the daemon reports an on-disk format in which no host can be declared dead.
+    pub has_old_format: bool,
     /// All hosts that have ever held a storage lease in this lockspace, ordered by host id.
     pub hosts: Vec<LockspaceHost>,
 }

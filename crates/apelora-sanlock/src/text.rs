@@ -38,6 +38,21 @@ impl<'a> Pairs<'a> {
         Ok(value)
     }
 
+    /// Parses the value of a key that only some versions of sanlock have.
+    pub(crate) fn optional<T>(
+        &self,
+        key: &'static str,
+        parse: fn(&Self, &'static str) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, DecodeError> {
+        self.0.iter().any(|(k, _)| *k == key.as_bytes()).then(|| parse(self, key)).transpose()
+    }
+
+    /// Parses a value such as `0x00050000`.
+    pub(crate) fn hexadecimal(&self, key: &'static str) -> Result<u64, DecodeError> {
+        let digits = std::str::from_utf8(self.bytes(key)?).ok().and_then(|text| text.strip_prefix("0x"));
+        digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).ok_or(DecodeError::Value(key))
+    }
+
     /// Parses the value of `key` as an unsigned integer.
     pub(crate) fn unsigned(&self, key: &'static str) -> Result<u64, DecodeError> {
         let digits = self.bytes(key)?;

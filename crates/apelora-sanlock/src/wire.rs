@@ -1,4 +1,4 @@
-//! The binary format of the protocol, as observed with sanlock 3.8.5.
+//! The binary format of the protocol, as observed with sanlock 3.8.5, 3.9.5 and 5.1.1.
 //!
 //! Source: tests/data/fencing/sanlock.md section 3. Numbers have the machine's byte order, because both ends
 //! of a Unix socket are on the same machine.
@@ -97,6 +97,8 @@ pub(crate) enum StateKind {
     Client,
     Lockspace,
     Host,
+    /// A type of a newer daemon, such as its threads. Only text follows such a record.
+    Other,
 }
 
 impl StateKind {
@@ -131,7 +133,9 @@ impl<'a> StateRecord<'a> {
             2 => StateKind::Client,
             3 => StateKind::Lockspace,
             5 => StateKind::Host,
-            other => return Err(DecodeError::Kind(other)),
+            // No record has type 0. Resources (4) are never requested, and more than text follows them.
+            kind @ (0 | 4) => return Err(DecodeError::Kind(kind)),
+            _ => StateKind::Other,
         };
         let _flags = head.u32(PART)?;
         let data32 = head.u32(PART)?;

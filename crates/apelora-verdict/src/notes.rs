@@ -27,6 +27,7 @@ pub(crate) fn about_cluster(
     notes
         .chain(unbound(facts))
         .chain(unknown_database(leading))
+        .chain(no_takeover(leading))
         .chain(immovable(facts, placed))
         .map(Finding::from)
         .collect()
@@ -89,6 +90,13 @@ fn unknown_database(leading: &CurrentPass<'_>) -> Option<Draft> {
              APELORA_DATABASE_RUNS_ON=none, or name the member or instance there."
         );
         finding("database_host_unknown", Level::Protected, sentence)
+    })
+}
+
+fn no_takeover(leading: &CurrentPass<'_>) -> Option<Draft> {
+    (!leading.takeover_problems.is_empty()).then(|| {
+        let note = finding("no_lock_takeover", Level::Protected, leading.takeover_problems.join(" "));
+        note.with_command("apelora lease check".to_owned())
     })
 }
 

@@ -43,6 +43,10 @@ pub struct WorkerConfig {
     pub database_runs_on: Option<String>,
     /// The storage lease configuration (`APELORA_SANLOCK_HOSTS`), from [`crate::storage_leases::load_hosts`].
     pub leases: LeaseConfig,
+    /// The socket of the sanlock daemon (`APELORA_SANLOCK_SOCKET`).
+    pub sanlock_socket: PathBuf,
+    /// Whether to tell sanlock that a switched-off member is dead (`APELORA_SANLOCK_TAKEOVER`).
+    pub take_over_locks: bool,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
     /// The settings in effect, to be shown in the status document. Secrets are listed by name only.
@@ -165,6 +169,8 @@ impl WorkerConfig {
             database_runs_on: None,
             failure_domain_rule: false,
             leases: LeaseConfig::default(),
+            sanlock_socket: apelora_sanlock::DEFAULT_SOCKET.into(),
+            take_over_locks: false,
             dry_run: false,
             effective_settings: Vec::new(),
             intervals: Intervals::default(),

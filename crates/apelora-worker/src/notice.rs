@@ -11,7 +11,7 @@ use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::{PowerState, SendAnswer};
 use apelora_fencing::status::Health;
 use apelora_fencing::stored_rows::ProofKind;
-use apelora_fencing::write::RecordOutcome;
+use apelora_fencing::write::{LockTakeover, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 use apelora_store::CreatedNode;
 use tokio::sync::mpsc;
@@ -162,6 +162,8 @@ pub enum Notice {
         /// Why the restarts are waiting, worded to fit into the notice's sentence.
         reason: String,
     },
+    /// sanlock was asked to free the locks of a member that is switched off.
+    LockTakeover(LockTakeover),
     /// An instance of a fenced member is not restarted elsewhere.
     NotRestarted {
         project: String,
@@ -273,6 +275,7 @@ impl Notice {
             Self::Started { .. } => ("started", Level::INFO),
             Self::StartRefused { .. } => ("start_refused", Level::WARN),
             Self::RecoveryBlocked { .. } => ("recovery_waits", Level::WARN),
+            Self::LockTakeover(takeover) => ("lock_takeover", warn_if(takeover.result != Some(Ok(())))),
             Self::NotRestarted { .. } => ("stays", Level::WARN),
             Self::GaveUp { may_run_twice: true, .. } => ("gave_up", Level::ERROR),
             Self::GaveUp { .. } => ("gave_up", Level::WARN),

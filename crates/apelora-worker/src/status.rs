@@ -137,6 +137,7 @@ impl StatusBuilder {
             map: self.map_status(),
             members,
             settings: config.effective_settings.clone(),
+            takeover_problems: supervisor.takeover_problems(),
         }
     }
 

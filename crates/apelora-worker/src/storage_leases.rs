@@ -1,4 +1,4 @@
-//! Reads storage leases from the sanlock daemon of this host.
+//! Reads storage leases from the sanlock daemon of this host, and declares them dead.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use apelora_fencing::Clock;
 use apelora_fencing::storage_lease::{
-    HostRow, HostState, LeaseConfig, LeaseConfigError, LeaseReading, Observer,
+    HostRow, HostState, LeaseConfig, LeaseConfigError, LeaseReading, Observer, RecordedLease, TakeoverLimit,
 };
-use apelora_sanlock::{Daemon, DaemonStatus, Lockspace, Membership, SanlockError};
+use apelora_sanlock::{Daemon, DaemonStatus, Lockspace, LockspaceHost, Membership, SanlockError};
 use tokio::time::Instant;
 
 /// Maximum size of the file `APELORA_SANLOCK_HOSTS`, in bytes.
@@ -62,10 +62,19 @@ impl LeaseSource {
             read_at,
             daemon: daemon_run_id(&daemon, &lockspace),
             observer: observer(&daemon, &lockspace),
-            hosts: lockspace.hosts.into_iter().map(host_row).collect(),
+            hosts: lockspace.hosts.iter().map(|host| host_row(&daemon, &lockspace, host)).collect(),
             lockspace: lockspace.name,
         });
         LeaseReadings { readings: readings.collect(), problems }
+    }
+
+    /// Tells sanlock that `lease` is dead, unless it was renewed after `timestamp`.
+    pub(crate) async fn declare_dead(&self, lease: &RecordedLease, timestamp: u64) -> Result<(), String> {
+        let Self::Sanlock(socket) = self else { return Err("APELORA_SANLOCK_HOSTS is not set".to_owned()) };
+        let daemon = Daemon::new(socket);
+        let result =
+            daemon.declare_dead(&lease.lockspace, lease.host_id, (lease.generation, timestamp)).await;
+        result.map_err(|error| error.to_string())
     }
 }
 
@@ -104,10 +113,16 @@ fn observer(daemon: &DaemonStatus, lockspace: &Lockspace) -> Observer {
         corrupt_result: lockspace.corrupt_result,
         renewal_last_result: lockspace.renewal_last_result,
         renewal_last_success: lockspace.renewal_last_success,
+        // A daemon that does not show the claim could later pass it off as a dead lease.
+        takeover_limit: match lockspace.hosts.iter().all(|host| host.declared_dead.is_some()) {
+            true if lockspace.no_watchdog => Some(TakeoverLimit::Unguarded),
+            true => lockspace.has_old_format.then_some(TakeoverLimit::OldFormat),
+            false => Some(TakeoverLimit::OldDaemon),
+        },
     }
 }
 
-fn host_row(host: apelora_sanlock::LockspaceHost) -> HostRow {
+fn host_row(daemon: &DaemonStatus, lockspace: &Lockspace, host: &LockspaceHost) -> HostRow {
     HostRow {
         host_id: host.host_id,
         state: host.state.map(|state| match state {
@@ -123,7 +138,10 @@ fn host_row(host: apelora_sanlock::LockspaceHost) -> HostRow {
         last_check: host.last_check,
         last_live: host.last_live,
         io_timeout: host.io_timeout,
-        owner_name: host.owner_name,
+        owner_name: host.owner_name.clone(),
+        watchdog_timeout: daemon.watchdog_timeout,
+        is_unguarded: lockspace.no_watchdog || host.no_timeout,
+        is_declared_dead: host.declared_dead == Some(true),
     }
 }
 

@@ -71,7 +71,7 @@ pub async fn bind(config: WorkerConfig, dependencies: Dependencies) -> Result<Wo
         storage_leases: if config.leases.lockspaces.is_empty() {
             LeaseSource::None
         } else {
-            LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into())
+            LeaseSource::Sanlock(config.sanlock_socket.clone())
         },
         notices: NoticeSender::new(dependencies.notices),
         metrics: Metrics::new(),

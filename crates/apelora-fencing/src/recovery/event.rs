@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::row::{RecoveryRow, StoredRestart};
 use crate::ids::{Incarnation, MemberName, Ticket};
 use crate::restart_plan::{Capacity, Instance};
-use crate::write::Write;
+use crate::write::{LockTakeover, Write};
 
 /// Identifies an instance in the cluster. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -132,6 +132,10 @@ pub enum RecoveryEvent {
     InventorySaved(bool),
     /// Whether [`RecoveryEffect::MarkProof`] is known to be stored.
     ProofMarked(MemberName, bool),
+    /// Whether [`RecoveryEffect::AuditTakeover`] is known to be stored.
+    TakeoverAudited(MemberName, bool),
+    /// The result of [`RecoveryEffect::DeclareDead`].
+    DeclaredDead(MemberName, Result<(), String>),
     /// The result of [`RecoveryEffect::Move`] or [`RecoveryEffect::Start`].
     OperationEnded(RestartKey, OperationResult),
 }
@@ -159,6 +163,10 @@ pub enum RecoveryEffect {
     SaveInventory(BTreeMap<MemberName, Vec<Instance>>),
     /// Commit a write that changes this member's proof.
     MarkProof(MemberName, Write),
+    /// Commit [`Write::LockTakeover`].
+    AuditTakeover(LockTakeover),
+    /// Tell sanlock that this lease is dead.
+    DeclareDead(LockTakeover),
     /// Ask the cluster to move the instance to this member, and wait for the result.
     Move(RestartKey, MemberName),
     /// Ask the cluster to start the instance, and wait for the result.
@@ -195,6 +203,8 @@ pub enum RecoveryReport {
         /// Why they wait, as part of a sentence.
         reason: String,
     },
+    /// sanlock has answered [`RecoveryEffect::DeclareDead`].
+    TakeoverEnded(LockTakeover),
     /// All restarts of a member have ended, with these rows.
     Finished(MemberName, Vec<RecoveryRow>),
     /// A member is back, and may still run instances that were started elsewhere.

@@ -150,6 +150,23 @@ impl OldServer {
         self.proof.as_ref().filter(|proof| proof.obstacle.is_none())
     }
 
+    /// Returns the proof if the BMC gave it, and nothing but a storage lease stands in the way of restarts.
+    pub(super) fn uncontradicted_power_off(&self) -> Option<&Proof> {
+        let proof = self.proof.as_ref().filter(|proof| proof.row.kind == ProofKind::PowerOff)?;
+        matches!(self.with_sign_of_life(proof.obstacle.clone()), None | Some(Obstacle::StorageLease))
+            .then_some(proof)
+    }
+
+    /// Whether the member has just left a probe unanswered, and its BMC has kept reading Off until lately.
+    pub(super) fn is_off_now(&self, cx: &RecoveryContext<'_>, member: &MemberName) -> bool {
+        let probed = self.proof.as_ref().and_then(|proof| proof.probed);
+        let off = cx.supervisor.tracker.members.get(member).and_then(|it| it.off_since.zip(it.off_at));
+        probed.is_some_and(|(began, is_alive)| !is_alive && cx.now.since(began) <= PROBE_LIFETIME)
+            && off.is_some_and(|(first, last)| {
+                last.since(first) >= cx.supervisor.limits.off_hold && cx.now.since(last) <= READING_LIFETIME
+            })
+    }
+
     /// Returns the supervisor's `obstacle`, or a sign of life that matters more.
     pub(super) fn with_sign_of_life(&self, obstacle: Option<Obstacle>) -> Option<Obstacle> {
         match obstacle {

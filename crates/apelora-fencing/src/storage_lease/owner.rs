@@ -5,7 +5,8 @@
 
 use uuid::Uuid;
 
-use super::LeaseConfig;
+use super::{LeaseConfig, RecordedLease};
+use crate::identity::SystemUuid;
 use crate::ids::MemberName;
 
 /// The maximum length of the owner name in a storage lease, in bytes.
@@ -19,16 +20,52 @@ impl LeaseConfig {
     /// Also returns `None` if `owner_name` identifies no host. By default, sanlock's owner names have the
     /// form `UUID.HOST`, truncated to 48 bytes (tests/data/fencing/sanlock.md section 4).
     pub fn other_owner<'a>(&self, member: &MemberName, owner_name: &'a str) -> Option<&'a str> {
-        let host = owner_name.get(UUID_BYTES..).and_then(|tail| tail.strip_prefix('.'));
-        let has_uuid_prefix = owner_name.get(..UUID_BYTES).is_some_and(|id| Uuid::try_parse(id).is_ok());
-        match host {
-            Some(host) if has_uuid_prefix => {
-                (!matches_host_name(member.as_str(), host, owner_name.len() >= MAX_NAME_BYTES))
-                    .then_some(host)
-            }
-            _ => (owner_name != member.as_str() && self.members.contains_key(&MemberName::from(owner_name)))
-                .then_some(owner_name),
+        match OwnerName::parse(owner_name) {
+            name if name.fits(member) => None,
+            OwnerName::Generated { host, .. } => Some(host),
+            OwnerName::Configured(name) => self.members.contains_key(&MemberName::from(name)).then_some(name),
         }
+    }
+}
+
+/// The name in a storage lease.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OwnerName<'a> {
+    /// sanlock's default, `UUID.HOST`.
+    Generated { uuid: &'a str, host: &'a str },
+    /// Any other name (`our_host_name`).
+    Configured(&'a str),
+}
+
+impl<'a> OwnerName<'a> {
+    pub(super) fn parse(name: &'a str) -> Self {
+        match name.split_once('.') {
+            Some((uuid, host)) if uuid.len() == UUID_BYTES && Uuid::try_parse(uuid).is_ok() => {
+                Self::Generated { uuid, host }
+            }
+            _ => Self::Configured(name),
+        }
+    }
+
+    /// Whether this could be the name of `member`.
+    pub(super) fn fits(self, member: &MemberName) -> bool {
+        match self {
+            Self::Generated { host, .. } => {
+                matches_host_name(member.as_str(), host, UUID_BYTES + 1 + host.len() >= MAX_NAME_BYTES)
+            }
+            Self::Configured(name) => name == member.as_str(),
+        }
+    }
+
+    pub(super) fn begins_with(self, hardware: SystemUuid) -> bool {
+        matches!(self, Self::Generated { uuid, .. } if uuid.eq_ignore_ascii_case(&hardware.to_string()))
+    }
+}
+
+impl RecordedLease {
+    /// Whether the name in the lease begins with this hardware UUID, as it does with newer daemons.
+    pub(crate) fn is_named_after(&self, hardware: SystemUuid) -> bool {
+        OwnerName::parse(&self.owner_name).begins_with(hardware)
     }
 }
 

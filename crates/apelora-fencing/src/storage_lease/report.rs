@@ -42,6 +42,8 @@ pub enum LeaseCode {
     NotMapped,
     NoHostId,
     NoWatchdog,
+    Unguarded,
+    DeclaredDead,
     NoLease,
     OtherOwnerId,
     OtherOwner,
@@ -318,6 +320,11 @@ impl ReportBuilder<'_> {
             return reasons;
         };
         reasons.extend(state_reason(lease));
+        if lease.is_unguarded {
+            let sentence = "sanlock uses no watchdog for this lease, so nothing stops a host that loses it.";
+            let remedy = "rely on the BMC, or set the lockspace up without `notimeout` and with a watchdog";
+            reasons.push(reason(LeaseCode::Unguarded, true, sentence).with_remedy(remedy));
+        }
         if lease.owner_id != lease.host_id {
             let sentence = format!("The lease names host id {} as its owner.", lease.owner_id);
             reasons.push(
@@ -385,6 +392,11 @@ fn state_reason(lease: &HostRow) -> Option<LeaseReason> {
     let seconds_left = (lease.dead_after_s() + 1).saturating_sub(lease.unchanged_s());
     let due = || format!("{seconds_left} s more must pass without a renewal.");
     match lease.state {
+        _ if lease.is_declared_dead => {
+            let sentence =
+                "The host was declared dead, so that its locks could be taken over. That is no proof.";
+            Some(reason(LeaseCode::DeclaredDead, false, sentence))
+        }
         Some(HostState::Live) => Some(reason(LeaseCode::Alive, false, "The host renews its lease.")),
         Some(HostState::Fail) => {
             Some(reason(LeaseCode::Failing, false, format!("The host has stopped renewing; {}", due())))

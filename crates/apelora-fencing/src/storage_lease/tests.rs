@@ -11,6 +11,9 @@ pub(super) fn row(id: u64, state: HostState, last_live: u64) -> HostRow {
         last_live,
         io_timeout: 10,
         owner_name: format!("host-{id}"),
+        watchdog_timeout: 60,
+        is_unguarded: false,
+        is_declared_dead: false,
     }
 }
 
@@ -35,6 +38,7 @@ pub(super) fn reading(at: u64, dead: HostRow) -> LeaseReading {
             corrupt_result: 0,
             renewal_last_result: 1,
             renewal_last_success: 1_000 + shift,
+            takeover_limit: None,
         },
         hosts,
     }
@@ -163,5 +167,35 @@ fn a_lease_of_somebody_else_by_its_name_is_neither_alive_nor_dead() {
             fits,
             "{owner}"
         );
+    }
+}
+
+#[test]
+fn a_lease_that_was_declared_dead_or_has_no_watchdog_is_never_a_proof() {
+    let dead = row(2, HostState::Dead, 0);
+    let proves = |row: HostRow| {
+        is_proven_dead(vec![reading(0, row.clone()), reading(20, row)], &config(true), &recorded())
+    };
+    assert!(proves(dead.clone()));
+    assert!(!proves(HostRow { is_declared_dead: true, ..dead.clone() }));
+    assert!(!proves(HostRow { is_unguarded: true, ..dead.clone() }));
+    assert!(!proves(HostRow { watchdog_timeout: 1_000, ..dead }));
+}
+
+#[test]
+fn restarts_wait_as_long_as_the_timeouts_of_sanlock_need() {
+    let live = row(2, HostState::Live, 1_000);
+    for (row, seconds) in [
+        (live.clone(), Some(200)),
+        (HostRow { io_timeout: 30, watchdog_timeout: 90, ..live.clone() }, Some(510)),
+        (HostRow { is_declared_dead: true, ..live }, None),
+    ] {
+        let mut watch = LeaseWatch::default();
+        watch.observe(vec![reading(0, row)]);
+        assert_eq!(watch.lease_wait(&config(false), &"b".into()), seconds.map(Duration::from_secs));
+        // Neither a gap nor a daemon that does not answer ends the wait.
+        watch.reset();
+        watch.observe(Vec::new());
+        assert_eq!(watch.lease_wait(&config(false), &"b".into()), seconds.map(Duration::from_secs));
     }
 }

@@ -38,11 +38,10 @@ impl Supervisor {
         }
         let leases = std::mem::take(&mut pass.leases);
         if let Ok(view) = &pass.view {
-            // After a gap in observation, discard all storage lease readings, including this pass's.
+            self.lease_watch.observe(leases);
+            // After a gap in observation, no reading up to this pass's counts toward a proof.
             if self.tracker.update(view, now, &self.limits) {
                 self.lease_watch.reset();
-            } else {
-                self.lease_watch.observe(leases);
             }
             self.tracker.update_reachability(&pass.reports, view.requested_at());
             if let Some(power_off) = &mut self.power_off
@@ -56,7 +55,7 @@ impl Supervisor {
             }
         } else {
             self.tracker.reset();
-            self.lease_watch.reset();
+            self.lease_watch.observe(Vec::new());
         }
         self.queue_returns(&pass);
         // Skip the decision if one of this leader's writes may have changed the rows after the pass read

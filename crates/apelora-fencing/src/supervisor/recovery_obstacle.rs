@@ -104,6 +104,15 @@ impl fmt::Display for Obstacle {
 }
 
 impl Supervisor {
+    /// Says where a failed member's storage locks could not be taken over, if that is switched on.
+    pub fn takeover_problems(&self) -> Vec<String> {
+        // Leases are observed only together with the member list.
+        let view = self.latest.as_ref().and_then(|latest| latest.view.as_ref());
+        let Some(view) = view.filter(|_| self.settings.take_over_locks) else { return Vec::new() };
+        let members: Vec<_> = view.members().iter().map(|listed| &listed.name).collect();
+        self.lease_watch.takeover_problems(&self.settings.leases, &members)
+    }
+
     /// Whether instances of `member` may be restarted elsewhere now.
     pub fn may_recover(&self, now: BootTime, member: &MemberName) -> bool {
         self.recovery_obstacle(now, member).is_none()
@@ -123,7 +132,7 @@ impl Supervisor {
     ///
     /// * No other member fell silent right after the power-off, unless its own BMC shows that it is on.
     /// * The member's BMC is not suspected of being swapped with another silent member's.
-    /// * The member's storage lease is released or dead, or `Limits::lease_delay` has passed.
+    /// * The member's storage lease is released or dead, or should be by now according to sanlock's timeouts.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
         let latest = self.latest.as_ref().filter(|_| self.is_leading(now));
         let Some(latest) = latest else { return Some(Obstacle::NotLeading) };
@@ -191,7 +200,7 @@ impl Supervisor {
         if let Some(other) = self.possibly_swapped_with(member, latest).or_else(earlier_suspect) {
             return Some(Obstacle::MayBeSwapped(other.clone()));
         }
-        let holds_lease = self.lease_watch.holds_lease(&self.settings.leases, member);
-        (holds_lease && proof.age < self.limits.lease_delay).then_some(Obstacle::StorageLease)
+        let wait = self.lease_watch.lease_wait(&self.settings.leases, member);
+        wait.is_some_and(|wait| proof.age < wait).then_some(Obstacle::StorageLease)
     }
 }

@@ -67,6 +67,9 @@ fn reading(commands: &Value, run: &str) -> Option<LeaseReading> {
             last_live: number(&row, "last_live")?,
             io_timeout: number(&row, "io_timeout")?,
             owner_name: row.get("owner_name")?.clone(),
+            watchdog_timeout: 60,
+            is_unguarded: false,
+            is_declared_dead: false,
         })
     });
     Some(LeaseReading {
@@ -84,6 +87,7 @@ fn reading(commands: &Value, run: &str) -> Option<LeaseReading> {
             corrupt_result: signed(&own, "corrupt_result")?,
             renewal_last_result: signed(&own, "renewal_last_result")?,
             renewal_last_success: number(&own, "renewal_last_success")?,
+            takeover_limit: None,
         },
         hosts: rows.collect::<Option<Vec<_>>>()?,
     })

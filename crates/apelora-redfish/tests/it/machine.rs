@@ -80,6 +80,7 @@ pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, li
     let settings = SupervisorSettings {
         own_host: None,
         single_view: false,
+        take_over_locks: false,
         verified_only: false,
         failure_domain_rule: false,
         allow_lab: false,

@@ -30,6 +30,7 @@ fn decode(command: &DaemonCommand, bytes: &[u8]) -> Result<usize, SanlockError> 
         DaemonCommand::Hosts(_) => hosts(&header, bytes).map(|h| h.len()),
         DaemonCommand::HostStatus(_) => host_status(&header, bytes).map(|h| h.len()),
         DaemonCommand::Status => status(&header, bytes, None).map(|(_, l)| l.len()),
+        DaemonCommand::DeclareDead(_) => Ok(0),
     };
     records.map_err(|problem| SanlockError::Malformed { command: command.clone(), problem })
 }
@@ -47,7 +48,12 @@ fn recorded_answers() {
     let listed = lockspaces(&at(LOCKSPACES), LOCKSPACES).unwrap();
     assert_eq!(
         listed,
-        [LockspaceEntry { name: b"lvm_labvg".to_vec(), host_id: 1, membership: Membership::Joined }]
+        [LockspaceEntry {
+            name: b"lvm_labvg".to_vec(),
+            host_id: 1,
+            membership: Membership::Joined,
+            description: LOCKSPACES[HEADER_BYTES..].to_vec()
+        }]
     );
 
     let states = hosts(&header(&DaemonCommand::Hosts(name()), HOSTS).unwrap(), HOSTS).unwrap();
@@ -66,6 +72,8 @@ fn recorded_answers() {
         last_live: 725,
         io_timeout: 1,
         owner_name: "member-02".into(),
+        no_timeout: false,
+        declared_dead: None,
     };
     assert_eq!(rows[&2], second);
     let hosts = merge_hosts(&states, rows).unwrap();
@@ -77,6 +85,7 @@ fn recorded_answers() {
         pid: Some(7),
         monotime: 728,
         use_watchdog: false,
+        watchdog_timeout: 60,
         version: "3.8.5".into(),
     };
     assert_eq!(daemon, expected);

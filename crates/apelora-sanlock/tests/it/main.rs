@@ -4,5 +4,6 @@
 
 mod contract;
 mod hostile;
+mod newer;
 mod peer;
 mod recorded;

@@ -24,6 +24,10 @@ pub(crate) const STATUS: u32 = 5;
 pub(crate) const HOST_STATUS: u32 = 15;
 pub(crate) const LOCKSPACES: u32 = 22;
 pub(crate) const HOSTS: u32 = 23;
+pub(crate) const SET_HOST: u32 = 44;
+
+/// A command, and all bytes that were sent for it.
+type Request = (u32, Vec<u8>);
 
 type Script = dyn Fn(u32, &[u8]) -> Act + Send + Sync;
 
@@ -31,7 +35,7 @@ type Script = dyn Fn(u32, &[u8]) -> Act + Send + Sync;
 pub(crate) struct Peer {
     folder: tempfile::TempDir,
     task: tokio::task::JoinHandle<()>,
-    received: Arc<Mutex<Vec<u32>>>,
+    received: Arc<Mutex<Vec<Request>>>,
 }
 
 impl Peer {
@@ -57,7 +61,34 @@ impl Peer {
 
     /// The commands received so far, in order.
     pub(crate) fn received(&self) -> Vec<u32> {
-        self.received.lock().unwrap().clone()
+        self.received.lock().unwrap().iter().map(|(command, _)| *command).collect()
+    }
+
+    pub(crate) fn last_request(&self) -> Vec<u8> {
+        self.received.lock().unwrap().last().unwrap().1.clone()
+    }
+
+    /// Replays the answers in a folder of `tests/recorded`, after replacing text of the same length in them.
+    ///
+    /// `set_host` is answered with `result`.
+    pub(crate) fn replaying(folder: &str, replacements: &[(&str, &str)], result: i32) -> Self {
+        let folder =
+            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../apelora-sanlock/tests/recorded").join(folder);
+        let files =
+            [(LOCKSPACES, "lockspaces"), (HOSTS, "hosts"), (HOST_STATUS, "host_status"), (STATUS, "status")];
+        let answers = files.map(|(command, name)| {
+            let mut bytes = std::fs::read(folder.join(format!("{name}.bin"))).unwrap();
+            for (old, new) in replacements {
+                while let Some(at) = bytes.windows(old.len()).position(|text| text == old.as_bytes()) {
+                    bytes[at..at + old.len()].copy_from_slice(new.as_bytes());
+                }
+            }
+            (command, bytes)
+        });
+        Self::start(move |command, _| match answers.iter().find(|(known, _)| *known == command) {
+            Some((_, bytes)) => Act::Say(bytes.clone()),
+            None => Act::SayAndHold(header(SET_HOST, 32, result, 0)),
+        })
     }
 }
 
@@ -67,7 +98,7 @@ impl Drop for Peer {
     }
 }
 
-async fn serve(mut stream: UnixStream, script: Arc<Script>, log: Arc<Mutex<Vec<u32>>>) {
+async fn serve(mut stream: UnixStream, script: Arc<Script>, log: Arc<Mutex<Vec<Request>>>) {
     let mut header = [0; 32];
     if stream.read_exact(&mut header).await.is_err() {
         return;
@@ -76,7 +107,7 @@ async fn serve(mut stream: UnixStream, script: Arc<Script>, log: Arc<Mutex<Vec<u
     assert_eq!((word(0), word(1), word(3)), (0x0428_2010, 1, 0), "magic, version and flags");
     let mut payload = vec![0; usize::try_from(word(4)).unwrap() - 32];
     stream.read_exact(&mut payload).await.unwrap();
-    log.lock().unwrap().push(word(2));
+    log.lock().unwrap().push((word(2), [&header[..], &payload].concat()));
     let name = payload.split(|b| *b == 0).next().unwrap_or_default();
     // Ignore write errors: the client disconnects as soon as it has read enough.
     let _ = act(&mut stream, script(word(2), name)).await;

@@ -8,13 +8,14 @@ use apelora_fencing::proof::PermitRequest;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,
-    Intent, NewProof, Observation, RecordOutcome, Withdrawal, Write,
+    Intent, LockTakeover, NewProof, Observation, RecordOutcome, Withdrawal, Write,
 };
 use serde_json::json;
 
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::evidence::{self, NewEvidence};
 use super::fence_record::{self, RecordEnd, StoredRecord};
+use super::member::lease_json;
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, LockLevel};
 use super::write_steps::{ProofBasis, WriteSteps};
 use super::{LeaderConfig, Warning, inventory, lease, member_node, record_world, status_tables};
@@ -59,6 +60,7 @@ impl LeaderWrite for FencingWrite<'_> {
             Write::RecoveryStarted { member, .. } | Write::SeenAlive { member, .. } => {
                 change_members(steps, [member]).await
             }
+            Write::LockTakeover(takeover) => audit_takeover(steps, takeover).await,
         }
     }
 
@@ -85,6 +87,14 @@ async fn change_members(
     steps.lock_members(members).await?;
     let committed = steps.apply(None).await?;
     steps.finish(committed).await
+}
+
+async fn audit_takeover(mut steps: WriteSteps<'_, '_>, takeover: &LockTakeover) -> StoreResult {
+    steps.lock_members([&takeover.member]).await?;
+    let committed = steps.apply(None).await?;
+    let evidence = json!({ "lease": lease_json(&takeover.lease), "timestamp": takeover.timestamp });
+    let details = AuditDetails { summary: takeover.to_string(), evidence, ..AuditDetails::default() };
+    steps.finish_with(committed, |_, _| details.clone()).await
 }
 
 async fn end_shutdown_lock(mut steps: WriteSteps<'_, '_>, member: &MemberName) -> StoreResult {

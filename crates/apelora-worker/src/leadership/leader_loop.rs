@@ -104,6 +104,7 @@ impl LeaderLoop {
             allow_lab: config.providers.allow_lab,
             dry_run: config.dry_run,
             leases: config.leases.clone(),
+            take_over_locks: config.take_over_locks,
         };
         let leadership = Leadership { epoch, holder, deadline };
         let supervisor = Supervisor::elected(now, leadership, config.limits.clone(), settings);

@@ -279,7 +279,10 @@ impl Reporter {
                 self.status.record_bmc_check(&member, LastCheck { at, reason, detail });
                 Notice::Distrusted { member }
             }
-            AuditAction::ConfirmedOff | AuditAction::BmcChecked => return,
+            AuditAction::ConfirmedOff
+            | AuditAction::BmcChecked
+            | AuditAction::TakeoverPermitted
+            | AuditAction::LocksTakenOver => return,
         };
         context.notices.send(notice);
     }

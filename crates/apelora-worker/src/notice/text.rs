@@ -175,6 +175,7 @@ impl fmt::Display for Notice {
             Self::RecoveryBlocked { member, instances, reason } => {
                 write!(f, "The restart of {} of {member} waits: {reason}.", pluralize(*instances, "instance"))
             }
+            Self::LockTakeover(takeover) => takeover.fmt(f),
             Self::NotRestarted { project, instance, member, sentence } => {
                 write!(f, "Instance {instance} (project {project}) of {member} is not restarted: {sentence}")
             }

@@ -9,7 +9,7 @@ mod report;
 use std::time::Duration;
 
 use apelora_fencing::recovery::{RecoveryEffect, RecoveryEvent, RestartKey};
-use apelora_fencing::write::CommitError;
+use apelora_fencing::write::{CommitError, Write};
 use tracing::{debug, warn};
 
 pub(crate) use self::report::report;
@@ -90,6 +90,18 @@ pub(crate) async fn execute(term: LeaderTerm, effect: RecoveryEffect) {
                 warn!(target: LOG_ROWS, %member, ?failure, "a note on its proof could not be stored");
             });
             RecoveryEvent::ProofMarked(member, is_stored)
+        }
+        RecoveryEffect::AuditTakeover(takeover) => {
+            let member = takeover.member.clone();
+            let (result, _) = timed_commit(lease.commit(Write::LockTakeover(takeover))).await;
+            let is_stored = is_stored(&term, result, |failure| {
+                warn!(target: LOG_ROWS, %member, ?failure, "the takeover of its locks could not be audited");
+            });
+            RecoveryEvent::TakeoverAudited(member, is_stored)
+        }
+        RecoveryEffect::DeclareDead(takeover) => {
+            let result = context.storage_leases.declare_dead(&takeover.lease, takeover.timestamp).await;
+            RecoveryEvent::DeclaredDead(takeover.member, result)
         }
     };
     leader_loop.send(LoopMessage::Recovery(event));

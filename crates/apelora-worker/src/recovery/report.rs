@@ -24,6 +24,7 @@ pub(crate) fn report(context: &WorkerContext, report: RecoveryReport) {
         RecoveryReport::Blocked { member, instances, reason } => {
             Notice::RecoveryBlocked { member, instances, reason }
         }
+        RecoveryReport::TakeoverEnded(takeover) => Notice::LockTakeover(takeover),
         RecoveryReport::Finished(member, rows) => {
             let count =
                 |predicate: fn(&RecoveryRow) -> bool| rows.iter().filter(|row| predicate(row)).count();

@@ -112,3 +112,41 @@ fn a_hosts_file_that_cannot_be_used_is_named() {
         assert!(load_hosts(path).unwrap_err().to_string().contains("not a regular file"));
     }
 }
+
+async fn replay(folder: &str, replacements: &[(&str, &str)]) -> LeaseReading {
+    let peer = Peer::replaying(folder, replacements, 0);
+    LeaseSource::Sanlock(peer.socket()).read(&FixedClock(0), soon()).await.readings.remove(0)
+}
+
+#[tokio::test]
+async fn timeouts_and_watchdogs_are_those_that_the_daemon_reports() {
+    let usual = replay("5.1.1", &[]).await;
+    assert_eq!((usual.hosts[2].dead_after_s(), usual.hosts[2].is_unguarded), (68, false));
+    let slow = replay("3.9.5", &[("watchdog_fire_timeout=60", "watchdog_fire_timeout=90")]).await;
+    assert_eq!(slow.hosts[2].dead_after_s(), 98);
+    for change in [
+        ("no_watchdog=0", "no_watchdog=1"),
+        ("no_timeout=0 no_watchdog", "no_timeout=1 no_watchdog"),
+        ("no_timeout=0 dead_ext", "no_timeout=1 dead_ext"),
+    ] {
+        assert!(replay("5.1.1", &[change]).await.hosts[2].is_unguarded, "{change:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_takeover_needs_a_new_daemon_and_a_new_lockspace() {
+    let limit = |reading: LeaseReading| reading.observer.takeover_limit;
+    assert_eq!(limit(replay("5.1.1", &[]).await), None);
+    assert_eq!(limit(replay("3.9.5", &[]).await), Some(TakeoverLimit::OldDaemon));
+    let old_format = replay("5.1.1", &[("version=0x00050000", "version=0x00030004")]).await;
+    assert_eq!(limit(old_format), Some(TakeoverLimit::OldFormat));
+    assert_eq!(
+        limit(replay("5.1.1", &[("no_watchdog=0", "no_watchdog=1")]).await),
+        Some(TakeoverLimit::Unguarded)
+    );
+    let declared = replay("5.1.1-just-declared", &[]).await;
+    assert_eq!(
+        declared.hosts.iter().map(|row| row.is_declared_dead).collect::<Vec<_>>(),
+        [false, false, true]
+    );
+}

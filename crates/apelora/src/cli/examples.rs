@@ -88,6 +88,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Save the input of a past power-off", "fence world 2b44cba9-173c-43a4-8f4f-6013fa5bf50a >world.jsonl"),
     ("Repeat its decision", "fence replay <world.jsonl"),
     ("Could the leases prove a server off?", "lease check --config /etc/apelora/apelora.toml"),
+    ("Which host id has each server?", "lease hosts --config /etc/apelora/apelora.toml"),
     ("What happened last?", "audit list --newest-first --limit 20"),
     ("What happened to s3?", "audit list --member s3"),
     ("Export a month", "audit list --from 2026-11-01 --until 2026-12-01 -f csv >november.csv"),

@@ -1,19 +1,20 @@
 //! `apelora lease check`: prints the members' storage leases.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use apelora_fencing::storage_lease::{LeaseConfig, LeaseReportRow, LeaseWatch, RecordedLease};
+use apelora_fencing::storage_lease::{LeaseReportRow, LeaseWatch, RecordedLease};
 use apelora_fencing::{Limits, MemberName};
 use apelora_store::{LeaderConfig, Store, StoreConfig};
-use apelora_worker::storage_leases::LeaseSource;
+use apelora_worker::storage_leases::{LeaseReadings, LeaseSource};
 use tokio::time::Instant;
 
 use super::{server, worker};
-use crate::cli::LeaseCommand;
+use crate::cli::{CommonArgs, LeaseCommand};
 use crate::command_error::CommandError;
-use crate::config::{DatabaseSettings, EnvVars};
-use crate::output::{print, terminal_width};
+use crate::config::{DatabaseSettings, EnvVars, LeaseCheckOptions};
+use crate::output::{print, print_message, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
 use crate::{logging, system};
@@ -22,33 +23,37 @@ use crate::{logging, system};
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), CommandError> {
-    let LeaseCommand::Check(args) = command;
+    match command {
+        LeaseCommand::Check(args) => check(args, environment),
+        LeaseCommand::Hosts(args) => super::lease_hosts::run(args, environment),
+    }
+}
+
+fn check(args: CommonArgs<LeaseCheckOptions>, environment: EnvVars) -> Result<(), CommandError> {
     let format = args.output.format;
     let (config, _) = args.config.load(environment)?;
     logging::init(&config.log);
     let hosts = worker::lease_hosts(config.leases.sanlock_hosts.as_deref())?;
     let runtime = system::single_thread_runtime()?;
-    let (rows, problems) = runtime.block_on(read_leases(&hosts, config.database))?;
+    let current = runtime.block_on(read_leases(config.sanlock.sanlock_socket));
+    let problems = current.problems_by_lockspace(&hosts);
+    let recorded = config.database.map(|database| runtime.block_on(stored_leases(database))).transpose()?;
+    let mut watch = LeaseWatch::default();
+    watch.observe(current.readings);
+    let rows = watch.report_rows(&hosts, recorded.as_ref(), &problems);
     print(format, &render(&rows), &rows)?;
+    if config.leases.sanlock_takeover {
+        watch
+            .takeover_problems(&hosts, &Vec::from_iter(hosts.members.keys()))
+            .iter()
+            .for_each(|problem| print_message(&printable(problem)));
+    }
     if problems.is_empty() { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
 
-/// Reads the storage leases from the local sanlock daemon. Also returns the lockspaces that could not be
-/// read.
-async fn read_leases(
-    hosts: &LeaseConfig,
-    database: Option<DatabaseSettings>,
-) -> Result<(Vec<LeaseReportRow>, BTreeMap<String, String>), CommandError> {
-    let source = LeaseSource::Sanlock(apelora_sanlock::DEFAULT_SOCKET.into());
-    let current = source.read(&system::BootClock, Instant::now() + READ_TIMEOUT).await;
-    let problems = current.problems_by_lockspace(hosts);
-    let recorded = match database {
-        Some(database) => Some(stored_leases(database).await?),
-        None => None,
-    };
-    let mut watch = LeaseWatch::default();
-    watch.observe(current.readings);
-    Ok((watch.report_rows(hosts, recorded.as_ref(), &problems), problems))
+/// Reads the storage leases from the sanlock daemon at `socket`.
+pub(super) async fn read_leases(socket: PathBuf) -> LeaseReadings {
+    LeaseSource::Sanlock(socket).read(&system::BootClock, Instant::now() + READ_TIMEOUT).await
 }
 
 /// Returns each member's storage leases, as the worker recorded them in the database while the member was

@@ -15,6 +15,7 @@ mod fence;
 mod gateway;
 mod history;
 mod lease;
+mod lease_hosts;
 mod maintenance;
 mod maintenance_bulk;
 mod member;

@@ -133,6 +133,8 @@ pub(super) fn worker_config(
         verified_only: settings.worker.bmc_require_verified,
         database_runs_on: settings.worker.database_runs_on.clone(),
         leases,
+        sanlock_socket: settings.sanlock.sanlock_socket,
+        take_over_locks: settings.leases.sanlock_takeover,
         dry_run,
         effective_settings: provenance.effective,
         ..WorkerConfig::new(settings.database.host.unwrap_or_else(system::host_name))

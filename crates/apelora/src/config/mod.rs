@@ -39,7 +39,7 @@ pub(crate) use resolve::{Configuration, Provenance};
 pub(crate) use sample::sample;
 pub(crate) use server::{Reconcile, ServerOptions, ServerSettings};
 pub(crate) use setting::{BMC_SECRET_PREFIX, SettingSpec};
-pub(crate) use worker::{BmcCheckOptions, BmcSettings, LeaseCheckOptions, WorkerOptions};
+pub(crate) use worker::{BmcCheckOptions, BmcSettings, LeaseCheckOptions, LeaseHostsOptions, WorkerOptions};
 
 /// Environment variables: names and values.
 pub(crate) type EnvVars = Vec<(OsString, OsString)>;
@@ -58,12 +58,13 @@ pub(crate) struct Sources<C> {
 type Reader = (&'static str, fn() -> Vec<&'static SettingSpec>);
 
 /// All commands that read settings.
-static READERS: [Reader; 9] = [
+static READERS: [Reader; 10] = [
     ("server", ServerOptions::settings),
     ("gateway", GatewayOptions::settings),
     ("worker", WorkerOptions::settings),
     ("bmc check, bmc certificate", BmcCheckOptions::settings),
     ("lease check", LeaseCheckOptions::settings),
+    ("lease hosts", LeaseHostsOptions::settings),
     ("member work, bmc map", IncusConfig::settings),
     ("db, adopt", DatabaseOptions::settings),
     ("node, history, member, bmc trust, fence explain, audit, settings", ClientSettings::settings),

@@ -90,7 +90,22 @@ settings! {
         /// JSON file that lists the sanlock lockspaces and each member's host ids, and says which members
         /// have a watchdog. If unset, storage leases are not read
         sanlock_hosts: Option<PathBuf> = Example("/etc/apelora/sanlock-hosts.json"), "FILE", RawValues::readable_file;
+        /// If 1, sanlock is told that a switched-off member is dead, so that its instances need not wait for its
+        /// locks to expire. Needs sanlock_hosts
+        sanlock_takeover: bool = Default("0"), "0|1", RawValues::flag;
     }
+}
+
+settings! {
+    /// The connection to sanlock.
+    struct SanlockSettings {
+        /// Socket of the sanlock daemon on this host
+        sanlock_socket: PathBuf = Default("/run/sanlock/sanlock.sock"), "PATH", path;
+    }
+}
+
+fn path(values: &RawValues, setting: &SettingSpec) -> Result<PathBuf, UsageError> {
+    values.text(setting).map(PathBuf::from)
 }
 
 /// The shortest `bmc_fence_after_secs`, in seconds.
@@ -106,18 +121,33 @@ pub(crate) struct WorkerOptions {
     pub(crate) incus: IncusConfig,
     pub(crate) bmcs: BmcSettings,
     pub(crate) leases: LeaseSettings,
+    pub(crate) sanlock: SanlockSettings,
     pub(crate) log: LogSettings,
 }
 
 impl Configuration for WorkerOptions {
     fn settings() -> Vec<&'static SettingSpec> {
-        let files = [BmcSettings::settings(), LeaseSettings::settings(), LogSettings::settings()].concat();
+        let files = [
+            BmcSettings::settings(),
+            LeaseSettings::settings(),
+            SanlockSettings::settings(),
+            LogSettings::settings(),
+        ]
+        .concat();
         let incus = [IncusSettings::settings(), IncusAttestations::settings()].concat();
         [DatabaseSettings::settings(), WorkerSettings::settings(), incus, files].concat()
     }
 
     fn build(values: &RawValues) -> Result<Self, UsageError> {
         let worker = WorkerSettings::build(values)?;
+        let leases = LeaseSettings::build(values)?;
+        if leases.sanlock_takeover && leases.sanlock_hosts.is_none() {
+            return Err(values.invalid(
+                LeaseSettings::sanlock_takeover(),
+                "no locks can be taken over without the members' host ids",
+                "set sanlock_hosts (APELORA_SANLOCK_HOSTS); `apelora lease hosts` prints its file",
+            ));
+        }
         let [fence_after, pass_interval, boot_time] =
             [worker.bmc_fence_after_secs, worker.pass_interval_secs, worker.bmc_boot_secs].map(Into::into);
         Ok(Self {
@@ -126,7 +156,8 @@ impl Configuration for WorkerOptions {
             limits: Limits::configured(fence_after, pass_interval, boot_time).map_err(UsageError::new)?,
             incus: IncusConfig::build(values)?,
             bmcs: BmcSettings::build(values)?,
-            leases: LeaseSettings::build(values)?,
+            leases,
+            sanlock: SanlockSettings::build(values)?,
             log: LogSettings::build(values)?,
         })
     }
@@ -266,6 +297,7 @@ impl Configuration for BmcCheckOptions {
 #[derive(Debug, Clone)]
 pub(crate) struct LeaseCheckOptions {
     pub(crate) leases: LeaseSettings,
+    pub(crate) sanlock: SanlockSettings,
     /// The database in which the worker recorded live storage leases, or `None` if the user named no
     /// database.
     pub(crate) database: Option<DatabaseSettings>,
@@ -274,7 +306,13 @@ pub(crate) struct LeaseCheckOptions {
 
 impl Configuration for LeaseCheckOptions {
     fn settings() -> Vec<&'static SettingSpec> {
-        [LeaseSettings::settings(), DatabaseSettings::settings(), LogSettings::settings()].concat()
+        [
+            LeaseSettings::settings(),
+            SanlockSettings::settings(),
+            DatabaseSettings::settings(),
+            LogSettings::settings(),
+        ]
+        .concat()
     }
 
     fn build(values: &RawValues) -> Result<Self, UsageError> {
@@ -282,9 +320,27 @@ impl Configuration for LeaseCheckOptions {
         let database = DatabaseSettings::build(values)?;
         Ok(Self {
             leases: LeaseSettings::build(values)?,
+            sanlock: SanlockSettings::build(values)?,
             database: values.is_explicit(DatabaseSettings::database_url()).then_some(database),
             log: LogSettings::build(values)?,
         })
+    }
+}
+
+/// Configuration of `apelora lease hosts`.
+#[derive(Debug, Clone)]
+pub(crate) struct LeaseHostsOptions {
+    pub(crate) sanlock: SanlockSettings,
+    pub(crate) incus: IncusConfig,
+}
+
+impl Configuration for LeaseHostsOptions {
+    fn settings() -> Vec<&'static SettingSpec> {
+        [SanlockSettings::settings(), IncusConfig::settings()].concat()
+    }
+
+    fn build(values: &RawValues) -> Result<Self, UsageError> {
+        Ok(Self { sanlock: SanlockSettings::build(values)?, incus: IncusConfig::build(values)? })
     }
 }
 

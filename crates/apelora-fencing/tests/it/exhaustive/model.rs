@@ -67,7 +67,6 @@ pub(crate) fn limits() -> Limits {
         silent_after_send: ticks(2),
         heartbeat_round: ticks(1),
         unlock_pause: ticks(1),
-        lease_delay: Duration::ZERO,
         audit_repeat_interval: never,
     }
 }

@@ -11,8 +11,8 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{OffOrigin, PowerOffProof, PowerState, SendAnswer};
 use apelora_fencing::stored_rows::{Boot, ProofKind, RecordStatus};
 use apelora_fencing::write::{
-    AuditAction, AuditRow, CheckFinding, CommitError, Committed, FinalRecord, NewProof, ObservedMember,
-    ProofSource, Write,
+    AuditAction, AuditRow, CheckFinding, CommitError, Committed, FinalRecord, LockTakeover, NewProof,
+    ObservedMember, ProofSource, Write,
 };
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 
@@ -78,6 +78,8 @@ pub(crate) struct Invariants {
     pub(crate) sent: BTreeMap<MemberName, u64>,
     pub(crate) proven: BTreeMap<MemberName, u64>,
     pub(crate) restarted: BTreeMap<MemberName, u64>,
+    /// For each member, the unused permit to declare its lease dead: its time, and the kind of its proof.
+    pub(crate) takeover_permits: BTreeMap<MemberName, (LockTakeover, u64, Option<ProofKind>)>,
     pub(crate) counts: BTreeMap<&'static str, u64>,
     pub(crate) violations: Vec<String>,
 }
@@ -303,6 +305,10 @@ impl Invariants {
                 self.checks.extend(checks.iter().map(|check| (check.member.clone(), check.finding)));
             }
             Write::EndShutdownLock { .. } => self.count("a shutdown lock ended"),
+            Write::LockTakeover(permit) if permit.result.is_none() => {
+                let kind = store.members[&permit.member].proof.map(|proof| proof.kind);
+                self.takeover_permits.insert(permit.member.clone(), (permit.clone(), now, kind));
+            }
             Write::Adopt(_) => self.count("adopted"),
             Write::Withdraw(_) => self.count("withdrawn"),
             Write::RecoveryStarted { .. } => self.count("recovered"),
@@ -329,7 +335,8 @@ impl Invariants {
                 AuditAction::Returned => self.count("returned"),
                 AuditAction::ConfirmedOff => self.count("confirmed"),
                 AuditAction::BmcDistrusted => self.count("distrusted"),
-                AuditAction::BmcChecked => {}
+                AuditAction::LocksTakenOver => self.count("a takeover was audited"),
+                AuditAction::BmcChecked | AuditAction::TakeoverPermitted => {}
             }
         }
     }

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use apelora_fencing::BootTime;
 use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
+use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::write::LockTakeover;
 
 use super::site::Site;
+use super::workers::Night;
 
 const LOCKSPACE: &str = "lvm_vg0";
 /// sanlock's I/O timeout, in seconds.
@@ -40,6 +43,7 @@ impl Site {
             let renewed = server.lease_renewed_at.min(looked.saturating_sub(RENEWAL));
             let seen = (renewed + RENEWAL).min(looked);
             let state = match (now - seen) / 1_000 {
+                _ if server.is_declared_dead => HostState::Dead,
                 ..80 => HostState::Live,
                 80..140 => HostState::Fail,
                 _ => HostState::Dead,
@@ -48,12 +52,15 @@ impl Site {
                 host_id: id,
                 state: Some(state),
                 owner_id: id,
-                generation: 1,
+                generation: server.lease_generation.0,
                 timestamp: seconds(renewed),
                 last_check: seconds(looked),
                 last_live: seconds(seen),
                 io_timeout: IO_TIMEOUT,
-                owner_name: server.name.to_string(),
+                owner_name: server.lease_name.clone(),
+                watchdog_timeout: 60,
+                is_unguarded: false,
+                is_declared_dead: server.is_declared_dead,
             }
         });
         let observer = Observer {
@@ -67,8 +74,44 @@ impl Site {
             corrupt_result: 0,
             renewal_last_result: 1,
             renewal_last_success: seconds(looked),
+            takeover_limit: self.takeover_limit,
         };
         let (lockspace, daemon) = (LOCKSPACE.to_owned(), "1".to_owned());
         vec![LeaseReading { lockspace, read_at, daemon, observer, hosts: hosts.collect() }]
+    }
+}
+
+impl Night {
+    /// Checks a worker's claim that a lease is dead, and lets sanlock believe it, as the real one does.
+    pub(super) fn declare_dead(&mut self, takeover: &LockTakeover) -> Result<(), String> {
+        let (now, member) = (self.now, &takeover.member);
+        let permit = self.invariants.takeover_permits.remove(member);
+        let is_permitted = permit.is_some_and(|(permit, at, kind)| {
+            permit == *takeover && now - at <= 5_000 && kind == Some(ProofKind::PowerOff)
+        });
+        let is_offered = self.site.takes_over_locks && self.site.takeover_limit.is_none();
+        self.invariants.check("TAKEOVER-PERMIT", is_permitted && is_offered, || format!("{member} at {now}"));
+        let is_refused = self.random_fault(5);
+        let n = self.site.index(member);
+        let server = &mut self.site.servers[n];
+        if is_refused || server.lease_generation.0 != takeover.lease.generation {
+            return Err("refused".to_owned());
+        }
+        match server.works_since {
+            // A hung server whose BMC lies can wake up after the observer's last look.
+            Some(since) => {
+                self.invariants
+                    .count("limit: declared dead as it woke up, because the BMC did not tell the truth");
+                self.invariants
+                    .check("TAKEOVER-ALIVE", now - since <= 3 * RENEWAL, || format!("{member} at {now}"));
+            }
+            None => {
+                let is_late = now - server.lease_renewed_at >= 2 * RENEWAL;
+                self.invariants.check("TAKEOVER-EARLY", is_late, || format!("{member} at {now}"));
+            }
+        }
+        server.is_declared_dead = true;
+        self.invariants.count("locks were taken over");
+        Ok(())
     }
 }

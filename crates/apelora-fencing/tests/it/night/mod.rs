@@ -280,7 +280,7 @@ fn run(from: u64, count: u64) {
 
 /// Situations that must occur in at least one run. Without this check, a supervisor that does nothing would
 /// pass.
-const COVERAGE_GOALS: [&str; 35] = [
+const COVERAGE_GOALS: [&str; 36] = [
     "still_runs",
     "reset_rejected",
     "disable_power_off",
@@ -299,6 +299,7 @@ const COVERAGE_GOALS: [&str; 35] = [
     "adopted",
     "withdrawn",
     "proven by watching",
+    "locks were taken over",
     "a person confirmed",
     "a deposed leader's write was refused",
     "stepped down",

@@ -16,6 +16,8 @@ use super::site::{Site, ms};
 use super::workers::{Action, Night};
 use super::{END, play_until};
 
+mod takeover;
+
 const SEEDS: u64 = 20;
 /// The server that fails. It does not lead the cluster's database.
 const VICTIM: usize = 2;

@@ -163,6 +163,16 @@ impl Night {
             RecoveryEffect::MarkProof(member, write) => {
                 RecoveryEvent::ProofMarked(member, self.write(w, |night| night.mark_proof(w, &write).is_ok()))
             }
+            RecoveryEffect::AuditTakeover(takeover) => {
+                let (member, write) = (takeover.member.clone(), Write::LockTakeover(takeover));
+                RecoveryEvent::TakeoverAudited(
+                    member,
+                    self.write(w, |night| night.mark_proof(w, &write).is_ok()),
+                )
+            }
+            RecoveryEffect::DeclareDead(takeover) => {
+                RecoveryEvent::DeclaredDead(takeover.member.clone(), self.declare_dead(&takeover))
+            }
         };
         self.answer_recovery(w, after, event);
     }

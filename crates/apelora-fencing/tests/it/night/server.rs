@@ -87,6 +87,14 @@ pub(crate) struct Server {
     pub(crate) evacuation: EvacuationStatus,
     /// When the server last renewed its storage lease.
     pub(crate) lease_renewed_at: u64,
+    /// The name in that lease.
+    pub(crate) lease_name: String,
+    /// The generation of that lease, and the start of the boot in which the server took it.
+    pub(crate) lease_generation: (u64, u64),
+    /// Since when the server has worked without interruption.
+    pub(crate) works_since: Option<u64>,
+    /// Whether sanlock was told that the lease is dead. It cannot be renewed then.
+    pub(crate) is_declared_dead: bool,
     /// How much longer than usual the BMC needs for each answer.
     pub(crate) bmc_delay: u64,
     /// How many more power-offs the first provider declines, and the pause that it asks for.
@@ -139,6 +147,10 @@ impl Server {
             evacuated: false,
             evacuation: EvacuationStatus::Evacuated,
             lease_renewed_at: 0,
+            lease_name: format!("s{i:02}"),
+            lease_generation: (1, 0),
+            works_since: Some(0),
+            is_declared_dead: false,
             bmc_delay: 0,
             busy: (0, None),
             wrong_password_until: 0,
@@ -242,7 +254,12 @@ impl Server {
             self.power_off(off);
         }
         let works = self.is_up(now) && !self.hung;
-        if works {
+        self.works_since = works.then(|| self.works_since.unwrap_or(now));
+        if works && self.lease_generation.1 != self.on_at {
+            (self.lease_generation, self.is_declared_dead) =
+                ((self.lease_generation.0 + 1, self.on_at), false);
+        }
+        if works && !self.is_declared_dead {
             self.lease_renewed_at = now - now % RENEWAL;
         }
         let beats = works && self.partition.is_none() && self.daemon == Daemon::Up;

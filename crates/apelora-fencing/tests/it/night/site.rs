@@ -9,6 +9,7 @@ use apelora_fencing::cluster_view::{
 };
 use apelora_fencing::event::MemberReport;
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
+use apelora_fencing::storage_lease::TakeoverLimit;
 use apelora_fencing::{BootTime, MemberName};
 
 use super::rng::Rng;
@@ -48,6 +49,10 @@ pub(crate) struct Site {
     pub(crate) updated: Option<usize>,
     pub(crate) reports_uptimes: bool,
     pub(crate) has_leases: bool,
+    /// Whether the workers take over the locks of a member that is switched off.
+    pub(crate) takes_over_locks: bool,
+    /// Why sanlock cannot do that.
+    pub(crate) takeover_limit: Option<TakeoverLimit>,
     /// Whether each entry of the BMC map has a second provider.
     pub(crate) has_second_providers: bool,
     /// A member whose BMC is reached through MAAS.
@@ -105,6 +110,7 @@ impl Site {
         let mut site = Self::of(servers, capabilities, rotated);
         if !clean {
             (site.has_leases, site.has_second_providers) = (members < 12 && rng.once_in(8), rng.once_in(4));
+            site.takes_over_locks = site.has_leases && members % 2 == 1;
             site.edit_map();
         }
         site
@@ -123,6 +129,8 @@ impl Site {
             updated: None,
             reports_uptimes: true,
             has_leases: false,
+            takes_over_locks: false,
+            takeover_limit: None,
             has_second_providers: false,
             through_maas: None,
             rotated,

@@ -278,6 +278,7 @@ impl Night {
             let settings = SupervisorSettings {
                 own_host: self.workers[w].host.clone(),
                 leases: self.site.lease_config(),
+                take_over_locks: self.site.takes_over_locks,
                 ..SupervisorSettings::default()
             };
             let worker = &mut self.workers[w];

@@ -418,6 +418,9 @@ fn leases(now: u64) -> Vec<LeaseReading> {
             last_live,
             io_timeout: 10,
             owner_name: format!("host-{id}"),
+            watchdog_timeout: 60,
+            is_unguarded: false,
+            is_declared_dead: false,
         }
     };
     let observer = Observer {
@@ -431,6 +434,7 @@ fn leases(now: u64) -> Vec<LeaseReading> {
         corrupt_result: 0,
         renewal_last_result: 1,
         renewal_last_success: seconds,
+        takeover_limit: None,
     };
     let hosts = vec![host(1), host(2), host(3)];
     vec![LeaseReading {

@@ -127,6 +127,7 @@ fn kind(write: &Write) -> &'static str {
         Write::Checked(_) => "checked",
         Write::RecoveryStarted { .. } => "recovery",
         Write::SeenAlive { .. } => "seen alive",
+        Write::LockTakeover(_) => "takeover",
     }
 }
 

@@ -15,4 +15,5 @@ mod rows;
 mod shutdown;
 mod states;
 mod storm;
+mod takeover;
 mod workers;

@@ -42,6 +42,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
     let settings = SupervisorSettings {
         own_host: None,
         single_view: false,
+        take_over_locks: false,
         verified_only: false,
         failure_domain_rule: false,
         allow_lab: true,

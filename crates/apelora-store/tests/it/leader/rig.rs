@@ -199,6 +199,9 @@ pub fn dead_lease_proof() -> LeaseDeadProof {
             last_live,
             io_timeout: 10,
             owner_name: owner_name.into(),
+            watchdog_timeout: 60,
+            is_unguarded: false,
+            is_declared_dead: false,
         };
         LeaseReading {
             lockspace: "vg0".into(),
@@ -215,6 +218,7 @@ pub fn dead_lease_proof() -> LeaseDeadProof {
                 corrupt_result: 0,
                 renewal_last_result: 1,
                 renewal_last_success: at,
+                takeover_limit: None,
             },
             hosts: vec![row(1, HostState::Dead, 10, "host-1"), row(2, HostState::Live, at, "host-2")],
         }

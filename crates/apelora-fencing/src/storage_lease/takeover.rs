@@ -1,0 +1,106 @@
+//! Finds the storage leases that allow a takeover of a switched-off member's locks.
+
+use std::time::Duration;
+
+use super::{HostState, LeaseConfig, LeaseWatch, RecordedLease};
+use crate::ids::MemberName;
+use crate::time::BootTime;
+
+/// Why a sanlock daemon cannot declare a host dead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TakeoverLimit {
+    /// The daemon lacks the command.
+    OldDaemon,
+    /// The lockspace has the on-disk format of an older sanlock.
+    OldFormat,
+    /// The lockspace has no watchdog. lvmlockd must cut a host off from the disks before it frees its locks.
+    Unguarded,
+}
+
+impl LeaseWatch {
+    /// Returns the leases of `member` that still hold locks, each with its timestamp.
+    ///
+    /// `recorded` has the leases that it held while it was Online. The result is empty unless every lease that
+    /// holds locks is one of those, and has been unchanged for two renewal intervals at a look after `off_at`.
+    /// An unreadable lockspace could hide a renewal, so it prevents the takeover in all others.
+    pub fn abandoned_leases(
+        &self,
+        config: &LeaseConfig,
+        (member, recorded): (&MemberName, &[RecordedLease]),
+        off_at: BootTime,
+    ) -> Vec<(RecordedLease, u64)> {
+        let find = || {
+            let host = config.members.get(member)?;
+            let mut leases = Vec::new();
+            for lockspace in &config.lockspaces {
+                let id = *host.host_ids.get(lockspace)?;
+                let (reading, row) = self.trusted_row(lockspace, id)?;
+                if row.state == Some(HostState::Unknown) {
+                    return None;
+                }
+                if !row.holds_locks() {
+                    continue;
+                }
+                let lease =
+                    recorded.iter().find(|lease| lease.lockspace == *lockspace && lease.host_id == id)?;
+                let is_its_own = (lease.generation, &lease.owner_name) == (row.generation, &row.owner_name)
+                    && config.other_owner(member, &row.owner_name).is_none()
+                    && id != reading.observer.host_id;
+                let look_age = Duration::from_secs(reading.observer.monotime.saturating_sub(row.last_check));
+                let is_abandoned = row.io_timeout != 0
+                    && Duration::from_secs(row.unchanged_s()) >= reading.two_renewals(row)
+                    && reading.read_at.earlier(look_age) >= off_at;
+                if !(is_its_own && is_abandoned) {
+                    return None;
+                }
+                if reading.observer.takeover_limit.is_none() {
+                    leases.push((lease.clone(), row.timestamp));
+                }
+            }
+            Some(leases)
+        };
+        find().unwrap_or_default()
+    }
+
+    /// Says for each lockspace where the locks of one of `members` could not be taken over why that is so.
+    pub fn takeover_problems(&self, config: &LeaseConfig, members: &[&MemberName]) -> Vec<String> {
+        let problem = |lockspace: &String| {
+            let cause = self.takeover_problem(config, lockspace, members)?;
+            Some(format!("Restarts would wait for the locks in {lockspace} to expire: {cause}."))
+        };
+        config.lockspaces.iter().filter_map(problem).collect()
+    }
+
+    fn takeover_problem(
+        &self,
+        config: &LeaseConfig,
+        lockspace: &str,
+        members: &[&MemberName],
+    ) -> Option<String> {
+        let Some(reading) = self.latest.get(lockspace) else {
+            return Some("the lockspace cannot be read on the worker's host".to_owned());
+        };
+        let cause = match reading.observer.takeover_limit {
+            Some(TakeoverLimit::OldDaemon) => {
+                "sanlock on the worker's host is too old to take them over (4.2.0 brought that; 5.1.1 is tested)"
+            }
+            Some(TakeoverLimit::OldFormat) => "they cannot be taken over in the on-disk format of sanlock 3",
+            Some(TakeoverLimit::Unguarded) => "Apelora takes none over in a lockspace without a watchdog",
+            None => {
+                let has_lease = |member: &MemberName| {
+                    let id = config.members.get(member).and_then(|host| host.host_ids.get(lockspace));
+                    let row = id.and_then(|id| reading.host(*id));
+                    row.is_some_and(|row| config.other_owner(member, &row.owner_name).is_none())
+                };
+                let lacking: Vec<_> = members.iter().filter(|m| !has_lease(m)).map(|m| m.as_str()).collect();
+                return (!lacking.is_empty()).then(|| {
+                    format!("the hosts file has no host id, or a wrong one, for {}", lacking.join(", "))
+                });
+            }
+        };
+        Some(cause.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests;
