@@ -7,7 +7,7 @@ import functools
 import sys
 
 from harness import APELORA, report
-from real_storage_runs import FOR_THE_BENCHMARK, SCENARIOS, SIDE_BY_SIDE, Times, play, prepare, table
+from real_storage_runs import FOR_THE_BENCHMARK, SCENARIOS, SIDE_BY_SIDE, Times, end_at_ctrl_c, play, table
 
 
 def main() -> None:
@@ -19,7 +19,7 @@ def main() -> None:
     def case(name: str) -> None:
         measured[name] = play(name, APELORA)
 
-    prepare()
+    end_at_ctrl_c()
     try:
         report([(name, functools.partial(case, name)) for name in names], SIDE_BY_SIDE)
     finally:

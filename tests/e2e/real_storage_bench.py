@@ -7,7 +7,7 @@ import statistics
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from real_storage_runs import SIDE_BY_SIDE, Times, play, prepare, software, table
+from real_storage_runs import SIDE_BY_SIDE, Times, end_at_ctrl_c, play, prepare, software, table
 
 FAILURES = ("cut-off", "crash")
 # In seconds. Each run starts from the same saved cluster, so the failures are spread over this interval on purpose.
@@ -21,8 +21,9 @@ def compare(program: pathlib.Path, failures: list[str], rounds: int, clusters: i
         return times
 
     clusters = clusters or SIDE_BY_SIDE
-    prepare()
-    print(f"{machine()}, clusters side by side: {clusters}, {program}\n{software()}", flush=True)
+    end_at_ctrl_c()
+    prepare(failures[0])
+    print(f"{machine()}, clusters side by side: {clusters}, {program}\n{software(failures[0])}", flush=True)
     scenarios = [*failures, *(f"{failure}-takeover" for failure in failures)]
     with ThreadPoolExecutor(clusters) as pool:
         runs = {name: [pool.submit(measure, name, number) for number in range(rounds)] for name in scenarios}

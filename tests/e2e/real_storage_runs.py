@@ -21,7 +21,17 @@ from harness import Work
 from real_storage_scenarios import FOR_THE_BENCHMARK, SCENARIOS
 from real_storage_site import Site, hardware_uuids
 
-__all__ = ["FOR_THE_BENCHMARK", "SCENARIOS", "SIDE_BY_SIDE", "Times", "play", "prepare", "software", "table"]
+__all__ = [
+    "FOR_THE_BENCHMARK",
+    "SCENARIOS",
+    "SIDE_BY_SIDE",
+    "Times",
+    "end_at_ctrl_c",
+    "play",
+    "prepare",
+    "software",
+    "table",
+]
 
 THIS_FILE = pathlib.Path(__file__).resolve()
 # With less than two cores for a cluster, its heartbeats are late and healthy members are listed as Offline.
@@ -39,23 +49,27 @@ class Times:
     running: float | None
 
 
-def prepare() -> None:
-    """Builds the image and forms the cluster, unless both are cached."""
-    # An exception would wait for the scenarios that run. Ending at once ends their namespaces too.
+def end_at_ctrl_c() -> None:
+    """An exception would wait for the scenarios that run. Ending at once ends their namespaces too."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+
+
+def prepare(name: str) -> None:
+    """Builds the image and forms the cluster of a scenario, unless both are cached."""
     # Outside the namespaces, which cannot reach a mirror.
-    system_image()
-    if subprocess.run(network.isolated(THIS_FILE), stdin=subprocess.DEVNULL).returncode:
-        sys.exit("the guests could not be prepared")
+    system_image(SCENARIOS[name].setup)
+    if subprocess.run(network.isolated(THIS_FILE, name), stdin=subprocess.DEVNULL).returncode:
+        raise AssertionError(f"the guests of {name} could not be prepared")
 
 
-def software() -> str:
-    """The versions that the guests run."""
-    return versions(system_image())
+def software(name: str) -> str:
+    """The versions that the guests of a scenario run."""
+    return versions(system_image(SCENARIOS[name].setup))
 
 
 def play(name: str, program: pathlib.Path, delay: float = 0) -> Times:
     """Plays one scenario, whose failure comes `delay` seconds after Apelora is ready. Raises if a check fails."""
+    prepare(name)
     with Work() as work:
         command = network.isolated(THIS_FILE, name, program, work, delay)
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
@@ -77,7 +91,7 @@ def play_here(name: str, program: pathlib.Path, work: pathlib.Path, delay: float
     scenario = SCENARIOS[name]
     # A restored cluster is busy at first. One starts at a time, which also spreads the recoveries.
     with locked(CACHE / "starting.lock"):
-        site = Site(program, work, takeover=scenario.takeover)
+        site = Site(scenario.setup, program, work, takeover=scenario.takeover)
     try:
         time.sleep(delay)
         site.fail_now()
@@ -89,8 +103,8 @@ def play_here(name: str, program: pathlib.Path, work: pathlib.Path, delay: float
 
 
 def main() -> None:
-    if len(sys.argv) == 1:
-        cluster.saved_cluster(hardware_uuids())
+    if len(sys.argv) == 2:
+        cluster.saved_cluster(SCENARIOS[sys.argv[1]].setup, hardware_uuids())
         return
     name, program, work, delay = sys.argv[1:]
     times = play_here(name, pathlib.Path(program), pathlib.Path(work), float(delay))

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from guests import incus, network
 from guests.host import RARELY, wait_until
+from guests.setups import CEPH_CONTAINER, LVM_CONTAINER, LVM_VM, Setup
 from harness import equal
 from real_storage_site import NEEDS_ATTENTION, OBSERVER, VICTIM, Site, hardware_uuids
 
@@ -22,6 +23,7 @@ class Scenario:
 
     play: Callable[[Site], None]
     takeover: bool = False
+    setup: Setup = LVM_CONTAINER
 
 
 def expect_power_off_and_recovery(site: Site) -> None:
@@ -121,7 +123,6 @@ def lying_bmc(site: Site) -> None:
     expect_container_undisturbed(site)
 
 
-# The longest first, because several run side by side.
 SCENARIOS = {
     "lost-disks": Scenario(lost_disks),
     "cut-off": Scenario(cut_off),
@@ -132,6 +133,8 @@ SCENARIOS = {
     "wrong-clock": Scenario(wrong_clock),
     "lying-bmc": Scenario(lying_bmc, takeover=True),
     "cut-off-takeover": Scenario(cut_off, takeover=True),
+    "cut-off-vm": Scenario(cut_off, setup=LVM_VM),
+    "cut-off-ceph": Scenario(cut_off, setup=CEPH_CONTAINER),
     "crash-takeover": Scenario(crash, takeover=True),
 }
 # The suite plays these only if they are named.

@@ -11,15 +11,15 @@ import types
 from typing import Any
 
 from databases import Sqlite
-from guests import cluster, incus
-from guests.formation import CONTAINER, CONTAINER_HOST
+from guests import cluster, incus, instance
 from guests.host import wait_until
 from guests.network import MEMBERS
+from guests.setups import Setup
 from harness import Server, clean_environment, equal
 from incus_cluster import Bmcs, ran_once
 from incus_lab import Worker
 
-VICTIM = CONTAINER_HOST
+VICTIM = instance.HOST
 # The worker runs outside the guests, and uses the sanlock daemon of this one.
 OBSERVER = MEMBERS[0]
 # The exit code of `apelora status` when something is down or a person is needed.
@@ -37,9 +37,9 @@ def hardware_uuids() -> dict[str, str]:
 class Site:
     """The cluster, its BMCs, a server and a worker. All of them end with the lab's namespaces."""
 
-    def __init__(self, program: pathlib.Path, work: pathlib.Path, *, takeover: bool) -> None:
+    def __init__(self, setup: Setup, program: pathlib.Path, work: pathlib.Path, *, takeover: bool) -> None:
         self.program, self.work, self.takeover = program, work, takeover
-        self.cluster = cluster.restore(hardware_uuids(), work)
+        self.cluster = cluster.restore(setup, hardware_uuids(), work)
         self.victim, self.witness = self.cluster.guests[VICTIM], self.cluster.witness
         self.bmcs = Bmcs(self.cluster, work)
         self.database = Sqlite(work)
@@ -47,7 +47,8 @@ class Site:
         self.server.command[0] = program
         self.server.start()
         self.settings = self.connection_settings()
-        self.use_storage_leases()
+        if setup.storage == "lvmcluster":
+            self.use_storage_leases()
         if takeover:
             self.settings["APELORA_SANLOCK_TAKEOVER"] = "1"
         self.worker = Worker(work, "worker", self.settings, program).start()
@@ -63,7 +64,6 @@ class Site:
             "APELORA_INCUS_CLIENT_CERT": str(saved / "client.crt"),
             "APELORA_INCUS_CLIENT_KEY": str(saved / "client.key"),
             "APELORA_INCUS_SERVER_CERT": str(saved / "cluster.crt"),
-            "APELORA_SANLOCK_SOCKET": str(self.cluster.forward_sanlock(OBSERVER)),
             "APELORA_BMC_MAP": self.bmcs.map,
             "APELORA_LOG": "info,apelora_worker::notice=debug",
             **self.bmcs.secrets(),
@@ -71,6 +71,7 @@ class Site:
 
     def use_storage_leases(self) -> None:
         """Does what an operator does: lets a worker find the members, and attests the watchdogs in the printed file."""
+        self.settings["APELORA_SANLOCK_SOCKET"] = str(self.cluster.forward_sanlock(OBSERVER))
         first_worker = Worker(self.work, "first-worker", self.settings, self.program).start()
         wait_until(lambda: len(self.get("members")["members"]) == len(MEMBERS), "the worker has stored the members")
         hosts = json.loads(self.apelora("lease", "hosts").stdout)
@@ -90,6 +91,8 @@ class Site:
         inventory = self.database.rows("SELECT instances FROM apelora_inventory")
         if not any(json.loads(instances) for (instances,) in inventory) or self.status().returncode:
             return False
+        if "APELORA_SANLOCK_HOSTS" not in self.settings:
+            return True
         leases = self.apelora("lease", "check", check=False).stdout
         (self.work / "lease-check.txt").write_text(leases)
         return leases.split().count("yes") == len(MEMBERS)
@@ -129,7 +132,7 @@ class Site:
         return sum("locks_taken_over" in row["action"] for row in self.get(f"audit?member={VICTIM}")["audit"])
 
     def hosts(self) -> list[str]:
-        """The member of each start of the container."""
+        """The member of each start of the instance."""
         return [report.member for report in self.witness.starts()]
 
     def runs_again(self) -> bool:
@@ -138,12 +141,12 @@ class Site:
         return len(starts) > 1 and bool(self.witness.stored_since(starts[-1].at + 3))
 
     def expect_recovery(self, proof: str, *, takeovers: int = 0) -> None:
-        wait_until(self.runs_again, "the container runs again", 480)
+        wait_until(self.runs_again, "the instance runs again", 480)
         wait_until(lambda: self.first_notice("recovered"), "the worker ends the recovery")
         _, host = self.hosts()
-        assert host != VICTIM, f"the container runs on {VICTIM} again"
-        listed = incus.request(host, "GET", f"/1.0/instances/{CONTAINER}")
-        equal((listed["location"], listed["status"]), (host, "Running"), "the container in Incus")
+        assert host != VICTIM, f"the instance runs on {VICTIM} again"
+        listed = incus.request(host, "GET", f"/1.0/instances/{instance.NAME}")
+        equal((listed["location"], listed["status"]), (host, "Running"), "the instance in Incus")
         assert not self.victim.has_power(), f"{VICTIM} still runs"
         equal(self.proofs(), [proof], "proofs")
         equal(self.takeovers(), takeovers, "audited takeovers")
@@ -155,7 +158,7 @@ class Site:
         """No start reported after a later one had begun, and each began with all that the one before had stored."""
         reports = list(self.witness.reports)
         turns = [turn for turn, _ in itertools.groupby((report.start, report.member) for report in reports)]
-        assert len(turns) == len(set(turns)), f"the container ran twice at once: {turns[:6]}"
+        assert len(turns) == len(set(turns)), f"the instance ran twice at once: {turns[:6]}"
         stored = [report for report in reports if report.number is not None]
         # The witness has not heard the numbers from before the cluster was saved.
         earlier = stored[0].number - 1
@@ -168,7 +171,7 @@ class Site:
         moments = {
             "offline": self.first_notice("grace"),
             "proven": self.first_notice("fenced"),
-            "moved": self.first_notice("moved", about=CONTAINER),
+            "moved": self.first_notice("moved", about=instance.NAME),
             "running": next((report.at for report in self.witness.starts()[1:]), None),
         }
         return {name: at and at - self.failed_at for name, at in moments.items()}

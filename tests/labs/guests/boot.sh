@@ -13,6 +13,8 @@ mount_new tmpfs /run
 ln -s /proc/self/fd /dev/fd
 mkdir -p /run/lock/lvm /run/lvm /run/sanlock /run/wdmd /var/lib/incus
 modprobe --all dm_mod i6300esb virtio_console virtio_net virtio_rng
+# Only a guest with an emulated AMD processor can run virtual machines.
+! grep -qw svm /proc/cpuinfo || modprobe --all kvm_amd vhost_vsock
 busybox hostname "m$member"
 
 cat >/etc/lvm/lvm.conf <<END

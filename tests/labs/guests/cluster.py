@@ -11,9 +11,10 @@ import tempfile
 import time
 
 from . import formation, incus, network
-from .guest import HARDWARE, KERNEL_OPTIONS, Folders, Guest
+from .guest import KERNEL_OPTIONS, Folders, Guest, hardware
 from .host import RARELY, SOURCES, cached, in_parallel, run, say, wait_until
 from .image import program, system_image
+from .setups import Setup
 from .witness import Witness
 
 INITRD_SCRIPT = """#!/busybox sh
@@ -25,6 +26,8 @@ for module in /modules/*; do /busybox insmod "$module"; done
 /busybox cp /boot.sh /disk
 exec /busybox switch_root /disk /boot.sh
 """
+# A change to one of these files forms the clusters anew.
+RECIPE = ("boot.sh", "formation.py", "storage.py", "instance.py", "workload.sh", "workload.s")
 # For how many seconds all members must be Online: before the cluster is saved, and after it is restored.
 SETTLE_NEW, SETTLE_RESTORED = 30, 5
 
@@ -32,12 +35,12 @@ SETTLE_NEW, SETTLE_RESTORED = 30, 5
 class Cluster:
     """Three running guests. They end with the namespaces."""
 
-    def __init__(self, uuids: dict[str, str], folders: Folders, *, restore: bool) -> None:
+    def __init__(self, setup: Setup, uuids: dict[str, str], folders: Folders, *, restore: bool) -> None:
         network.create()
         self.folders = folders
         self.witness = Witness()
         self.guests = {
-            name: Guest(name, uuids[name], folders, self.witness.port(name), restore=restore)
+            name: Guest(name, uuids[name], setup, folders, self.witness.port(name), restore=restore)
             for name in network.MEMBERS
         }
 
@@ -50,7 +53,7 @@ class Cluster:
                 time.sleep(RARELY)
             return False
 
-        wait_until(stays_well, f"all members are Online for {seconds} s, and the container counts", every=RARELY)
+        wait_until(stays_well, f"all members are Online for {seconds} s, and the instance counts", every=RARELY)
 
     def power_off_command(self) -> str:
         """A shell command that cuts the power of the member "$1"."""
@@ -66,23 +69,23 @@ class Cluster:
         return path
 
 
-def saved_cluster(uuids: dict[str, str]) -> pathlib.Path:
+def saved_cluster(setup: Setup, uuids: dict[str, str]) -> pathlib.Path:
     """Returns the folder of the saved cluster whose members have these hardware UUIDs, and forms it if need be."""
-    image = system_image()
-    sources = [(SOURCES / name).read_bytes() for name in ("boot.sh", "workload.sh", "formation.py")]
-    settings = repr((str(image), sorted(uuids.items()), HARDWARE, KERNEL_OPTIONS, INITRD_SCRIPT))
-    return cached("cluster", [settings.encode(), *sources], lambda folder: form_and_save(uuids, image, folder))
+    image = system_image(setup)
+    sources = [(SOURCES / name).read_bytes() for name in RECIPE]
+    settings = repr((str(image), sorted(uuids.items()), hardware(setup), KERNEL_OPTIONS, INITRD_SCRIPT))
+    return cached(setup.name, [settings.encode(), *sources], lambda folder: form_and_save(setup, uuids, image, folder))
 
 
-def form_and_save(uuids: dict[str, str], image: pathlib.Path, folder: pathlib.Path) -> None:
-    say(f"forming the cluster; the guests' consoles are in {folder}")
+def form_and_save(setup: Setup, uuids: dict[str, str], image: pathlib.Path, folder: pathlib.Path) -> None:
+    say(f"forming the cluster {setup.name}; the guests' consoles are in {folder}")
     write_initrd(image, folder / "initrd")
     run("truncate", "--size=2G", folder / "shared.raw")
     for member in network.MEMBERS:
         create_overlay(image, image / "root.raw", folder / f"{member}.qcow2")
-    cluster = Cluster(uuids, Folders(image, saved=folder, disks=folder, logs=folder), restore=False)
+    cluster = Cluster(setup, uuids, Folders(image, saved=folder, disks=folder, logs=folder), restore=False)
     guests = list(cluster.guests.values())
-    formation.form(guests, image, folder)
+    formation.form(setup, guests, image, folder)
     cluster.settle(SETTLE_NEW)
     # All stop before one is saved, so that none sees another miss a renewal of its lease.
     for guest in guests:
@@ -91,16 +94,16 @@ def form_and_save(uuids: dict[str, str], image: pathlib.Path, folder: pathlib.Pa
     run("fallocate", "--dig-holes", folder / "shared.raw")
 
 
-def restore(uuids: dict[str, str], logs: pathlib.Path) -> Cluster:
+def restore(setup: Setup, uuids: dict[str, str], logs: pathlib.Path) -> Cluster:
     """Returns a settled copy of the saved cluster."""
-    image, saved = system_image(), saved_cluster(uuids)
+    image, saved = system_image(setup), saved_cluster(setup, uuids)
     # Only this lab sees the mount, and the disks vanish with it.
     disks = pathlib.Path("/run")
     run("mount", "-t", "tmpfs", "tmpfs", disks)
     run("cp", "--sparse=always", saved / "shared.raw", disks)
     for member in network.MEMBERS:
         create_overlay(image, saved / f"{member}.qcow2", disks / f"{member}.qcow2")
-    cluster = Cluster(uuids, Folders(image, saved, disks, logs), restore=True)
+    cluster = Cluster(setup, uuids, Folders(image, saved, disks, logs), restore=True)
     guests = cluster.guests.values()
     wait_until(lambda: all(guest.monitor.state() == "paused" for guest in guests), "the guests' memory is loaded")
     for guest in guests:

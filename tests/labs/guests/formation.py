@@ -1,24 +1,21 @@
-"""Turns three freshly booted guests into an Incus cluster on clustered LVM, with one container."""
+"""Turns three freshly booted guests into an Incus cluster with shared storage and one instance."""
 
 import base64
 import functools
-import io
 import json
 import pathlib
 import ssl
-import tarfile
 
-from . import incus
+from . import incus, instance, storage
 from .guest import Guest
-from .host import SOURCES, in_parallel, run, say, wait_until
+from .host import in_parallel, run, say, wait_until
 from .network import MEMBERS
+from .setups import Setup
 
-VOLUME_GROUP = "shared"
-CONTAINER = "counter"
-FIRST, CONTAINER_HOST = MEMBERS[0], MEMBERS[-1]
+FIRST = MEMBERS[0]
 
 
-def form(guests: list[Guest], image: pathlib.Path, folder: pathlib.Path) -> None:
+def form(setup: Setup, guests: list[Guest], image: pathlib.Path, folder: pathlib.Path) -> None:
     """Leaves `cluster.crt`, and the trusted `client.crt` with `client.key`, in the folder."""
     create_client_certificate(folder)
     for guest in guests:
@@ -26,23 +23,17 @@ def form(guests: list[Guest], image: pathlib.Path, folder: pathlib.Path) -> None
         guest.set_clock()
     say("the guests have booted")
     # sanlock mostly waits, so the two overlap well.
-    in_parallel(lambda step: step(), [lambda: create_volume_group(guests), lambda: create_cluster(folder)])
-    say("the cluster and its volume group exist")
+    in_parallel(lambda step: step(), [lambda: storage.create(setup, guests), lambda: create_cluster(folder)])
+    say("the cluster and its storage exist")
     wait_until(incus.all_online, "all members are Online")
-    create_pool()
-    launch_container(image)
-    say("the container runs")
+    storage.create_pool(setup)
+    instance.launch(setup, image)
+    say("the instance runs")
 
 
 def create_client_certificate(folder: pathlib.Path) -> None:
     key = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:secp384r1", "-noenc", "-keyout", folder / "client.key")
     run("openssl", "req", "-x509", "-subj", "/CN=apelora", "-days", 3650, *key, "-out", folder / "client.crt")
-
-
-def create_volume_group(guests: list[Guest]) -> None:
-    guests[0].shell(f"vgcreate --shared {VOLUME_GROUP} /dev/vdb")
-    # See boot.sh for the second attempt.
-    in_parallel(lambda guest: guest.shell("vgchange --lockstart || vgchange --lockstart"), guests[1:])
 
 
 def create_cluster(folder: pathlib.Path) -> None:
@@ -69,45 +60,3 @@ def join(member: str, cluster_certificate: str) -> None:
         "cluster_token": base64.b64encode(json.dumps(token).encode()).decode(),
     }
     incus.request(member, "PUT", "/1.0/cluster", settings)
-
-
-def create_pool() -> None:
-    def post(query: str, config: dict[str, str]) -> None:
-        pool = {"name": "shared", "driver": "lvmcluster", "config": config}
-        incus.request(FIRST, "POST", f"/1.0/storage-pools{query}", pool)
-
-    for member in MEMBERS:
-        post(f"?target={member}", {"source": VOLUME_GROUP})
-    post("", {"volume.size": "64MiB", "volume.block.mount_options": "sync"})
-
-
-def launch_container(image: pathlib.Path) -> None:
-    imported = incus.request(CONTAINER_HOST, "POST", "/1.0/images", container_image(image))
-    container = {
-        "name": CONTAINER,
-        "source": {"type": "image", "fingerprint": imported["metadata"]["fingerprint"]},
-        # As a device of Incus, the port would tie the container to its member.
-        "config": {"raw.lxc": "lxc.mount.entry = /dev/hvc0 witness none bind,create=file 0 0"},
-        "devices": {"root": {"type": "disk", "pool": "shared", "path": "/"}},
-    }
-    incus.request(CONTAINER_HOST, "POST", f"/1.0/instances?target={CONTAINER_HOST}", container)
-    incus.request(CONTAINER_HOST, "PUT", f"/1.0/instances/{CONTAINER}/state", {"action": "start"})
-
-
-def container_image(image: pathlib.Path) -> bytes:
-    files = {
-        "metadata.yaml": b"architecture: x86_64\ncreation_date: 1\n",
-        "rootfs/bin/busybox": (image / "tree/usr/bin/busybox").read_bytes(),
-        "rootfs/sbin/init": (SOURCES / "workload.sh").read_bytes(),
-    }
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
-        for name in ("", "bin", "dev", "proc", "sbin", "sys"):
-            folder = tarfile.TarInfo(f"rootfs/{name}")
-            folder.type, folder.mode = tarfile.DIRTYPE, 0o755
-            archive.addfile(folder)
-        for name, content in files.items():
-            file = tarfile.TarInfo(name)
-            file.size, file.mode = len(content), 0o755
-            archive.addfile(file, io.BytesIO(content))
-    return packed.getvalue()

@@ -10,11 +10,11 @@ import time
 
 from . import network, qemu
 from .host import LabError, wait_until
+from .setups import Setup
 
-# Saved guests can only be restored on the same hardware.
-HARDWARE = (
+COMMON_HARDWARE = (
     *("-nodefaults", "-no-user-config", "-display", "none"),
-    *("-accel", "tcg,tb-size=768", "-cpu", "Westmere", "-m", "1024"),
+    *("-accel", "tcg,tb-size=768"),
     *("-global", "virtio-net-pci.ioeventfd=off"),
     *("-device", "virtio-blk-pci,drive=root"),
     *("-device", "virtio-blk-pci,drive=shared,share-rw=on,werror=report"),
@@ -37,6 +37,13 @@ ORDERLY_SHUTDOWN = """
 """
 
 
+def hardware(setup: Setup) -> list[str]:
+    """QEMU's options. Saved guests can only be restored on the same hardware."""
+    # QEMU can emulate AMD's virtualization, but not Intel's.
+    cpu = "Westmere,vendor=AuthenticAMD,+svm,+npt,-vmx" if setup.instance == "virtual-machine" else "Westmere"
+    return [*COMMON_HARDWARE, "-cpu", cpu, "-m", "2048" if setup.is_large else "1024"]
+
+
 @dataclasses.dataclass(frozen=True)
 class Folders:
     """Where the guests of one lab have their files."""
@@ -51,12 +58,12 @@ class Folders:
 class Guest:
     """A QEMU process. It writes the workload's reports to the file descriptor `witness`."""
 
-    def __init__(self, name: str, uuid: str, folders: Folders, witness: int, *, restore: bool) -> None:
+    def __init__(self, name: str, uuid: str, setup: Setup, folders: Folders, witness: int, *, restore: bool) -> None:
         self.name, self.folders = name, folders
         self.pid_file = folders.disks / f"{name}.pid"
         self.memory_file = folders.saved / f"{name}.memory"
         ours, theirs = socket.socketpair()
-        command = [*qemu.emulator(folders.image), *HARDWARE, *self.own_options(), "-uuid", uuid]
+        command = [*qemu.emulator(folders.image), *hardware(setup), *self.own_options(), "-uuid", uuid]
         command += ["-chardev", f"file,id=witness,path=/proc/self/fd/{witness}"]
         command += ["-chardev", f"socket,id=qmp,fd={theirs.fileno()}", "-qmp", "chardev:qmp"]
         if restore:

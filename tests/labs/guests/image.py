@@ -5,6 +5,7 @@ import re
 import shutil
 
 from .host import LabError, cached, run, say
+from .setups import Setup
 
 # The first suite whose sanlock can be told that a host is dead.
 SUITE = "sid"
@@ -16,6 +17,8 @@ PACKAGES = (
     # For the host, whose own release may have a QEMU that is too old or conflicts with its backports.
     *("qemu-system-x86", "qemu-utils"),
 )
+# In an image of their own, so that the other scenarios do not depend on them.
+VM_AND_CEPH_PACKAGES = ("ovmf", "qemu-system-modules-spice", "gdisk", "ceph-mon", "ceph-osd", "ceph-common", "python3")
 # No package script runs, so the files that they would write come from here.
 ETC = {
     "passwd": "root:x:0:0:root:/root:/bin/bash\nnobody:x:65534:65534:nobody:/:/bin/false\n",
@@ -28,9 +31,10 @@ ETC = {
 BOOT_MODULES = ("virtio_pci", "virtio_blk", "ext4")
 
 
-def system_image() -> pathlib.Path:
+def system_image(setup: Setup) -> pathlib.Path:
     """Returns a folder with `vmlinuz`, `root.raw`, its files in `tree`, and the `modules` that mount it."""
-    return cached("image", [repr((SUITE, PACKAGES, ETC, BOOT_MODULES)).encode()], build)
+    name, packages = ("large-image", PACKAGES + VM_AND_CEPH_PACKAGES) if setup.is_large else ("image", PACKAGES)
+    return cached(name, [repr((SUITE, packages, ETC, BOOT_MODULES)).encode()], lambda folder: build(packages, folder))
 
 
 def program(image: pathlib.Path, path: str) -> list[str]:
@@ -59,10 +63,10 @@ def kernel_release(tree: pathlib.Path) -> str:
     return release
 
 
-def build(folder: pathlib.Path) -> None:
+def build(packages: tuple[str, ...], folder: pathlib.Path) -> None:
     say(f"building the guests' image from Debian {SUITE}")
     tree = folder / "tree"
-    extract_packages(tree)
+    extract_packages(packages, tree)
     for name, text in ETC.items():
         (tree / "etc" / name).write_text(text)
     release = kernel_release(tree)
@@ -73,11 +77,11 @@ def build(folder: pathlib.Path) -> None:
     run("mke2fs", "-q", "-t", "ext4", "-d", tree, folder / "root.raw", "4G")
 
 
-def extract_packages(tree: pathlib.Path) -> None:
+def extract_packages(packages: tuple[str, ...], tree: pathlib.Path) -> None:
     run(
         "mmdebstrap",
         "--variant=extract",
-        f"--include={','.join(PACKAGES)}",
+        f"--include={','.join(packages)}",
         *(f"--aptopt={line}" for line in download_settings()),
         '--setup-hook=for name in bin sbin lib lib64; do mkdir -p "$1/usr/$name"; ln -s "usr/$name" "$1"; done',
         SUITE,

@@ -1,4 +1,4 @@
-"""Hears the container on whichever guest it runs, through a serial port that no failure cuts."""
+"""Hears the instance on whichever guest it runs, through a serial port that no failure cuts."""
 
 import dataclasses
 import os
@@ -9,9 +9,9 @@ import time
 
 @dataclasses.dataclass(frozen=True)
 class Report:
-    """One line of workload.sh."""
+    """One line of the workload."""
 
-    # Differs for each start of the container.
+    # Differs for each start of the instance.
     start: str
     member: str
     # The number that it has just stored. None once a write has failed.
