@@ -35,7 +35,7 @@ __all__ = [
 
 THIS_FILE = pathlib.Path(__file__).resolve()
 # With less than two cores for a cluster, its heartbeats are late and healthy members are listed as Offline.
-SIDE_BY_SIDE = int(os.environ.get("APELORA_CLUSTERS", max(1, len(os.sched_getaffinity(0)) // 2)))
+SIDE_BY_SIDE = int(os.environ.get("APELORA_TEST_CLUSTERS", max(1, len(os.sched_getaffinity(0)) // 2)))
 
 
 @dataclasses.dataclass(frozen=True)

@@ -57,6 +57,18 @@ def kernel_panic(site: Site) -> None:
     expect_power_off_and_recovery(site)
 
 
+def back_after_takeover(site: Site) -> None:
+    """The server is switched on after its locks were taken over. It joins the lockspace, and starts nothing."""
+    crash(site)
+    starts = site.hosts()
+    site.bmcs.tell(f"on {VICTIM}")
+    site.cluster.power_on(VICTIM)
+    site.wait_until_protected()
+    equal(site.hosts(), starts, "starts of the container")
+    equal(site.takeovers(), 1, "audited takeovers")
+    site.expect_power_offs(1)
+
+
 def dead_bmc(site: Site) -> None:
     """The BMC dies with its server. The dead lease is the proof, and no lock is taken over."""
     site.bmcs.tell(f"trouble {VICTIM} unreachable")
@@ -133,6 +145,7 @@ SCENARIOS = {
     "wrong-clock": Scenario(wrong_clock),
     "lying-bmc": Scenario(lying_bmc, takeover=True),
     "cut-off-takeover": Scenario(cut_off, takeover=True),
+    "back-after-takeover": Scenario(back_after_takeover, takeover=True),
     "cut-off-vm": Scenario(cut_off, setup=LVM_VM),
     "cut-off-ceph": Scenario(cut_off, setup=CEPH_CONTAINER),
     "crash-takeover": Scenario(crash, takeover=True),

@@ -70,12 +70,9 @@ class Site:
         }
 
     def use_storage_leases(self) -> None:
-        """Does what an operator does: lets a worker find the members, and attests the watchdogs in the printed file."""
+        """Does what an operator does: prints the hosts file, and attests the watchdogs in it."""
         self.settings["APELORA_SANLOCK_SOCKET"] = str(self.cluster.forward_sanlock(OBSERVER))
-        first_worker = Worker(self.work, "first-worker", self.settings, self.program).start()
-        wait_until(lambda: len(self.get("members")["members"]) == len(MEMBERS), "the worker has stored the members")
         hosts = json.loads(self.apelora("lease", "hosts").stdout)
-        first_worker.stop()
         wanted = {name: {"host_ids": {"lvm_shared": n}, "watchdog": False} for n, name in enumerate(MEMBERS, 1)}
         equal(hosts, {"lockspaces": ["lvm_shared"], "members": wanted}, "apelora lease hosts")
         for member in hosts["members"].values():

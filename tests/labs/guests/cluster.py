@@ -37,12 +37,18 @@ class Cluster:
 
     def __init__(self, setup: Setup, uuids: dict[str, str], folders: Folders, *, restore: bool) -> None:
         network.create()
-        self.folders = folders
+        self.setup, self.uuids, self.folders = setup, uuids, folders
         self.witness = Witness()
         self.guests = {
             name: Guest(name, uuids[name], setup, folders, self.witness.port(name), restore=restore)
             for name in network.MEMBERS
         }
+
+    def power_on(self, name: str) -> None:
+        """Boots a guest that was switched off, from its disk."""
+        self.guests[name] = Guest(
+            name, self.uuids[name], self.setup, self.folders, self.witness.port(name), restore=False
+        )
 
     def settle(self, seconds: float) -> None:
         def stays_well() -> bool:
