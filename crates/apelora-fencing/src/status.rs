@@ -37,9 +37,9 @@ pub struct StatusDocument<W = World> {
     pub members: Vec<MemberStatus>,
     /// The settings in force. Secrets are listed by name only.
     pub settings: Vec<SettingStatus>,
-    /// Why the leader could not take over a failed member's storage locks, although it is set to.
+    /// Where storage leases would not do what they are configured for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub takeover_problems: Vec<String>,
+    pub lease_problems: Vec<String>,
 }
 
 /// The latest pass.

@@ -5,6 +5,7 @@
 
 mod hosts_file;
 mod owner;
+mod problems;
 mod proposal;
 mod report;
 mod takeover;

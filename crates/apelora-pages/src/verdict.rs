@@ -38,7 +38,7 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
     (&["dry_run"], "Guide: go live", "going-live"),
     (&["only_worker", "only_database"], "Guide: three servers", "three-servers"),
     (&["no_room", "no_restart_target"], "Where instances go", "recovery#where-instances-go"),
-    (&["no_lock_takeover"], "Take the locks over", "storage-leases#take-the-locks-over"),
+    (&["storage_leases"], "Storage leases", "storage-leases"),
     (&["immovable"], "What restarts", "recovery#what-restarts"),
 ];
 

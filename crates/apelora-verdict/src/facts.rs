@@ -49,8 +49,8 @@ pub struct CurrentPass<'a> {
     pub problem: Option<(&'a str, Duration)>,
     /// The leader's BMC map.
     pub map: &'a MapStatus,
-    /// Why the leader could not take over a failed member's storage locks, although it is set to.
-    pub takeover_problems: &'a [String],
+    /// Where storage leases would not do what they are configured for.
+    pub lease_problems: &'a [String],
 }
 
 /// What is known about one member.

@@ -27,7 +27,7 @@ pub(crate) fn about_cluster(
     notes
         .chain(unbound(facts))
         .chain(unknown_database(leading))
-        .chain(no_takeover(leading))
+        .chain(storage_leases(leading))
         .chain(immovable(facts, placed))
         .map(Finding::from)
         .collect()
@@ -93,9 +93,9 @@ fn unknown_database(leading: &CurrentPass<'_>) -> Option<Draft> {
     })
 }
 
-fn no_takeover(leading: &CurrentPass<'_>) -> Option<Draft> {
-    (!leading.takeover_problems.is_empty()).then(|| {
-        let note = finding("no_lock_takeover", Level::Protected, leading.takeover_problems.join(" "));
+fn storage_leases(leading: &CurrentPass<'_>) -> Option<Draft> {
+    (!leading.lease_problems.is_empty()).then(|| {
+        let note = finding("storage_leases", Level::Protected, leading.lease_problems.join(" "));
         note.with_command("apelora lease check".to_owned())
     })
 }

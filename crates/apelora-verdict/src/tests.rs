@@ -20,7 +20,7 @@ struct Cluster {
     members: Vec<Member>,
     workers: Vec<WorkerReport>,
     failing_targets: Vec<String>,
-    takeover_problems: Vec<String>,
+    lease_problems: Vec<String>,
 }
 
 const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
@@ -96,7 +96,7 @@ impl Cluster {
             members: NAMES.map(member).into(),
             workers: vec![worker("ops", "ops", 1)],
             failing_targets: Vec::new(),
-            takeover_problems: Vec::new(),
+            lease_problems: Vec::new(),
         }
     }
 
@@ -150,7 +150,7 @@ impl Cluster {
                 worker: self.workers.first(),
                 problem: None,
                 map: &map,
-                takeover_problems: &self.takeover_problems,
+                lease_problems: &self.lease_problems,
             })),
             servers: servers.collect(),
             workers: self.workers.iter().collect(),
@@ -379,7 +379,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
     };
     let unreadable = |secs| {
         let problem = Some(("no answer", std::time::Duration::from_secs(secs)));
-        LeaderView::Current(CurrentPass { worker: None, problem, map: &map, takeover_problems: &[] })
+        LeaderView::Current(CurrentPass { worker: None, problem, map: &map, lease_problems: &[] })
     };
     for (watch, needs_person) in
         [(LeaderView::Changing(String::new()), false), (unreadable(10), false), (unreadable(45), true)]
@@ -430,9 +430,9 @@ fn long_lists_are_shortened() {
 
 #[test]
 fn a_takeover_that_would_not_work_is_a_note() {
-    let cluster = Cluster { takeover_problems: vec!["sanlock is too old.".to_owned()], ..Cluster::new() };
+    let cluster = Cluster { lease_problems: vec!["sanlock is too old.".to_owned()], ..Cluster::new() };
     let status = cluster.verdict();
-    assert_eq!(cluster.findings(), ["no_lock_takeover"]);
+    assert_eq!(cluster.findings(), ["storage_leases"]);
     assert_eq!(
         (status.level(), status.findings[0].sentence.as_str()),
         (Level::Protected, "sanlock is too old.")

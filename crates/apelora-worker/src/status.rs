@@ -137,7 +137,7 @@ impl StatusBuilder {
             map: self.map_status(),
             members,
             settings: config.effective_settings.clone(),
-            takeover_problems: supervisor.takeover_problems(),
+            lease_problems: supervisor.lease_problems(),
         }
     }
 

@@ -265,9 +265,11 @@ impl ReportBuilder<'_> {
     }
 
     fn unreadable(&self, lockspace: &str) -> LeaseReason {
-        let problem = self.problems.get(lockspace).map(|p| format!("The lockspace could not be read: {p}."));
-        let sentence =
-            problem.unwrap_or_else(|| "The daemon of this host did not report the lockspace.".into());
+        if let Some(problem) = self.problems.get(lockspace) {
+            let sentence = format!("The lockspace could not be read: {problem}.");
+            return reason(LeaseCode::Unreadable, true, sentence).with_remedy("mend that, and check again");
+        }
+        let sentence = "The daemon of this host did not report the lockspace.";
         reason(LeaseCode::Unreadable, true, sentence).with_remedy(
             "start the lockspace on this host (vgchange --lockstart), or correct its name in the file",
         )
@@ -287,9 +289,12 @@ impl ReportBuilder<'_> {
                 "add it to `lockspaces` if it holds volumes of instances, with the host ids of all members";
             reasons.push(reason(LeaseCode::LockspaceNotConfigured, true, sentence).with_remedy(remedy));
         } else if member.is_none() {
-            let sentence = "No member has this host id in the file of APELORA_SANLOCK_HOSTS.";
-            let remedy =
-                "give it to its member in `host_ids`; the id is in the server's /etc/lvm/lvmlocal.conf";
+            let lease = host_id.and_then(|id| self.watch.latest.get(lockspace)?.host(id));
+            let owner = lease
+                .map(|lease| format!(" The lease belongs to `{}`.", lease.owner_name))
+                .unwrap_or_default();
+            let sentence = format!("No member has this host id in the file of APELORA_SANLOCK_HOSTS.{owner}");
+            let remedy = "if that server is a member, add the id to its `host_ids`; it is in its /etc/lvm/lvmlocal.conf";
             reasons.push(reason(LeaseCode::NotMapped, true, sentence).with_remedy(remedy));
         } else if host_id.is_none() {
             let sentence = "The member has no host id here, and a member must be dead in every lockspace.";
@@ -345,7 +350,10 @@ impl ReportBuilder<'_> {
         if lease.is_dead() && !self.is_second_reading(reading, lease) {
             let sentence =
                 format!("It is the first such reading; the second is due {} s later.", lease.renewal_s());
-            reasons.push(reason(LeaseCode::FirstReading, false, sentence).with_remedy("ask again"));
+            reasons.push(
+                reason(LeaseCode::FirstReading, false, sentence)
+                    .with_remedy("the worker takes that reading by itself"),
+            );
         }
         reasons
     }
@@ -395,7 +403,8 @@ fn state_reason(lease: &HostRow) -> Option<LeaseReason> {
         _ if lease.is_declared_dead => {
             let sentence =
                 "The host was declared dead, so that its locks could be taken over. That is no proof.";
-            Some(reason(LeaseCode::DeclaredDead, false, sentence))
+            let remedy = "if the server runs, reboot it: it cannot renew this lease any more";
+            Some(reason(LeaseCode::DeclaredDead, true, sentence).with_remedy(remedy))
         }
         Some(HostState::Live) => Some(reason(LeaseCode::Alive, false, "The host renews its lease.")),
         Some(HostState::Fail) => {

@@ -61,45 +61,6 @@ impl LeaseWatch {
         };
         find().unwrap_or_default()
     }
-
-    /// Says for each lockspace where the locks of one of `members` could not be taken over why that is so.
-    pub fn takeover_problems(&self, config: &LeaseConfig, members: &[&MemberName]) -> Vec<String> {
-        let problem = |lockspace: &String| {
-            let cause = self.takeover_problem(config, lockspace, members)?;
-            Some(format!("Restarts would wait for the locks in {lockspace} to expire: {cause}."))
-        };
-        config.lockspaces.iter().filter_map(problem).collect()
-    }
-
-    fn takeover_problem(
-        &self,
-        config: &LeaseConfig,
-        lockspace: &str,
-        members: &[&MemberName],
-    ) -> Option<String> {
-        let Some(reading) = self.latest.get(lockspace) else {
-            return Some("the lockspace cannot be read on the worker's host".to_owned());
-        };
-        let cause = match reading.observer.takeover_limit {
-            Some(TakeoverLimit::OldDaemon) => {
-                "sanlock on the worker's host is too old to take them over (4.2.0 brought that; 5.1.1 is tested)"
-            }
-            Some(TakeoverLimit::OldFormat) => "they cannot be taken over in the on-disk format of sanlock 3",
-            Some(TakeoverLimit::Unguarded) => "Apelora takes none over in a lockspace without a watchdog",
-            None => {
-                let has_lease = |member: &MemberName| {
-                    let id = config.members.get(member).and_then(|host| host.host_ids.get(lockspace));
-                    let row = id.and_then(|id| reading.host(*id));
-                    row.is_some_and(|row| config.other_owner(member, &row.owner_name).is_none())
-                };
-                let lacking: Vec<_> = members.iter().filter(|m| !has_lease(m)).map(|m| m.as_str()).collect();
-                return (!lacking.is_empty()).then(|| {
-                    format!("the hosts file has no host id, or a wrong one, for {}", lacking.join(", "))
-                });
-            }
-        };
-        Some(cause.to_owned())
-    }
 }
 
 #[cfg(test)]

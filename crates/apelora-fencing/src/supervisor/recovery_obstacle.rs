@@ -104,13 +104,15 @@ impl fmt::Display for Obstacle {
 }
 
 impl Supervisor {
-    /// Says where a failed member's storage locks could not be taken over, if that is switched on.
-    pub fn takeover_problems(&self) -> Vec<String> {
+    /// Says where storage leases would not do what they are configured for, if a member failed now.
+    pub fn lease_problems(&self) -> Vec<String> {
         // Leases are observed only together with the member list.
-        let view = self.latest.as_ref().and_then(|latest| latest.view.as_ref());
-        let Some(view) = view.filter(|_| self.settings.take_over_locks) else { return Vec::new() };
-        let members: Vec<_> = view.members().iter().map(|listed| &listed.name).collect();
-        self.lease_watch.takeover_problems(&self.settings.leases, &members)
+        let Some(view) = self.latest.as_ref().and_then(|latest| latest.view.as_ref()) else {
+            return Vec::new();
+        };
+        let running: Vec<_> =
+            view.members().iter().map(|listed| &listed.name).filter(|name| self.is_up(name)).collect();
+        self.lease_watch.problems(&self.settings.leases, &running, self.settings.take_over_locks)
     }
 
     /// Whether instances of `member` may be restarted elsewhere now.

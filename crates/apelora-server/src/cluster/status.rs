@@ -76,7 +76,7 @@ impl ClusterSnapshot {
                     .as_ref()
                     .and_then(|pass| Some((pass.problem.as_deref()?, self.current_age(pass.list_age_ms)?))),
                 map: &report.map,
-                takeover_problems: &report.takeover_problems,
+                lease_problems: &report.lease_problems,
             }),
             _ if self.is_in_doubt() => LeaderView::Unknown(self.leader().sentence),
             _ if self.is_taking_over() => LeaderView::Changing(self.leader().sentence),

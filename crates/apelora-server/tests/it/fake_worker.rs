@@ -219,7 +219,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
         secrets: vec!["APELORA_BMC_SECRET_X".to_owned()],
     };
     StatusDocument {
-        takeover_problems: Vec::new(),
+        lease_problems: Vec::new(),
         worker: WORKER.to_owned(),
         dry_run: false,
         pass: Some(PassStatus {

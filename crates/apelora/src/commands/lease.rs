@@ -42,11 +42,9 @@ fn check(args: CommonArgs<LeaseCheckOptions>, environment: EnvVars) -> Result<()
     watch.observe(current.readings);
     let rows = watch.report_rows(&hosts, recorded.as_ref(), &problems);
     print(format, &render(&rows), &rows)?;
-    if config.leases.sanlock_takeover {
-        watch
-            .takeover_problems(&hosts, &Vec::from_iter(hosts.members.keys()))
-            .iter()
-            .for_each(|problem| print_message(&printable(problem)));
+    // The rows say all else, and only the worker knows which members run.
+    if config.leases.sanlock_takeover && problems.is_empty() {
+        watch.problems(&hosts, &[], true).iter().for_each(|problem| print_message(&printable(problem)));
     }
     if problems.is_empty() { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }

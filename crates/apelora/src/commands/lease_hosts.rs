@@ -26,6 +26,12 @@ pub(super) fn run(args: ConfigArgs<LeaseHostsOptions>, environment: EnvVars) -> 
                 .to_owned(),
         ));
     }
+    if let Some(reading) = leases.readings.iter().find(|reading| !reading.has_healthy_observer()) {
+        return Err(CommandError::escaped(format!(
+            "this host does not renew its own lease in {}; see `sanlock client status -D`, or run this on another member",
+            reading.lockspace
+        )));
+    }
     let hardware = runtime
         .block_on(ReportedHardware::read(&config.incus))
         .map_err(|error| CommandError::escaped(format!("the cluster cannot be read: {error}")))?;

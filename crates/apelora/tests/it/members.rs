@@ -122,7 +122,7 @@ fn report(age: Duration) -> StatusDocument {
         secrets: vec![format!("APELORA_BMC_SECRET_{}", member.to_uppercase())],
     });
     StatusDocument {
-        takeover_problems: Vec::new(),
+        lease_problems: Vec::new(),
         worker: "w1".to_owned(),
         dry_run: false,
         pass: Some(PassStatus {

@@ -66,26 +66,3 @@ fn a_lockspace_that_is_renewed_or_unreadable_prevents_the_takeover_in_all() {
     assert_eq!(abandoned(&config, both(row(2, HostState::Unknown, 1_100)), &recorded), [""; 0]);
     assert_eq!(abandoned(&config, vec![due()], &recorded), [""; 0]);
 }
-
-#[test]
-fn each_limit_is_explained() {
-    let mut watch = LeaseWatch::default();
-    assert!(
-        watch.takeover_problems(&config(false), &[&"b".into()])[0]
-            .contains("in vg to expire: the lockspace cannot be read")
-    );
-    for (limit, words) in
-        [(TakeoverLimit::OldDaemon, "too old"), (TakeoverLimit::OldFormat, "on-disk format")]
-    {
-        let mut reading = due();
-        reading.observer.takeover_limit = Some(limit);
-        watch.observe(vec![reading]);
-        assert!(watch.takeover_problems(&config(false), &[&"b".into()])[0].contains(words));
-    }
-    watch.observe(vec![due()]);
-    assert!(
-        watch.takeover_problems(&config(false), &[&"b".into(), &"c".into()])[0]
-            .ends_with("a wrong one, for c.")
-    );
-    assert_eq!(watch.takeover_problems(&config(false), &[&"b".into()]), [""; 0]);
-}

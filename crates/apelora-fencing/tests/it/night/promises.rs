@@ -99,7 +99,7 @@ impl Watched {
         };
         let watch = match leader.zip(world) {
             Some(((w, _), world)) => LeaderView::Current(CurrentPass {
-                takeover_problems: &[],
+                lease_problems: &[],
                 worker: workers[w].as_ref(),
                 problem: (!world.view.readable).then_some(("no answer", ms(0))),
                 map: &map,

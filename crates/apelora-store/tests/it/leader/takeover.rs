@@ -22,18 +22,18 @@ async fn only_an_uncontradicted_power_off_permits_it_and_every_result_is_audited
         let leader = lead(&store).await;
         let refused = Err(CommitError::Refused(ReasonCode::BackOnline));
         fail_member(&leader, "a").await;
-        assert_eq!(commit(&leader, step("a", None)).await.result, refused, "no proof");
+        assert_eq!(leader.commit(step("a", None)).await.result, refused, "no proof");
         commit(&leader, lease_dead("a", 1)).await;
-        assert_eq!(commit(&leader, step("a", None)).await.result, refused, "a dead lease");
+        assert_eq!(leader.commit(step("a", None)).await.result, refused, "a dead lease");
 
         fail_member(&leader, "b").await;
         commit(&leader, watched("b", 1)).await;
-        assert_eq!(commit(&leader, step("b", None)).await.result, Ok(Committed::Done));
+        assert_eq!(leader.commit(step("b", None)).await.result, Ok(Committed::Done));
         commit(&leader, step("b", Some(Err("no answer".into())))).await;
         let alive =
             Write::SeenAlive { member: "b".into(), incarnation: Incarnation(1), kind: ProofKind::PowerOff };
         commit(&leader, alive).await;
-        assert_eq!(commit(&leader, step("b", None)).await.result, refused, "seen alive");
+        assert_eq!(leader.commit(step("b", None)).await.result, refused, "seen alive");
         commit(&leader, online("b")).await;
         commit(&leader, step("b", Some(Ok(())))).await;
 
