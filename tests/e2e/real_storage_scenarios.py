@@ -81,6 +81,9 @@ def lost_disks(site: Site) -> None:
     """The server loses its disks for good and its watchdog resets it. The container restarts, or a person is asked."""
     site.victim.lose_shared_disk()
     wait_until(lambda: site.victim.monitor.has_seen("WATCHDOG"), f"the watchdog resets {VICTIM}")
+    # Apelora may switch the server off later, but the emulator itself must survive the reset.
+    time.sleep(5)
+    assert site.victim.has_power(), f"{VICTIM} ended at its reset"
 
     def is_handled() -> bool:
         # While the member is Offline, `status` says that something is down whatever becomes of the container.

@@ -27,6 +27,7 @@ KERNEL_OPTIONS = (
     "highres=off mitigations=off init_on_alloc=0 randomize_kstack_offset=off hardened_usercopy=off "
     "damon_stat.enabled=0 psi=0 audit=0 cgroup.memory=nokmem,nosocket"
 )
+SHARED_NODES = "node-name=shared-disk,file.node-name=shared-file"
 ORDERLY_SHUTDOWN = """
     incusd=$(</run/incusd.pid)
     kill -PWR "$incusd"
@@ -81,7 +82,7 @@ class Guest:
         options = ["-serial", "stdio", "-kernel", f"{folders.image}/vmlinuz", "-initrd", f"{folders.saved}/initrd"]
         options += ["-append", f"{KERNEL_OPTIONS} member={number}"]
         # All guests see the shared disk through the host's page cache, so it needs no flushes.
-        options += ["-drive", f"if=none,id=shared,format=raw,cache=unsafe,file={folders.disks}/shared.raw"]
+        options += ["-drive", f"if=none,id=shared,format=raw,cache=unsafe,{SHARED_NODES},file={folders.disks}/shared.raw"]
         options += ["-drive", f"if=none,id=root,format=qcow2,cache=unsafe,file={folders.disks}/{self.name}.qcow2"]
         for index, name in enumerate(network.NETWORKS, 1):
             options += ["-netdev", f"tap,id={name},ifname={network.tap(self.name, name)},script=no,downscript=no"]
@@ -139,9 +140,10 @@ class Guest:
                 os.setpriority(os.PRIO_PROCESS, int(thread), 19)
 
     def lose_shared_disk(self) -> None:
-        """Every later request to the disk fails, also after a reset."""
-        if problem := self.monitor.execute("human-monitor-command", {"command-line": "drive_del shared"}):
-            raise LabError(f"{self.name} keeps its disk: {problem}")
+        """Every later request beyond the disk's first sector fails, also after a reset."""
+        # Not `drive_del`: QEMU crashes when it resets a guest whose drive is gone.
+        shrunk = {"node-name": "shared-disk", "driver": "raw", "file": "shared-file", "size": 512}
+        self.monitor.execute("blockdev-reopen", {"options": [{**shrunk, "cache": {"no-flush": True}}]})
 
     def shut_down(self) -> None:
         """Stops the instances, Incus and the lockspace. The guest then keeps its power and is silent until `boot`."""
