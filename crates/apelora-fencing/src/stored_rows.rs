@@ -333,6 +333,20 @@ pub struct SendRow {
 }
 
 impl StoredState {
+    /// Returns the storage leases recorded for `member`, except those named after another member's hardware.
+    ///
+    /// Truncated host names can be equal, so swapped host ids may show only in the UUID before them.
+    pub(crate) fn own_leases(&self, member: &MemberName) -> Vec<RecordedLease> {
+        let Some(own) = self.members.get(member) else { return Vec::new() };
+        let others =
+            self.members.values().filter_map(|row| row.hardware).filter(|uuid| Some(*uuid) != own.hardware);
+        own.leases
+            .iter()
+            .filter(|lease| !others.clone().any(|uuid| lease.is_named_after(uuid)))
+            .cloned()
+            .collect()
+    }
+
     /// Whether the database belongs to a cluster other than the one that the worker is connected to.
     ///
     /// Clusters are identified by their certificate. If the certificate has changed, the members' hardware

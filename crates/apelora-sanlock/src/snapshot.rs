@@ -86,7 +86,7 @@ pub struct LockspaceHost {
     pub owner_name: String,
     /// Whether the lease never expires, so that no watchdog resets its holder.
     pub no_timeout: bool,
-    /// Whether somebody declared this generation dead; `None` if the daemon is too old to know such a claim.
+    /// Whether the lease was declared dead with `set_host`; `None` if the daemon is too old to report that.
     pub declared_dead: Option<bool>,
 }
 

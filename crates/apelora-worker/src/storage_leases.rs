@@ -115,7 +115,9 @@ fn observer(daemon: &DaemonStatus, lockspace: &Lockspace) -> Observer {
         renewal_last_success: lockspace.renewal_last_success,
         // A daemon that does not show the claim could later pass it off as a dead lease.
         takeover_limit: match lockspace.hosts.iter().all(|host| host.declared_dead.is_some()) {
-            true if lockspace.no_watchdog => Some(TakeoverLimit::Unguarded),
+            true if lockspace.no_watchdog || lockspace.hosts.iter().any(|host| host.no_timeout) => {
+                Some(TakeoverLimit::Unguarded)
+            }
             true => lockspace.has_old_format.then_some(TakeoverLimit::OldFormat),
             false => Some(TakeoverLimit::OldDaemon),
         },

@@ -82,16 +82,12 @@ impl Takeover {
     fn due(&self, cx: &RecoveryContext<'_>, member: &MemberName, server: &OldServer) -> Option<LockTakeover> {
         let proof = server.uncontradicted_power_off()?;
         let (supervisor, incarnation) = (cx.supervisor, proof.row.incarnation);
-        let recorded = (member, supervisor.stored_row(member)?.leases.as_slice());
-        let leases =
-            supervisor.lease_watch.abandoned_leases(&supervisor.settings.leases, recorded, proof.proven_at);
-        let members = &supervisor.latest.as_ref()?.stored.members;
-        let own = members.get(member)?.hardware;
-        // Truncated host names can be equal, so swapped host ids may show only in the UUID before them.
-        let mut others = members.values().filter_map(|row| row.hardware).filter(|uuid| Some(*uuid) != own);
-        if others.any(|uuid| leases.iter().any(|(lease, _)| lease.is_named_after(uuid))) {
-            return None;
-        }
+        let recorded = supervisor.latest.as_ref()?.stored.own_leases(member);
+        let leases = supervisor.lease_watch.abandoned_leases(
+            &supervisor.settings.leases,
+            (member, &recorded),
+            proof.proven_at,
+        );
         let has_permit =
             |lease: &RecordedLease| matches!(&self.step, Step::Permitted(it, _) if it.lease == *lease);
         let may_try = |lease: &RecordedLease| has_permit(lease) || self.attempts_left.get(lease) != Some(&0);

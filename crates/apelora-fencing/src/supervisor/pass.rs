@@ -311,8 +311,8 @@ impl Supervisor {
             if row.boot != Boot::Awaited && row.boot.time_left(self.limits.boot_time).is_some() {
                 continue;
             }
-            if let Some(proof) = self.lease_watch.dead_proof(&self.settings.leases, &listed.name, &row.leases)
-            {
+            let recorded = stored.own_leases(&listed.name);
+            if let Some(proof) = self.lease_watch.dead_proof(&self.settings.leases, &listed.name, &recorded) {
                 let source = ProofSource::LeaseDead(proof);
                 let new_proof =
                     NewProof { member: listed.name.clone(), incarnation: row.incarnation, source };

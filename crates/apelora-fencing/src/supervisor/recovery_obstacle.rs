@@ -104,7 +104,7 @@ impl fmt::Display for Obstacle {
 }
 
 impl Supervisor {
-    /// Says where storage leases would not do what they are configured for, if a member failed now.
+    /// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
     pub fn lease_problems(&self) -> Vec<String> {
         // Leases are observed only together with the member list.
         let Some(view) = self.latest.as_ref().and_then(|latest| latest.view.as_ref()) else {

@@ -129,7 +129,9 @@ async fn timeouts_and_watchdogs_are_those_that_the_daemon_reports() {
         ("no_timeout=0 no_watchdog", "no_timeout=1 no_watchdog"),
         ("no_timeout=0 dead_ext", "no_timeout=1 dead_ext"),
     ] {
-        assert!(replay("5.1.1", &[change]).await.hosts[2].is_unguarded, "{change:?}");
+        let reading = replay("5.1.1", &[change]).await;
+        assert!(reading.hosts[2].is_unguarded, "{change:?}");
+        assert_eq!(reading.observer.takeover_limit, Some(TakeoverLimit::Unguarded), "{change:?}");
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) struct Invariants {
     pub(crate) sent: BTreeMap<MemberName, u64>,
     pub(crate) proven: BTreeMap<MemberName, u64>,
     pub(crate) restarted: BTreeMap<MemberName, u64>,
-    /// For each member, the unused permit to declare its lease dead: its time, and the kind of its proof.
+    /// Each member's unused takeover permit, with the time of its commit and the kind of the member's proof then.
     pub(crate) takeover_permits: BTreeMap<MemberName, (LockTakeover, u64, Option<ProofKind>)>,
     pub(crate) counts: BTreeMap<&'static str, u64>,
     pub(crate) violations: Vec<String>,

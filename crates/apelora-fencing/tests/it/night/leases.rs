@@ -19,11 +19,10 @@ pub(super) const RENEWAL: u64 = 2_000 * IO_TIMEOUT;
 const EPOCH: u64 = 1_000;
 
 impl Site {
-    /// No member has a watchdog, so a lease proves nobody off.
     pub(crate) fn lease_config(&self) -> LeaseConfig {
         let host = |id: usize| LeaseHost {
             host_ids: BTreeMap::from([(LOCKSPACE.to_owned(), id as u64 + 1)]),
-            watchdog: false,
+            watchdog: self.has_watchdogs,
         };
         let members = self.servers.iter().enumerate().filter(|_| self.has_leases);
         LeaseConfig {

@@ -49,6 +49,8 @@ pub(crate) struct Site {
     pub(crate) updated: Option<usize>,
     pub(crate) reports_uptimes: bool,
     pub(crate) has_leases: bool,
+    /// Whether the watchdogs are attested, so that a dead lease is a proof.
+    pub(crate) has_watchdogs: bool,
     /// Whether the workers take over the locks of a member that is switched off.
     pub(crate) takes_over_locks: bool,
     /// Why sanlock cannot do that.
@@ -129,6 +131,7 @@ impl Site {
             updated: None,
             reports_uptimes: true,
             has_leases: false,
+            has_watchdogs: false,
             takes_over_locks: false,
             takeover_limit: None,
             has_second_providers: false,

@@ -109,3 +109,20 @@ fn a_lease_with_the_hardware_uuid_of_another_member_is_not_declared_dead() {
         });
     }
 }
+
+#[test]
+fn a_lease_with_the_hardware_uuid_of_another_member_is_no_proof() {
+    for (named_after, is_proof) in [(VICTIM, true), (VICTIM + 1, false)] {
+        let set_up = |site: &mut Site| {
+            (site.has_leases, site.has_watchdogs) = (true, true);
+            site.servers[VICTIM].lease_name = format!("{}.s02", site.servers[named_after].hardware);
+        };
+        play(set_up, |it| {
+            it.fault(Fault::BmcAway(END));
+            let now = it.0.now;
+            it.victim_mut().power_off(now);
+            it.wait(300);
+            assert_eq!(it.0.invariants.proven.contains_key(&it.victim().name), is_proof);
+        });
+    }
+}
