@@ -82,7 +82,8 @@ class Guest:
         options = ["-serial", "stdio", "-kernel", f"{folders.image}/vmlinuz", "-initrd", f"{folders.saved}/initrd"]
         options += ["-append", f"{KERNEL_OPTIONS} member={number}"]
         # All guests see the shared disk through the host's page cache, so it needs no flushes.
-        options += ["-drive", f"if=none,id=shared,format=raw,cache=unsafe,{SHARED_NODES},file={folders.disks}/shared.raw"]
+        shared = f"{SHARED_NODES},file={folders.disks}/shared.raw"
+        options += ["-drive", f"if=none,id=shared,format=raw,cache=unsafe,{shared}"]
         options += ["-drive", f"if=none,id=root,format=qcow2,cache=unsafe,file={folders.disks}/{self.name}.qcow2"]
         for index, name in enumerate(network.NETWORKS, 1):
             options += ["-netdev", f"tap,id={name},ifname={network.tap(self.name, name)},script=no,downscript=no"]
