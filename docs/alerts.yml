@@ -219,3 +219,21 @@ groups:
         annotations:
           summary: "Something keeps clearing the maintenance of nodes that people hold"
           description: "Apelora sets the flags again each time. `apelora audit list --action maintenance.reconciled --newest-first --limit 20` names the nodes."
+
+      - alert: ApeloraHoldOverdue
+        expr: sum(max by (type, scope) (apelora_maintenance_entries_overdue)) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} holds are past their planned end"
+          description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask for a release, or for a later `--until`."
+
+      # A legal hold is meant to last.
+      - alert: ApeloraHoldForgotten
+        expr: max(apelora_maintenance_oldest_entry_age_seconds{type!="legal_hold"}) > 90 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has been out of service for more than 90 days"
+          description: "`apelora node maintenance list --all-nodes --older-than 90d` names the entries and their authors."

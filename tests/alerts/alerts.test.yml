@@ -367,3 +367,28 @@ tests:
             exp_annotations:
               summary: "Something keeps clearing the maintenance of nodes that people hold"
               description: "Apelora sets the flags again each time. `apelora audit list --action maintenance.reconciled --newest-first --limit 20` names the nodes."
+
+  - name: holds that are overdue or forgotten, seen by two servers
+    interval: 1m
+    input_series:
+      - {series: 'apelora_maintenance_entries_overdue{instance="c1", type="power_lock", scope="system"}', values: '0x4 2x30'}
+      - {series: 'apelora_maintenance_entries_overdue{instance="c2", type="power_lock", scope="system"}', values: '0x4 2x30'}
+      - {series: 'apelora_maintenance_oldest_entry_age_seconds{instance="c1", type="legal_hold", scope="system"}', values: '9000000x35'}
+      - {series: 'apelora_maintenance_oldest_entry_age_seconds{instance="c1", type="legacy", scope="system"}', values: '7775000+60x35'}
+    alert_rule_test:
+      - {alertname: ApeloraHoldOverdue, eval_time: 10m, exp_alerts: []}
+      - {alertname: ApeloraHoldForgotten, eval_time: 10m, exp_alerts: []}
+      - alertname: ApeloraHoldOverdue
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "2 holds are past their planned end"
+              description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask for a release, or for a later `--until`."
+      - alertname: ApeloraHoldForgotten
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "A node has been out of service for more than 90 days"
+              description: "`apelora node maintenance list --all-nodes --older-than 90d` names the entries and their authors."

@@ -1,6 +1,7 @@
 //! Types for the maintenance entries of one node and of all nodes (`GET /apelora/v1/maintenance`).
 
 use apelora_maintenance::Scope;
+use apelora_maintenance::entry_types::SCHEDULED_WINDOW;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -36,6 +37,86 @@ pub struct MaintenanceEntry {
     /// Links to the entry.
     #[serde(default)]
     pub links: Vec<Link>,
+    /// The ticket or change that the hold belongs to. Empty if there is none. Since typed API 1.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reference: Option<String>,
+    /// Whether this is a window that has not started. Since typed API 1.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub planned: Option<bool>,
+    /// Whether the time in `extra.until` has passed. Since typed API 1.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<bool>,
+}
+
+impl MaintenanceEntry {
+    /// The entry's reference, if it has one.
+    pub fn reference(&self) -> Option<&str> {
+        self.reference.as_deref().filter(|reference| !reference.is_empty())
+    }
+
+    /// When a window starts, in ISO 8601.
+    pub fn from(&self) -> Option<&str> {
+        self.extra.get("from")?.as_str().filter(|_| self.entry_type == SCHEDULED_WINDOW)
+    }
+
+    /// The planned end, in ISO 8601.
+    pub fn until(&self) -> Option<&str> {
+        self.extra.get("until")?.as_str()
+    }
+
+    /// Whether this is a window that has not started.
+    pub fn is_planned(&self) -> bool {
+        self.planned == Some(true)
+    }
+
+    /// Whether the planned end has passed.
+    pub fn is_overdue(&self) -> bool {
+        self.overdue == Some(true)
+    }
+}
+
+/// The filters of `GET /apelora/v1/maintenance`. An entry must pass all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EntryFilter {
+    /// Only entries whose project no longer owns or leases the node.
+    pub stale: bool,
+    /// Planned windows instead of active entries.
+    pub planned: bool,
+    /// Only entries whose planned end has passed.
+    pub overdue: bool,
+    /// Only entries of this type.
+    pub entry_type: Option<String>,
+    /// Only entries with exactly this reference.
+    pub reference: Option<String>,
+    /// Only entries of exactly this user.
+    pub author: Option<String>,
+    /// Only entries whose reason, reference or node name contains this text, in any letter case.
+    pub text: Option<String>,
+    /// Only entries asserted before this time, in ISO 8601.
+    pub before: Option<String>,
+    /// Only entries asserted at or after this time, in ISO 8601.
+    pub since: Option<String>,
+}
+
+impl EntryFilter {
+    /// Returns the query parameters of the filters that are set.
+    pub fn pairs(&self) -> Vec<(&'static str, &str)> {
+        let switch = |is_on: bool| is_on.then_some("true");
+        [
+            ("stale", switch(self.stale)),
+            ("planned", switch(self.planned)),
+            ("overdue", switch(self.overdue)),
+            ("type", self.entry_type.as_deref()),
+            ("reference", self.reference.as_deref()),
+            ("author", self.author.as_deref()),
+            ("text", self.text.as_deref()),
+            ("before", self.before.as_deref()),
+            ("since", self.since.as_deref()),
+        ]
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect()
+    }
 }
 
 /// A link to a resource.
@@ -108,4 +189,16 @@ pub struct NewMaintenanceEntry {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     #[schema(value_type = Option<Object>)]
     pub extra: Map<String, Value>,
+    /// The ticket or change that the hold belongs to, at most 128 characters. It needs system scope. Since
+    /// typed API 1.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reference: Option<String>,
+    /// When a `scheduled_window` starts, with a time zone. The default is now. Since typed API 1.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = "date-time")]
+    pub from: Option<String>,
+    /// The planned end, with a time zone. A window ends then; other holds become overdue. Since typed API 1.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = "date-time")]
+    pub until: Option<String>,
 }

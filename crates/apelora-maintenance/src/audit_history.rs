@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 use strum::{EnumString, IntoStaticStr};
-use time::PrimitiveDateTime;
+use time::{Duration, PrimitiveDateTime};
 use uuid::Uuid;
 
 use crate::{Authority, Entry, NodeFacts, Scope, Stamp};
@@ -14,6 +14,8 @@ const USER_MAX_CHARS: usize = 64;
 const PROJECT_MAX_CHARS: usize = 80;
 const EVENT_MAX_BYTES: usize = 65_535;
 const TRUNCATION_MARK: &str = " ... [truncated] ... ";
+/// A window that starts or ends more than this after its time is recorded as late.
+const LATE_AFTER: Duration = Duration::seconds(10);
 
 /// A row of `node_history`, with the lowest scope that may see its user and project.
 ///
@@ -63,6 +65,15 @@ pub enum MaintenanceAction {
     /// An entry was released.
     #[strum(serialize = "maintenance.released")]
     Released,
+    /// A window was planned for later.
+    #[strum(serialize = "maintenance.planned")]
+    Planned,
+    /// A window was cancelled before its start.
+    #[strum(serialize = "maintenance.cancelled")]
+    Cancelled,
+    /// A planned window was dropped because it could not start.
+    #[strum(serialize = "maintenance.missed")]
+    Missed,
     /// Flag and entries were reconciled.
     #[strum(serialize = "maintenance.reconciled")]
     Reconciled,
@@ -99,6 +110,37 @@ pub struct AuditEvent {
     pub evidence: Value,
 }
 
+/// Why a planned window did not start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+pub(crate) enum MissedBecause {
+    #[strum(serialize = "no server of Apelora could start it before its end")]
+    NoServerRan,
+    #[strum(serialize = "its project no longer owns or leases the node")]
+    ProjectLeft,
+    #[strum(serialize = "another window with the same reference is still active")]
+    OtherWindow,
+    #[strum(serialize = "the node was deleted")]
+    NodeDeleted,
+}
+
+/// The words that a change adds to its history row and audit row, and the field for the row's evidence.
+struct Remark {
+    words: String,
+    field: (&'static str, Value),
+}
+
+impl Remark {
+    fn note(note: &str) -> Self {
+        Self { words: format!(" with the note \"{note}\""), field: ("note", note.into()) }
+    }
+
+    /// Returns `None` if `now` is close enough to the time at which the change was `due`.
+    fn late(due: Option<PrimitiveDateTime>, now: PrimitiveDateTime) -> Option<Self> {
+        let seconds = Some(now - due?).filter(|delay| *delay > LATE_AFTER)?.whole_seconds();
+        Some(Self { words: format!(", {seconds} s late"), field: ("late_seconds", seconds.into()) })
+    }
+}
+
 /// Collects the history and audit rows of one change.
 ///
 /// Each row's id is derived from the stamp and a sequence number.
@@ -116,9 +158,7 @@ impl<'a> Recorder<'a> {
     }
 
     pub(crate) fn asserted(&mut self, actor: &Authority, entry: &Entry) {
-        self.history(actor, entry, "Maintenance asserted");
-        let summary = format!("{} asserted on node {}", describe(entry), self.node_label());
-        self.audit(actor, MaintenanceAction::Asserted, summary, json!({"entry": entry_json(entry)}));
+        self.record(actor, entry, MaintenanceAction::Asserted, "asserted", None);
     }
 
     pub(crate) fn amended(&mut self, actor: &Authority, before: &Entry, after: &Entry) {
@@ -129,16 +169,51 @@ impl<'a> Recorder<'a> {
     }
 
     pub(crate) fn released(&mut self, actor: &Authority, entry: &Entry, note: Option<&str>) {
-        let mut summary = format!("{} released on node {}", describe(entry), self.node_label());
+        self.record(actor, entry, MaintenanceAction::Released, "released", note.map(Remark::note));
+    }
+
+    pub(crate) fn planned(&mut self, actor: &Authority, window: &Entry) {
+        self.record(actor, window, MaintenanceAction::Planned, "planned", None);
+    }
+
+    pub(crate) fn cancelled(&mut self, actor: &Authority, window: &Entry, note: Option<&str>) {
+        self.record(actor, window, MaintenanceAction::Cancelled, "cancelled", note.map(Remark::note));
+    }
+
+    pub(crate) fn window_started(&mut self, actor: &Authority, window: &Entry) {
+        let late = Remark::late(window.planned_start(), self.stamp.at);
+        self.record(actor, window, MaintenanceAction::Asserted, "asserted", late);
+    }
+
+    pub(crate) fn window_ended(&mut self, actor: &Authority, window: &Entry) {
+        let late = Remark::late(window.planned_end(), self.stamp.at);
+        self.record(actor, window, MaintenanceAction::Released, "released", late);
+    }
+
+    pub(crate) fn missed(&mut self, actor: &Authority, window: &Entry, cause: MissedBecause) {
+        let cause: &str = cause.into();
+        let remark = Remark { words: format!(" because {cause}"), field: ("cause", cause.into()) };
+        self.record(actor, window, MaintenanceAction::Missed, "missed", Some(remark));
+    }
+
+    /// Adds the history row and the audit row for a change of one entry.
+    fn record(
+        &mut self,
+        actor: &Authority,
+        entry: &Entry,
+        action: MaintenanceAction,
+        verb: &str,
+        remark: Option<Remark>,
+    ) {
         let mut evidence = json!({"entry": entry_json(entry)});
-        let mut headline = "Maintenance released".to_owned();
-        if let Some(note) = note {
-            headline.push_str(&format!(" with the note \"{note}\""));
-            summary.push_str(&format!(" with the note \"{note}\""));
-            evidence["note"] = note.into();
-        }
-        self.history(actor, entry, &headline);
-        self.audit(actor, MaintenanceAction::Released, summary, evidence);
+        let words = remark.map_or_else(String::new, |Remark { words, field: (key, value) }| {
+            evidence[key] = value;
+            words
+        });
+        let public_words = if entry.is_legal_hold() { "" } else { &words };
+        self.history(actor, entry, &format!("Maintenance {verb}{public_words}"));
+        let summary = format!("{} {verb} on node {}{words}", describe(entry), self.node_label());
+        self.audit(actor, action, summary, evidence);
     }
 
     /// Adds one audit row for the whole reconciliation. The node history, in contrast, gets one event per
@@ -178,7 +253,7 @@ impl<'a> Recorder<'a> {
 
     /// Adds a history row that ends with the entry's reason.
     pub(crate) fn history(&mut self, actor: &Authority, entry: &Entry, headline: &str) {
-        self.history_with(actor, entry, headline, entry.reason.as_deref());
+        self.history_with(actor, entry, headline, entry.public_reason());
     }
 
     /// Adds a history row that ends with the given `reason`.
@@ -237,11 +312,13 @@ impl<'a> Recorder<'a> {
 }
 
 fn describe(entry: &Entry) -> String {
-    format!("maintenance entry {} (type {}, scope {})", entry.uuid, entry.entry_type, entry.scope)
+    let Entry { uuid, entry_type, scope, reference, .. } = entry;
+    let reference = if entry.has_reference() { format!(", reference {reference}") } else { String::new() };
+    format!("maintenance entry {uuid} (type {entry_type}, scope {scope}{reference})")
 }
 
 fn entry_json(entry: &Entry) -> Value {
-    json!({
+    let mut json = json!({
         "uuid": entry.uuid.to_string(),
         "type": entry.entry_type,
         "reason": entry.reason,
@@ -252,7 +329,11 @@ fn entry_json(entry: &Entry) -> Value {
         "extra": entry.extra.as_deref().map(|text| {
             serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
         }),
-    })
+    });
+    if entry.has_reference() {
+        json["reference"] = entry.reference.as_str().into();
+    }
+    json
 }
 
 fn truncate_non_empty(text: &str, max_chars: usize) -> Option<String> {

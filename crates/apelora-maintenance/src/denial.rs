@@ -5,7 +5,7 @@ use std::fmt;
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::{Entry, FloorRefusal, Scope, entry_types};
+use crate::{Authority, Entry, FieldProblem, FloorRefusal, Scope, entry_types};
 
 /// Why a change was refused. The node is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +16,10 @@ pub enum Denial {
     ReservedType(String),
     /// Only callers with system scope may assert entries of the given type (403).
     SystemOnly(String),
+    /// Only callers with system scope may give a hold a reference (403).
+    ReferenceNeedsSystemScope,
+    /// The reference or a time is missing or does not fit (400).
+    BadField(FieldProblem),
     /// A text field has a value that cannot be stored (400).
     BadText {
         /// The field: `reason`, `extra`, `extra.until` or `note`.
@@ -23,7 +27,7 @@ pub enum Denial {
         /// What is wrong with the field's value.
         problem: TextProblem,
     },
-    /// An entry of the same type, scope and project is already active (409).
+    /// An entry with the same unique key is active, or such a window is planned for the same time (409).
     Duplicate {
         /// The active entry. The fields that name its creator are blank if the caller may not see them.
         existing: Box<Entry>,
@@ -35,6 +39,12 @@ pub enum Denial {
     Blocked(Vec<Blocker>),
     /// The node has no active entry with the given id (404).
     NoSuchEntry(Uuid),
+}
+
+impl From<FieldProblem> for Denial {
+    fn from(problem: FieldProblem) -> Self {
+        Self::BadField(problem)
+    }
 }
 
 /// What is wrong with the value of a text field.
@@ -76,6 +86,12 @@ pub enum BlockerReason {
     /// Releasing such a lock requires a note that says why this is safe. The fields say who set the lock, and
     /// when.
     LockedBy(String, PrimitiveDateTime),
+    /// The entry is the caller's own power lock, and the request does not name it. Contains the caller.
+    OwnLock(String),
+    /// The entry is a legal hold, and the caller gave no note. Contains its reference.
+    LegalHold(String),
+    /// The entry has a reference, and the request does not name the entry. Contains author and reference.
+    Referenced(String, String),
 }
 
 impl Blocker {
@@ -87,8 +103,19 @@ impl Blocker {
         Self::new(entry, reason)
     }
 
-    pub(crate) fn lock(entry: &Entry) -> Self {
-        Self::new(entry, BlockerReason::LockedBy(entry.asserted_by.clone(), entry.asserted_at))
+    /// Says how to release an entry that ends only by its id. Returns `None` for other entries.
+    ///
+    /// The text names author and reference, so `actor` must have passed the entry's floor.
+    pub(crate) fn deliberate(entry: &Entry, actor: &Authority) -> Option<Self> {
+        let (author, reference) = (entry.asserted_by.clone(), entry.reference.clone());
+        let reason = match entry {
+            _ if entry.is_legal_hold() => BlockerReason::LegalHold(reference),
+            _ if entry.locks_power() && author == actor.user => BlockerReason::OwnLock(author),
+            _ if entry.locks_power() => BlockerReason::LockedBy(author, entry.asserted_at),
+            _ if entry.has_reference() => BlockerReason::Referenced(author, reference),
+            _ => return None,
+        };
+        Some(Self::new(entry, reason))
     }
 
     pub(crate) fn new(entry: &Entry, reason: BlockerReason) -> Self {
@@ -123,6 +150,22 @@ impl fmt::Display for Blocker {
                  `apelora node maintenance remove NODE {uuid} --note TEXT`, or the query parameter `note` of its DELETE",
                 crate::json::format_iso(*since),
             ),
+            BlockerReason::OwnLock(user) => write!(
+                f,
+                "): {user} keeps the server on with this lock, and that is your account. When the work is done, release \
+                 this entry alone: `apelora node maintenance remove NODE {uuid}`"
+            ),
+            BlockerReason::LegalHold(reference) => write!(
+                f,
+                "): the node is held for the legal case {reference}. Release this entry alone, with a note that says who \
+                 lifted the hold: `apelora node maintenance remove NODE {uuid} --note TEXT`, or the query parameter `note` \
+                 of its DELETE"
+            ),
+            BlockerReason::Referenced(user, reference) => write!(
+                f,
+                "): {user} holds the node for {reference}. When that is done, release this entry by its uuid or its \
+                 reference: `apelora node maintenance remove NODE {uuid}`"
+            ),
         }
     }
 }
@@ -138,6 +181,14 @@ impl fmt::Display for Denial {
                 "Maintenance type '{name}' is reserved and cannot be asserted. Known types are: {}",
                 entry_types::assertable_names()
             ),
+            Self::SystemOnly(name) if !entry_types::locks_power(name) => write!(
+                f,
+                "Maintenance type '{name}' can be asserted with system scope only. Ask an operator to assert it"
+            ),
+            Self::ReferenceNeedsSystemScope => f.write_str(
+                "A maintenance reference can be given with system scope only. Leave it out, and name the ticket in the reason",
+            ),
+            Self::BadField(problem) => problem.fmt(f),
             Self::SystemOnly(name) => write!(
                 f,
                 "Maintenance type '{name}' can be asserted with system scope only: it keeps the server from being switched \
@@ -167,6 +218,12 @@ impl fmt::Display for Denial {
                 }
                 if !existing.asserted_by_project.is_empty() {
                     write!(f, " of project {}", existing.asserted_by_project)?;
+                }
+                if existing.has_reference() {
+                    write!(f, ", for {}", existing.reference)?;
+                }
+                if let Some((from, until)) = existing.planned_start().zip(existing.automatic_end()) {
+                    write!(f, ", from {} until {}", crate::json::format_iso(from), crate::json::format_iso(until))?;
                 }
                 Ok(())
             }

@@ -3,7 +3,7 @@
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::entry_types::FAULT;
+use crate::entry_types::{FAULT, LEGAL_HOLD, SCHEDULED_WINDOW};
 use crate::{Scope, json};
 
 /// Maximum length of a typed entry's reason in bytes of UTF-8: the capacity of a MariaDB TEXT column.
@@ -18,8 +18,19 @@ pub const NOTE_MAX_BYTES: usize = 4_096;
 ///
 /// Ironic does the same (`[DEFAULT]log_in_db_max_size`).
 pub const LEGACY_REASON_MAX_CHARS: usize = 4_096;
+/// Maximum length of a reference, in characters. With more, the unique key would not fit a MariaDB index.
+pub const REFERENCE_MAX_CHARS: usize = 128;
+/// Maximum number of planned windows on one node, for each scope.
+pub const PLANNED_MAX: usize = 100;
+
+/// The key in `extra` for the start of a window.
+pub(crate) const FROM_KEY: &str = "from";
+/// The key in `extra` for the planned end of a hold.
+pub(crate) const UNTIL_KEY: &str = "until";
 
 /// A maintenance entry: a row of `node_maintenance`, without the numeric row id.
+///
+/// A planned window has the same form. Its `asserted_at` says when it was planned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// The entry's id.
@@ -39,8 +50,10 @@ pub struct Entry {
     pub asserted_at: PrimitiveDateTime,
     /// Additional data: a JSON object, in the serialised form in which it is stored and served.
     ///
-    /// Apelora interprets only a few keys, and only in `fault` entries and power locks.
+    /// Apelora interprets only a few keys, such as `until`.
     pub extra: Option<String>,
+    /// The ticket or change that the hold belongs to. It is empty if there is none.
+    pub reference: String,
 }
 
 impl Entry {
@@ -59,9 +72,66 @@ impl Entry {
         self.scope == Scope::System && crate::entry_types::locks_power(&self.entry_type)
     }
 
-    /// The planned end of the work that a power lock protects (`extra.until`), in UTC.
+    /// Whether the entry is a legal hold.
+    pub fn is_legal_hold(&self) -> bool {
+        self.has_type(LEGAL_HOLD)
+    }
+
+    /// Whether the entry is a scheduled window, planned or active.
+    pub fn is_window(&self) -> bool {
+        self.has_type(SCHEDULED_WINDOW)
+    }
+
+    /// Whether the hold belongs to a ticket or change.
+    pub fn has_reference(&self) -> bool {
+        !self.reference.is_empty()
+    }
+
+    /// The start of a window (`extra.from`), in UTC.
+    pub fn planned_start(&self) -> Option<PrimitiveDateTime> {
+        json::parse_iso(&self.extra_text(FROM_KEY)?)
+    }
+
+    /// When the hold should be over (`extra.until`), in UTC.
     pub fn planned_end(&self) -> Option<PrimitiveDateTime> {
-        json::parse_iso(&self.extra_text("until")?)
+        json::parse_iso(&self.extra_text(UNTIL_KEY)?)
+    }
+
+    /// When Apelora releases the entry. Only windows end by themselves.
+    pub fn automatic_end(&self) -> Option<PrimitiveDateTime> {
+        self.is_window().then(|| self.planned_end())?
+    }
+
+    /// Whether the planned end has passed.
+    pub fn is_overdue(&self, now: PrimitiveDateTime) -> bool {
+        self.planned_end().is_some_and(|end| end < now)
+    }
+
+    /// Whether `user` must say why releasing the entry is right.
+    ///
+    /// That is so for every legal hold, and for the power lock of another user, who may be at the server.
+    pub fn needs_note_from(&self, user: &str) -> bool {
+        self.is_legal_hold() || (self.locks_power() && self.asserted_by != user)
+    }
+
+    /// The person in the entry's unique key. It is empty except for power locks, of which each person has
+    /// their own.
+    pub fn holder(&self) -> &str {
+        if self.locks_power() { &self.asserted_by } else { "" }
+    }
+
+    /// Whether both entries have the same unique key, so that a node cannot have both.
+    pub fn has_key_of(&self, other: &Self) -> bool {
+        self.entry_type == other.entry_type
+            && self.scope == other.scope
+            && self.asserted_by_project == other.asserted_by_project
+            && self.reference == other.reference
+            && self.holder() == other.holder()
+    }
+
+    /// The reason for `maintenance_reason` and the node's history, which owners and lessees can read.
+    pub(crate) fn public_reason(&self) -> Option<&str> {
+        self.reason.as_deref().filter(|_| !self.is_legal_hold())
     }
 
     /// Whether the cluster member was evacuated for this maintenance (`extra.evacuated`).
@@ -69,16 +139,27 @@ impl Entry {
         json::parse_object(self.extra.as_deref()).get("evacuated").is_some_and(|value| *value == true)
     }
 
-    /// Returns the part of `extra` that a reader whose scope is `reader` may see.
+    /// Removes what a reader whose scope is `reader` may not see.
     ///
-    /// Everybody sees the kind of a fault. The rest of a fault's `extra` names cluster members and fence
-    /// records, so only operators see it.
-    pub fn extra_for(&self, reader: Option<Scope>) -> Option<String> {
-        if !self.has_type(FAULT) || reader == Some(Scope::System) {
-            return self.extra.clone();
+    /// * The author is hidden if the entry outranks the reader.
+    /// * Only operators see any text of a legal hold.
+    /// * Everybody sees the kind of a fault. The rest of its `extra` names cluster members and fence records,
+    ///   so only operators see it.
+    #[must_use]
+    pub fn redacted_for(mut self, reader: Option<Scope>) -> Self {
+        if self.hides_asserter_from(reader) {
+            self.asserted_by.clear();
+            self.asserted_by_project.clear();
         }
-        let kind = serde_json::json!({ "fault": self.extra_text("fault") });
-        json::to_string(&kind).ok()
+        match self.entry_type.as_str() {
+            _ if reader == Some(Scope::System) => self,
+            LEGAL_HOLD => Self { reason: None, extra: None, reference: String::new(), ..self },
+            FAULT => {
+                let kind = serde_json::json!({ "fault": self.extra_text("fault") });
+                Self { extra: json::to_string(&kind).ok(), ..self }
+            }
+            _ => self,
+        }
     }
 
     /// Whether the asserting project is no longer the node's owner or lessee.

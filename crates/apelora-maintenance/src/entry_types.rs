@@ -20,6 +20,10 @@ pub const OPERATOR_HOLD: &str = "operator_hold";
 /// The entry type for power locks. Apelora never switches a server off while its node has such an entry with
 /// system scope.
 pub const POWER_LOCK: &str = "power_lock";
+/// The entry type for a node whose data must be preserved. It needs a reference, and hides its text from tenants.
+pub const LEGAL_HOLD: &str = "legal_hold";
+/// The entry type for a hold that Apelora starts and ends at planned times.
+pub const SCHEDULED_WINDOW: &str = "scheduled_window";
 
 /// An entry type and its properties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +38,11 @@ pub struct EntryType {
     pub reserved: bool,
     /// Whether an entry of this type prevents power-offs of the server.
     ///
-    /// Only active entries with the scope `system` have this effect, and only callers with system scope may
-    /// assert them. Releasing another user's entry requires a note.
+    /// Only active entries with the scope `system` have this effect. Each person has their own, and releasing
+    /// another user's entry requires a note.
     pub locks_power: bool,
+    /// Whether only callers with system scope may assert the type.
+    pub system_only: bool,
     /// A short description for people.
     pub summary: &'static str,
 }
@@ -47,31 +53,50 @@ pub const TYPES: &[EntryType] = &[
         name: LEGACY,
         reserved: true,
         locks_power: false,
+        system_only: false,
         summary: "stands for the maintenance boolean",
     },
     EntryType {
         name: FAULT,
         reserved: true,
         locks_power: false,
+        system_only: false,
         summary: "a fault that the service found itself; its kind is in extra.fault",
     },
     EntryType {
         name: HARDWARE_FAILURE,
         reserved: false,
         locks_power: false,
+        system_only: false,
         summary: "a hardware problem that a person asserted",
     },
     EntryType {
         name: OPERATOR_HOLD,
         reserved: false,
         locks_power: false,
+        system_only: false,
         summary: "a hold with no more specific type",
     },
     EntryType {
         name: POWER_LOCK,
         reserved: false,
         locks_power: true,
+        system_only: true,
         summary: "somebody is working on the server: Apelora does not switch it off",
+    },
+    EntryType {
+        name: LEGAL_HOLD,
+        reserved: false,
+        locks_power: false,
+        system_only: true,
+        summary: "the node's data must be preserved: it is neither provisioned nor deleted",
+    },
+    EntryType {
+        name: SCHEDULED_WINDOW,
+        reserved: false,
+        locks_power: false,
+        system_only: false,
+        summary: "a hold that starts and ends at planned times",
     },
 ];
 
@@ -118,13 +143,14 @@ mod tests {
             assert!(t.name.len() <= 64, "{}", t.name);
             assert!(t.name.chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{}", t.name);
             assert!(TYPES[..i].iter().all(|other| other.name != t.name), "{} twice", t.name);
+            assert!(t.system_only || !t.locks_power, "a tenant's {} would have no effect", t.name);
         }
     }
 
     #[test]
     fn an_unknown_type_is_not_exempt_from_the_floor() {
-        assert!(!is_reserved("scheduled_window"));
+        assert!(!is_reserved("of_a_newer_version"));
         assert!(is_reserved(LEGACY) && is_reserved(FAULT) && !is_reserved(OPERATOR_HOLD));
-        assert!(locks_power(POWER_LOCK) && !locks_power(OPERATOR_HOLD) && !locks_power("scheduled_window"));
+        assert!(locks_power(POWER_LOCK) && !locks_power(OPERATOR_HOLD) && !locks_power("of_a_newer_version"));
     }
 }

@@ -38,7 +38,7 @@ fn hold_events(row: &AuditEvent) -> Vec<HoldEvent> {
             std::slice::from_ref(&row.evidence["entry"])
         }
         MaintenanceAction::NodeDeleted => row.evidence["entries"].as_array().map_or(&[][..], Vec::as_slice),
-        MaintenanceAction::Amended | MaintenanceAction::Reconciled => &[],
+        _ => &[],
     };
     let text = |value: &Value| value.as_str().map(|text| text.chars().take(TEXT_MAX_CHARS).collect());
     entries
@@ -48,7 +48,10 @@ fn hold_events(row: &AuditEvent) -> Vec<HoldEvent> {
             released: row.action != MaintenanceAction::Asserted,
             node: row.node_name.clone().unwrap_or_else(|| row.node_uuid.clone()),
             entry_type: text(&entry["type"]).unwrap_or_default(),
-            user: row.actor.user.clone(),
+            // Apelora starts and ends a window for its author.
+            user: text(&entry["asserted_by"])
+                .filter(|_| row.actor.user == CONDUCTOR)
+                .unwrap_or_else(|| row.actor.user.clone()),
             reason: text(&entry["reason"]),
             note: text(&row.evidence["note"]),
         })

@@ -121,6 +121,12 @@ pub fn parse_iso(text: &str) -> Option<PrimitiveDateTime> {
     parsed.filter(|at| (1..=9999).contains(&at.year()))
 }
 
+/// Parses an ISO 8601 time that names its offset, to whole seconds in UTC. Returns `None` for any other text.
+pub fn parse_zoned(text: &str) -> Option<PrimitiveDateTime> {
+    OffsetDateTime::parse(text.trim(), &Iso8601::DEFAULT).ok()?;
+    parse_iso(text)?.replace_nanosecond(0).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

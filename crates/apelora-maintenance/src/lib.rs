@@ -14,6 +14,7 @@ mod authority;
 mod denial;
 mod entry;
 pub mod entry_types;
+mod field_problem;
 mod hold_event;
 pub mod json;
 mod node;
@@ -26,11 +27,15 @@ pub mod shutdown_lock;
 pub use audit_history::{AuditEvent, HistoryEvent, MaintenanceAction};
 pub use authority::{Authority, FloorRefusal};
 pub use denial::{Blocker, BlockerReason, Denial, TextProblem};
-pub use entry::{EXTRA_MAX_BYTES, Entry, LEGACY_REASON_MAX_CHARS, NOTE_MAX_BYTES, REASON_MAX_BYTES};
+pub use entry::{
+    EXTRA_MAX_BYTES, Entry, LEGACY_REASON_MAX_CHARS, NOTE_MAX_BYTES, PLANNED_MAX, REASON_MAX_BYTES,
+    REFERENCE_MAX_CHARS,
+};
+pub use field_problem::FieldProblem;
 pub use hold_event::HoldEvent;
 pub use node::{LockedNode, NodeFacts, Stamp};
-pub use operation::{FaultKind, Operation};
-pub use plan::{Amendment, Outcome, Plan, plan};
+pub use operation::{FaultKind, NewEntry, Operation};
+pub use plan::{Amendment, Outcome, Plan, miss_window_of_deleted_node, plan};
 pub use reason::combined_reason;
 pub use scope::{Scope, UnknownScope};
 

@@ -37,6 +37,10 @@ pub struct LockedNode {
     pub node: NodeFacts,
     /// Its active entries, ordered by `(asserted_at, id)`.
     pub entries: Vec<Entry>,
+    /// Its windows that have not started, the earliest first.
+    ///
+    /// A caller may leave this empty for operations that neither add nor release one entry, nor advance windows.
+    pub planned: Vec<Entry>,
 }
 
 /// The ids and the time of a change.

@@ -1,6 +1,7 @@
 //! The changes that can be made to the entries of a node.
 
 use serde_json::{Map, Value};
+use time::PrimitiveDateTime;
 use uuid::Uuid;
 
 /// A requested change to a node's maintenance entries.
@@ -19,24 +20,17 @@ pub enum Operation {
     ///
     /// Nothing is released unless the caller may release every entry.
     ReleaseAll,
-    /// `POST …/maintenance`: assert a typed entry.
+    /// `POST …/maintenance`: assert a typed entry, or plan a window.
     ///
-    /// Asserting a power lock again updates the caller's existing lock: the reason is replaced and `extra` is
-    /// merged. Omitted values are kept.
-    Add {
-        /// The entry's type. It must be listed in [`crate::entry_types`] and must not be reserved.
-        entry_type: String,
-        /// The reason, at most 65,535 bytes.
-        reason: Option<String>,
-        /// Type-specific data as a serialized JSON object, at most 65,535 bytes.
-        extra: Option<String>,
-    },
-    /// `DELETE …/maintenance/{entry}`: release one entry.
+    /// If the caller repeats this for their own power lock, window or hold with a reference, it is amended:
+    /// the reason is replaced and `extra` is merged. Omitted values are kept.
+    Add(NewEntry),
+    /// `DELETE …/maintenance/{entry}`: release one entry, or cancel a planned window.
     Release {
         /// The entry's id.
         entry: Uuid,
-        /// Why the release is safe, at most 4,096 bytes. The note is required to release another user's power
-        /// lock.
+        /// Why the release is safe, at most 4,096 bytes. The note is required to release a legal hold, or
+        /// another user's power lock.
         note: Option<String>,
     },
     /// Assert the fault entry, or update the existing one.
@@ -53,6 +47,8 @@ pub enum Operation {
         /// If set, release the entry only if its `extra.fence_record` equals this value.
         fence_record: Option<String>,
     },
+    /// Start and end the windows that are due.
+    AdvanceWindows,
     /// Update the entries to match the flag after another service, such as Ironic, has changed it.
     Reconcile,
     /// Release all entries because the node is being deleted. The user must be allowed to release them.
@@ -64,6 +60,23 @@ impl Operation {
     pub const fn release(entry: Uuid) -> Self {
         Self::Release { entry, note: None }
     }
+}
+
+/// The entry that a caller asks for. Its author and scope follow from the caller's authority.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NewEntry {
+    /// The entry's type. It must be listed in [`crate::entry_types`] and must not be reserved.
+    pub entry_type: String,
+    /// The reason, at most 65,535 bytes.
+    pub reason: Option<String>,
+    /// Type-specific data as a serialized JSON object, at most 65,535 bytes.
+    pub extra: Option<String>,
+    /// The ticket or change that the hold belongs to.
+    pub reference: Option<String>,
+    /// When a window starts, in UTC and whole seconds. Without it, the window starts at once.
+    pub from: Option<PrimitiveDateTime>,
+    /// The planned end, in UTC and whole seconds. Only a window ends by itself.
+    pub until: Option<PrimitiveDateTime>,
 }
 
 /// The values of `nodes.fault` that Ironic knows.

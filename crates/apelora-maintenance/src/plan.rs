@@ -1,26 +1,33 @@
 //! Computes the effect of a change to a node's entries. The store writes the result.
 
+mod add;
+mod windows;
+
 use serde_json::{Map, Value};
+use time::PrimitiveDateTime;
 use uuid::Uuid;
 
 use crate::audit_history::Recorder;
-use crate::entry_types::{self, FAULT, LEGACY};
+use crate::entry_types::{FAULT, LEGACY};
 use crate::{
     AuditEvent, Authority, Blocker, BlockerReason, Denial, EXTRA_MAX_BYTES, Entry, FaultKind, HistoryEvent,
     LEGACY_REASON_MAX_CHARS, LockedNode, MIGRATION, MaintenanceAction, NOTE_MAX_BYTES, Operation,
     REASON_MAX_BYTES, Scope, Stamp, TextProblem, combined_reason, json,
 };
+pub use windows::miss_window_of_deleted_node;
 
 /// Everything that an accepted change writes. Only [`plan`] creates one.
 ///
 /// The store writes the plan as it is. The store must apply the deletions before the insertions, because an
-/// entry may be replaced by one with the same type, scope and project.
+/// entry may be replaced by one with the same unique key.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
     insert: Vec<Entry>,
     amend: Vec<Amendment>,
     delete: Vec<Uuid>,
     entries: Vec<Entry>,
+    planned_insert: Vec<Entry>,
+    planned_delete: Vec<Uuid>,
     reason: Option<String>,
     fault: Option<String>,
     history: Vec<HistoryEvent>,
@@ -37,6 +44,8 @@ pub struct Amendment {
     pub reason: Option<String>,
     /// The new value of `extra`.
     pub extra: Option<String>,
+    /// The new value of [`Entry::automatic_end`].
+    pub automatic_end: Option<PrimitiveDateTime>,
 }
 
 /// The result of the requested operation. It excludes any changes made by reconciling the node beforehand.
@@ -50,6 +59,10 @@ pub enum Outcome {
     Amended(Entry),
     /// These entries were released.
     Released(Vec<Entry>),
+    /// This window was planned for later.
+    Planned(Entry),
+    /// This window was cancelled before its start.
+    Cancelled(Entry),
 }
 
 impl Plan {
@@ -66,6 +79,16 @@ impl Plan {
     /// The ids of the entries to delete.
     pub fn deletions(&self) -> &[Uuid] {
         &self.delete
+    }
+
+    /// The planned windows to insert. An amended window is deleted first, then inserted again.
+    pub fn planned_insertions(&self) -> &[Entry] {
+        &self.planned_insert
+    }
+
+    /// The ids of the planned windows to delete.
+    pub fn planned_deletions(&self) -> &[Uuid] {
+        &self.planned_delete
     }
 
     /// The new value of `nodes.maintenance`. It is `true` if the node will have any entry.
@@ -131,12 +154,14 @@ impl Plan {
         self
     }
 
-    /// Whether the plan changes the entries, the flag, the reason or the fault.
+    /// Whether the plan changes the entries, the planned windows, the flag, the reason or the fault.
     pub fn modifies(&self, locked: &LockedNode) -> bool {
         self.flag() != locked.node.maintenance
             || self.reason != locked.node.maintenance_reason
             || self.fault != locked.node.fault
             || self.entries != locked.entries
+            || !self.planned_insert.is_empty()
+            || !self.planned_delete.is_empty()
     }
 }
 
@@ -148,7 +173,7 @@ impl Plan {
 /// released, with two exceptions:
 ///
 /// * Operations that release all entries do not call it for `legacy` and `fault` entries.
-/// * [`Operation::ReleaseFault`] never calls it.
+/// * [`Operation::ReleaseFault`] and [`Operation::AdvanceWindows`] never call it.
 ///
 /// This function is pure, so it can be called again when a transaction is retried.
 ///
@@ -169,14 +194,16 @@ pub fn plan(
         Operation::Set { reason } => draft.set(reason.as_deref().map(truncate_legacy_reason))?,
         Operation::SetFlag => draft.set_flag(),
         Operation::ReleaseAll => draft.release_all(may_release)?,
-        Operation::Add { entry_type, reason, extra } => {
-            draft.add(entry_type, reason.as_deref(), extra.as_deref())?
-        }
+        Operation::Add(new) => draft.add(new)?,
         Operation::Release { entry, note } => draft.release(*entry, note.as_deref(), may_release)?,
         Operation::AssertFault { kind, reason, extra } => {
             draft.assert_fault(*kind, reason.as_deref(), extra)?
         }
         Operation::ReleaseFault { fence_record } => draft.release_fault(fence_record.as_deref()),
+        Operation::AdvanceWindows => {
+            draft.advance_windows();
+            Outcome::Unchanged
+        }
         Operation::Reconcile => Outcome::Unchanged,
         Operation::DeleteNode => draft.delete_node(may_release)?,
     };
@@ -192,6 +219,7 @@ struct Draft<'a> {
     actor: &'a Authority,
     stamp: &'a Stamp,
     entries: Vec<Entry>,
+    planned: Vec<Entry>,
     fault: Option<String>,
     recorder: Recorder<'a>,
 }
@@ -204,6 +232,7 @@ impl<'a> Draft<'a> {
             actor,
             stamp,
             entries: locked.entries.clone(),
+            planned: locked.planned.clone(),
             fault: locked.node.fault.clone(),
             recorder,
         }
@@ -325,47 +354,6 @@ impl<'a> Draft<'a> {
         self.assert(LEGACY, None, self.actor.scope.unwrap_or(Scope::Lessee), None)
     }
 
-    fn add(
-        &mut self,
-        entry_type: &str,
-        reason: Option<&str>,
-        extra: Option<&str>,
-    ) -> Result<Outcome, Denial> {
-        match entry_types::find(entry_type) {
-            None => return Err(Denial::UnknownType(entry_type.to_owned())),
-            Some(t) if t.reserved => return Err(Denial::ReservedType(entry_type.to_owned())),
-            Some(t) if t.locks_power && self.actor.scope != Some(Scope::System) => {
-                return Err(Denial::SystemOnly(entry_type.to_owned()));
-            }
-            Some(_) => {}
-        }
-        check_text("reason", reason, REASON_MAX_BYTES)?;
-        check_text("extra", extra, EXTRA_MAX_BYTES)?;
-        if entry_types::locks_power(entry_type) {
-            check_until(extra)?;
-        }
-        let scope = self.actor.scope.ok_or(Denial::NoAuthority)?;
-        let duplicate = self.entries.iter_mut().find(|e| {
-            e.has_type(entry_type) && e.scope == scope && e.asserted_by_project == self.actor.project
-        });
-        if let Some(existing) = duplicate {
-            if !existing.locks_power() || existing.asserted_by != self.actor.user {
-                return Err(Denial::Duplicate { existing: Box::new(existing.clone()) });
-            }
-            // Update the power lock in place, so that extending it never leaves the server unprotected.
-            let before = existing.clone();
-            existing.reason = reason.map(str::to_owned).or_else(|| before.reason.clone());
-            existing.extra = merge_extra(&before, extra);
-            check_text("extra", existing.extra.as_deref(), EXTRA_MAX_BYTES)?;
-            let after = existing.clone();
-            if before != after {
-                self.recorder.amended(self.actor, &before, &after);
-            }
-            return Ok(Outcome::Amended(after));
-        }
-        Ok(self.assert(entry_type, reason.map(str::to_owned), scope, extra.map(str::to_owned)))
-    }
-
     fn release(
         &mut self,
         uuid: Uuid,
@@ -375,11 +363,15 @@ impl<'a> Draft<'a> {
         // A note without letters and digits counts as missing.
         let note = note.map(str::trim).filter(|note| note.chars().any(char::is_alphanumeric));
         check_text("note", note, NOTE_MAX_BYTES)?;
-        let entry = self.entries.iter().find(|e| e.uuid == uuid).ok_or(Denial::NoSuchEntry(uuid))?;
+        let mut all = self.entries.iter().chain(&self.planned);
+        let entry = all.find(|e| e.uuid == uuid).ok_or(Denial::NoSuchEntry(uuid))?;
         if let Some(blocker) = find_blocker(self.actor, entry, note, may_release) {
             return Err(Denial::Blocked(vec![blocker]));
         }
-        Ok(self.release_matching(note, |e| e.uuid == uuid))
+        Ok(match self.planned.iter().position(|e| e.uuid == uuid) {
+            Some(index) => self.cancel_window(index, note),
+            None => self.release_matching(note, |e| e.uuid == uuid),
+        })
     }
 
     fn release_all(&mut self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<Outcome, Denial> {
@@ -433,17 +425,15 @@ impl<'a> Draft<'a> {
 
     /// Checks that the caller may release all entries at once. Skips `legacy` and `fault` entries.
     ///
-    /// Always fails if the node has a power lock, which must be released explicitly by its id. This is
-    /// because a user who clears the flag or deletes the node might not know that a technician is working on
-    /// the server.
+    /// Always fails if the node has a power lock or a hold with a reference. These must be released by their
+    /// ids, because a user who clears the flag or deletes the node might not know of the work behind them.
     fn check_release_all(&self, may_release: &mut dyn FnMut(&Entry) -> bool) -> Result<(), Denial> {
         let blockers: Vec<_> = self
             .entries
             .iter()
             .filter(|e| !e.is_reserved())
             .filter_map(|e| {
-                find_blocker(self.actor, e, None, may_release)
-                    .or_else(|| e.locks_power().then(|| Blocker::lock(e)))
+                find_blocker(self.actor, e, None, may_release).or_else(|| Blocker::deliberate(e, self.actor))
             })
             .collect();
         if blockers.is_empty() { Ok(()) } else { Err(Denial::Blocked(blockers)) }
@@ -458,6 +448,10 @@ impl<'a> Draft<'a> {
         extra: Option<String>,
     ) -> Outcome {
         let entry = self.new_entry(self.stamp.entry, entry_type, reason, scope, extra);
+        self.assert_entry(entry)
+    }
+
+    fn assert_entry(&mut self, entry: Entry) -> Outcome {
         self.recorder.asserted(self.actor, &entry);
         self.insert(entry.clone());
         Outcome::Asserted(entry)
@@ -480,6 +474,7 @@ impl<'a> Draft<'a> {
             asserted_by_project: self.actor.project.clone(),
             asserted_at: self.stamp.at,
             extra,
+            reference: String::new(),
         }
     }
 
@@ -504,7 +499,7 @@ impl<'a> Draft<'a> {
     }
 
     fn finish(self, outcome: Outcome) -> Plan {
-        let before = &self.locked.entries;
+        let (before, planned_before) = (&self.locked.entries, &self.locked.planned);
         let find_previous = |e: &Entry| before.iter().find(|b| b.uuid == e.uuid);
         Plan {
             insert: self.entries.iter().filter(|e| find_previous(e).is_none()).cloned().collect(),
@@ -512,11 +507,22 @@ impl<'a> Draft<'a> {
                 .entries
                 .iter()
                 .filter(|e| find_previous(e).is_some_and(|b| b != *e))
-                .map(|e| Amendment { uuid: e.uuid, reason: e.reason.clone(), extra: e.extra.clone() })
+                .map(|e| Amendment {
+                    uuid: e.uuid,
+                    reason: e.reason.clone(),
+                    extra: e.extra.clone(),
+                    automatic_end: e.automatic_end(),
+                })
                 .collect(),
             delete: before
                 .iter()
                 .filter(|b| self.entries.iter().all(|e| e.uuid != b.uuid))
+                .map(|b| b.uuid)
+                .collect(),
+            planned_insert: self.planned.iter().filter(|e| !planned_before.contains(e)).cloned().collect(),
+            planned_delete: planned_before
+                .iter()
+                .filter(|b| !self.planned.contains(b))
                 .map(|b| b.uuid)
                 .collect(),
             reason: combined_reason(&self.entries),
@@ -531,8 +537,7 @@ impl<'a> Draft<'a> {
 
 /// Returns why the caller may not release `entry`, or `None` if the release is allowed.
 ///
-/// Checks the policy, then the minimum authority. Releasing another user's power lock also requires a note,
-/// because that user may be working on the server.
+/// Checks the policy, then the minimum authority, then whether a note is needed.
 fn find_blocker(
     actor: &Authority,
     entry: &Entry,
@@ -545,8 +550,7 @@ fn find_blocker(
     if let Err(refusal) = actor.check_floor(entry) {
         return Some(Blocker::floor(entry, refusal));
     }
-    let needs_note = entry.locks_power() && entry.asserted_by != actor.user;
-    (needs_note && note.is_none()).then(|| Blocker::lock(entry))
+    Blocker::deliberate(entry, actor).filter(|_| note.is_none() && entry.needs_note_from(&actor.user))
 }
 
 fn check_text(field: &'static str, text: Option<&str>, max_bytes: usize) -> Result<(), Denial> {
@@ -561,16 +565,6 @@ fn check_text(field: &'static str, text: Option<&str>, max_bytes: usize) -> Resu
     Err(Denial::BadText { field, problem })
 }
 
-/// Rejects an `extra.until` that is not a valid timestamp. An entry with such a value would never become
-/// overdue.
-fn check_until(extra: Option<&str>) -> Result<(), Denial> {
-    match json::parse_object(extra).get("until") {
-        None | Some(Value::Null) => Ok(()),
-        Some(Value::String(text)) if json::parse_iso(text).is_some() => Ok(()),
-        Some(_) => Err(Denial::BadText { field: "extra.until", problem: TextProblem::InvalidTime }),
-    }
-}
-
 fn truncate_legacy_reason(reason: &str) -> String {
     reason.chars().take(LEGACY_REASON_MAX_CHARS).collect()
 }
@@ -581,13 +575,4 @@ fn fault_extra(kind: &str, other_keys: &Map<String, Value>) -> String {
     extra.insert("fault".to_owned(), Value::from(kind));
     extra.extend(other_keys.iter().filter(|(k, _)| *k != "fault").map(|(k, v)| (k.clone(), v.clone())));
     json::to_string(&extra).unwrap_or_else(|_| "{}".to_owned())
-}
-
-/// Merges the JSON object `patch` into an entry's `extra`. A null value removes the key.
-fn merge_extra(entry: &Entry, patch: Option<&str>) -> Option<String> {
-    let Some(patch) = patch else { return entry.extra.clone() };
-    let mut extra = json::parse_object(entry.extra.as_deref());
-    extra.extend(json::parse_object(Some(patch)));
-    extra.retain(|_, value| !value.is_null());
-    json::to_string(&extra).ok()
 }

@@ -7,7 +7,7 @@ use crate::entry_types::LEGACY;
 ///
 /// If the only entry is a legacy entry, its reason is returned unchanged, even if null, so that a script
 /// reads back what it wrote. Otherwise each entry is formatted as `<type>: <reason>`, or `<type>` if it has
-/// no reason. The parts are joined with `; ` and truncated to 65,535 bytes on a character boundary.
+/// no reason or is a legal hold. The parts are joined with `; ` and truncated to 65,535 bytes on a character boundary.
 pub fn combined_reason(entries: &[Entry]) -> Option<String> {
     if entries.is_empty() {
         return None;
@@ -23,7 +23,7 @@ pub fn combined_reason(entries: &[Entry]) -> Option<String> {
             text.push_str("; ");
         }
         text.push_str(&entry.entry_type);
-        if let Some(reason) = &entry.reason {
+        if let Some(reason) = entry.public_reason() {
             text.push_str(": ");
             text.push_str(reason);
         }

@@ -7,7 +7,7 @@ use serde_json::json;
 use time::PrimitiveDateTime;
 
 use crate::entry_types::POWER_LOCK;
-use crate::{Authority, CONDUCTOR, Entry, Operation, json};
+use crate::{Authority, CONDUCTOR, Entry, NewEntry, Operation, json};
 
 const PROJECT_PREFIX: &str = "shutdown:";
 /// The size of the column `asserted_by_project`, in characters.
@@ -25,11 +25,12 @@ pub fn author(member: &str) -> Authority {
 
 /// Returns the operation with which [`author`] asserts or renews the lock. `now` is in UTC.
 pub fn assertion(now: PrimitiveDateTime) -> Operation {
-    Operation::Add {
+    Operation::Add(NewEntry {
         entry_type: POWER_LOCK.to_owned(),
         reason: Some(REASON.to_owned()),
         extra: json::to_string(&json!({ TIME_KEY: json::format_iso(now) })).ok(),
-    }
+        ..NewEntry::default()
+    })
 }
 
 impl Entry {

@@ -2,8 +2,10 @@
 //!
 //! Source: tests/data/ironic/README.md sections 1.5, 3.5, 4.
 
+use apelora_maintenance::json;
 use apelora_store::Direction;
 use serde_json::{Map, Value};
+use time::PrimitiveDateTime;
 
 use crate::error::ApiError;
 use crate::{node_ident, python_format};
@@ -85,6 +87,19 @@ impl Args {
         self.get(name).map(|value| boolean(name, value)).transpose()
     }
 
+    /// Returns a time argument in UTC. The time must name its zone: the server cannot know the caller's.
+    pub(crate) fn zoned_time(&self, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> {
+        let Some(text) = self.text(name)? else { return Ok(None) };
+        json::parse_zoned(text).map(Some).ok_or_else(|| {
+            let problem = if json::parse_iso(text).is_some() { "has no time zone" } else { "is not a time" };
+            ApiError::bad_request(format!(
+                "Invalid {name}: {} {problem}. Write it in ISO 8601 with a zone, such as 2026-11-30T22:00:00Z or \
+                 2026-11-30T23:00:00+01:00",
+                python_format::repr_text(text)
+            ))
+        })
+    }
+
     /// Returns the page size: at least 1, and silently capped at `max`.
     pub(crate) fn limit(&self, max: u32) -> Result<u32, ApiError> {
         let Some(value) = self.get("limit") else { return Ok(max) };
@@ -115,7 +130,7 @@ impl Args {
     }
 
     /// Returns the URL of the next page: the same arguments with `last` as the marker.
-    pub(crate) fn next_page_url(&self, base: &str, path: &str, last: i64) -> String {
+    pub(crate) fn next_page_url(&self, base: &str, path: &str, last: impl std::fmt::Display) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());
         let texts = self.0.iter().filter_map(|(name, value)| Some((name, value.as_str()?)));
         for (name, value) in texts.filter(|(name, _)| *name != "marker") {

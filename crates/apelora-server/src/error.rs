@@ -170,10 +170,14 @@ impl ApiError {
 impl From<Denial> for ApiError {
     fn from(denial: Denial) -> Self {
         let status = match &denial {
-            Denial::UnknownType(_) | Denial::ReservedType(_) | Denial::BadText { .. } => {
-                StatusCode::BAD_REQUEST
-            }
-            Denial::SystemOnly(_) | Denial::NoAuthority | Denial::Blocked(_) => StatusCode::FORBIDDEN,
+            Denial::UnknownType(_)
+            | Denial::ReservedType(_)
+            | Denial::BadText { .. }
+            | Denial::BadField(_) => StatusCode::BAD_REQUEST,
+            Denial::SystemOnly(_)
+            | Denial::ReferenceNeedsSystemScope
+            | Denial::NoAuthority
+            | Denial::Blocked(_) => StatusCode::FORBIDDEN,
             Denial::NoSuchEntry(_) => StatusCode::NOT_FOUND,
             Denial::Duplicate { .. } => StatusCode::CONFLICT,
         };

@@ -18,6 +18,7 @@ mod cluster;
 mod config;
 mod config_files;
 mod connection_slots;
+mod entry_gauges;
 mod error;
 mod gateway;
 mod listener;
@@ -40,6 +41,7 @@ mod server;
 mod simulation;
 mod tls;
 mod ui;
+mod windows;
 
 pub use config::{AuthStrategy, ClockAndIds, KeystoneAuth, ServerConfig, ServerLimits, StartError, TlsFiles};
 pub use gateway::{Gateway, GatewayConfig, ServiceAddress};

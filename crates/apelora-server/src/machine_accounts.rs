@@ -1,11 +1,11 @@
 //! Restricts the automation users listed in the setting `machine_accounts`.
 //!
-//! They may release only entries of the type `legacy`.
+//! They may release only `legacy` entries and their own holds.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use apelora_maintenance::{LockedNode, Outcome, Plan, entry_types};
+use apelora_maintenance::{Entry, LockedNode, Outcome, Plan, entry_types};
 use time::{Duration, PrimitiveDateTime};
 
 use crate::auth::Caller;
@@ -14,20 +14,21 @@ use crate::error::ApiError;
 /// The minimum interval between log messages about refused requests from one account.
 const LOG_INTERVAL: Duration = Duration::HOUR;
 
-/// Refuses a plan if a machine account would release an entry whose type is not `legacy`.
+/// Refuses a plan if a machine account would release or cancel an entry that is neither `legacy` nor its own.
 ///
 /// # Errors
 /// Returns 403 if the plan is refused. The message names the entry.
 pub(crate) fn check(caller: &Caller, locked: &LockedNode, plan: &Plan) -> Result<(), ApiError> {
-    let Outcome::Released(entries) = plan.outcome() else { return Ok(()) };
-    if !caller.authority_settings.machine_accounts.contains(&caller.user) {
-        return Ok(());
-    }
-    match entries.iter().find(|entry| entry.entry_type != entry_types::LEGACY) {
+    let entries = match plan.outcome() {
+        Outcome::Released(entries) => entries.as_slice(),
+        Outcome::Cancelled(window) => std::slice::from_ref(window),
+        _ => return Ok(()),
+    };
+    match entries.iter().find(|entry| !may_release(caller, entry)) {
         None => Ok(()),
         Some(entry) => Err(ApiError::forbidden(format!(
             "Cannot release maintenance entry {} (type {}, scope {}) of node {}: the user {} is in machine_accounts and can \
-             release only legacy entries. A person must release this one",
+             release only legacy entries and its own holds. A person must release this one",
             entry.uuid,
             entry.entry_type,
             entry.scope,
@@ -35,6 +36,13 @@ pub(crate) fn check(caller: &Caller, locked: &LockedNode, plan: &Plan) -> Result
             caller.user,
         ))),
     }
+}
+
+/// Whether this setting lets the caller release the entry. Policy and floor apply too.
+pub(crate) fn may_release(caller: &Caller, entry: &Entry) -> bool {
+    !caller.authority_settings.machine_accounts.contains(&caller.user)
+        || entry.entry_type == entry_types::LEGACY
+        || (!entry.is_reserved() && entry.asserted_by == caller.user)
 }
 
 /// For each account: when a refused request was last logged, and how many were refused since.

@@ -15,8 +15,59 @@ use crate::{BadVersion, Microversion, microversion};
 
 /// The service type of the typed maintenance API in the `OpenStack-API-Version` header.
 const SERVICE_TYPE: &str = "baremetal-maintenance";
-/// The only version defined for the `baremetal-maintenance` service type.
-const VERSION: &str = "1.0";
+/// The value of the `OpenStack-API-Version` header that asks for [`TypedVersion::V1_1`].
+pub(crate) const HEADER_1_1: &str = "baremetal-maintenance 1.1";
+
+/// A version of the typed maintenance API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TypedVersion {
+    /// Entries. Bare Metal microversion 1.116 means this version.
+    V1_0,
+    /// References, legal holds, scheduled windows and planned ends.
+    V1_1,
+}
+
+impl TypedVersion {
+    const MIN: Self = Self::V1_0;
+    const MAX: Self = Self::V1_1;
+
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::V1_0 => "1.0",
+            Self::V1_1 => "1.1",
+        }
+    }
+
+    /// Returns the version that the headers name, if they name one.
+    fn named_in(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+        let Some(requested) = microversion::standard_header_version(headers, SERVICE_TYPE) else {
+            return Ok(None);
+        };
+        if requested.eq_ignore_ascii_case("latest") {
+            return Ok(Some(Self::MAX));
+        }
+        let normalized = microversion::normalize(&requested);
+        let known =
+            [Self::V1_0, Self::V1_1].into_iter().find(|known| normalized.as_deref() == Some(known.as_str()));
+        known.map(Some).ok_or_else(|| {
+            let description = format!(
+                "Version {requested} of {SERVICE_TYPE} was requested but is not supported by this service. The supported \
+                 version range is: [{}, {}].",
+                Self::MIN.as_str(),
+                Self::MAX.as_str()
+            );
+            ApiError::router(StatusCode::NOT_ACCEPTABLE, description)
+        })
+    }
+
+    /// Returns the version in which to read and answer a request about entries.
+    ///
+    /// # Errors
+    /// Returns 406 for an unsupported version.
+    pub(crate) fn of(request: &BufferedRequest) -> Result<Self, ApiError> {
+        Ok(Self::named_in(&request.headers)?.unwrap_or(Self::MIN))
+    }
+}
 
 /// The API versions that this Apelora server supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,8 +92,8 @@ impl Versions {
         let maintenance = self.typed_maintenance.then(|| MaintenanceApi {
             microversion: (!self.is_alongside_ironic()).then(|| Microversion::TYPED_MAINTENANCE.to_string()),
             service_type: SERVICE_TYPE.to_owned(),
-            min_version: VERSION.to_owned(),
-            max_version: VERSION.to_owned(),
+            min_version: TypedVersion::MIN.as_str().to_owned(),
+            max_version: TypedVersion::MAX.as_str().to_owned(),
         });
         Service { name: "Apelora".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned(), maintenance }
     }
@@ -89,18 +140,9 @@ impl Versions {
         if !is_maintenance || !self.typed_maintenance {
             return Ok(negotiated);
         }
-        let Some(requested) = microversion::standard_header_version(headers, SERVICE_TYPE) else {
-            return Ok(negotiated);
-        };
-        if requested.eq_ignore_ascii_case("latest")
-            || microversion::normalize(&requested).as_deref() == Some(VERSION)
-        {
-            return Ok(negotiated.max(Microversion::TYPED_MAINTENANCE));
-        }
-        let description = format!(
-            "Version {requested} of {SERVICE_TYPE} was requested but is not supported by this service. The supported \
-             version range is: [{VERSION}, {VERSION}]."
-        );
-        Err(ApiError::router(StatusCode::NOT_ACCEPTABLE, description))
+        Ok(match TypedVersion::named_in(headers)? {
+            Some(_) => negotiated.max(Microversion::TYPED_MAINTENANCE),
+            None => negotiated,
+        })
     }
 }

@@ -7,7 +7,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
-use apelora_maintenance::{Scope, entry_types};
 use apelora_store::{EntryCount, Retries, Store};
 use http::{Method, StatusCode};
 use prometheus_client::collector::Collector;
@@ -17,9 +16,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
+use time::PrimitiveDateTime;
 use tokio::sync::Mutex;
 
 use crate::cluster::{ClusterGauges, ClusterSnapshot};
+use crate::entry_gauges::EntryGauges;
 
 /// The media type of [`Metrics::text`].
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -39,14 +40,8 @@ struct RouteLabels {
     route: Cow<'static, str>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct EntryLabels {
-    r#type: String,
-    scope: String,
-}
-
 /// Creates a metric and registers it.
-fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+pub(crate) fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
     let metric = M::default();
     registry.register(name, help, metric.clone());
     metric
@@ -168,7 +163,7 @@ pub(crate) struct Metrics {
     pub(crate) panics: Counter,
     pub(crate) machine_account_refusals: Counter,
     pub(crate) holds_without_flag: Gauge,
-    entries: Family<EntryLabels, Gauge>,
+    entries: EntryGauges,
     cluster: ClusterGauges,
     /// Serializes scrapes, so that one does not update the gauges while another is encoding them.
     scrape_lock: Mutex<()>,
@@ -224,11 +219,7 @@ impl Metrics {
                 "maintenance_holds_without_flag",
                 "Nodes with an entry whose maintenance flag is cleared",
             ),
-            entries: register(
-                &mut registry,
-                "maintenance_entries",
-                "Active maintenance entries by type and scope",
-            ),
+            entries: EntryGauges::new(&mut registry),
             cluster: ClusterGauges::new(&mut registry),
             scrape_lock: Mutex::new(()),
             registry,
@@ -264,31 +255,16 @@ impl Metrics {
         &self,
         counts: Option<Vec<EntryCount>>,
         cluster: Option<ClusterSnapshot>,
+        now: PrimitiveDateTime,
     ) -> String {
         let _guard = self.scrape_lock.lock().await;
         if let Some(counts) = counts {
-            self.set_entries(counts);
+            self.entries.set(counts, now);
         }
         if let Some(cluster) = cluster {
             self.cluster.set(&cluster);
         }
         encode(&self.registry)
-    }
-
-    fn set_entries(&self, counts: Vec<EntryCount>) {
-        self.entries.clear();
-        for entry_type in entry_types::TYPES {
-            for scope in Scope::ALL {
-                let labels =
-                    EntryLabels { r#type: entry_type.name.to_owned(), scope: scope.as_str().to_owned() };
-                drop(self.entries.get_or_create(&labels));
-            }
-        }
-        for EntryCount { entry_type, scope, count } in counts {
-            self.entries
-                .get_or_create(&EntryLabels { r#type: entry_type, scope: scope.to_string() })
-                .set(count);
-        }
     }
 }
 

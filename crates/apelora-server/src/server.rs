@@ -126,6 +126,7 @@ impl Server {
             () = watch_policy(Arc::clone(&api), config.limits.reload_interval) => {}
             () = log_in_to_keystone(&api) => {}
             () = open_pages.watch(&api.app) => {}
+            () = crate::windows::run(&api.app) => {}
             () = messages::run(&api.app, config.public_endpoint.as_deref()) => {}
         }
         // A request may still be running after its client disconnected.
@@ -232,7 +233,7 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
         let _guard = api.probe_lock.lock().await;
         let store = api.app.store();
         let holds_without_flag = store.count_holds_without_flag().await.ok();
-        (store.entry_counts().await, api.app.snapshot().await, holds_without_flag)
+        (store.entry_counts(api.app.now()).await, api.app.snapshot().await, holds_without_flag)
     };
     let (counts, cluster) = match tokio::time::timeout(READY_TIMEOUT, query).await {
         Ok((counts, cluster, holds_without_flag)) => {
@@ -249,5 +250,6 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
         }
         Err(_) => (None, None),
     };
-    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], api.metrics.text(counts, cluster).await).into_response()
+    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], api.metrics.text(counts, cluster, api.app.now()).await)
+        .into_response()
 }

@@ -32,6 +32,7 @@ mod schema;
 mod status;
 mod store;
 mod table;
+mod windows;
 
 pub use adopt::IronicDatabase;
 pub use backfill::{BackfillProgress, BackfillReport};

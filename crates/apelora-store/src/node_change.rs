@@ -36,7 +36,7 @@ impl From<Plan> for NodeChange {
 pub struct ChangedNode {
     /// The updated row, with every column. For a deleted node, the row as it was before the deletion.
     pub row: NodeRow,
-    /// The entry that was created or changed, if any.
+    /// The entry or planned window that was created or changed, if any.
     pub entry: Option<Entry>,
     /// Whether `entry` was created by this change.
     pub is_new: bool,

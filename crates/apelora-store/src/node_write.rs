@@ -9,7 +9,7 @@ use crate::engine::{Conn, DbError, ErrorClass};
 use crate::messages::hold_events;
 use crate::retry::{Abort, RetryableWrite, WriteError};
 use crate::schema::AdoptedTables;
-use crate::table::{audit, change_feed, entry, history, node};
+use crate::table::{audit, change_feed, entry, history, node, window};
 use crate::{
     ChangeError, ChangedNode, LockedRow, NodeChange, NodeColumn, NodeKey, NodePatch, NodeRow, Unstorable,
 };
@@ -48,8 +48,7 @@ impl RetryableWrite for ChangeNode<'_> {
 
     async fn lock(&mut self, tx: &mut Conn) -> Result<Self::Locked, DbError> {
         let Some(row) = node::lock(tx, self.key).await? else { return Ok(None) };
-        let entries = entry::read_for_node(tx, node::id(&row)).await?;
-        Ok(Some(LockedRow { node: entries.into_locked_node(&row), row }))
+        Ok(Some(LockedRow { node: window::read_with_entries(tx, &row).await?, row }))
     }
 
     async fn write(
@@ -76,7 +75,7 @@ impl RetryableWrite for ChangeNode<'_> {
         }
         let id = node::id(&row);
         if let Some(plan) = plan {
-            write_plan(tx, id, plan, stamp).await?;
+            write_plan(tx, &row, plan, stamp).await?;
             hold_events::insert(tx, plan).await?;
         }
         if remove_node {
@@ -105,14 +104,16 @@ pub(crate) async fn apply_plan(
     plan: &Plan,
     stamp: &Stamp,
 ) -> Result<(), Abort<Infallible>> {
-    write_plan(tx, node::id(row), plan, stamp).await?;
+    write_plan(tx, row, plan, stamp).await?;
     node::update(tx, row, &NodePatch::new(), Some(plan), stamp.at).await?;
     let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
     Ok(change_feed::insert(tx, stamp.change, change_feed::NODE, uuid, stamp.at).await?)
 }
 
-/// Writes a plan's changes to entries, history and audit trail.
-async fn write_plan<E>(tx: &mut Conn, node_id: i64, plan: &Plan, stamp: &Stamp) -> Result<(), Abort<E>> {
+/// Writes a plan's changes to entries, planned windows, history and audit trail.
+async fn write_plan<E>(tx: &mut Conn, row: &NodeRow, plan: &Plan, stamp: &Stamp) -> Result<(), Abort<E>> {
+    let node_id = node::id(row);
+    window::apply(tx, row, plan).await?;
     entry::apply(tx, node_id, plan, stamp.at).await.map_err(|error| {
         if entry::is_duplicate(&error) { Abort::Stale(error) } else { Abort::Database(error) }
     })?;
@@ -141,7 +142,7 @@ async fn delete_node(tx: &mut Conn, id: i64, adopted: &AdoptedTables) -> Result<
 
 fn changed_node(row: NodeRow, plan: Option<&Plan>, entries: Vec<Entry>) -> ChangedNode {
     let (entry, is_new) = match plan.map(Plan::outcome) {
-        Some(Outcome::Asserted(entry)) => (Some(entry.clone()), true),
+        Some(Outcome::Asserted(entry) | Outcome::Planned(entry)) => (Some(entry.clone()), true),
         Some(Outcome::Amended(entry)) => (Some(entry.clone()), false),
         _ => (None, false),
     };
@@ -188,7 +189,7 @@ impl RetryableWrite for InsertNode<'_> {
         let row =
             row.ok_or_else(|| DbError::new(ErrorClass::Other, "a node that was just made is not there"))?;
         if let Some(plan) = plan {
-            write_plan(tx, node::id(&row), plan, stamp).await?;
+            write_plan(tx, &row, plan, stamp).await?;
             hold_events::insert(tx, plan).await?;
         }
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();

@@ -134,6 +134,8 @@ pub struct EntryQuery {
     pub project: Option<String>,
     /// Only entries whose scope is below `system`.
     pub below_system: bool,
+    /// Planned windows, the earliest start first, instead of active entries.
+    pub planned: bool,
     /// The uuid of the last entry on the previous page.
     pub marker: Option<String>,
     /// Maximum number of entries.

@@ -104,4 +104,8 @@ pub struct EntryCount {
     pub scope: OpenEnum<Scope>,
     /// The number of entries.
     pub count: i64,
+    /// How many of them are past their planned end.
+    pub overdue: i64,
+    /// When the oldest of them was asserted.
+    pub oldest: PrimitiveDateTime,
 }

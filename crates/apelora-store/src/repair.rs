@@ -19,12 +19,18 @@ pub(crate) const BATCH_SIZE: usize = 100;
 ///
 /// To stay fast, the query scans only the active entries and the index on `nodes.maintenance`.
 fn select_contradictions(engine: Engine, after: i64) -> Sql {
+    // As in `combined_reason`.
+    let reason = format!("CASE WHEN type <> '{}' THEN reason END", entry_types::LEGAL_HOLD);
     let reasons = match engine {
-        Engine::Sqlite => "group_concat(type || coalesce(': ' || reason, ''), '; ' ORDER BY asserted_at, id)",
-        Engine::Postgres => "string_agg(type || coalesce(': ' || reason, ''), '; ' ORDER BY asserted_at, id)",
-        Engine::MariaDb => {
-            "group_concat(concat(type, coalesce(concat(': ', reason), '')) ORDER BY asserted_at, id SEPARATOR '; ')"
+        Engine::Sqlite => {
+            format!("group_concat(type || coalesce(': ' || {reason}, ''), '; ' ORDER BY asserted_at, id)")
         }
+        Engine::Postgres => {
+            format!("string_agg(type || coalesce(': ' || {reason}, ''), '; ' ORDER BY asserted_at, id)")
+        }
+        Engine::MariaDb => format!(
+            "group_concat(concat(type, coalesce(concat(': ', {reason}), '')) ORDER BY asserted_at, id SEPARATOR '; ')"
+        ),
     };
     // The tables of an adopted database have another collation, which may ignore case and trailing spaces.
     let exact = |text: &str| match engine {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{Authority, LockedNode, MaintenanceAction, Plan, Stamp};
 use futures_util::future::BoxFuture;
+use time::PrimitiveDateTime;
 
 use crate::backfill::UpdatePin;
 use crate::engine::clock::micros;
@@ -16,7 +17,7 @@ use crate::node_write::{ChangeNode, Decide, InsertNode};
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
-use crate::table::{audit, change_feed, entry, history, node};
+use crate::table::{audit, change_feed, fleet_entries, history, node, window};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
     ConnectError, Contradictions, Engine, EntryCount, EntryQuery, EntryWithNode, HistoryQuery, HistoryRecord,
@@ -296,7 +297,7 @@ impl Store {
         Box::pin(async move { self.transact(&mut write).await.map_err(Into::into) })
     }
 
-    /// Reads a node and its active entries from one database snapshot.
+    /// Reads a node, its active entries and its planned windows from one database snapshot.
     ///
     /// Despite the return type's name, no row is locked. The entries are sorted by `(asserted_at, id)`.
     pub fn entries<'a>(&'a self, key: &'a NodeKey) -> BoxFuture<'a, Result<Option<LockedNode>, StoreError>> {
@@ -304,9 +305,7 @@ impl Store {
             let mut conn = self.snapshot().await?;
             let node = match node::read(&mut conn, key, NodeColumn::ALL).await? {
                 None => None,
-                Some(row) => {
-                    Some(entry::read_for_node(&mut conn, node::id(&row)).await?.into_locked_node(&row))
-                }
+                Some(row) => Some(window::read_with_entries(&mut conn, &row).await?),
             };
             conn.rollback().await;
             Ok(node)
@@ -323,7 +322,7 @@ impl Store {
         query: &'a EntryQuery,
     ) -> BoxFuture<'a, Result<Vec<EntryWithNode>, StoreError>> {
         Box::pin(async move {
-            let page = entry::list(&mut self.reader().await?, query).await?;
+            let page = fleet_entries::list(&mut self.reader().await?, query).await?;
             page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
         })
     }
@@ -359,9 +358,9 @@ impl Store {
         })
     }
 
-    /// Counts the active entries by type and scope.
-    pub fn entry_counts(&self) -> BoxFuture<'_, Result<Vec<EntryCount>, StoreError>> {
-        Box::pin(async move { Ok(entry::counts(&mut self.reader().await?).await?) })
+    /// Counts the active entries by type and scope. `now` decides which are overdue.
+    pub fn entry_counts(&self, now: PrimitiveDateTime) -> BoxFuture<'_, Result<Vec<EntryCount>, StoreError>> {
+        Box::pin(async move { Ok(fleet_entries::counts(&mut self.reader().await?, now).await?) })
     }
 
     /// Reads a page of the audit trail.

@@ -1,6 +1,6 @@
 //! Tests the error messages of denied changes.
 
-use apelora_maintenance::{Denial, Operation, Scope, TextProblem};
+use apelora_maintenance::{Denial, NewEntry, Operation, Scope, TextProblem};
 
 use crate::support::{Node, add, authority, lessee, operator, set};
 
@@ -90,10 +90,8 @@ fn types_that_cannot_be_asserted() {
 #[test]
 fn texts_that_cannot_be_stored() {
     let mut node = Node::new();
-    let typed = |reason: Option<String>, extra: Option<String>| Operation::Add {
-        entry_type: "operator_hold".into(),
-        reason,
-        extra,
+    let typed = |reason: Option<String>, extra: Option<String>| {
+        Operation::Add(NewEntry { entry_type: "operator_hold".into(), reason, extra, ..NewEntry::default() })
     };
     let too_long = TextProblem::LongerThan(65_535);
     for (operation, field, problem) in [

@@ -166,8 +166,11 @@ fn tenants_learn_the_kind_of_a_fault_and_nothing_of_the_cluster() {
     node.change(&add("operator_hold"), &owner()).unwrap();
     let [fault, hold] = node.locked.entries.as_slice() else { panic!() };
     for reader in [None, Some(Scope::Lessee), Some(Scope::Owner)] {
-        assert_eq!(fault.extra_for(reader).as_deref(), Some(r#"{"fault": "power failure"}"#));
-        assert_eq!(hold.extra_for(reader), hold.extra);
+        assert_eq!(
+            fault.clone().redacted_for(reader).extra.as_deref(),
+            Some(r#"{"fault": "power failure"}"#)
+        );
+        assert_eq!(hold.clone().redacted_for(reader).extra, hold.extra);
     }
-    assert_eq!(fault.extra_for(Some(Scope::System)), fault.extra);
+    assert_eq!(fault.clone().redacted_for(Some(Scope::System)).extra, fault.extra);
 }

@@ -1,7 +1,7 @@
 //! Tests power locks: only operators may assert them, and releasing another user's lock requires a note.
 
 use apelora_maintenance::{
-    Authority, Denial, MaintenanceAction, NOTE_MAX_BYTES, Operation, Outcome, Scope, TextProblem,
+    Authority, Denial, MaintenanceAction, NOTE_MAX_BYTES, NewEntry, Operation, Outcome, Scope, TextProblem,
 };
 use time::macros::datetime;
 use uuid::Uuid;
@@ -13,11 +13,12 @@ fn colleague() -> Authority {
 }
 
 fn lock(reason: &str, until: &str) -> Operation {
-    Operation::Add {
+    Operation::Add(NewEntry {
         entry_type: "power_lock".into(),
         reason: Some(reason.into()),
         extra: Some(format!(r#"{{"until": "{until}"}}"#)),
-    }
+        ..NewEntry::default()
+    })
 }
 
 fn release_with_note(entry: Uuid, note: &str) -> Operation {
@@ -119,20 +120,20 @@ fn whoever_has_it_changes_its_end_without_a_gap() {
     assert_eq!(now.planned_end(), Some(datetime!(2026-06-10 14:00:00)));
     assert_eq!(plan.audit()[0].evidence["before"]["reason"], "new disk");
     // Omitted values are kept, and null removes a key.
-    let evacuated = Operation::Add {
+    let evacuated = Operation::Add(NewEntry {
         entry_type: "power_lock".into(),
-        reason: None,
         extra: Some(r#"{"evacuated": true}"#.into()),
-    };
+        ..NewEntry::default()
+    });
     node.change(&evacuated, &operator()).unwrap();
     let both = r#"{"until": "2026-06-10T16:00:00+02:00", "evacuated": true}"#;
     let now = &node.locked.entries[0];
     assert_eq!((now.reason.as_deref(), now.extra.as_deref()), (Some("new disk, and a fan"), Some(both)));
-    let open_end = Operation::Add {
+    let open_end = Operation::Add(NewEntry {
         entry_type: "power_lock".into(),
-        reason: None,
         extra: Some(r#"{"until": null, "evacuated": null}"#.into()),
-    };
+        ..NewEntry::default()
+    });
     node.change(&open_end, &operator()).unwrap();
     assert_eq!(node.locked.entries[0].extra.as_deref(), Some("{}"));
     node.change(&lock("new disk, and a fan", "2026-06-10T16:00:00+02:00"), &operator()).unwrap();
@@ -140,20 +141,28 @@ fn whoever_has_it_changes_its_end_without_a_gap() {
     let plan = node.change(&lock("new disk, and a fan", "2026-06-10T16:00:00+02:00"), &operator()).unwrap();
     assert!(matches!(plan.outcome(), Outcome::Amended(same) if same.uuid == entry), "{plan:?}");
     assert!(plan.audit().is_empty() && plan.history().is_empty());
-    // A colleague's lock is refused as a duplicate. The error names the holder of the existing lock.
-    let refused = node.change(&lock("me too", "2026-06-10T16:00:00+02:00"), &colleague()).unwrap_err();
-    assert!(matches!(refused, Denial::Duplicate { .. }), "{refused}");
-    assert!(refused.to_string().contains("by op-1"), "{refused}");
+}
+
+#[test]
+fn each_person_has_their_own_lock() {
+    let (mut node, first) = power_locked_node();
+    let plan = node.change(&lock("new disk", "2026-06-10T14:00:00Z"), &colleague()).unwrap();
+    let Outcome::Asserted(second) = plan.outcome() else { panic!("{plan:?}") };
+    node.change(&Operation::release(first), &operator()).unwrap();
+    assert_eq!(node.locked.entries, std::slice::from_ref(second));
+    assert!(second.locks_power() && second.asserted_by == "op-2");
 }
 
 #[test]
 fn an_end_that_is_no_time_is_refused() {
     let mut node = Node::new();
     for extra in [r#"{"until": "tomorrow"}"#, r#"{"until": 17}"#, r#"{"until": ""}"#] {
-        let add = |entry_type: &str| Operation::Add {
-            entry_type: entry_type.into(),
-            reason: None,
-            extra: Some(extra.into()),
+        let add = |entry_type: &str| {
+            Operation::Add(NewEntry {
+                entry_type: entry_type.into(),
+                extra: Some(extra.into()),
+                ..NewEntry::default()
+            })
         };
         let refused = node.change(&add("power_lock"), &operator()).unwrap_err();
         assert_eq!(refused, Denial::BadText { field: "extra.until", problem: TextProblem::InvalidTime });

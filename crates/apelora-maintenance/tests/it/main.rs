@@ -8,5 +8,7 @@ mod faults;
 mod locks;
 mod properties;
 mod records;
+mod references;
 mod rules;
 mod support;
+mod windows;

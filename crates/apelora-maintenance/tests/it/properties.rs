@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use apelora_maintenance::{
-    Authority, BlockerReason, Denial, Entry, FaultKind, LockedNode, Operation, Plan, Scope, combined_reason,
-    entry_types,
+    Authority, BlockerReason, Denial, Entry, FaultKind, LockedNode, NewEntry, Operation, Plan, Scope,
+    combined_reason, entry_types,
 };
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -50,6 +50,14 @@ fn reason() -> impl Strategy<Value = Option<String>> {
     prop_oneof![Just(None), Just(Some(String::new())), "[a-z;: ü☃]{1,8}".prop_map(Some)]
 }
 
+/// A time near the test node's clock.
+fn time() -> impl Strategy<Value = Option<time::PrimitiveDateTime>> {
+    prop::option::weighted(
+        0.8,
+        (-5..30i64).prop_map(|secs| Node::new().clock + time::Duration::seconds(secs)),
+    )
+}
+
 fn kind() -> impl Strategy<Value = FaultKind> {
     (0..FaultKind::ALL.len()).prop_map(|i| FaultKind::ALL[i])
 }
@@ -62,8 +70,13 @@ fn operation() -> impl Strategy<Value = Op> {
         3 => reason().prop_map(|reason| Op::Fixed(Operation::Set { reason })),
         1 => Just(Op::Fixed(Operation::SetFlag)),
         2 => Just(Op::Fixed(Operation::ReleaseAll)),
-        6 => (types, reason()).prop_map(|(t, reason)| Op::Fixed(Operation::Add {
-            entry_type: t.to_owned(), reason, extra: Some("{}".to_owned()) })),
+        9 => (types, reason(), prop::option::of("[AB]"), time(), time()).prop_map(|(t, reason, reference, from, until)| {
+            let is_window = t == entry_types::SCHEDULED_WINDOW;
+            let (from, until) = (from.filter(|_| is_window), until.filter(|_| t != entry_types::LEGAL_HOLD));
+            let extra = Some("{}".to_owned());
+            Op::Fixed(Operation::Add(NewEntry { entry_type: t.to_owned(), reason, extra, reference, from, until }))
+        }),
+        3 => Just(Op::Fixed(Operation::AdvanceWindows)),
         5 => (0..8usize, reason()).prop_map(|(n, note)| Op::ReleaseNth(n, note)),
         2 => (kind(), reason()).prop_map(|(kind, reason)| Op::Fixed(Operation::AssertFault {
             kind, reason, extra: serde_json::Map::new() })),
@@ -103,7 +116,7 @@ proptest! {
                     let operation = match operation {
                         Op::Fixed(operation) => operation,
                         Op::ReleaseNth(n, note) => Operation::Release {
-                            entry: node.locked.entries.get(n).map_or(Uuid::from_u128(9), |e| e.uuid),
+                            entry: node.locked.entries.iter().chain(&node.locked.planned).nth(n).map_or(Uuid::from_u128(9), |e| e.uuid),
                             note,
                         },
                     };
@@ -150,22 +163,50 @@ fn assert_valid_plan(
         extra["fault"].as_str().unwrap().to_owned()
     });
     assert_eq!(kind, after.node.fault, "fault entry and column agree");
-    let keys: HashSet<_> =
-        after.entries.iter().map(|e| (&e.entry_type, e.scope, &e.asserted_by_project)).collect();
-    assert_eq!(keys.len(), after.entries.len(), "one hold per type, scope and project");
-    // Only an authorised caller releases a typed entry. Only the caller's own power lock can be modified.
+    let keys: HashSet<_> = after
+        .entries
+        .iter()
+        .map(|e| {
+            (
+                &e.entry_type,
+                e.scope,
+                &e.asserted_by_project,
+                &e.reference,
+                e.locks_power().then_some(&e.asserted_by),
+            )
+        })
+        .collect();
+    assert_eq!(
+        keys.len(),
+        after.entries.len(),
+        "one hold per type, scope, project, reference and lock holder"
+    );
+    for (index, window) in after.planned.iter().enumerate() {
+        assert!(window.planned_start() < window.planned_end());
+        let mut earlier = after.planned[..index].iter().filter(|other| other.has_key_of(window));
+        assert!(earlier.all(|other| other.planned_end() <= window.planned_start()), "{:?}", after.planned);
+    }
+    // Only an authorised caller releases a typed entry. Only its author modifies one.
     for entry in before.entries.iter().filter(|e| !entry_types::is_reserved(&e.entry_type)) {
         match after.entries.iter().find(|e| e.uuid == entry.uuid) {
-            Some(survivor) if entry.locks_power() && entry.asserted_by == actor.user => {
-                assert!(survivor == entry || matches!(operation, Operation::Add { .. }));
+            Some(survivor)
+                if (entry.locks_power() || entry.is_window() || entry.has_reference())
+                    && entry.asserted_by == actor.user =>
+            {
+                assert!(survivor == entry || matches!(operation, Operation::Add(_)));
             }
             Some(survivor) => assert_eq!(survivor, entry),
+            None if *operation == Operation::AdvanceWindows => {
+                assert!(entry.is_window() && entry.planned_end() <= Some(plan.audit()[0].at));
+            }
             None => {
+                assert!(!entry.has_reference() || matches!(operation, Operation::Release { .. }));
                 let has_note = matches!(operation, Operation::Release { note, .. } if is_note(note));
                 assert!(
                     !entry.locks_power() || entry.asserted_by == actor.user || has_note,
                     "{operation:?} {actor:?}"
                 );
+                assert!(!entry.is_legal_hold() || has_note);
                 assert!(policy && actor.check_floor(entry).is_ok(), "{entry:?} ended by {actor:?}");
                 assert!(matches!(
                     operation,
@@ -184,7 +225,10 @@ fn assert_valid_plan(
         }
     }
     // Every change to the entries or the flag is recorded.
-    if before.entries != after.entries || before.node.maintenance != after.node.maintenance {
+    if before.entries != after.entries
+        || before.planned.len() != after.planned.len()
+        || before.node.maintenance != after.node.maintenance
+    {
         assert!(!plan.audit().is_empty());
     }
     if before.entries != after.entries && !matches!(operation, Operation::DeleteNode) {
@@ -200,25 +244,33 @@ fn assert_valid_denial(before: &LockedNode, denial: &Denial, actor: &Authority, 
         Denial::Blocked(blockers) => {
             assert!(!blockers.is_empty());
             for blocker in blockers {
-                let entry = before.entries.iter().find(|e| e.uuid == blocker.uuid).unwrap();
+                let entry =
+                    before.entries.iter().chain(&before.planned).find(|e| e.uuid == blocker.uuid).unwrap();
                 match &blocker.reason {
                     BlockerReason::Policy => assert!(!policy),
-                    BlockerReason::LockedBy(user, _) => {
+                    BlockerReason::LockedBy(user, _) | BlockerReason::OwnLock(user) => {
                         assert!(entry.locks_power() && user == &entry.asserted_by);
+                        assert!(actor.check_floor(entry).is_ok());
+                    }
+                    BlockerReason::LegalHold(reference) | BlockerReason::Referenced(_, reference) => {
+                        assert!(entry.has_reference() && reference == &entry.reference);
                         assert!(actor.check_floor(entry).is_ok());
                     }
                     _ => assert!(actor.check_floor(entry).is_err()),
                 }
             }
         }
-        Denial::Duplicate { existing } => assert!(before.entries.contains(existing)),
+        Denial::Duplicate { existing } => {
+            assert!(before.entries.contains(existing) || before.planned.contains(existing))
+        }
         Denial::NoAuthority => assert_eq!(actor.scope, None),
         Denial::SystemOnly(name) => {
-            assert!(entry_types::locks_power(name) && actor.scope != Some(Scope::System));
+            assert!(entry_types::find(name).unwrap().system_only && actor.scope != Some(Scope::System));
         }
         Denial::UnknownType(name) => assert_eq!(name, "nonsense"),
         Denial::ReservedType(name) => assert!(entry_types::is_reserved(name)),
         Denial::BadText { .. } => panic!("{denial}"),
-        Denial::NoSuchEntry(_) => {}
+        Denial::ReferenceNeedsSystemScope => assert_ne!(actor.scope, Some(Scope::System)),
+        Denial::NoSuchEntry(_) | Denial::BadField(_) => {}
     }
 }

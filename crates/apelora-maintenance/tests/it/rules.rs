@@ -1,6 +1,6 @@
 //! Tests how a node's entries determine its maintenance flag and `maintenance_reason`.
 
-use apelora_maintenance::{Authority, Denial, MIGRATION, Operation, Outcome, Scope};
+use apelora_maintenance::{Authority, Denial, MIGRATION, NewEntry, Operation, Outcome, Scope};
 
 use crate::support::{Node, add, authority, lessee, operator, owner, set};
 
@@ -327,8 +327,13 @@ fn an_entry_of_a_type_unknown_here_is_shown_kept_and_guarded() {
 #[test]
 fn the_synthesised_reason_is_cut_on_a_character_boundary() {
     let mut node = Node::new();
-    let long =
-        |t: &str| Operation::Add { entry_type: t.into(), reason: Some("ü".repeat(32_000)), extra: None };
+    let long = |t: &str| {
+        Operation::Add(NewEntry {
+            entry_type: t.into(),
+            reason: Some("ü".repeat(32_000)),
+            ..NewEntry::default()
+        })
+    };
     node.change(&long("operator_hold"), &operator()).unwrap();
     node.change(&long("hardware_failure"), &operator()).unwrap();
     let reason = node.reason().unwrap();

@@ -1,7 +1,7 @@
 //! An in-memory node for tests. It applies plans in the same way as the SQL store.
 
 use apelora_maintenance::{
-    Authority, Denial, Entry, LockedNode, NodeFacts, Operation, Plan, Scope, Stamp, plan,
+    Authority, Denial, Entry, LockedNode, NewEntry, NodeFacts, Operation, Plan, Scope, Stamp, plan,
 };
 use time::{Date, Duration, Month, PrimitiveDateTime, Time};
 use uuid::Uuid;
@@ -27,7 +27,7 @@ impl Node {
         };
         let midnight = Time::from_hms(0, 0, 0).unwrap();
         Self {
-            locked: LockedNode { node: facts, entries: Vec::new() },
+            locked: LockedNode { node: facts, ..LockedNode::default() },
             rows: Vec::new(),
             next_row: 1,
             clock: PrimitiveDateTime::new(Date::from_calendar_date(2026, Month::June, 10).unwrap(), midnight),
@@ -77,13 +77,15 @@ impl Node {
             row.extra.clone_from(&change.extra);
         }
         for entry in plan.insertions() {
-            let key = |e: &Entry| (e.entry_type.clone(), e.scope, e.asserted_by_project.clone());
-            assert!(self.rows.iter().all(|(_, e)| key(e) != key(entry) && e.uuid != entry.uuid), "{entry:?}");
+            assert!(self.rows.iter().all(|(_, e)| !e.has_key_of(entry) && e.uuid != entry.uuid), "{entry:?}");
             self.rows.push((self.next_row, entry.clone()));
             self.next_row += 1;
         }
         self.rows.sort_by_key(|(row, e)| (e.asserted_at, *row));
         self.locked.entries = self.rows.iter().map(|(_, e)| e.clone()).collect();
+        self.locked.planned.retain(|e| !plan.planned_deletions().contains(&e.uuid));
+        self.locked.planned.extend_from_slice(plan.planned_insertions());
+        self.locked.planned.sort_by_key(Entry::planned_start);
         self.locked.node.maintenance = plan.flag();
         self.locked.node.maintenance_reason = plan.reason().map(str::to_owned);
         self.locked.node.fault = plan.fault().map(str::to_owned);
@@ -135,7 +137,11 @@ pub fn authority(scope: Option<Scope>, user: &str, project: &str) -> Authority {
 }
 
 pub fn add(entry_type: &str) -> Operation {
-    Operation::Add { entry_type: entry_type.into(), reason: Some("why".into()), extra: None }
+    Operation::Add(NewEntry {
+        entry_type: entry_type.into(),
+        reason: Some("why".into()),
+        ..NewEntry::default()
+    })
 }
 
 pub fn set(reason: &str) -> Operation {

@@ -92,6 +92,7 @@ fn entry(values: &Value) -> Entry {
         asserted_by_project: values["asserted_by_project"].as_str().unwrap().to_owned(),
         asserted_at: datetime!(2026-01-01 0:00),
         extra: None,
+        reference: String::new(),
     }
 }
 

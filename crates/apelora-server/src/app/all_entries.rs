@@ -2,15 +2,52 @@
 
 use apelora_maintenance::NodeFacts;
 use apelora_store::{EntryNode, EntryQuery, EntryWithNode, StoreError};
+use time::PrimitiveDateTime;
 
 use super::maintenance::{RedactedEntry, redact_entry};
 use super::{App, store_error};
 use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
+use crate::machine_accounts;
 
 /// How many more entries to fetch at a time when filtering leaves too few for a page.
 const REFILL_LIMIT: u32 = 1_000;
+
+/// Which entries a list contains. An entry must meet every condition.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct EntrySelection {
+    pub(crate) stale: bool,
+    /// Planned windows instead of active entries.
+    pub(crate) planned: bool,
+    pub(crate) overdue: bool,
+    pub(crate) entry_type: Option<String>,
+    pub(crate) reference: Option<String>,
+    pub(crate) author: Option<String>,
+    /// A part of the reason, the reference or the node's name, in lower case.
+    pub(crate) text: Option<String>,
+    pub(crate) before: Option<PrimitiveDateTime>,
+    pub(crate) since: Option<PrimitiveDateTime>,
+}
+
+impl EntrySelection {
+    /// It looks only at the redacted entry, so that nobody can guess hidden text by filtering for it.
+    fn contains(&self, visible: &VisibleEntry) -> bool {
+        let entry = &visible.redacted.entry;
+        let is =
+            |wanted: &Option<String>, value: &str| wanted.as_deref().is_none_or(|wanted| wanted == value);
+        let texts = [entry.reason.as_deref(), Some(entry.reference.as_str()), visible.node.name.as_deref()];
+        let has_text = |part: &str| texts.iter().flatten().any(|text| text.to_lowercase().contains(part));
+        (visible.stale || !self.stale)
+            && (visible.redacted.overdue || !self.overdue)
+            && is(&self.entry_type, &entry.entry_type)
+            && is(&self.reference, &entry.reference)
+            && is(&self.author, &entry.asserted_by)
+            && self.before.is_none_or(|before| entry.asserted_at < before)
+            && self.since.is_none_or(|since| entry.asserted_at >= since)
+            && self.text.as_deref().is_none_or(has_text)
+    }
+}
 
 /// A page of entries, limited to what the caller may see.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,7 +76,7 @@ impl App {
         &self,
         caller: &Caller,
         visible_nodes: VisibleNodes,
-        stale_only: bool,
+        selection: &EntrySelection,
         marker: Option<String>,
         limit: u32,
     ) -> Result<EntryPage, ApiError> {
@@ -47,7 +84,9 @@ impl App {
             VisibleNodes::All => None,
             VisibleNodes::Project(project) => Some(project),
         };
-        let mut query = EntryQuery { project, below_system: stale_only, marker, limit };
+        let mut query =
+            EntryQuery { project, below_system: selection.stale, planned: selection.planned, marker, limit };
+        let now = self.now();
         let mut entries = Vec::new();
         loop {
             let page = self.store.entries_of_all_nodes(&query).await.map_err(|failure| match failure {
@@ -62,7 +101,8 @@ impl App {
             let is_full = page.len() == query.limit as usize;
             for placed in page {
                 entries.extend(
-                    redact_if_visible(caller, placed).filter(|redacted| redacted.stale || !stale_only),
+                    redact_if_visible(caller, placed, selection.planned, now)
+                        .filter(|visible| selection.contains(visible)),
                 );
                 if entries.len() == limit as usize {
                     return Ok(EntryPage { entries, has_more: true });
@@ -78,7 +118,12 @@ impl App {
 }
 
 /// Redacts an entry for the caller. Returns `None` if the caller may not see the entry at all.
-fn redact_if_visible(caller: &Caller, placed: EntryWithNode) -> Option<VisibleEntry> {
+fn redact_if_visible(
+    caller: &Caller,
+    placed: EntryWithNode,
+    planned: bool,
+    now: PrimitiveDateTime,
+) -> Option<VisibleEntry> {
     let EntryWithNode { node, entry } = placed;
     let facts = NodeFacts {
         uuid: node.uuid.clone(),
@@ -90,6 +135,7 @@ fn redact_if_visible(caller: &Caller, placed: EntryWithNode) -> Option<VisibleEn
     let stale = entry.is_stale(node.owner.as_deref(), node.lessee.as_deref());
     let authority = authorise::authority(caller, &facts);
     let releasable = authority.check_floor(&entry).is_ok()
+        && machine_accounts::may_release(caller, &entry)
         && authorise::may_release(
             caller,
             &facts,
@@ -97,6 +143,6 @@ fn redact_if_visible(caller: &Caller, placed: EntryWithNode) -> Option<VisibleEn
             authorise::ENTRY_REMOVE,
             authorise::MAINTENANCE_CLEAR,
         );
-    let redacted = redact_entry(entry, &authority);
+    let redacted = redact_entry(entry, planned, &authority, now);
     Some(VisibleEntry { node, redacted, stale, releasable })
 }

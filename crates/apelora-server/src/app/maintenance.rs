@@ -2,6 +2,7 @@
 
 use apelora_maintenance::{Authority, Entry, LockedNode, Operation, Plan, Scope, Stamp, entry_types, plan};
 use apelora_store::{ChangedNode, NodeColumn, NodeKey};
+use time::PrimitiveDateTime;
 use uuid::Uuid;
 
 use super::{App, RequestContext, check_access, store_error};
@@ -25,6 +26,10 @@ pub(crate) struct RedactedEntry {
     pub(crate) entry: Entry,
     /// Whether the user who created the entry is hidden from the caller.
     pub(crate) asserter_hidden: bool,
+    /// Whether this is a window that has not started.
+    pub(crate) planned: bool,
+    /// Whether the planned end has passed.
+    pub(crate) overdue: bool,
 }
 
 /// The changes that an API caller may make to a node's entries.
@@ -32,7 +37,7 @@ pub(crate) struct RedactedEntry {
 pub(crate) struct PermittedChanges {
     /// The types that the caller may add.
     pub(crate) add: Vec<&'static str>,
-    /// The entries that the caller may release.
+    /// The entries that the caller may release, and the planned windows that they may cancel.
     pub(crate) release: Vec<Uuid>,
 }
 
@@ -52,18 +57,19 @@ impl App {
             && authorise::authorise(caller, authorise::ENTRY_ADD, Some(&current.node)).is_ok();
         let stamp = self.stamp();
         let may_release = |entry: &Entry| {
-            // Pass a dummy note, because releasing another person's power lock requires one.
+            // Pass a dummy note, because some releases require one.
             let operation = Operation::Release { entry: entry.uuid, note: Some("preview".to_owned()) };
             plan_operation(caller, &operation, &current, authorise::ENTRY_REMOVE, &stamp).is_ok()
         };
         Ok(PermittedChanges {
             add: entry_types::assertable()
-                .filter(|entry_type| may_add && (is_operator || !entry_type.locks_power))
+                .filter(|entry_type| may_add && (is_operator || !entry_type.system_only))
                 .map(|entry_type| entry_type.name)
                 .collect(),
             release: current
                 .entries
                 .iter()
+                .chain(&current.planned)
                 .filter(|entry| may_release(entry))
                 .map(|entry| entry.uuid)
                 .collect(),
@@ -103,10 +109,9 @@ impl App {
         let entry = changed.entry.ok_or_else(ApiError::internal)?;
         let facts = changed.row.facts();
         let reader = authorise::authority(cx.caller, &facts);
-        Ok((
-            NodeEntries { node_uuid: facts.uuid, entries: vec![redact_entry(entry, &reader)] },
-            changed.is_new,
-        ))
+        let is_planned = changed.entries.iter().all(|active| active.uuid != entry.uuid);
+        let entries = vec![redact_entry(entry, is_planned, &reader, self.now())];
+        Ok((NodeEntries { node_uuid: facts.uuid, entries }, changed.is_new))
     }
 
     /// Releases one entry (DELETE …/maintenance/{entry}).
@@ -137,19 +142,19 @@ impl App {
         plan_operation(cx.caller, &Operation::ReleaseAll, &current, cx.rule, &self.stamp()).map(drop)
     }
 
-    /// Lists a node's active entries (GET …/maintenance).
+    /// Lists a node's active entries, followed by its planned windows (GET …/maintenance).
     pub(crate) async fn entries(
         &self,
         cx: RequestContext<'_>,
         ident: &Ident,
     ) -> Result<NodeEntries, ApiError> {
-        let LockedNode { node, entries } = self.node_with_entries(cx, ident).await?;
+        let LockedNode { node, entries, planned } = self.node_with_entries(cx, ident).await?;
         check_access(cx, &ident.text, cx.rule.into(), &node)?;
         let reader = authorise::authority(cx.caller, &node);
-        Ok(NodeEntries {
-            node_uuid: node.uuid,
-            entries: entries.into_iter().map(|entry| redact_entry(entry, &reader)).collect(),
-        })
+        let now = self.now();
+        let active = entries.into_iter().map(|entry| redact_entry(entry, false, &reader, now));
+        let planned = planned.into_iter().map(|window| redact_entry(window, true, &reader, now));
+        Ok(NodeEntries { node_uuid: node.uuid, entries: active.chain(planned).collect() })
     }
 
     /// Reads one entry (GET …/maintenance/{entry}).
@@ -185,7 +190,7 @@ impl App {
     ) -> Result<ChangedNode, ApiError> {
         let row = self.node(cx, ident, rule, &[NodeColumn::Id]).await?;
         // The planner refuses a power lock of any other caller.
-        if matches!(operation, Operation::Add { entry_type, .. } if entry_types::locks_power(entry_type))
+        if matches!(operation, Operation::Add(new) if entry_types::locks_power(&new.entry_type))
             && authorise::authority(cx.caller, &row.facts()).scope == Some(Scope::System)
         {
             self.check_power_lock(&row).await?;
@@ -232,16 +237,16 @@ fn may_be_blocked(operation: &Operation) -> bool {
     matches!(operation, Operation::Release { .. } | Operation::ReleaseAll)
 }
 
-/// Removes an entry's creator and fault details if the caller may not see them. No other function redacts
-/// entries.
-pub(super) fn redact_entry(mut entry: Entry, reader: &Authority) -> RedactedEntry {
+/// Removes what the caller may not see of an entry or a planned window. Every entry in a response passes here.
+pub(super) fn redact_entry(
+    entry: Entry,
+    planned: bool,
+    reader: &Authority,
+    now: PrimitiveDateTime,
+) -> RedactedEntry {
     let asserter_hidden = entry.hides_asserter_from(reader.scope);
-    if asserter_hidden {
-        entry.asserted_by.clear();
-        entry.asserted_by_project.clear();
-    }
-    entry.extra = entry.extra_for(reader.scope);
-    RedactedEntry { entry, asserter_hidden }
+    let entry = entry.redacted_for(reader.scope);
+    RedactedEntry { overdue: entry.is_overdue(now), entry, asserter_hidden, planned }
 }
 
 /// Parses an entry id, which must be a complete UUID.
@@ -273,10 +278,11 @@ mod tests {
             asserted_by_project: "p1".to_owned(),
             asserted_at: datetime!(2026-07-01 00:00:00),
             extra: None,
+            reference: String::new(),
         };
         let reader =
             Authority { scope: reader, user: "reader".to_owned(), project: reader_project.to_owned() };
-        let redacted = redact_entry(entry, &reader);
+        let redacted = redact_entry(entry, false, &reader, datetime!(2026-07-01 00:00:00));
         assert_eq!(redacted.asserter_hidden, redacted.entry.asserted_by.is_empty());
         (!redacted.asserter_hidden)
             .then_some((redacted.entry.asserted_by, redacted.entry.asserted_by_project))

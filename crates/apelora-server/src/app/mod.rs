@@ -16,7 +16,7 @@ use apelora_store::{
 };
 use tracing::error;
 
-pub(crate) use all_entries::VisibleEntry;
+pub(crate) use all_entries::{EntrySelection, VisibleEntry};
 pub(crate) use history::RedactedRecord;
 pub(crate) use maintenance::{NodeEntries, PermittedChanges, RedactedEntry};
 pub(crate) use member_nodes::binding_remedy;

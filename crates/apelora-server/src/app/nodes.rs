@@ -57,7 +57,7 @@ impl App {
         let first_entry = if new.maintenance {
             let facts = NodeRow::from_cells(fields.cells().iter().cloned()).facts();
             let authority = authorise::authority(cx.caller, &facts);
-            let empty_node = LockedNode { node: facts, entries: Vec::new() };
+            let empty_node = LockedNode { node: facts, ..LockedNode::default() };
             Some(plan(&Operation::SetFlag, &empty_node, &authority, &mut |_| false, &stamp)?)
         } else {
             None

@@ -3,7 +3,8 @@
 //! Source: tests/data/ironic/README.md section 4; docs/maintenance.md, *Entries*.
 
 use apelora_api::{Link, MaintenanceEntries, MaintenanceEntry, OpenEnum};
-use apelora_maintenance::{Operation, json};
+use apelora_maintenance::entry_types::{LEGAL_HOLD, SCHEDULED_WINDOW};
+use apelora_maintenance::{NewEntry, Operation, json};
 use http::StatusCode;
 use serde_json::Value;
 
@@ -12,6 +13,7 @@ use crate::Microversion;
 use crate::app::{NodeEntries, RedactedEntry};
 use crate::args::{self, Args};
 use crate::error::ApiError;
+use crate::maintenance_version::{HEADER_1_1, TypedVersion};
 use crate::response::{Success, json_text};
 
 /// Handles `PUT …/maintenance`.
@@ -37,10 +39,15 @@ pub(super) async fn clear(call: &RoutedRequest<'_>) -> Result<Success, ApiError>
 
 /// Handles `GET …/maintenance`.
 pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
-    call.request.query().deny_unknown(&[])?;
+    let (args, version) = (call.request.query(), TypedVersion::of(call.request)?);
+    args.deny_unknown(if version >= TypedVersion::V1_1 { &["planned"] } else { &[] })?;
+    let planned = args.bool("planned")?.unwrap_or(false);
     let NodeEntries { node_uuid, entries } = call.app.entries(call.cx, call.ident()?).await?;
-    let maintenance =
-        entries.into_iter().map(|redacted| entry_to_response(call.base, &node_uuid, redacted)).collect();
+    let maintenance = entries
+        .into_iter()
+        .filter(|redacted| redacted.planned == planned)
+        .map(|redacted| entry_to_response(call.base, &node_uuid, redacted, version))
+        .collect();
     json_text(&MaintenanceEntries { maintenance }).map(Success::json)
 }
 
@@ -54,7 +61,7 @@ pub(super) async fn show(call: &RoutedRequest<'_>) -> Result<Success, ApiError> 
 /// Handles `POST …/maintenance`.
 pub(super) async fn add(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     call.request.query().deny_unknown(&[])?;
-    let operation = parse_new_entry(call.request.json()?)?;
+    let operation = Operation::Add(parse_new_entry(call.request.json()?, TypedVersion::of(call.request)?)?);
     let (node_entries, is_new) = call.app.add_entry(call.cx, call.ident()?, &operation).await?;
     let (location, body) = render_single_entry(call, node_entries)?;
     Ok(if is_new { Success::created(location, body) } else { Success::json(body) })
@@ -70,7 +77,7 @@ pub(super) async fn release(call: &RoutedRequest<'_>) -> Result<Success, ApiErro
 }
 
 /// Parses the body of a request to create a maintenance entry.
-fn parse_new_entry(body: Value) -> Result<Operation, ApiError> {
+fn parse_new_entry(body: Value, version: TypedVersion) -> Result<NewEntry, ApiError> {
     let Value::Object(members) = body else {
         return Err(ApiError::bad_request(format!(
             "The request body must be an object with type, reason and extra: {}",
@@ -79,17 +86,38 @@ fn parse_new_entry(body: Value) -> Result<Operation, ApiError> {
     };
     let mut args = Args::default();
     args.merge(members);
-    args.deny_unknown(&["type", "reason", "extra"])?;
+    if version < TypedVersion::V1_1 {
+        refuse_newer_features(&args)?;
+    }
+    args.deny_unknown(&["type", "reason", "extra", "reference", "from", "until"])?;
     let extra = match args.get("extra") {
         None => None,
         Some(Value::Object(extra)) => Some(json::to_string(extra).map_err(|_| ApiError::internal())?),
         Some(other) => return Err(args::type_error("object", "extra", other)),
     };
-    Ok(Operation::Add {
+    Ok(NewEntry {
         entry_type: args.mandatory_text("type")?.to_owned(),
         reason: args.text("reason")?.map(str::to_owned),
         extra,
+        reference: args.text("reference")?.map(str::to_owned),
+        from: args.zoned_time("from")?,
+        until: args.zoned_time("until")?,
     })
+}
+
+/// Refuses the fields and types that version 1.0 does not have.
+fn refuse_newer_features(args: &Args) -> Result<(), ApiError> {
+    let field = ["reference", "from", "until"].into_iter().find(|name| args.get(name).is_some());
+    let entry_type = args.get("type").and_then(Value::as_str);
+    let feature = match (field, entry_type) {
+        (Some(field), _) => format!("The field {field}"),
+        (None, Some(name @ (LEGAL_HOLD | SCHEDULED_WINDOW))) => format!("Maintenance type '{name}'"),
+        _ => return Ok(()),
+    };
+    Err(ApiError::bad_request(format!(
+        "{feature} needs a newer version of the typed API. Upgrade your client, or send the header \
+         OpenStack-API-Version: {HEADER_1_1}"
+    )))
 }
 
 /// Returns the `Location` header and the body for a single entry.
@@ -99,7 +127,8 @@ fn render_single_entry(
 ) -> Result<(String, String), ApiError> {
     let redacted = node_entries.entries.into_iter().next().ok_or_else(ApiError::internal)?;
     let location = url(call.base, &node_entries.node_uuid, &redacted);
-    let body = json_text(&entry_to_response(call.base, &node_entries.node_uuid, redacted))?;
+    let version = TypedVersion::of(call.request)?;
+    let body = json_text(&entry_to_response(call.base, &node_entries.node_uuid, redacted, version))?;
     Ok((location, body))
 }
 
@@ -108,9 +137,15 @@ fn url(base: &str, node_uuid: &str, redacted: &RedactedEntry) -> String {
 }
 
 /// Converts a maintenance entry to its API representation.
-pub(crate) fn entry_to_response(base: &str, node_uuid: &str, redacted: RedactedEntry) -> MaintenanceEntry {
+pub(crate) fn entry_to_response(
+    base: &str,
+    node_uuid: &str,
+    redacted: RedactedEntry,
+    version: TypedVersion,
+) -> MaintenanceEntry {
     let links = vec![Link { href: url(base, node_uuid, &redacted), rel: "self".to_owned() }];
-    let RedactedEntry { entry, asserter_hidden } = redacted;
+    let RedactedEntry { entry, asserter_hidden, planned, overdue } = redacted;
+    let is_1_1 = version >= TypedVersion::V1_1;
     let asserter = |text| Some(text).filter(|_| !asserter_hidden);
     MaintenanceEntry {
         uuid: entry.uuid.to_string(),
@@ -122,5 +157,8 @@ pub(crate) fn entry_to_response(base: &str, node_uuid: &str, redacted: RedactedE
         asserted_at: json::format_iso(entry.asserted_at),
         extra: entry.extra.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default(),
         links,
+        reference: is_1_1.then_some(entry.reference),
+        planned: is_1_1.then_some(planned),
+        overdue: is_1_1.then_some(overdue),
     }
 }

@@ -1,17 +1,19 @@
 //! Handlers for listing the entries of all nodes, and for checking permission to release entries.
 
 use apelora_api::{MaintainedNode, NodeEntry, NodeEntryPage};
+use apelora_maintenance::entry_types;
 use apelora_store::EntryNode;
 use axum::extract::Path;
 use http::StatusCode;
 
 use super::extractors::{AllowedRequest, Json};
 use crate::Microversion;
-use crate::app::{RequestContext, VisibleEntry};
-use crate::args::PAGE_MAX;
+use crate::app::{EntrySelection, RequestContext, VisibleEntry};
+use crate::args::{Args, PAGE_MAX};
 use crate::baremetal::entry_to_response;
 use crate::baremetal_route::Ident;
 use crate::error::ApiError;
+use crate::maintenance_version::TypedVersion;
 use crate::response::Success;
 
 const ENTRIES: &str = "/apelora/v1/maintenance";
@@ -23,6 +25,14 @@ const ENTRIES: &str = "/apelora/v1/maintenance";
     operation_id = "ListAllEntries",
     params(
         ("stale" = Option<String>, Query, description = "`true`: only entries whose project is neither owner nor lessee of the node any more"),
+        ("planned" = Option<String>, Query, description = "`true`: windows that have not started, the earliest first, instead of active entries"),
+        ("overdue" = Option<String>, Query, description = "`true`: only entries whose `extra.until` has passed"),
+        ("type" = Option<String>, Query, description = "Only entries of this type"),
+        ("reference" = Option<String>, Query, description = "Only entries with exactly this reference"),
+        ("author" = Option<String>, Query, description = "Only entries that this user asserted"),
+        ("text" = Option<String>, Query, description = "Only entries whose reason, reference or node name contains this text, in any letter case"),
+        ("before" = Option<String>, Query, description = "Only entries asserted before this time: ISO 8601 with a zone"),
+        ("since" = Option<String>, Query, description = "Only entries asserted at or after this time: ISO 8601 with a zone"),
         ("limit" = Option<String>, Query, description = "Entries on a page, 1 to 1000"),
         ("marker" = Option<String>, Query, description = "The uuid of the last entry of the page before"),
     ),
@@ -30,18 +40,59 @@ const ENTRIES: &str = "/apelora/v1/maintenance";
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<NodeEntryPage>, ApiError> {
     let args = call.request.query();
-    args.deny_unknown(&["limit", "marker", "stale"])?;
-    let stale = args.bool("stale")?.unwrap_or(false);
+    args.deny_unknown(&[
+        "limit",
+        "marker",
+        "stale",
+        "planned",
+        "overdue",
+        "type",
+        "reference",
+        "author",
+        "text",
+        "before",
+        "since",
+    ])?;
+    let version = TypedVersion::of(&call.request)?;
+    let selection = parse_selection(&args)?;
     let marker = args.uuid("marker")?;
     let limit = args.limit(PAGE_MAX)?;
     let nodes = call.access.visible_nodes.clone();
-    let page = call.app.entries_of_all_nodes(&call.caller, nodes, stale, marker, limit).await?;
-    let next = page.entries.last().filter(|_| page.has_more).map(|last| {
-        let stale = if stale { "stale=true&" } else { "" };
-        format!("{}{ENTRIES}?{stale}limit={limit}&marker={}", call.base, last.redacted.entry.uuid)
-    });
-    let maintenance = page.entries.into_iter().map(|placed| to_response(&call.base, placed)).collect();
+    let page = call.app.entries_of_all_nodes(&call.caller, nodes, &selection, marker, limit).await?;
+    let last = page.entries.last().filter(|_| page.has_more);
+    let next = last.map(|last| args.next_page_url(&call.base, ENTRIES, last.redacted.entry.uuid));
+    let maintenance =
+        page.entries.into_iter().map(|placed| to_response(&call.base, placed, version)).collect();
     Ok(Json(NodeEntryPage { maintenance, next }))
+}
+
+fn parse_selection(args: &Args) -> Result<EntrySelection, ApiError> {
+    // An empty filter is most likely an unset variable. It must not select entries that are then released.
+    let text = |name: &str| match args.text(name)?.map(str::trim) {
+        Some("") => {
+            Err(ApiError::bad_request(format!("The filter {name} is empty. Give a value, or leave it out")))
+        }
+        value => Ok(value.map(str::to_owned)),
+    };
+    let entry_type = text("type")?;
+    if let Some(name) = entry_type.as_deref().filter(|name| entry_types::find(name).is_none()) {
+        let known: Vec<_> = entry_types::TYPES.iter().map(|known| known.name).collect();
+        return Err(ApiError::bad_request(format!(
+            "Unknown maintenance type '{name}'. Known types are: {}",
+            known.join(", ")
+        )));
+    }
+    Ok(EntrySelection {
+        stale: args.bool("stale")?.unwrap_or(false),
+        planned: args.bool("planned")?.unwrap_or(false),
+        overdue: args.bool("overdue")?.unwrap_or(false),
+        entry_type,
+        reference: text("reference")?,
+        author: text("author")?,
+        text: text("text")?.map(|text| text.to_lowercase()),
+        before: args.zoned_time("before")?,
+        since: args.zoned_time("since")?,
+    })
 }
 
 /// Checks whether the caller may release all maintenance entries of a node.
@@ -64,9 +115,9 @@ pub(super) async fn check_release(
     Ok(Success::empty(StatusCode::NO_CONTENT))
 }
 
-fn to_response(base: &str, placed: VisibleEntry) -> NodeEntry {
+fn to_response(base: &str, placed: VisibleEntry, version: TypedVersion) -> NodeEntry {
     let VisibleEntry { node, redacted, stale, releasable } = placed;
-    let entry = entry_to_response(base, &node.uuid, redacted);
+    let entry = entry_to_response(base, &node.uuid, redacted, version);
     let EntryNode { uuid, name, owner, lessee } = node;
     NodeEntry { node: MaintainedNode { uuid, name, owner, lessee }, entry, stale, releasable }
 }

@@ -21,7 +21,7 @@ use utoipa::openapi::{
 use crate::Microversion;
 use crate::authorise::RuleName;
 use crate::baremetal::endpoints::{ApiEndpoint, ApiOperation, ENDPOINTS};
-use crate::microversion::LEGACY_HEADER;
+use crate::microversion::{LEGACY_HEADER, STANDARD_HEADER};
 use schemas::{Error, MaintenanceReason};
 
 /// Returns the OpenAPI document as JSON, merged with the cluster API's document `cluster`.
@@ -119,8 +119,19 @@ fn operation(endpoint: &ApiEndpoint) -> Operation {
         .summary(Some(endpoint.summary))
         .description(Some(description(endpoint.since, endpoint.rule)))
         .parameters(Some(common_parameters(endpoint.template)));
+    if endpoint.template.contains("/maintenance") {
+        let description = "`baremetal-maintenance 1.0` or `1.1`: the version of the typed API, instead of microversion 1.116";
+        operation = operation
+            .parameter(string_parameter(STANDARD_HEADER, ParameterIn::Header).description(Some(description)));
+    }
+    if endpoint.operation == ApiOperation::ListEntries {
+        let description =
+            "`true`: windows that have not started, instead of active entries. Since typed API 1.1";
+        operation = operation
+            .parameter(string_parameter("planned", ParameterIn::Query).description(Some(description)));
+    }
     if endpoint.operation == ApiOperation::ReleaseEntry {
-        let description = "Why the release is safe; needed for a power lock that somebody else asserted. At most 4,096 bytes";
+        let description = "Why the release is safe; needed for a legal hold, and for a power lock that somebody else asserted. At most 4,096 bytes";
         operation =
             operation.parameter(string_parameter("note", ParameterIn::Query).description(Some(description)));
     }
@@ -253,8 +264,11 @@ const BAD_REQUEST: ResponseSpec = with_body("400", "A field is invalid; the text
 const FORBIDDEN: ResponseSpec =
     with_body("403", "Policy, or entries that the caller may not release; the text names every one", "Error");
 const NOT_FOUND: ResponseSpec = with_body("404", "No such node or entry, or an older version", "Error");
-const DUPLICATE: ResponseSpec =
-    with_body("409", "The same type at the same scope from the same project is active already", "Error");
+const DUPLICATE: ResponseSpec = with_body(
+    "409",
+    "The same type, scope, project and reference is active already, or planned for that time",
+    "Error",
+);
 const LOCKED: ResponseSpec = with_body("409", "Another service holds the node's reservation", "Error");
 const ENTRY: &str = "MaintenanceEntry";
 
@@ -265,7 +279,7 @@ fn body_and_responses(endpoint: &ApiEndpoint) -> (Option<&'static str>, Vec<Resp
         ApiOperation::AddEntry => {
             let updated = with_body(
                 "200",
-                "The caller's own power lock was updated; omitted fields are unchanged",
+                "The caller's own power lock, window or hold with a reference was amended; omitted fields are unchanged",
                 ENTRY,
             );
             (

@@ -323,7 +323,7 @@ pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     let is_operator =
         authorise::authority(&page.request.caller, &NodeFacts::default()).scope == Some(Scope::System);
     let types: Vec<_> = entry_types::assertable()
-        .filter(|entry_type| is_operator || !entry_type.locks_power)
+        .filter(|entry_type| is_operator || !entry_type.system_only)
         .map(|entry_type| entry_type.name)
         .collect();
     Ok(Success::html(apelora_pages::add_holds(&page.viewer().await, &nodes, &types)))

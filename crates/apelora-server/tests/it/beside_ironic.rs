@@ -19,7 +19,7 @@ async fn nodes_are_created_through_the_ironic_that_manages_them() {
 }
 
 #[tokio::test]
-async fn a_program_releases_only_legacy_entries() {
+async fn a_program_releases_only_legacy_entries_and_its_own_holds() {
     // With `noauth`, every caller has this user name.
     let account = vec!["noauth".to_owned()];
     let lab = Lab::configured(|config| config.policy.authority.machine_accounts = account).await;
@@ -28,8 +28,13 @@ async fn a_program_releases_only_legacy_entries() {
     lab.call("PUT", path, Some(json!({"reason": "x"}))).await.expect(202);
     lab.call("DELETE", path, None).await.expect(204);
 
+    let own = lab.entry("n1", "operator_hold", "mine").await;
+    lab.call("DELETE", &format!("{path}/{own}"), None).await.expect(204);
+
+    let hold = lab.entry("n1", "operator_hold", "not mine").await;
+    lab.sql("UPDATE node_maintenance SET asserted_by = 'anna'").await;
+    assert_eq!(lab.get("/apelora/v1/maintenance").await["maintenance"][0]["releasable"], false);
     lab.call("PUT", path, Some(json!({"reason": "x"}))).await.expect(202);
-    let hold = lab.entry("n1", "operator_hold", "mine").await;
     let flag = json!([{"op": "replace", "path": "/maintenance", "value": false}]);
     for (method, path, body) in [
         ("DELETE", path.to_owned(), None),

@@ -34,8 +34,9 @@ async fn an_operators_lock_is_released_by_the_operator_or_with_a_note() {
     let again = cloud.call(&anna, "POST", &path, Some(lock("2026-07-03"))).await.expect(200).json();
     assert_eq!((&again["uuid"], &again["asserted_at"]), (&made["uuid"], &made["asserted_at"]));
     assert_eq!(again["extra"], json!({"until": "2026-07-03"}));
-    let refused = cloud.call(&ben, "POST", &path, Some(lock("2026-07-03"))).await.expect(409).fault();
-    assert!(refused.contains(&format!("by {}", user("system-admin"))), "{refused}");
+    // A colleague gets a lock of his own.
+    let second = cloud.call(&ben, "POST", &path, Some(lock("2026-07-03"))).await.expect(201).json();
+    assert_eq!(second["asserted_by"], "ben");
 
     let entry = format!("{path}/{}", made["uuid"].as_str().unwrap());
     let flag_down = json!([{"op": "replace", "path": "/maintenance", "value": false}]);

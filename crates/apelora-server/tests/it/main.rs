@@ -18,6 +18,7 @@ mod fields;
 mod gateway;
 mod goldens;
 mod history;
+mod holds;
 mod hostile;
 mod lab;
 mod large;

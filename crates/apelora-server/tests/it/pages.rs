@@ -68,7 +68,7 @@ async fn clients_find_typed_maintenance_and_request_it_by_its_own_version() {
             "microversion": "1.116",
             "service_type": "baremetal-maintenance",
             "min_version": "1.0",
-            "max_version": "1.0",
+            "max_version": "1.1",
         },
     });
     assert_eq!(service, expected);
@@ -134,9 +134,9 @@ async fn beside_an_ironic_typed_maintenance_has_only_its_own_version() {
         assert_eq!(answer.status, status, "{method} {path} {headers:?}: {}", answer.body);
     }
     // The error has the format of Ironic's own version errors.
-    let headers = [(SHARED, "baremetal-maintenance 1.1"), ("Accept", "application/json")];
+    let headers = [(SHARED, "baremetal-maintenance 1.2"), ("Accept", "application/json")];
     let refused = client::send(lab.address, "GET", path, &headers, None).await.expect(406);
-    assert!(refused.body.contains("The supported version range is: [1.0, 1.0]."), "{}", refused.body);
+    assert!(refused.body.contains("The supported version range is: [1.0, 1.1]."), "{}", refused.body);
     assert!(refused.body.contains("\\\"code\\\": 406"), "{}", refused.body);
 }
 

@@ -3,7 +3,7 @@
 use sea_query::{Expr, ExprTrait, Query};
 
 use super::table_sql::create_tables;
-use super::{core_tables, fencing_tables, ironic_database, message_tables};
+use super::{core_tables, fencing_tables, hold_tables, ironic_database, message_tables};
 use crate::engine::{Conn, DbError, Sql};
 use crate::{Cell, CellKind, ConnectError, Engine, SchemaStatus};
 
@@ -103,6 +103,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
             statements.extend(message_tables::create(engine));
             statements
         },
+    },
+    Migration {
+        version: 12,
+        name: "references of holds, a power lock for each person, and scheduled windows",
+        additive: true,
+        statements: hold_tables::add_references_and_windows,
     },
 ];
 

@@ -2,6 +2,7 @@
 
 mod core_tables;
 mod fencing_tables;
+mod hold_tables;
 mod ironic_database;
 mod message_tables;
 mod migrations;

@@ -2,22 +2,21 @@
 
 use std::collections::HashMap;
 
-use apelora_maintenance::{Entry, LockedNode, Plan, Scope, entry_types};
-use sea_query::{Cond, Expr, ExprTrait, Func, Order, Query};
+use apelora_maintenance::{Entry, LockedNode, Plan, entry_types};
+use sea_query::{Expr, ExprTrait, Func, Order, Query, SimpleExpr};
 use time::PrimitiveDateTime;
 
 use super::{CHUNK_SIZE, RowReader};
 use crate::engine::{Conn, DbError, ErrorClass};
-use crate::{CellKind, EntryCount, EntryNode, EntryQuery, EntryWithNode, NodeRow};
+use crate::{CellKind, NodeRow};
 
-const TABLE: &str = "node_maintenance";
+pub(super) const TABLE: &str = "node_maintenance";
 const NODES: &str = "nodes";
-/// The columns of `nodes` that are returned with each entry in a listing.
-const NODE_COLUMNS: [&str; 4] = ["uuid", "name", "owner", "lessee"];
 /// The object version that Ironic expects in each row.
 const VERSION: &str = "1.0";
 
-const COLUMNS: [(&str, CellKind); 8] = [
+/// The columns of an [`Entry`]. The table of planned windows has them too.
+pub(super) const COLUMNS: [(&str, CellKind); 9] = [
     ("uuid", CellKind::Text),
     ("type", CellKind::Text),
     ("reason", CellKind::Text),
@@ -26,9 +25,10 @@ const COLUMNS: [(&str, CellKind); 8] = [
     ("asserted_by_project", CellKind::Text),
     ("asserted_at", CellKind::Time),
     ("extra", CellKind::Json),
+    ("reference", CellKind::Text),
 ];
 
-fn parse_entry(mut row: RowReader) -> Result<Entry, DbError> {
+pub(super) fn parse_entry(mut row: RowReader) -> Result<Entry, DbError> {
     Ok(Entry {
         uuid: row.uuid()?,
         entry_type: row.text()?,
@@ -38,7 +38,23 @@ fn parse_entry(mut row: RowReader) -> Result<Entry, DbError> {
         asserted_by_project: row.text()?,
         asserted_at: row.time()?,
         extra: row.opt_text(),
+        reference: row.text()?,
     })
+}
+
+/// Returns the values for [`COLUMNS`].
+pub(super) fn values(e: &Entry) -> [SimpleExpr; COLUMNS.len()] {
+    [
+        e.uuid.to_string().into(),
+        e.entry_type.clone().into(),
+        e.reason.clone().into(),
+        e.scope.as_str().into(),
+        e.asserted_by.clone().into(),
+        e.asserted_by_project.clone().into(),
+        e.asserted_at.into(),
+        e.extra.clone().into(),
+        e.reference.clone().into(),
+    ]
 }
 
 /// The active entries of a node, oldest first.
@@ -50,13 +66,13 @@ pub(crate) struct ActiveEntries {
 }
 
 impl ActiveEntries {
-    /// Builds the input for planning a change to the node.
+    /// Builds the input for planning a change to the node, without its planned windows.
     ///
     /// If the flag guard blocked an attempt to clear the flag, the result shows the flag as cleared.
     pub(crate) fn into_locked_node(self, row: &NodeRow) -> LockedNode {
         let mut node = row.facts();
         node.maintenance &= !self.flag_cleared;
-        LockedNode { node, entries: self.entries }
+        LockedNode { node, entries: self.entries, planned: Vec::new() }
     }
 }
 
@@ -101,74 +117,6 @@ pub(crate) async fn find_node_by_fault(conn: &mut Conn, reference: &str) -> Resu
     conn.fetch_rows(NODES, &select, &[CellKind::Text]).await?.next().map(|mut row| row.text()).transpose()
 }
 
-/// Reads a page of all nodes' entries. Returns `None` if the pagination marker matches no active entry.
-pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<Vec<EntryWithNode>>, DbError> {
-    let entry_column = |name: &'static str| Expr::col((TABLE, name));
-    let node_column = |name: &'static str| Expr::col((NODES, name));
-    let mut select = Query::select();
-    select
-        .columns(NODE_COLUMNS.map(|name| (NODES, name)))
-        .columns(COLUMNS.map(|(name, _)| (TABLE, name)))
-        .from(TABLE)
-        .inner_join(NODES, node_column("id").equals((TABLE, "node_id")))
-        .order_by((TABLE, "asserted_at"), Order::Asc)
-        .order_by((TABLE, "id"), Order::Asc)
-        .limit(u64::from(query.limit));
-    if let Some(project) = &query.project {
-        let is_project = |name| node_column(name).eq(project.as_str());
-        select.cond_where(Cond::any().add(is_project("owner")).add(is_project("lessee")));
-    }
-    if query.below_system {
-        select.and_where(entry_column("scope").ne(Scope::System.as_str()));
-    }
-    if let Some(marker) = &query.marker {
-        let Some((at, id)) = marker_position(conn, marker).await? else { return Ok(None) };
-        let same_time = Cond::all().add(entry_column("asserted_at").eq(at)).add(entry_column("id").gt(id));
-        select.cond_where(Cond::any().add(entry_column("asserted_at").gt(at)).add(same_time));
-    }
-    let mut kinds = NODE_COLUMNS.map(|_| CellKind::Text).to_vec();
-    kinds.extend(COLUMNS.map(|(_, kind)| kind));
-    let rows = conn.fetch_rows(TABLE, &select, &kinds).await?;
-    let entries = rows.map(|mut row| {
-        let node = EntryNode {
-            uuid: row.text()?,
-            name: row.opt_text(),
-            owner: row.opt_text(),
-            lessee: row.opt_text(),
-        };
-        Ok(EntryWithNode { node, entry: parse_entry(row)? })
-    });
-    entries.collect::<Result<_, _>>().map(Some)
-}
-
-/// Returns the sort position of an entry.
-async fn marker_position(conn: &mut Conn, uuid: &str) -> Result<Option<(PrimitiveDateTime, i64)>, DbError> {
-    let select = Query::select()
-        .columns(["asserted_at", "id"])
-        .from(TABLE)
-        .and_where(Expr::col("uuid").eq(uuid))
-        .take();
-    let mut rows = conn.fetch_rows(TABLE, &select, &[CellKind::Time, CellKind::Int]).await?;
-    rows.next().map(|mut row| Ok((row.time()?, row.int()?))).transpose()
-}
-
-/// Counts the active entries by type and scope.
-pub(crate) async fn counts(conn: &mut Conn) -> Result<Vec<EntryCount>, DbError> {
-    let select = Query::select()
-        .columns(["type", "scope"])
-        .expr(Expr::col("id").count())
-        .from(TABLE)
-        .group_by_columns(["type", "scope"])
-        .order_by("type", Order::Asc)
-        .order_by("scope", Order::Asc)
-        .take();
-    let rows = conn.fetch_rows(TABLE, &select, &[CellKind::Text, CellKind::Text, CellKind::Int]).await?;
-    rows.map(|mut row| {
-        Ok(EntryCount { entry_type: row.text()?, scope: row.text()?.into(), count: row.int()? })
-    })
-    .collect()
-}
-
 /// Applies a maintenance plan. Deletions come first, because a new entry may replace a deleted one with the same key.
 pub(crate) async fn apply(
     conn: &mut Conn,
@@ -191,6 +139,7 @@ pub(crate) async fn apply(
             .table(TABLE)
             .value("reason", amendment.reason.clone())
             .value("extra", amendment.extra.clone())
+            .value("ends_at", amendment.automatic_end)
             .value("updated_at", at)
             .and_where(Expr::col("node_id").eq(node_id))
             .and_where(Func::lower(Expr::col("uuid")).eq(amendment.uuid.to_string()))
@@ -209,23 +158,12 @@ pub(crate) async fn apply(
     }
     for entries in plan.insertions().chunks(CHUNK_SIZE) {
         let mut insert = Query::insert();
-        insert.into_table(TABLE).columns(
-            ["node_id"].into_iter().chain(COLUMNS.map(|(name, _)| name)).chain(["version", "created_at"]),
-        );
+        let own_columns = ["node_id", "holder", "ends_at", "version", "created_at"];
+        insert.into_table(TABLE).columns(COLUMNS.map(|(name, _)| name).into_iter().chain(own_columns));
         for e in entries {
-            insert.values([
-                node_id.into(),
-                e.uuid.to_string().into(),
-                e.entry_type.clone().into(),
-                e.reason.clone().into(),
-                e.scope.as_str().into(),
-                e.asserted_by.clone().into(),
-                e.asserted_by_project.clone().into(),
-                e.asserted_at.into(),
-                e.extra.clone().into(),
-                VERSION.into(),
-                at.into(),
-            ])?;
+            let own_values =
+                [node_id.into(), e.holder().into(), e.automatic_end().into(), VERSION.into(), at.into()];
+            insert.values(values(e).into_iter().chain(own_values))?;
         }
         conn.execute(&insert).await?;
     }
@@ -235,7 +173,7 @@ pub(crate) async fn apply(
 /// Fails unless a statement affected exactly `expected` rows.
 ///
 /// Without this check, a release could clear the maintenance flag but leave an entry active.
-fn check_row_count(rows: u64, expected: usize) -> Result<(), DbError> {
+pub(super) fn check_row_count(rows: u64, expected: usize) -> Result<(), DbError> {
     if usize::try_from(rows).is_ok_and(|rows| rows == expected) {
         return Ok(());
     }

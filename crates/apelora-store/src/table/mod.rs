@@ -3,11 +3,13 @@
 pub(crate) mod audit;
 pub(crate) mod change_feed;
 pub(crate) mod entry;
+pub(crate) mod fleet_entries;
 pub(crate) mod history;
 pub(crate) mod microversion_pin;
 pub(crate) mod node;
 pub(crate) mod paging;
 mod row_reader;
+pub(crate) mod window;
 
 pub(crate) use row_reader::RowReader;
 

@@ -117,7 +117,7 @@ async fn entries_flag_reason_history_and_audit_go_together() {
             Some("operator_hold: disk; operator_hold; legacy: verbatim")
         );
         assert_eq!(locked.entries[0], entry);
-        let counts: Vec<_> = store.entry_counts().await.unwrap();
+        let counts: Vec<_> = store.entry_counts(START).await.unwrap();
         let counts: Vec<_> =
             counts.iter().map(|c| (c.entry_type.as_str(), c.scope.as_str(), c.count)).collect();
         assert_eq!(
@@ -195,7 +195,7 @@ async fn a_new_node_may_have_an_entry_at_once() {
         let stamp = stamp();
         let uuid = id().to_string();
         let facts = apelora_maintenance::NodeFacts { uuid: uuid.clone(), ..Default::default() };
-        let locked = LockedNode { node: facts, entries: Vec::new() };
+        let locked = LockedNode { node: facts, ..LockedNode::default() };
         let plan = plan(&Operation::SetFlag, &locked, &system(), &mut |_| true, &stamp).unwrap();
         assert!(matches!(plan.outcome(), Outcome::Asserted(_)));
         let fields = NodePatch::new().with(NodeColumn::Uuid, uuid.as_str());

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use apelora_maintenance::{Authority, Denial, Entry, LockedNode, Operation, Scope, Stamp, plan};
+use apelora_maintenance::{Authority, Denial, Entry, LockedNode, NewEntry, Operation, Scope, Stamp, plan};
 use apelora_store::{
     Cell, ChangeError, ChangedNode, DatabaseUrl, Engine, NodeChange, NodeColumn, NodeKey, NodePatch, Store,
     StoreConfig,
@@ -214,7 +214,11 @@ pub fn authority(scope: Scope, user: &str, project: &str) -> Authority {
 }
 
 pub fn add(entry_type: &str, reason: Option<&str>) -> Operation {
-    Operation::Add { entry_type: entry_type.to_owned(), reason: reason.map(str::to_owned), extra: None }
+    Operation::Add(NewEntry {
+        entry_type: entry_type.to_owned(),
+        reason: reason.map(str::to_owned),
+        ..NewEntry::default()
+    })
 }
 
 pub fn set(reason: &str) -> Operation {
@@ -258,7 +262,7 @@ pub async fn operate(
 
 /// Checks the invariants of a node and its entries.
 pub fn assert_invariants(node: &LockedNode) {
-    let LockedNode { node, entries } = node;
+    let LockedNode { node, entries, .. } = node;
     assert_eq!(node.maintenance, !entries.is_empty(), "{node:?} {entries:?}");
     assert_eq!(node.maintenance_reason, apelora_maintenance::combined_reason(entries), "{node:?}");
     let mut sorted = entries.clone();

@@ -20,3 +20,4 @@ mod retention;
 mod schema;
 mod texts;
 mod trail;
+mod windows;

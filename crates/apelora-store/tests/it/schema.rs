@@ -103,7 +103,7 @@ async fn upgrades_at_once_make_the_schema_once() {
             assert!(result.unwrap().usable);
         }
         assert_eq!(catalogue(&lab).await, catalogue(&fresh).await);
-        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration").await, 11);
+        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration").await, 12);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_pin").await, 1);
         fresh.remove().await;
     })
@@ -171,12 +171,12 @@ async fn an_unknown_schema_is_refused_with_what_to_do() {
             )
         };
         // One unknown additive migration is accepted. More than one is not, and neither is one that is not additive.
-        lab.sql(&add(12, true)).await;
-        Store::connect(&lab.config).await.unwrap().close().await;
         lab.sql(&add(13, true)).await;
-        assert_refused(&lab.config, "schema version 13, newer than the 11 of this program").await;
-        lab.sql("DELETE FROM apelora_migration WHERE version > 11").await;
-        lab.sql(&add(12, false)).await;
+        Store::connect(&lab.config).await.unwrap().close().await;
+        lab.sql(&add(14, true)).await;
+        assert_refused(&lab.config, "schema version 14, newer than the 12 of this program").await;
+        lab.sql("DELETE FROM apelora_migration WHERE version > 12").await;
+        lab.sql(&add(13, false)).await;
         assert_refused(&lab.config, "Run a newer apelora").await;
 
         let foreign = lab.sibling().await;

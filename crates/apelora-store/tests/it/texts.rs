@@ -1,6 +1,6 @@
 //! Tests storing awkward strings, such as quotes, control characters and emoji.
 
-use apelora_maintenance::{EXTRA_MAX_BYTES, Operation, REASON_MAX_BYTES, Scope};
+use apelora_maintenance::{EXTRA_MAX_BYTES, NewEntry, Operation, REASON_MAX_BYTES, Scope};
 use apelora_store::{Cell, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery};
 
 use crate::lab::{
@@ -84,11 +84,12 @@ async fn the_longest_texts_fit_whole() {
         let shell = r#"{"k": ""}"#.len();
         let extra = serde_json::json!({ "k": "x".repeat(EXTRA_MAX_BYTES - shell + 1) }).to_string();
         assert_eq!((reason.len(), extra.len()), (REASON_MAX_BYTES, EXTRA_MAX_BYTES));
-        let operation = Operation::Add {
+        let operation = Operation::Add(NewEntry {
             entry_type: "operator_hold".to_owned(),
             reason: Some(reason.clone()),
             extra: Some(extra.clone()),
-        };
+            ..NewEntry::default()
+        });
         let longest = "u".repeat(255);
         operate(&store, &uuid, &operation, &authority(Scope::System, &longest, &longest), &stamp())
             .await

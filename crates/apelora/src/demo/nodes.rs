@@ -3,7 +3,7 @@
 //! A dozen nodes are spread over three projects. In addition, each cluster member has a node.
 
 use apelora_maintenance::entry_types::{HARDWARE_FAILURE, OPERATOR_HOLD};
-use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Scope};
+use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, NewEntry, Operation, Scope};
 
 /// A node of the demo.
 pub(crate) struct DemoNode {
@@ -58,7 +58,11 @@ fn authority(scope: Scope, user: &str, project: &str) -> Authority {
 }
 
 fn hold(entry_type: &str, reason: &str) -> Operation {
-    Operation::Add { entry_type: entry_type.to_owned(), reason: Some(reason.to_owned()), extra: None }
+    Operation::Add(NewEntry {
+        entry_type: entry_type.to_owned(),
+        reason: Some(reason.to_owned()),
+        ..NewEntry::default()
+    })
 }
 
 /// Returns the demo's entries as `(node, age in hours, operation, author)`, oldest first per node.

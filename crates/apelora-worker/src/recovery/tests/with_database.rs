@@ -2,7 +2,7 @@
 
 use apelora_fencing::recovery::RestartStep;
 use apelora_lab::incus::InstancePlan;
-use apelora_maintenance::{Authority, Operation, Scope, Stamp, plan};
+use apelora_maintenance::{Authority, NewEntry, Operation, Scope, Stamp, plan};
 use apelora_store::{
     AuditQuery, DatabaseUrl, LeaderConfig, NodeChange, NodeColumn, NodeKey, NodePatch, Store, StoreConfig,
 };
@@ -36,7 +36,7 @@ async fn create_node_in_maintenance(store: &Store, name: &str, number: u128) {
         .with(NodeColumn::Driver, "fake-hardware");
     store.create_node(&stamp(10), fields, None).await.unwrap();
     let by = Authority { scope: Some(Scope::System), user: "operator".into(), project: String::new() };
-    let hold = Operation::Add { entry_type: "operator_hold".into(), reason: None, extra: None };
+    let hold = Operation::Add(NewEntry { entry_type: "operator_hold".into(), ..NewEntry::default() });
     let (stamp, key) = (stamp(20), NodeKey::Uuid(uuid));
     let change = store.change_node(&key, &stamp, |locked| {
         plan(&hold, &locked.node, &by, &mut |_| true, &stamp).map(NodeChange::from)
