@@ -55,17 +55,18 @@ install_program() {
     die "apt-get install $2 failed; see $WORK/apt.log"
 }
 
-# need_python VENV REQUIREMENTS: a virtual environment under .work/ with exactly these packages; sets PYTHON and PATH.
+# need_python VENV REQUIREMENTS [CONSTRAINTS]: a virtual environment under .work/ with exactly these packages; sets PYTHON
+# and PATH.
 need_python() {
   need_program python3 python3
-  in_turn install_python "$WORK/$1" "$2"
+  in_turn install_python "$WORK/$1" "$2" "${3:-tests/constraints.txt}"
   export PYTHON=$WORK/$1/bin/python PATH=$WORK/$1/bin:$PATH
 }
 
 install_python() {
   local venv=$1 wanted
   # What a package needs itself has a fixed version, too: a release of somebody else changes no result here.
-  wanted=$(cat "$2" tests/constraints.txt)
+  wanted=$(cat "$2" "$3")
   [[ $wanted != "$(cat "$venv/wanted.txt" 2>/dev/null)" ]] || return 0
   say "installing the packages of $2"
   rm -rf "$venv"
@@ -75,7 +76,7 @@ install_python() {
     install_program no-such-program python3-venv
     /usr/bin/python3 -m venv "$venv"
   fi
-  "$venv/bin/pip" install --quiet --disable-pip-version-check -r "$2" -c tests/constraints.txt
+  "$venv/bin/pip" install --quiet --disable-pip-version-check -r "$2" -c "$3"
   printf '%s\n' "$wanted" >"$venv/wanted.txt"
 }
 

@@ -4,10 +4,8 @@ clears by accident, an Ironic that goes on without Apelora, and the way back.
   beside_ironic.py          the short form
   beside_ironic.py long     also load on both services, and the added time of a passed request
 
-The cases build on each other. APELORA_TEST_MARIADB_URL is a server for this suite, IRONIC_PYTHON the interpreter with the
-packages of tests/labs/ironic.txt and with clients/ironic-middleware.
+The cases build on each other. ironic_lab.py says how to choose the release of Ironic.
 """
-import base64
 import collections
 import contextlib
 import difflib
@@ -17,11 +15,9 @@ import os
 import pathlib
 import random
 import re
-import shutil
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from unittest import mock
@@ -30,87 +26,14 @@ import openstack
 from ironicclient import shell
 from openstack import exceptions as sdk_errors
 
-from databases import MariaDb
-from harness import APELORA, OLD, ROOT, Api, Server, clean_environment, equal, eventually, report
+from harness import clean_environment, equal, eventually
+from ironic_lab import LAB, client, settled
 
 BIN = pathlib.Path(sys.executable).parent
-SCRIPT = ROOT / 'tests/labs/ironic.sh'
-TYPED = {'OpenStack-API-Version': 'baremetal-maintenance 1.0'}
 # What differs between two runs of the same requests.
 VOLATILE = re.compile(r'"reservation": (null|"[^"]*")|\d{4}-\d\d-\d\dT[\d:.]+(\+00:00)?|req-[0-9a-f-]{36}|http://127\.0\.0\.1:\d+')
-
-
-class IronicDatabase(MariaDb):
-    """A database as Ironic's installation guide makes it."""
-    options = ' CHARACTER SET utf8mb3'
-
-
-class Gateway(Server):
-    """`apelora gateway` on a free loopback port."""
-
-    def __init__(self, work, ironic, server):
-        super().__init__(work, '', name='gateway')
-        self.command = [APELORA, 'gateway', '--gateway-ironic-url', ironic, '--gateway-apelora-url', server]
-        self.listen = '--gateway-listen'
-
-
-class Lab:
-    """Ironic, its database, Apelora, and the gateway in front of Ironic."""
-
-    def __init__(self):
-        self.work = pathlib.Path(tempfile.mkdtemp(prefix='beside-ironic-', dir=ROOT / '.work'))
-        self.database = IronicDatabase(self.work)
-        self.folder = self.work / 'ironic'
-        self.apelora = self.gateway = None
-        self.alone = self.schema = None
-
-    def ironic(self, verb):
-        """Starts or stops Ironic."""
-        with open(self.work / 'lab.log', 'ab') as log:
-            done = subprocess.run([SCRIPT, verb, self.folder], check=False, timeout=180, stdin=subprocess.DEVNULL,
-                                  stdout=log, stderr=log,
-                                  env={**os.environ, 'IRONIC_DATABASE': self.database.url.replace('mysql:', 'mysql+pymysql:')})
-        if done.returncode:
-            raise AssertionError((self.work / 'lab.log').read_text()[-3000:])
-
-    @property
-    def url(self):
-        return f'http://127.0.0.1:{(self.folder / "port").read_text().strip()}'
-
-    def configure(self, old, new):
-        """Changes ironic.conf and restarts Ironic."""
-        path = self.folder / 'ironic.conf'
-        text = path.read_text()
-        equal(old in text, True, f'{old!r} in ironic.conf')
-        self.ironic('stop')
-        path.write_text(text.replace(old, new, 1))
-        self.ironic('start')
-
-    def dump(self):
-        """The schema as mysqldump writes it, without the next ids."""
-        admin = self.database.admin
-        text = subprocess.run(
-            ['mysqldump', '--no-defaults', '--protocol=tcp', '-h', admin.hostname, '-P', str(admin.port), '-u', admin.username,
-             '--no-data', '--triggers', '--routines', '--skip-comments', self.database.database],
-            check=True, capture_output=True, text=True, timeout=60).stdout
-        return re.sub(r' AUTO_INCREMENT=\d+', '', text).splitlines()
-
-    def adopt(self, *arguments):
-        return subprocess.run([APELORA, 'adopt', '--database-url', self.database.url, *arguments], check=True, text=True,
-                              capture_output=True, timeout=120, env=clean_environment()).stdout
-
-    def stop(self):
-        if self.folder.exists():
-            self.ironic('stop')
-
-
-LAB = Lab()
-
-
-def client(url, user='admin', typed=False, timeout=60):
-    port = int(url.rsplit(':', 1)[1])
-    login = base64.b64encode(f'{user}:secret'.encode()).decode()
-    return Api(port, OLD, timeout, {'Authorization': f'Basic {login}', **(TYPED if typed else {})})
+# What Ironic had and did before Apelora came.
+BEFORE = {}
 
 
 # The same results --------------------------------------------------------------------------------------------------
@@ -125,7 +48,7 @@ def conversation(url):
 
     api = client(url)
 
-    def ask(method, path, body=None, version=OLD):
+    def ask(method, path, body=None, version=LAB.release.version):
         answer = api(method, path, body, version)
         say(f'{method} {path} {body} {version}', answer.status, answer.text)
         return answer
@@ -141,7 +64,7 @@ def conversation(url):
         ask('PUT', flag, body)
         ask('GET', f'{node}?fields=maintenance,maintenance_reason,fault')
     ask('GET', '/v1/nodes?maintenance=true&fields=name,maintenance')
-    for version in ('1.1', '1.50', OLD, 'nonsense'):
+    for version in ('1.1', '1.50', LAB.release.version, 'nonsense'):
         ask('DELETE', flag, version=version)
         ask('GET', node, version=version)
     ask('GET', node, version='1.999')
@@ -172,14 +95,6 @@ def conversation(url):
     say('openstacksdk', 0, json.dumps(with_sdk(url)))
     say('openstack baremetal', 0, with_commands(url))
     return said
-
-
-def settled(api, node):
-    """Waits until the conductor has finished what was asked."""
-    def idle():
-        found = api.must(200, 'GET', node).json
-        return found['target_provision_state'] is None and found['target_power_state'] is None and not found['reservation']
-    eventually(idle, 60, 'the conductor to finish')
 
 
 def with_sdk(url):
@@ -307,11 +222,16 @@ def direct_access():
 # The conductor ------------------------------------------------------------------------------------------------------
 
 
+def door():
+    """The plugin if this Ironic can have it, otherwise the gateway."""
+    return LAB.url if LAB.release.has_plugin else LAB.gateway.url
+
+
 def recovery():
     """The conductor ends the faults that it found itself, and no hold that was added meanwhile."""
     api = client(LAB.url)
     api.must(201, 'POST', '/v1/nodes', {'driver': 'fake-hardware', 'name': 'healed'})
-    with held(LAB.url, 'stays') as (path, _):
+    with held(door(), 'stays') as (path, _):
         # What the conductor writes when it cannot read the power state for too long.
         LAB.database.write("UPDATE nodes SET maintenance = 1, fault = 'power failure', power_state = 'power off', "
                            "maintenance_reason = 'no answer', provision_state = 'available' WHERE name IN ('healed', 'stays')")
@@ -323,7 +243,7 @@ def recovery():
 
 def failed_clean():
     """The fault of a clean that failed outlives a hold that was added to it."""
-    api, typed = client(LAB.url), client(LAB.url, typed=True)
+    api, typed = client(door()), client(door(), typed=True)
     path = '/v1/nodes/dirty'
     api.must(201, 'POST', '/v1/nodes', {'driver': 'fake-hardware', 'name': 'dirty'})
     api.must(202, 'PUT', f'{path}/states/provision', {'target': 'manage'})
@@ -357,7 +277,7 @@ def add_entry(typed, path):
 
 def deployment():
     """A hold can be added while a node is deployed, and outlives the deployment."""
-    api, typed = client(LAB.url), client(LAB.url, typed=True)
+    api, typed = client(door()), client(door(), typed=True)
     path = '/v1/nodes/deployed'
     api.must(201, 'POST', '/v1/nodes', {'driver': 'fake-hardware', 'name': 'deployed'})
     for target in ('manage', 'provide'):
@@ -380,11 +300,11 @@ def deployment():
 
 def ironic_alone():
     LAB.ironic('start')
-    LAB.schema = LAB.dump()
+    BEFORE['schema'] = LAB.dump()
     api = client(LAB.url)
     api.must(201, 'POST', '/v1/nodes', {'driver': 'fake-hardware', 'name': 'before'})
     api.must(202, 'PUT', '/v1/nodes/before/maintenance', {'reason': 'CHG-1'})
-    LAB.alone = conversation(LAB.url)
+    BEFORE['conversation'] = conversation(LAB.url)
 
 
 def adoption():
@@ -392,25 +312,24 @@ def adoption():
     equal('Nothing was changed' in LAB.adopt('--ironic-url', LAB.url, '--guard', '--dry-run'), True)
     same_schema()
     LAB.adopt('--ironic-url', LAB.url, '--guard')
-    LAB.apelora = Server(LAB.work, LAB.database.url, '--auth-strategy', 'http_basic', '--http-basic-user-file',
-                         LAB.folder / 'htpasswd', '--maintenance-microversion', 'off', '--machine-accounts', 'robot').start()
+    LAB.start_apelora()
     equal(types_of('/v1/nodes/before'), ['legacy'])
-    LAB.gateway = Gateway(LAB.work, LAB.url, LAB.apelora.url).start()
 
 
 def plugin():
-    """One line in ironic.conf, and the address of this Apelora, which is not at its usual port."""
     LAB.gateway.stop()
-    LAB.configure('[api]\n', f'[apelora]\nurl = {LAB.apelora.url}\n[api]\nmiddleware = apelora\n')
+    LAB.install_plugin()
 
 
 def same_schema():
-    equal(list(difflib.unified_diff(LAB.schema, LAB.dump(), lineterm='', n=0)), [])
+    equal(list(difflib.unified_diff(BEFORE['schema'], LAB.dump(), lineterm='', n=0)), [])
 
 
 def way_back():
     """The schema is as before, and nodes in maintenance stay so."""
-    LAB.configure('middleware = apelora\n', '')
+    if LAB.release.has_plugin:
+        LAB.configure('middleware = apelora\n', '')
+    LAB.gateway.stop()
     LAB.apelora.stop()
     LAB.adopt('--undo')
     same_schema()
@@ -421,21 +340,25 @@ def way_back():
 
 
 def same_results(url):
-    for mine, wanted in zip(conversation(url), LAB.alone, strict=True):
+    for mine, wanted in zip(conversation(url), BEFORE['conversation'], strict=True):
         equal(mine, wanted)
 
 
-SHORT = [
+GATEWAY = [
     ('Ironic alone: what clients see', ironic_alone),
     ('adoption of a running Ironic', adoption),
     ('gateway: clients see the same', lambda: same_results(LAB.gateway.url)),
     ('gateway: no hold ends by accident', lambda: refusals(LAB.gateway.url)),
     ('gateway: Ironic serves on without Apelora', lambda: without_apelora(LAB.gateway.url)),
     ('past the gateway: the guard keeps the hold', direct_access),
+]
+PLUGIN = [
     ('plugin: Ironic starts with it', plugin),
     ('plugin: clients see the same', lambda: same_results(LAB.url)),
     ('plugin: no hold ends by accident', lambda: refusals(LAB.url)),
     ('plugin: Ironic serves on without Apelora', lambda: without_apelora(LAB.url)),
+]
+CONDUCTOR = [
     ('conductor: faults heal, holds stay', recovery),
     ('conductor: a clean fails under a hold', failed_clean),
     ('conductor: a hold during a deployment', deployment),
@@ -572,13 +495,5 @@ LONG = [
 
 if __name__ == '__main__':
     # The long cases need both ways to Ironic, which there are before the plugin is installed.
-    first = next(number for number, (name, _) in enumerate(SHORT) if name.startswith('plugin'))
-    try:
-        report([*SHORT[:first], *(LONG if sys.argv[1:] == ['long'] else []), *SHORT[first:], *BACK])
-    except SystemExit as end:
-        LAB.stop()
-        if end.code:
-            print(f'# logs are in {LAB.work}')
-        else:
-            shutil.rmtree(LAB.work)
-        raise
+    long = LONG if sys.argv[1:] == ['long'] else []
+    LAB.report([*GATEWAY, *long, *(PLUGIN if LAB.release.has_plugin else []), *CONDUCTOR, *BACK])

@@ -5,10 +5,10 @@
 #   ironic.sh stop DIR      stops it by its process id
 #   ironic.sh url DIR       prints its address
 #
-# IRONIC_PYTHON is the interpreter that has the packages of ironic.txt (default: python3). IRONIC_DATABASE is an empty MySQL
-# database for the first start: mysql+pymysql://USER:PASSWORD@HOST:PORT/NAME. The users are `admin` and `robot`, both with the
-# password `secret`. DIR/ironic.conf may be changed between two starts. DIR keeps the port, which is a free one that was taken
-# at the first start.
+# IRONIC_PYTHON is the interpreter that has the packages of ironic.txt or ironic-oldest.txt (default: python3).
+# IRONIC_DATABASE is an empty MySQL database for the first start: mysql+pymysql://USER:PASSWORD@HOST:PORT/NAME.
+# The users are `admin` and `robot`, both with the password `secret`. DIR/ironic.conf may be changed between two starts. DIR
+# keeps the port, which is a free one that was taken at the first start.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 die() { printf 'ironic.sh: %s\n' "$*" >&2; exit 2; }
