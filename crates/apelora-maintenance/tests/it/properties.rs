@@ -261,7 +261,7 @@ fn assert_valid_denial(before: &LockedNode, denial: &Denial, actor: &Authority, 
             }
         }
         Denial::Duplicate { existing } => {
-            assert!(before.entries.contains(existing) || before.planned.contains(existing))
+            assert!(before.entries.contains(existing) || before.planned.contains(existing));
         }
         Denial::NoAuthority => assert_eq!(actor.scope, None),
         Denial::SystemOnly(name) => {

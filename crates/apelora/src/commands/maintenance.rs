@@ -57,6 +57,7 @@ fn add(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), CommandErro
         entry_type: args.entry_type,
         reason: args.reason,
         extra: args.extra.into_iter().flat_map(|part| part.0).collect(),
+        ..NewMaintenanceEntry::default()
     };
     let should_warn = new.entry_type != POWER_LOCK;
     let (nodes, result) = match args.nodes.as_slice() {

@@ -66,7 +66,12 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     let mut extra = Map::new();
     extra.extend(until.map(|until| ("until".to_owned(), Value::from(format_iso(until)))));
     extra.extend(evacuate.then(|| ("evacuated".to_owned(), Value::from(true))));
-    let new = NewMaintenanceEntry { entry_type: POWER_LOCK.to_owned(), reason: Some(reason), extra };
+    let new = NewMaintenanceEntry {
+        entry_type: POWER_LOCK.to_owned(),
+        reason: Some(reason),
+        extra,
+        ..NewMaintenanceEntry::default()
+    };
     let entry = api_client::block_on(assert_lock(&client, &member, &node, &new))?;
 
     // Read the member again: the worker may have sent a power-off before the lock was set.
