@@ -48,7 +48,9 @@ async fn the_document() {
     // The OpenAPI schema of an entry matches a real entry.
     lab.node("n1").await;
     lab.entry("n1", "operator_hold", "x").await;
-    let shown = lab.get("/v1/nodes/n1/maintenance").await["maintenance"][0].clone();
+    let latest = [("OpenStack-API-Version", "baremetal-maintenance latest")];
+    let listed = client::send(lab.address, "GET", "/v1/nodes/n1/maintenance", &latest, None).await;
+    let shown = listed.expect(200).json()["maintenance"][0].clone();
     let mut keys: Vec<_> = shown.as_object().unwrap().keys().collect();
     let mut documented: Vec<_> = entry.as_object().unwrap().keys().collect();
     keys.sort();
