@@ -3,19 +3,22 @@ watched to its end, what a person changes, and the keyboard alone.
 
 Pictures of all pages are in .work/pages/. To renew those of the documents: cp .work/pages/*.webp docs/images/
 """
+import datetime
 import re
 import signal
+import zoneinfo
 
 from playwright.sync_api import expect
 
-from browser import Browser, is_fit, looks_good, tab_to
+from browser import PHONE, Browser, is_fit, looks_good, tab_to
 from demo import Demo
-from harness import ROOT, equal, eventually, report
+from harness import ROOT, Api, equal, eventually, report
 
 SHOTS = ROOT / '.work' / 'pages'
 PAGES = {'servers': '/ui/', 'server': '/ui/servers/s1', 'instances': '/ui/instances', 'holds': '/ui/holds',
          'nodes': '/ui/nodes', 'node': '/ui/nodes/rack2-n2', 'audit': '/ui/audit', 'settings': '/ui/settings', 'api': '/ui/api',
          'document': '/ui/docs/pages', 'missing': '/ui/nothing'}
+TYPED_1_1 = {'OpenStack-API-Version': 'baremetal-maintenance 1.1'}
 PROTECTED = '4 of 4 servers are protected. Nothing is needed from you.'
 
 
@@ -155,7 +158,7 @@ def changes():
         expect(page.locator('h1')).to_have_text('Release 2 holds? Their node stays out of service.')
         looks_good(page, SHOTS / 'release')
         page.get_by_role('button', name='Release 2 holds').click()
-        expect(page.locator('#notice')).to_contain_text('Released.')
+        expect(page.locator('h1')).to_have_text('Released 2 holds. 1 node is still held.')
 
         page.goto('/ui/servers/s4')
         page.get_by_role('button', name='s4 is off…').click()
@@ -175,6 +178,117 @@ def changes():
         page.get_by_role('checkbox').check()
         page.get_by_role('button', name='s4 is off').click()
         expect(page.locator('#notice')).to_contain_text('The server counts as off')
+        # The browser itself reports the status of the refusal.
+        equal([text for text in page.complaints if '400' not in text], [], 'complaints')
+
+
+def many_holds():
+    """Among 220 holds, a change is found, released with three clicks, and the page says what still holds its nodes."""
+    with Pages() as demo:
+        api = Api(demo.port, headers=TYPED_1_1)
+        for number in range(1, 208):
+            name = f'row-c-{number:03}'
+            api.must(201, 'POST', '/v1/nodes', {'driver': 'fake-hardware', 'name': name})
+            hold = {'type': 'operator_hold', 'reason': 'row C power', 'reference': 'CHG-2211'}
+            api.must(201, 'POST', f'/v1/nodes/{name}/maintenance', hold)
+        lock = {'type': 'power_lock', 'reason': 'new disk', 'until': '2020-01-01T09:00:00Z'}
+        api.must(201, 'POST', '/v1/nodes/row-c-007/maintenance', lock)
+        page = demo.open()
+        page.goto('/ui/')
+        expect(page.locator('#latest')).to_contain_text('207 nodes: Hold added (CHG-2211): row C power.')
+        page.goto('/ui/holds')
+        expect(page.locator('h1')).to_contain_text('1 hold is overdue.')
+        looks_good(page, SHOTS / 'many-holds')
+        page.get_by_role('link', name='CHG-2211').click()
+        page.get_by_role('link', name='Next page').click()
+        expect(page.locator('#pages')).to_contain_text('Page 2 of 5')
+        looks_good(page, SHOTS / 'one-change', full=False)
+        page.set_viewport_size(PHONE)
+        page.locator('tbody tr').last.scroll_into_view_if_needed()
+        expect(page.get_by_role('button', name='Release all 207…')).to_be_in_viewport(ratio=1)
+
+        plain = demo.open(java_script_enabled=False)
+        plain.goto('/ui/holds')
+        plain.get_by_role('checkbox', name='All of CHG-2211').check()
+        plain.get_by_role('button', name='Release the chosen').click()
+        expect(plain.locator('h1')).to_have_text('Release 207 holds? 206 nodes return to service, 1 stays out.')
+
+        page.get_by_role('button', name='Release all 207…').click()
+        looks_good(page, SHOTS / 'release-many')
+        page.get_by_role('button', name='Release 207 holds').click()
+        result = 'Released 207 holds. 206 nodes are back in service. 1 node is still held.'
+        expect(page.locator('h1')).to_have_text(result)
+        with page.expect_response(lambda response: response.request.resource_type == 'fetch'):
+            demo.hold('rack1-n3')
+        looks_good(page, SHOTS / 'released')
+        expect(page.locator('h1')).to_have_text(result)
+        expect(page.locator('#chosen tr', has_text='still held by')).to_contain_text('new disk')
+        equal(page.complaints, [], 'complaints')
+
+
+def local_times():
+    """Typed times mean the zone that their label names, in winter and in summer, with and without the script."""
+    with Pages() as demo:
+        def planned():
+            answer = Api(demo.port, headers=TYPED_1_1).must(200, 'GET', '/v1/nodes/rack1-n3/maintenance?planned=true')
+            return [entry['extra'] for entry in answer.json['maintenance']]
+
+        def fill(page, zone, start, end):
+            page.goto('/ui/nodes/rack1-n3')
+            page.get_by_text('Add a hold', exact=True).click()
+            page.get_by_label('Type').select_option('scheduled_window')
+            page.get_by_label('Reason', exact=True).fill('row C power')
+            page.get_by_label(f'From, for a window ({zone})').fill(start)
+            page.get_by_label(f'Until ({zone})').fill(end)
+
+        page = demo.open(timezone_id='Europe/Berlin')
+        # The clocks are changed on 29 March and 25 October 2099.
+        for start, problem in [('2099-03-29T02:30', 'does not exist'), ('2099-10-25T02:30', 'occurs twice')]:
+            fill(page, 'Europe/Berlin', start, '2099-12-01T00:00')
+            message = page.get_by_label('From, for a window').evaluate('field => field.validationMessage')
+            equal(problem in message, True, f'{start}: {message}')
+        fill(page, 'Europe/Berlin', '2099-03-28T22:00', '2099-03-28T06:00')
+        page.get_by_role('button', name='Add').click()
+        expect(page.locator('#notice')).to_contain_text('is not after its from')
+        expect(page.get_by_label('From, for a window')).to_have_value('2099-03-28T22:00')
+        looks_good(page, SHOTS / 'window-refused')
+        page.get_by_label('Until').fill('2099-03-29T06:00')
+        page.get_by_role('button', name='Add').click()
+        expect(page.locator('#planned')).to_contain_text(re.compile('28 Mar 2099 22:00.*until 29 Mar 2099 06:00'))
+        equal(planned(), [{'from': '2099-03-28T21:00:00+00:00', 'until': '2099-03-29T04:00:00+00:00'}], 'the window')
+        page.get_by_text('Change', exact=True).click()
+        page.get_by_label('New end').fill('2099-03-29T08:00')
+        looks_good(page, SHOTS / 'window')
+        page.get_by_role('button', name='Save').click()
+        expect(page.locator('#notice')).to_contain_text('The hold was changed.')
+        plain = demo.open(timezone_id='Europe/Berlin', java_script_enabled=False)
+        fill(plain, 'UTC', '2099-07-01T22:00', '2099-07-02T02:00')
+        plain.get_by_role('button', name='Add').click()
+        expect(plain.locator('#notice')).to_contain_text('The hold was added.')
+        equal(planned(), [{'from': '2099-03-28T21:00:00+00:00', 'until': '2099-03-29T06:00:00+00:00'},
+                          {'from': '2099-07-01T22:00:00+00:00', 'until': '2099-07-02T02:00:00+00:00'}], 'the windows')
+
+        page.goto('/ui/holds')
+        page.get_by_role('link', name='Planned windows').click()
+        looks_good(page, SHOTS / 'planned')
+        page.get_by_role('button', name='Cancel all 4…').click()
+        page.get_by_role('button', name='Cancel 4 windows').click()
+        expect(page.locator('h1')).to_have_text('Cancelled 4 planned windows.')
+
+        page.goto('/ui/audit?node=rack1-n3')
+        newest = page.locator('#rows li').first
+        expect(newest).to_contain_text('Scheduled window cancelled')
+        row = newest.get_attribute('id')
+        at = datetime.datetime.fromisoformat(newest.locator('.at time').get_attribute('datetime'))
+        minute = at.astimezone(zoneinfo.ZoneInfo('Europe/Berlin')).strftime('%Y-%m-%dT%H:%M')
+        expect(newest.locator('.at')).to_contain_text(minute[-5:])
+        for label, rows in [('From', 1), ('Before', 0)]:
+            page.goto('/ui/audit?node=rack1-n3')
+            page.get_by_label(f'{label} (Europe/Berlin)').fill(minute)
+            page.get_by_role('button', name='Show').click()
+            page.wait_for_url(re.compile('00.000Z'))
+            expect(page.get_by_label(f'{label} (Europe/Berlin)')).to_have_value(minute)
+            expect(page.locator(f'#{row}')).to_have_count(rows)
         # The browser itself reports the status of the refusal.
         equal([text for text in page.complaints if '400' not in text], [], 'complaints')
 
@@ -228,4 +342,5 @@ if __name__ == '__main__':
     # Failures take a while, in which little is computed.
     report([('a failure, watched to its end', failure), ('every page, light, dark and at phone width', every_page),
             ('a planned reboot', planned_reboot), ('what a person changes', changes), ('the keyboard alone', keyboard),
+            ('many holds', many_holds), ('times in the zone of the browser', local_times),
             ('a web page of another site', another_site)], at_once=2)

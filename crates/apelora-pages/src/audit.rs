@@ -2,13 +2,13 @@
 
 use apelora_api::{AuditRow, AuditTrail};
 use maud::{Markup, html};
-use time::Date;
-use time::macros::format_description;
 
-use crate::audit_text;
+use crate::audit_text::{self, hold_of, text_of};
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
+use crate::text::{truncate, user_text, whole_user_text, without_direction_controls};
+use crate::time_field::{time_field, with_zone};
 use crate::time_format::PageTime;
 
 /// Maximum number of rows per page.
@@ -23,7 +23,8 @@ const EVIDENCE_MAX: usize = 4_000;
 pub struct AuditFilter(Vec<(&'static str, String)>);
 
 impl AuditFilter {
-    const NAMES: [&'static str; 7] = ["member", "node", "actor", "outcome", "from", "until", "marker"];
+    const NAMES: [&'static str; 9] =
+        ["member", "node", "actor", "reference", "action", "outcome", "from", "until", "marker"];
 
     /// Parses the query string of the page's URL. Empty and unknown arguments are ignored.
     pub fn parse(query: &str) -> Self {
@@ -33,7 +34,11 @@ impl AuditFilter {
             if let Some(name) = known.filter(|_| !value.trim().is_empty())
                 && !pairs.iter().any(|(other, _)| *other == name)
             {
-                pairs.push((name, value.trim().to_owned()));
+                let value = value.trim();
+                pairs.push((
+                    name,
+                    if matches!(name, "from" | "until") { with_zone(value) } else { value.to_owned() },
+                ));
             }
         }
         Self(pairs)
@@ -64,7 +69,7 @@ pub fn audit(viewer: &Viewer, trail: &AuditTrail, filter: &AuditFilter) -> Strin
         _ if trail.audit.is_empty() && filter.0.is_empty() => "Nothing has happened yet.".to_owned(),
         _ if trail.audit.is_empty() => "Nothing matches.".to_owned(),
         "" => "What happened, newest first".to_owned(),
-        member => format!("What happened to {member}, newest first"),
+        member => format!("What happened to {}, newest first", without_direction_controls(member)),
     };
     let content = html! {
         (Headline::new(Tone::Fine, title).render(None))
@@ -104,6 +109,8 @@ fn filter_form(filter: &AuditFilter) -> Markup {
             label { "Server" input name="member" value=(filter.get("member")); }
             label { "Node" input name="node" value=(filter.get("node")); }
             label { "Person" input name="actor" value=(filter.get("actor")); }
+            label { "Reference" input name="reference" value=(filter.get("reference")); }
+            label { "Action" input name="action" value=(filter.get("action")) placeholder="maintenance.released"; }
             label { "Outcome"
                 select name="outcome" {
                     option value="" { "any" }
@@ -112,12 +119,9 @@ fn filter_form(filter: &AuditFilter) -> Markup {
                     }
                 }
             }
-            @for (name, label) in [("from", "From (UTC)"), ("until", "Before (UTC)")] {
-                @let value = filter.get(name);
-                // A date field would hide a time or a mistake in the URL.
-                @let is_date = value.is_empty() || Date::parse(value, format_description!("[year]-[month]-[day]")).is_ok();
-                label { (label) input type=(if is_date { "date" } else { "text" }) name=(name) value=(value); }
-            }
+            div.whole {}
+            (time_field("from", "From", filter.get("from"), false))
+            (time_field("until", "Before", filter.get("until"), false))
             button { "Show" }
         }
     }
@@ -126,6 +130,13 @@ fn filter_form(filter: &AuditFilter) -> Markup {
 fn row_details(clock: PageTime, row: &AuditRow) -> Markup {
     let (text, subject) = (audit_text::describe(row), audit_text::subject(row));
     let evidence = row.evidence.as_ref().and_then(|evidence| serde_json::to_string_pretty(evidence).ok());
+    let hold = hold_of(row);
+    let extra = hold.map(|hold| &hold["extra"]);
+    let texts = [
+        ("Reference", text_of(hold, "reference")),
+        ("Reason", text_of(hold, "reason")),
+        ("Note", text_of(row.evidence.as_ref(), "note")),
+    ];
     html! {
         details {
             summary {
@@ -135,12 +146,16 @@ fn row_details(clock: PageTime, row: &AuditRow) -> Markup {
                     @if let Some((name, _)) = subject.as_ref().filter(|(name, _)| !text.contains(*name)) { (name) ": " }
                     (audit_text::render(row, &text))
                 }
-                span.quiet { (audit_text::actor(&row.user)) }
+                span.quiet { (user_text(audit_text::actor(&row.user))) }
             }
             dl.facts {
                 @if let Some((name, url)) = &subject { dt { "About" } dd { a href=(url) { (name) } } }
+                @for (label, text) in texts { @if let Some(text) = text { dt { (label) } dd.reason { (whole_user_text(&truncate(text, EVIDENCE_MAX))) } } }
+                @for (label, name) in [("From", "from"), ("Until", "until")] {
+                    @if let Some(at) = text_of(extra, name) { dt { (label) } dd { (clock.date_and_time(at)) } }
+                }
                 dt { "Action" } dd { code.long { (row.action) } }
-                @if let Some(code) = &row.reason_code { dt { "Reason" } dd { code.long { (code) } } }
+                @if let Some(code) = &row.reason_code { dt { "Reason code" } dd { code.long { (code) } } }
                 @if !row.project.is_empty() { dt { "Project" } dd.long { (row.project) } }
                 dt { "Number" } dd { (row.seq) }
             }

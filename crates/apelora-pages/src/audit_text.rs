@@ -1,39 +1,58 @@
 //! Describes rows of the audit trail in plain language.
 
 use apelora_api::AuditRow;
-use apelora_fencing::write::{AuditAction, RecordOutcome};
-use apelora_maintenance::{CONDUCTOR, MaintenanceAction};
+use apelora_fencing::write::RecordOutcome;
+use apelora_maintenance::{CONDUCTOR, MaintenanceAction, entry_types};
 use maud::{Markup, html};
+use serde_json::Value;
 
-use crate::holds::type_name;
+use crate::hold_text::type_name;
 use crate::member_state::{Tone, badge};
 use crate::text::{node_url, prose, sentence, server_url, user_name, user_text};
-use crate::time_format::PageTime;
+use crate::time_format::format_secs;
 
-/// Maximum number of recent audit rows shown on the Servers page.
-const MAX_ROWS: usize = 8;
+/// Returns the maintenance entry that a row is about.
+pub(crate) fn hold_of(row: &AuditRow) -> Option<&Value> {
+    row.action.parse::<MaintenanceAction>().ok()?;
+    row.evidence.as_ref()?.get("entry")
+}
+
+/// Returns the text in the field `name` of a JSON object, unless it is missing or empty.
+pub(crate) fn text_of<'a>(object: Option<&'a Value>, name: &str) -> Option<&'a str> {
+    object?[name].as_str().filter(|text| !text.is_empty())
+}
 
 /// Says what happened in one sentence.
 pub(crate) fn describe(row: &AuditRow) -> String {
-    let entry = row.evidence.as_ref().map(|evidence| &evidence["entry"]);
-    let entry_type = entry.and_then(|entry| entry["type"].as_str());
+    let entry = hold_of(row);
+    let entry_type = text_of(entry, "type");
+    let is_by_clock = entry_type == Some(entry_types::SCHEDULED_WINDOW) && row.user == CONDUCTOR;
     let verb = match row.action.parse() {
+        Ok(MaintenanceAction::Asserted) if is_by_clock => "began",
+        Ok(MaintenanceAction::Released) if is_by_clock => "ended",
         Ok(MaintenanceAction::Asserted) => "added",
         Ok(MaintenanceAction::Amended) => "changed",
         Ok(MaintenanceAction::Released) => "released",
+        Ok(MaintenanceAction::Planned) => "planned",
+        Ok(MaintenanceAction::Cancelled) => "cancelled",
+        Ok(MaintenanceAction::Missed) => "missed",
         // The summary already begins with the server's name.
         _ if row.member.is_some() => return row.summary.clone(),
         _ => return sentence(&row.summary),
     };
     let Some(entry_type) = entry_type else { return sentence(&row.summary) };
-    let reason = entry.and_then(|entry| entry["reason"].as_str()).filter(|reason| !reason.is_empty());
-    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-    sentence(&format!("{} {verb}{reason}", type_name(entry_type)))
+    let reference = text_of(entry, "reference").map(|text| format!(" ({text})")).unwrap_or_default();
+    let reason = text_of(entry, "reason").map(|text| format!(": {text}")).unwrap_or_default();
+    let cause =
+        text_of(row.evidence.as_ref(), "cause").map(|text| format!(" because {text}")).unwrap_or_default();
+    sentence(&format!("{} {verb}{cause}{reference}{reason}", type_name(entry_type)))
 }
 
-/// Shows the outcome if it was not a success.
+/// Shows the outcome if it was not a success, and whether a window began or ended late.
 pub(crate) fn outcome_badge(row: &AuditRow) -> Markup {
+    let late_secs = row.evidence.as_ref().and_then(|evidence| evidence["late_seconds"].as_f64());
     html! {
+        @if let Some(secs) = late_secs { (badge(Tone::Wait, &format!("{} late", format_secs(secs)))) " " }
         @match row.outcome.known() {
             Some(RecordOutcome::Success) => {}
             // No label if Apelora itself chose not to act, for example by leaving an instance in place.
@@ -59,48 +78,10 @@ pub(crate) fn render(row: &AuditRow, text: &str) -> Markup {
     if is_own_text { prose(text) } else { user_text(text) }
 }
 
-/// Renders the summary of an audit row, with a link to the server or node that it concerns.
-fn linked_sentence(row: &AuditRow) -> Markup {
-    let text = describe(row);
-    let Some((name, url)) = subject(row) else { return render(row, &text) };
-    let link = html! { a href=(url) { (name) } };
-    // The sentence of a hold does not name its node, although the reason may.
-    match text.split_once(name).filter(|_| row.action.parse::<MaintenanceAction>().is_err()) {
-        Some((before, after)) => html! { (render(row, before)) (link) (render(row, after)) },
-        None => html! { (link) ": " (render(row, &text)) },
-    }
-}
-
 /// The name shown as the actor when Apelora itself took an action.
 const APELORA: &str = "Apelora";
 
 /// Returns the display name of the user who acted.
 pub(crate) fn actor(user: &str) -> &str {
     if user.starts_with("system:") || user == CONDUCTOR { APELORA } else { user_name(user) }
-}
-
-/// Whether a row only reports a periodic check that found no problem.
-fn is_routine(row: &AuditRow) -> bool {
-    row.action == AuditAction::BmcChecked.as_str() && row.outcome == RecordOutcome::Success
-}
-
-/// Renders the latest audit rows, newest first. Periodic BMC checks that found no problem are omitted.
-pub(crate) fn recent_events(clock: PageTime, rows: &[AuditRow]) -> Markup {
-    let rows: Vec<_> = rows.iter().filter(|row| !is_routine(row)).take(MAX_ROWS).collect();
-    html! {
-        @if !rows.is_empty() {
-            section #latest.card {
-                h2 { "What happened last" }
-                ol.events {
-                    @for row in rows {
-                        li {
-                            span.at { (clock.time_of_day(&row.at)) }
-                            span { (outcome_badge(row)) (linked_sentence(row)) span.quiet { " · " (user_text(actor(&row.user))) } }
-                        }
-                    }
-                }
-                p { a href="/ui/audit" { "The whole audit trail" } }
-            }
-        }
-    }
 }

@@ -46,8 +46,12 @@ impl Form {
 pub enum FormAction {
     /// Add a hold to a node.
     Add,
+    /// Change the reason or the times of one's own hold.
+    Amend,
     /// Release holds.
     Release,
+    /// Cancel planned windows.
+    Cancel,
     /// Confirm that a server is off.
     ConfirmOff,
     /// Trust the BMC of a server again.
@@ -76,14 +80,18 @@ impl FormAction {
     const fn success_message(self) -> &'static str {
         match self {
             Self::Add => "The hold was added.",
+            Self::Amend => "The hold was changed.",
             Self::Release => "Released.",
+            Self::Cancel => "The window was cancelled.",
             Self::ConfirmOff => {
                 "Your confirmation is recorded. The server counts as off, and its instances restart elsewhere."
             }
             Self::Trust => "The BMC is trusted again.",
             Self::EndBoot => "The server no longer counts as booting, so it may be switched off.",
             Self::StartWork => "The work has begun. The server is not switched off before you end it.",
-            Self::EndWork => "The work has ended. From now on, the server is switched off if it fails.",
+            Self::EndWork => {
+                "The work has ended. Once it has no power lock left, the server is switched off if it fails."
+            }
             Self::Simulate => "Done. Within a minute or two, this page shows what Apelora does about it.",
         }
     }
@@ -137,7 +145,7 @@ pub(crate) fn submit(action: FormAction, class: &str, text: &str) -> Markup {
 pub struct HoldPermissions {
     /// The entry types that the user may add.
     pub add: Vec<&'static str>,
-    /// The UUIDs of the holds that the user may release.
+    /// The UUIDs of the holds that the user may release, and of the planned windows that they may cancel.
     pub release: Vec<String>,
 }
 

@@ -7,6 +7,7 @@ use crate::form::Form;
 use crate::headline::Headline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
+use crate::pager::Pager;
 use crate::text::{count, matches_search, prose, query_string, server_url};
 use crate::verdict;
 
@@ -25,8 +26,8 @@ pub struct InstanceFilter {
     member: String,
     /// One of [`CHOICES`].
     show: String,
-    /// The number of pages to skip.
-    skipped: usize,
+    /// The number of the page, counted from 1. 0 also means the first.
+    page: usize,
 }
 
 impl InstanceFilter {
@@ -34,12 +35,11 @@ impl InstanceFilter {
     pub fn parse(query: &str) -> Self {
         let form = Form::parse(query.as_bytes());
         let text = |name| form.get(name).to_owned();
-        let page: usize = form.get("page").parse().unwrap_or_default();
         Self {
             text: text("text"),
             member: text("member"),
             show: text("show"),
-            skipped: page.saturating_sub(1),
+            page: form.get("page").parse().unwrap_or_default(),
         }
     }
 
@@ -55,10 +55,9 @@ impl InstanceFilter {
             && matches_search(&self.text, [&full_name, &instance.member].into_iter())
     }
 
-    /// The address of the page with the number `page`, counted from 1.
-    fn url(&self, page: usize) -> String {
-        let page = if page > 1 { page.to_string() } else { String::new() };
-        let pairs = [("text", &*self.text), ("member", &self.member), ("show", &self.show), ("page", &page)];
+    /// The address of a page of the list. `page` is empty for the first.
+    fn url(&self, page: &str) -> String {
+        let pairs = [("text", &*self.text), ("member", &self.member), ("show", &self.show), ("page", page)];
         format!("{}?{}", Section::Instances.url(), query_string(&pairs))
     }
 }
@@ -66,30 +65,19 @@ impl InstanceFilter {
 /// Renders the Instances page.
 pub fn instances(viewer: &Viewer, status: &Status, all: &Instances, filter: &InstanceFilter) -> String {
     let matching: Vec<_> = all.instances.iter().filter(|instance| filter.matches(instance)).collect();
-    let pages = matching.len().div_ceil(PAGE_SIZE);
-    // The list may have become shorter since the link was made.
-    let skipped = filter.skipped.min(pages.saturating_sub(1));
-    let visible = matching.chunks(PAGE_SIZE).nth(skipped).unwrap_or_default();
+    let pager = Pager::new(&matching, PAGE_SIZE, filter.page);
     let content = html! {
         (headline(status, all).render(None))
         (filter_form(filter))
-        @if !visible.is_empty() {
+        @if !matching.is_empty() {
             section #instances.card {
-                h2 {
-                    (count(matching.len(), "instance"))
-                    @if pages > 1 { span.quiet { ", page " (skipped + 1) " of " (pages) } }
-                }
-                (table(status, visible, true))
+                h2 { (count(matching.len(), "instance")) (pager.position()) }
+                (table(status, pager.visible, true))
             }
         } @else if !all.instances.is_empty() {
             p { "No instance matches. " a href=(Section::Instances.url()) { "Show all" } }
         }
-        @if pages > 1 {
-            nav.actions aria-label="More" {
-                @if skipped > 0 { a.button href=(filter.url(skipped)) { "Previous page" } }
-                @if skipped + 1 < pages { a.button href=(filter.url(skipped + 2)) { "Next page" } }
-            }
-        }
+        (pager.links(|page| filter.url(page)))
     };
     viewer.page(Some(Section::Instances), "Instances", &content)
 }
@@ -141,7 +129,7 @@ pub(crate) fn card(status: &Status, all: &Instances, name: &str) -> Markup {
                 Some(visible) => (table(status, visible, false)),
                 None => p.quiet { "No instance is on it." },
             }
-            @if matching.len() > PAGE_SIZE { p { a href=(filter.url(1)) { "All " (matching.len()) " instances" } } }
+            @if matching.len() > PAGE_SIZE { p { a href=(filter.url("")) { "All " (matching.len()) " instances" } } }
         }
     }
 }

@@ -149,7 +149,7 @@ impl Viewer {
                     footer {
                         a href="/ui/docs/" { "Documents" }
                         @if !self.sections.is_empty() { " · " a href="/ui/api" { "API reference" } }
-                        " · Times are in " span #zone { "UTC" } "."
+                        " · Times are in " span.zone { "UTC" } "."
                     }
                 }
             }

@@ -7,6 +7,7 @@ const SILENCE_MS = 30000;
 const RETRY_MS = 5000;
 /** How often a hidden page updates itself, for the verdict in its title. */
 const HIDDEN_MS = 30000;
+const DAY_MS = 86400000;
 
 const live = document.getElementById("live");
 /** How far the user's clock is ahead of the server's. */
@@ -25,7 +26,12 @@ function localize(root) {
     const at = new Date(element.dateTime);
     if (Number.isNaN(at.getTime())) continue;
     element.title = at.toLocaleString();
-    if (element.classList.contains("clock")) element.textContent = formatTime(at, today);
+    if (element.classList.contains("dated")) element.textContent = formatDateAndTime(at);
+    else if (element.classList.contains("clock")) element.textContent = formatTime(at, today);
+  }
+  for (const field of root.querySelectorAll("input[data-at]")) {
+    // Without a step, the field has no seconds.
+    field.defaultValue = wallClock(new Date(field.dataset.at)).slice(0, field.step ? 19 : 16);
   }
   for (const element of root.querySelectorAll("[data-utc]")) {
     const at = new Date();
@@ -33,8 +39,48 @@ function localize(root) {
     element.textContent = at.toLocaleTimeString("en-GB", { timeStyle: "short" });
   }
   showAges(root);
-  const zone = root.querySelector("#zone");
-  if (zone) zone.textContent = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  for (const zone of root.querySelectorAll(".zone")) {
+    zone.textContent = Intl.DateTimeFormat().resolvedOptions().timeZone;
+  }
+}
+
+/** Returns what the user's clock shows at the time `at`, in the format of a time field. */
+function wallClock(at) {
+  return new Date(at - at.getTimezoneOffset() * 60000).toISOString().slice(0, 19);
+}
+
+/** Returns the times that a field can mean: none or two in the night in which the clocks are changed. */
+function meaningsOf(field) {
+  if (field.dataset.at && field.value === field.defaultValue) return [new Date(field.dataset.at)];
+  const asUtc = Date.parse(`${field.value}Z`);
+  if (Number.isNaN(asUtc)) return [];
+  const offsets = new Set([-DAY_MS, DAY_MS].map((shift) => new Date(asUtc + shift).getTimezoneOffset()));
+  const candidates = [...offsets].map((offset) => new Date(asUtc + offset * 60000));
+  return candidates.filter((at) => wallClock(at).startsWith(field.value));
+}
+
+/** Keeps the browser from sending a time field that does not mean exactly one time. */
+function checkTimeField({ target: field }) {
+  if (field.type !== "datetime-local") return;
+  const problems = [
+    "This time does not exist in your time zone. Choose an earlier or a later one.",
+    "",
+    "This time occurs twice, because the clocks are turned back. Choose an earlier or a later one.",
+  ];
+  field.setCustomValidity(field.value ? problems[meaningsOf(field).length] : "");
+}
+
+/** Sends time fields with their zone. The server would take them for UTC. */
+function addZones({ target: form, formData }) {
+  for (const field of form.querySelectorAll("input[type=datetime-local]")) {
+    if (field.value) formData.set(field.name, meaningsOf(field)[0]?.toISOString() ?? `${field.value} (no such time)`);
+  }
+}
+
+function formatDateAndTime(at) {
+  const year = at.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  const date = at.toLocaleDateString("en-GB", { day: "numeric", month: "short", year });
+  return `${date} ${at.toLocaleTimeString("en-GB", { timeStyle: "short" })}`;
 }
 
 function formatTime(at, today) {
@@ -174,6 +220,8 @@ function removeNoticeFromUrl() {
 
 removeNoticeFromUrl();
 localize(document);
+document.addEventListener("input", checkTimeField);
+document.addEventListener("formdata", addZones);
 if (live) {
   showLiveStatus(true);
   listen();

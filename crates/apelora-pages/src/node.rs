@@ -1,17 +1,22 @@
 //! The page of one node: why it is out of service, and what happened to it.
 
-use apelora_api::{MaintenanceEntries, MaintenanceEntry};
+use apelora_api::MaintenanceEntry;
 use apelora_maintenance::{Scope, entry_types};
 use maud::{Markup, html};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::form::{Form, FormAction, HoldPermissions, submit, text_field};
+use crate::form::{FormAction, HoldPermissions, submit, text_field};
 use crate::headline::Headline;
-use crate::holds::{author, type_name, type_tag};
+use crate::hold_filter::HoldFilter;
+use crate::hold_form::{add_form, amend_form, is_amendable};
+use crate::hold_text::{
+    LEGAL_HOLD_QUESTION, LEGAL_HOLD_RELEASE, POWER_LOCK_RELEASE, author, needs_note, period, reason,
+    type_name, type_tag,
+};
 use crate::layout::{Section, Viewer};
 use crate::member_state::Tone;
-use crate::text::{sentence, user_text};
+use crate::text::{sentence, user_text, whole_user_text};
 use crate::time_format::PageTime;
 
 /// The fields of a node that its page shows. Fields that the user may not see are null or missing.
@@ -61,21 +66,27 @@ pub struct HistoryRecord {
     pub user: Option<String>,
 }
 
-/// Renders the page of a node. `history` is `None` if the user may not read the history.
+/// Renders the page of a node. `entries` are its holds and its planned windows. `history` is `None` if the user
+/// may not read the history.
 pub fn node(
     viewer: &Viewer,
     node: &Node,
-    entries: &MaintenanceEntries,
+    entries: &[MaintenanceEntry],
     permissions: &HoldPermissions,
     history: Option<&NodeHistory>,
 ) -> String {
     let clock = viewer.clock();
     let name = node.name.as_deref().unwrap_or(&node.uuid);
     let breadcrumbs = html! { a href=(Section::Nodes.url()) { "Nodes" } " / " (name) };
-    let entries = &entries.maintenance;
+    let (planned, active): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.is_planned());
     let content = html! {
-        (headline(name, entries, permissions).render(Some(breadcrumbs)))
-        @if !entries.is_empty() { (holds_table(viewer, entries, permissions)) }
+        (headline(name, &active, permissions).render(Some(breadcrumbs)))
+        @if !active.is_empty() {
+            section #holds.card { h2 { "Holds" } (holds_table(viewer, &active, "For", permissions)) }
+        }
+        @if !planned.is_empty() {
+            section #planned.card { h2 { "Planned windows" } (holds_table(viewer, &planned, "Begins", permissions)) }
+        }
         @if !permissions.add.is_empty() { (add_hold_form(viewer, &permissions.add)) }
         div.columns {
             @if let Some(history) = history {
@@ -115,24 +126,9 @@ fn add_hold_form(viewer: &Viewer, types: &[&str]) -> Markup {
         section #add.card {
             details #add-hold open[refused.is_some()] data-keep[refused.is_some()] {
                 summary { "Add a hold" }
-                p { "The node stays out of service until somebody releases it." }
-                form.row method="post" { (hold_fields(refused, types)) (submit(FormAction::Add, "main", "Add")) }
+                (add_form(refused, types, &submit(FormAction::Add, "main", "Add")))
             }
         }
-    }
-}
-
-/// Renders the type and reason fields for a new hold. After a rejected submission, `refused` supplies their
-/// values.
-pub(crate) fn hold_fields(refused: Option<&Form>, types: &[&str]) -> Markup {
-    let selected_type = refused.map_or(entry_types::OPERATOR_HOLD, |form| form.get("type"));
-    html! {
-        label { "Type"
-            select name="type" {
-                @for entry_type in types { option value=(entry_type) selected[*entry_type == selected_type] { (type_name(entry_type)) } }
-            }
-        }
-        (text_field(refused, "reason", "Reason", "what is going on, and the ticket"))
     }
 }
 
@@ -141,7 +137,7 @@ fn is_releasable(entry: &MaintenanceEntry, permissions: &HoldPermissions) -> boo
     entry.entry_type != entry_types::FAULT && permissions.may_release(&entry.uuid)
 }
 
-fn headline(name: &str, entries: &[MaintenanceEntry], permissions: &HoldPermissions) -> Headline {
+fn headline(name: &str, entries: &[&MaintenanceEntry], permissions: &HoldPermissions) -> Headline {
     let releasable = entries.iter().filter(|entry| is_releasable(entry, permissions)).count();
     match (entries.len(), releasable) {
         (0, _) => Headline::new(Tone::Fine, format!("{name} is in service.")),
@@ -164,28 +160,46 @@ fn headline(name: &str, entries: &[MaintenanceEntry], permissions: &HoldPermissi
     }
 }
 
-fn holds_table(viewer: &Viewer, entries: &[MaintenanceEntry], permissions: &HoldPermissions) -> Markup {
-    let clock = viewer.clock();
+/// Renders holds or planned windows. `when` is the title of the column with their times.
+fn holds_table(
+    viewer: &Viewer,
+    entries: &[&MaintenanceEntry],
+    when: &str,
+    permissions: &HoldPermissions,
+) -> Markup {
     html! {
-        section #holds.card {
-            h2 { "Holds" }
-            table.stacked {
-                thead { tr { th { "Type" } th { "Reason" } th { "By" } th { "For" } th { "End" } } }
-                tbody {
-                    @for entry in entries {
-                        tr id=(format!("hold-{}", entry.uuid)) {
-                            td data-label="Type" { (type_tag(&entry.entry_type)) }
-                            td.reason data-label="Reason" {
-                                (entry.reason.as_deref().unwrap_or_default())
-                                @for (key, value) in &entry.extra { p.quiet { (key.replace('_', " ")) ": " (display_value(value)) } }
-                            }
-                            td data-label="By" { (author(entry)) }
-                            td data-label="For" { (clock.age(&entry.asserted_at)) }
-                            td data-label="End" { (release_cell(viewer, entry, permissions)) }
+        table.stacked {
+            thead { tr { th { "Type" } th { "Reason" } th { "By" } th { (when) } th { "End" } } }
+            tbody {
+                @for entry in entries {
+                    tr id=(format!("hold-{}", entry.uuid)) {
+                        td data-label="Type" { (type_tag(&entry.entry_type)) }
+                        td.reason data-label="Reason" {
+                            (reason_and_details(entry))
+                            @if is_amendable(viewer, entry, permissions) { (amend_form(viewer, entry)) }
                         }
+                        td data-label="By" { (author(entry)) }
+                        td data-label=(when) { (period(viewer.clock(), entry)) }
+                        td.end data-label="End" { (release_cell(viewer, entry, permissions)) }
                     }
                 }
             }
+        }
+    }
+}
+
+fn reason_and_details(entry: &MaintenanceEntry) -> Markup {
+    // The column with the times stands for these.
+    let is_shown =
+        |key: &str| (key == "until" && entry.until().is_some()) || (key == "from" && entry.from().is_some());
+    html! {
+        @if let Some(reference) = entry.reference() {
+            @let filter = HoldFilter { reference: reference.to_owned(), planned: entry.is_planned(), ..HoldFilter::default() };
+            a href=(filter.url("")) { b { (user_text(reference)) } } " "
+        }
+        (reason(entry, whole_user_text))
+        @for (key, value) in entry.extra.iter().filter(|(key, _)| !is_shown(key)) {
+            p.quiet { (whole_user_text(&format!("{}: {}", key.replace('_', " "), display_value(value)))) }
         }
     }
 }
@@ -205,25 +219,29 @@ fn release_cell(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldPer
     }
 }
 
-/// Renders the release button. A power lock needs a second click, because releasing it allows a power-off.
+/// Renders the release button. A power lock or a legal hold needs a second click, after a warning.
 fn release_form(viewer: &Viewer, entry: &MaintenanceEntry) -> Markup {
     let hold = html! { input type="hidden" name="hold" value=(entry.uuid); };
-    if !entry_types::locks_power(&entry.entry_type) {
-        return html! { form method="post" { (hold) (submit(FormAction::Release, "", "Release")) } };
-    }
+    let (warning, question) = match entry.entry_type.as_str() {
+        _ if entry.is_planned() => {
+            return html! { form method="post" { (hold) (submit(FormAction::Cancel, "", "Cancel")) } };
+        }
+        entry_types::LEGAL_HOLD => (LEGAL_HOLD_RELEASE, LEGAL_HOLD_QUESTION),
+        name if entry_types::locks_power(name) => (POWER_LOCK_RELEASE, "How do you know that it is safe?"),
+        _ => return html! { form method="post" { (hold) (submit(FormAction::Release, "", "Release")) } },
+    };
     let refused = viewer.refused_form(FormAction::Release, Some(&entry.uuid));
-    let author = entry.asserted_by.as_ref().filter(|author| **author != viewer.name);
     html! {
         details id=(format!("release-{}", entry.uuid)) open[refused.is_some()] data-keep[refused.is_some()] {
             summary { "Release" }
-            p { "The server is then switched off if it does not answer, even while it boots." }
-            form method="post" {
+            form.stack method="post" {
                 (hold)
-                @if let Some(author) = author {
-                    p { (author) " may be working there." }
-                    (text_field(refused, "note", "How do you know that it is safe?", ""))
+                p { (warning) }
+                @if needs_note(entry, &viewer.name) {
+                    @if entry_types::locks_power(&entry.entry_type) { p { (author(entry)) " may be working there." } }
+                    (text_field(refused, "note", question, ""))
                 }
-                (submit(FormAction::Release, "", "Release the power lock"))
+                div.actions { (submit(FormAction::Release, "", &format!("Release the {}", type_name(&entry.entry_type)))) }
             }
         }
     }
@@ -253,16 +271,13 @@ fn history_item(clock: PageTime, record: &HistoryRecord) -> Markup {
 ///
 /// Returns `None` if `event` does not have that form.
 fn describe_entry_event(event: &str) -> Option<String> {
-    let (action, rest) = event.strip_prefix("Maintenance ")?.split_once(": ")?;
-    let (entry_type, rest) = rest.split_once(" (scope ")?;
+    let (head, rest) = event.strip_prefix("Maintenance ")?.split_once(" (scope ")?;
+    let (action, entry_type) = head.rsplit_once(": ")?;
     let (_, reason) = rest.split_once(')')?;
-    let verb = match action {
-        "asserted" => "added",
-        "reason changed" => "changed",
-        "released" => "released",
-        _ => return None,
-    };
-    Some(sentence(&format!("{} {verb}{reason}", type_name(entry_type))))
+    let reworded = [("asserted", "added"), ("reason changed", "changed")]
+        .into_iter()
+        .find_map(|(stored, plain)| Some(format!("{plain}{}", action.strip_prefix(stored)?)));
+    Some(sentence(&format!("{} {}{reason}", type_name(entry_type), reworded.as_deref().unwrap_or(action))))
 }
 
 #[cfg(test)]
@@ -280,6 +295,17 @@ mod tests {
         assert_eq!(
             plain("Maintenance released: operator_hold (scope owner, entry 5d)").as_deref(),
             Some("Hold released.")
+        );
+        assert_eq!(
+            plain(
+                "Maintenance cancelled with the note \"a: b\": scheduled_window (scope system, entry 5d): c"
+            )
+            .as_deref(),
+            Some("Scheduled window cancelled with the note \"a: b\": c.")
+        );
+        assert_eq!(
+            plain("Maintenance asserted, 40 s late: scheduled_window (scope system, entry 5d)").as_deref(),
+            Some("Scheduled window added, 40 s late.")
         );
         assert_eq!(plain("Node moved to provision state \"active\""), None);
     }

@@ -6,11 +6,12 @@ use serde::Deserialize;
 
 use crate::form::{Form, FormAction, submit};
 use crate::headline::Headline;
-use crate::holds::type_name;
+use crate::hold_form::add_form;
+use crate::hold_text::type_name;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
-use crate::node::{Node, hold_fields};
-use crate::text::{LIST_TEXT_MAX, count, join, matches_search, node_url, query_string, truncate};
+use crate::node::Node;
+use crate::text::{count, join, matches_search, node_url, query_string, user_text};
 
 /// Maximum number of nodes per page.
 const PAGE_SIZE: usize = 100;
@@ -166,11 +167,10 @@ fn filter_form(filter: &NodesQuery) -> Markup {
 
 /// Returns the node's maintenance reason, with entry types replaced by their display names.
 fn display_reasons(node: &Node) -> String {
-    let display = |reason: &str| match reason.split_once(": ") {
-        Some((prefix, rest)) if entry_types::TYPES.iter().any(|entry_type| entry_type.name == prefix) => {
-            format!("{}: {rest}", type_name(prefix))
-        }
-        _ => reason.to_owned(),
+    let display = |reason: &str| {
+        let (prefix, rest) = reason.split_at(reason.find(": ").unwrap_or(reason.len()));
+        entry_types::find(prefix)
+            .map_or_else(|| reason.to_owned(), |_| format!("{}{rest}", type_name(prefix)))
     };
     let all = node.maintenance_reason.as_deref().unwrap_or_default();
     all.split("; ").map(display).collect::<Vec<_>>().join("; ")
@@ -195,7 +195,7 @@ fn table(nodes: &[Node], selectable: Option<&[bool]>) -> Markup {
                         td data-label="Service" {
                             @if node.maintenance == Some(true) { (badge(Tone::Wait, "out of service")) } @else { (badge(Tone::Fine, "in service")) }
                         }
-                        td.reason data-label="Reason" { (truncate(&display_reasons(node), LIST_TEXT_MAX)) }
+                        td.reason data-label="Reason" { @if node.maintenance_reason.is_some() { (user_text(&display_reasons(node))) } }
                         td data-label="Owner" { (node.owner.as_deref().unwrap_or_default()) }
                         td data-label="Lessee" { (node.lessee.as_deref().unwrap_or_default()) }
                         td data-label="State" { (node.provision_state.as_deref().unwrap_or_default()) }
@@ -222,13 +222,8 @@ pub fn add_holds(viewer: &Viewer, nodes: &[Node], types: &[&str]) -> String {
         @if names.is_empty() {
             p { a href=(Section::Nodes.url()) { "Choose some" } }
         } @else {
-            section #add.card data-keep[refused.is_some()] {
-                form.row method="post" {
-                    (hold_fields(refused, types))
-                    (submit(FormAction::Add, "main", "Add the hold"))
-                    a.button href=(Section::Nodes.url()) { "Cancel" }
-                }
-            }
+            @let buttons = html! { (submit(FormAction::Add, "main", "Add the hold")) a.button href=(Section::Nodes.url()) { "Cancel" } };
+            section #add.card data-keep[refused.is_some()] { (add_form(refused, types, &buttons)) }
         }
     };
     viewer.page(Some(Section::Nodes), "Add a hold", &content)

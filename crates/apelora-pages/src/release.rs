@@ -1,142 +1,273 @@
-//! The page for releasing several holds. It previews which nodes return to service, and why the others do
-//! not.
+//! The pages for releasing several holds, or cancelling several planned windows. Before and after, they show
+//! which nodes return to service, and what holds the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_api::{MaintenanceEntry, NodeEntry, NodeEntryPage};
+use apelora_api::{MaintainedNode, MaintenanceEntry, NodeEntry};
 use apelora_maintenance::entry_types;
 use maud::{Markup, html};
 
-use crate::form::{Form, FormAction, submit};
+use crate::form::{FormAction, submit};
 use crate::headline::Headline;
-use crate::holds::{author, is_releasable, type_name, type_tag};
+use crate::hold_filter::HoldFilter;
+use crate::hold_selection::{HoldSelection, SELECTED_MAX, is_releasable};
+use crate::hold_text::{
+    LEGAL_HOLD_QUESTION, LEGAL_HOLD_RELEASE, POWER_LOCK_RELEASE, author, needs_note, period, reason, type_tag,
+};
 use crate::layout::{Section, Viewer};
 use crate::member_state::{Tone, badge};
-use crate::text::{count, node_url, user_text};
+use crate::text::{count, node_link, node_name, user_text};
 use crate::time_format::PageTime;
 
-/// Maximum number of holds that one form submission can release.
-const SELECTED_MAX: usize = 200;
+/// Maximum number of rows of the table.
+const ROWS_MAX: usize = 200;
+/// If more nodes share a row, their names are folded away.
+const NAMED_MAX: usize = 5;
 
-/// Returns the chosen holds that are still active and that the user may release.
-///
-/// `query` is the page's query string, with one `hold=UUID` per hold.
-pub fn selected_holds<'a>(entries: &'a NodeEntryPage, query: &str) -> Vec<&'a NodeEntry> {
-    let form = Form::parse(query.as_bytes());
-    let is_selected = |placed: &&NodeEntry| form.get_all("hold").any(|uuid| uuid == placed.entry.uuid);
-    let matching = entries.maintenance.iter().filter(|placed| is_releasable(placed)).filter(is_selected);
-    matching.take(SELECTED_MAX).collect()
+/// The responses that the release pages show.
+#[derive(Clone, Copy, Debug)]
+pub struct ReleasePage<'a> {
+    /// The filter of the Holds page on which the user chose.
+    pub filter: &'a HoldFilter,
+    /// What the user chose.
+    pub selection: &'a HoldSelection,
+    /// The holds or planned windows that match the filter.
+    pub matching: &'a [NodeEntry],
+    /// All holds that the user may see.
+    pub active: &'a [NodeEntry],
 }
 
-/// A node's holds, split into those selected for release and those that will remain.
-#[derive(Default)]
-struct NodeHolds<'a> {
+/// Nodes that lose the same holds and keep the same holds.
+struct Row<'a> {
+    nodes: Vec<&'a MaintainedNode>,
     released: Vec<&'a MaintenanceEntry>,
     staying: Vec<&'a MaintenanceEntry>,
 }
 
-/// Renders the page for releasing several holds. `entries` are all holds that the user may see, and `query`
-/// is the page's query string.
-pub fn release(viewer: &Viewer, entries: &NodeEntryPage, query: &str) -> String {
-    let selected = selected_holds(entries, query);
-    let mut nodes: BTreeMap<(&str, &str), NodeHolds<'_>> = BTreeMap::new();
-    for placed in &entries.maintenance {
-        let node = &placed.node;
-        if !selected.iter().any(|other| other.node.uuid == node.uuid) {
-            continue;
-        }
-        let holds = nodes.entry((node.name.as_deref().unwrap_or(&node.uuid), &node.uuid)).or_default();
-        let is_released = selected.iter().any(|other| other.entry.uuid == placed.entry.uuid);
-        if is_released { &mut holds.released } else { &mut holds.staying }.push(&placed.entry);
+/// Renders the page that asks before anything is released or cancelled.
+pub fn release(viewer: &Viewer, page: &ReleasePage<'_>) -> String {
+    let selected = page.selection.among(page.matching);
+    let rows = rows(viewer, page, &selected);
+    let is_planned = page.filter.planned;
+    let mut headline = match (selected.len(), is_planned) {
+        (0, true) => Headline::new(Tone::Fine, "There is nothing to cancel.")
+            .with_detail("No window was chosen, or the chosen ones have begun or were cancelled."),
+        (0, false) => Headline::new(Tone::Fine, "There is nothing to release.")
+            .with_detail("No hold was chosen, or somebody else has released them."),
+        (number, true) => Headline::new(Tone::Wait, format!("Cancel {}?", count(number, "planned window"))),
+        (number, false) => Headline::new(
+            Tone::Wait,
+            format!("Release {}? {}", count(number, "hold"), forecast(number, &rows)),
+        ),
+    };
+    let (allowed, forbidden): (Vec<_>, Vec<_>) =
+        page.selection.chosen(page.matching).partition(|placed| is_releasable(placed));
+    if !forbidden.is_empty() {
+        headline =
+            headline.with_detail(format!("Left out, because you cannot end them: {}.", forbidden.len()));
     }
-    let breadcrumbs = html! { a href=(Section::Holds.url()) { "Holds" } " / Release" };
+    if allowed.len() > SELECTED_MAX {
+        headline = headline
+            .with_detail(format!("These are the oldest of {}. Repeat it for the others.", allowed.len()));
+    }
     let content = html! {
-        (headline(&selected, &nodes).render(Some(breadcrumbs)))
         @if selected.is_empty() {
-            p { a href=(Section::Holds.url()) { "Choose others" } }
+            p { a href=(page.filter.url("")) { "Choose others" } }
         } @else {
-            section #chosen.card { (table(viewer.clock(), &nodes)) }
-            (release_form(viewer, &selected))
+            (form(viewer, page.filter, &selected))
+            (table(viewer.clock(), &rows, is_planned, ["Then", "returns to service", "stays out of service"]))
         }
     };
-    viewer.page(Some(Section::Holds), "Release holds", &content)
+    render(viewer, page.filter, &headline, &content, false)
 }
 
-fn headline(selected: &[&NodeEntry], nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Headline {
-    if selected.is_empty() {
-        return Headline::new(Tone::Fine, "There is nothing to release.")
-            .with_detail("No hold was chosen, or somebody else has released them.");
-    }
-    let staying = nodes.values().filter(|holds| !holds.staying.is_empty()).count();
-    let returning = nodes.len() - staying;
-    let result = match (returning, staying) {
-        (1, 0) => format!("{} node returns to service.", if selected.len() == 1 { "Its" } else { "Their" }),
-        (_, 0) => format!("All {returning} nodes return to service."),
-        (0, 1) => format!("{} node stays out of service.", if selected.len() == 1 { "Its" } else { "Their" }),
-        (0, _) => format!("All {staying} nodes stay out of service."),
-        (_, 1) => format!("{} to service, 1 stays out.", returning_clause(returning)),
-        _ => format!("{} to service, {staying} stay out.", returning_clause(returning)),
+/// Renders the result. `page.matching` was read before the release, and `page.active` after it.
+pub fn released(viewer: &Viewer, page: &ReleasePage<'_>) -> String {
+    let selected = page.selection.among(page.matching);
+    let rows = rows(viewer, page, &selected);
+    let is_planned = page.filter.planned;
+    let (returned, held) = count_nodes(&rows);
+    let is_or_are =
+        |nodes: usize| format!("{} {}", count(nodes, "node"), if nodes == 1 { "is" } else { "are" });
+    let mut title = if is_planned {
+        format!("Cancelled {}.", count(selected.len(), "planned window"))
+    } else {
+        format!("Released {}.", count(selected.len(), "hold"))
     };
-    Headline::new(Tone::Wait, format!("Release {}? {result}", count(selected.len(), "hold")))
+    if returned > 0 && !is_planned {
+        title.push_str(&format!(" {} back in service.", is_or_are(returned)));
+    }
+    if held > 0 {
+        title.push_str(&format!(" {} still held.", is_or_are(held)));
+    }
+    let gone = page.selection.named().saturating_sub(selected.len());
+    let mut headline = Headline::new(if held + gone > 0 { Tone::Wait } else { Tone::Fine }, title);
+    if gone > 0 {
+        let cause = if is_planned { "begun or been cancelled" } else { "ended or changed" };
+        headline =
+            headline.with_detail(format!("Left out, because they had {cause} in the meantime: {gone}."));
+    }
+    let content = html! {
+        p { a href=(page.filter.cleared().url("")) { @if is_planned { "All planned windows" } @else { "All holds" } } }
+        @if !rows.is_empty() {
+            (table(viewer.clock(), &rows, is_planned, ["Now", "back in service", "still held by"]))
+        }
+    };
+    render(viewer, page.filter, &headline, &content, true)
 }
 
-fn returning_clause(nodes: usize) -> String {
-    format!("{} return{}", count(nodes, "node"), if nodes == 1 { "s" } else { "" })
+fn render(
+    viewer: &Viewer,
+    filter: &HoldFilter,
+    headline: &Headline,
+    content: &Markup,
+    is_result: bool,
+) -> String {
+    let (verb, title) =
+        if filter.planned { ("Cancel", "Cancel windows") } else { ("Release", "Release holds") };
+    let breadcrumbs = html! { a href=(filter.url("")) { "Holds" } " / " (verb) };
+    // An update of the page would replace the result with the question.
+    let content =
+        html! { div #steps.cards data-keep[is_result] { (headline.render(Some(breadcrumbs))) (content) } };
+    viewer.page(Some(Section::Holds), title, &content)
 }
 
-fn table(clock: PageTime, nodes: &BTreeMap<(&str, &str), NodeHolds<'_>>) -> Markup {
+/// Returns the rows, with those first that need a look: holds that need a note, then nodes that stay held.
+fn rows<'a>(viewer: &Viewer, page: &ReleasePage<'a>, selected: &[&'a NodeEntry]) -> Vec<Row<'a>> {
+    let mut by_node: BTreeMap<_, Row<'a>> = BTreeMap::new();
+    for NodeEntry { node, entry, .. } in selected.iter().copied() {
+        let empty = || Row { nodes: vec![node], released: Vec::new(), staying: Vec::new() };
+        by_node.entry((node_name(node), &node.uuid)).or_insert_with(empty).released.push(entry);
+    }
+    let released: BTreeSet<_> = selected.iter().map(|placed| &placed.entry.uuid).collect();
+    // Cancelling a window changes nothing about a node's service.
+    for NodeEntry { node, entry, .. } in page.active.iter().filter(|_| !page.filter.planned) {
+        if let Some(row) = by_node.get_mut(&(node_name(node), &node.uuid))
+            && !released.contains(&entry.uuid)
+        {
+            row.staying.push(entry);
+        }
+    }
+    let mut merged: BTreeMap<_, Row<'a>> = BTreeMap::new();
+    for row in by_node.into_values() {
+        let words = |entries: &[&'a MaintenanceEntry]| {
+            let words = entries.iter().copied().map(|entry| {
+                let times = (entry.from(), entry.until());
+                (&entry.entry_type, entry.reference(), &entry.reason, &entry.asserted_by, times)
+            });
+            words.collect::<Vec<_>>()
+        };
+        let key = (words(&row.released), words(&row.staying));
+        merged.entry(key).and_modify(|same| same.nodes.extend(&row.nodes)).or_insert(row);
+    }
+    let mut rows: Vec<_> = merged.into_values().collect();
+    rows.sort_by_key(|row| {
+        let is_plain = !row.released.iter().any(|entry| needs_note(entry, &viewer.name));
+        (is_plain, row.staying.is_empty(), row.nodes.first().copied().map(node_name))
+    });
+    rows
+}
+
+/// Counts the nodes that are in service after the release, and those that are not.
+fn count_nodes(rows: &[Row<'_>]) -> (usize, usize) {
+    let nodes = |is_free: bool| {
+        rows.iter().filter(|row| row.staying.is_empty() == is_free).map(|row| row.nodes.len()).sum()
+    };
+    (nodes(true), nodes(false))
+}
+
+fn forecast(holds: usize, rows: &[Row<'_>]) -> String {
+    let (returning, staying) = count_nodes(rows);
+    let whose = if holds == 1 { "Its" } else { "Their" };
+    let clause = format!("{} return{}", count(returning, "node"), if returning == 1 { "s" } else { "" });
+    match (returning, staying) {
+        (1, 0) => format!("{whose} node returns to service."),
+        (_, 0) => format!("All {returning} nodes return to service."),
+        (0, 1) => format!("{whose} node stays out of service."),
+        (0, _) => format!("All {staying} nodes stay out of service."),
+        (_, 1) => format!("{clause} to service, 1 stays out."),
+        _ => format!("{clause} to service, {staying} stay out."),
+    }
+}
+
+/// Renders the table. The three words are the title of the last column, and its two results.
+fn table(clock: PageTime, rows: &[Row<'_>], is_planned: bool, [then, free, held]: [&str; 3]) -> Markup {
+    let what = if is_planned { "Window" } else { "Released" };
     html! {
-        table.stacked {
-            thead { tr { th { "Node" } th { "Released" } th { "Then" } } }
-            tbody {
-                @for ((name, uuid), holds) in nodes {
-                    tr id=(format!("node-{uuid}")) {
-                        th scope="row" { a href=(node_url(uuid)) { (name) } }
-                        td data-label="Released" { @for entry in &holds.released { (hold_summary(clock, entry)) } }
-                        td data-label="Then" {
-                            @if holds.staying.is_empty() {
-                                (badge(Tone::Fine, "returns to service"))
-                            } @else {
-                                (badge(Tone::Wait, "stays out of service"))
-                                @for entry in &holds.staying { (hold_summary(clock, entry)) }
+        section #chosen.card {
+            table.stacked.release {
+                thead { tr { th { "Nodes" } th { (what) } @if !is_planned { th { (then) } } } }
+                tbody {
+                    @for row in rows.iter().take(ROWS_MAX) {
+                        tr {
+                            th scope="row" { (node_names(&row.nodes)) }
+                            td data-label=(what) { @for entry in &row.released { (summary(clock, entry)) } }
+                            @if !is_planned {
+                                td data-label=(then) {
+                                    @if row.staying.is_empty() { (badge(Tone::Fine, free)) } @else { (badge(Tone::Wait, held)) }
+                                    @for entry in &row.staying { (summary(clock, entry)) }
+                                }
                             }
                         }
                     }
                 }
             }
+            @if rows.len() > ROWS_MAX {
+                p.quiet { "And " (count(rows[ROWS_MAX..].iter().map(|row| row.nodes.len()).sum(), "more node")) "." }
+            }
         }
     }
 }
 
-fn hold_summary(clock: PageTime, entry: &MaintenanceEntry) -> Markup {
+fn node_names(nodes: &[&MaintainedNode]) -> Markup {
+    let links = html! { @for (i, node) in nodes.iter().enumerate() { @if i > 0 { ", " } (node_link(node)) } };
+    html! {
+        @if nodes.len() > NAMED_MAX { details { summary { (count(nodes.len(), "node")) } (links) } } @else { (links) }
+    }
+}
+
+fn summary(clock: PageTime, entry: &MaintenanceEntry) -> Markup {
     html! {
         p {
-            (type_tag(&entry.entry_type)) " " (user_text(entry.reason.as_deref().unwrap_or_default()))
-            span.quiet { " · " (author(entry)) ", " (clock.age(&entry.asserted_at)) }
+            (type_tag(&entry.entry_type)) " "
+            @if let Some(reference) = entry.reference() { b { (user_text(reference)) } " " }
+            (reason(entry, user_text))
+            span.quiet { " · " (author(entry)) ", " (period(clock, entry)) }
         }
     }
 }
 
-fn release_form(viewer: &Viewer, selected: &[&NodeEntry]) -> Markup {
-    let refused = viewer.refused_form(FormAction::Release, None);
-    let locks = selected.iter().filter(|placed| entry_types::locks_power(&placed.entry.entry_type));
+fn form(viewer: &Viewer, filter: &HoldFilter, selected: &[&NodeEntry]) -> Markup {
+    let (action, button) = if filter.planned {
+        (FormAction::Cancel, format!("Cancel {}", count(selected.len(), "window")))
+    } else {
+        (FormAction::Release, format!("Release {}", count(selected.len(), "hold")))
+    };
+    let refused = viewer.refused_form(action, None);
+    let entries = || selected.iter().map(|placed| &placed.entry);
+    let locks = entries().filter(|entry| entry_types::locks_power(&entry.entry_type)).count();
+    let legal = entries().filter(|entry| entry.entry_type == entry_types::LEGAL_HOLD).count();
     let has_foreign_lock =
-        locks.clone().any(|placed| placed.entry.asserted_by.as_ref() != Some(&viewer.name));
-    let note = refused.map_or("", |form| form.get("note"));
+        entries().any(|entry| entry_types::locks_power(&entry.entry_type) && needs_note(entry, &viewer.name));
+    let questions =
+        [(legal > 0, LEGAL_HOLD_QUESTION), (has_foreign_lock, "How do you know that nobody works there?")];
+    let questions: Vec<_> =
+        questions.into_iter().filter_map(|(is_asked, text)| is_asked.then_some(text)).collect();
+    let shown: Vec<_> = entries().map(|entry| entry.uuid.as_str()).collect();
     html! {
-        section #release.card data-keep[refused.is_some()] {
+        section #release.card.grave[!questions.is_empty()] data-keep[refused.is_some()] {
             form.row method="post" {
-                @if locks.count() > 0 {
-                    p.whole {
-                        "A " (type_name(entry_types::POWER_LOCK)) " is among them. Its server is then switched off if it does not answer."
-                    }
+                input type="hidden" name="shown" value=(shown.join(" "));
+                @for (number, noun, effect) in [(legal, "legal hold", LEGAL_HOLD_RELEASE), (locks, "power lock", POWER_LOCK_RELEASE)] {
+                    @if number > 0 { p.whole { b { "This ends " (count(number, noun)) "." } " " (effect) } }
                 }
-                label.wide {
-                    @if has_foreign_lock { "How do you know that nobody works there?" } @else { "Note for the history (optional)" }
-                    input name="note" value=(note) autocomplete="off" required[has_foreign_lock];
+                label #note.wide {
+                    @if questions.is_empty() { "Note for the history (optional)" } @else { (questions.join(" ")) }
+                    input name="note" value=(refused.map_or("", |form| form.get("note"))) autocomplete="off"
+                        required[!questions.is_empty()];
                 }
-                (submit(FormAction::Release, "main", &format!("Release {}", count(selected.len(), "hold"))))
-                a.button href=(Section::Holds.url()) { "Cancel" }
+                (submit(action, "main", &button))
+                a.button href=(filter.url("")) { "Back" }
             }
         }
     }

@@ -299,7 +299,8 @@ fn shell_quote(text: &str) -> String {
 /// Renders the "Planned work" section: the server's power locks, and forms to add or release one.
 fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermissions) -> Markup {
     let clock = viewer.clock();
-    let may_begin = !member.has_work_lock()
+    // Each person has a lock of their own.
+    let may_begin = member.work_locks().all(|lock| lock.asserted_by != viewer.name)
         && permissions.add.contains(&POWER_LOCK)
         && member.condition.state != MemberState::NotAMember;
     html! {
@@ -308,7 +309,7 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
                 h2 { "Planned work" }
                 @for lock in member.work_locks() {
                     @let PowerLock { entry_uuid, reason, asserted_by, asserted_at, until, overdue, .. } = lock;
-                    div id=(format!("lock-{entry_uuid}")) {
+                    div.lock id=(format!("lock-{entry_uuid}")) {
                         p {
                             (badge(if *overdue { Tone::Wrong } else { Tone::Wait }, if *overdue { "Overdue" } else { "Power lock" }))
                             " by " b { (user_text(user_name(asserted_by))) } " for " (clock.age(asserted_at))
@@ -318,11 +319,10 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
                         @if permissions.may_release(entry_uuid) { (end_work_form(viewer, member, lock)) }
                     }
                 }
-                @if !member.has_work_lock() {
-                    (start_work_form(viewer, member))
-                } @else {
-                    p.quiet { "It is not switched off while it is locked, even if it fails." }
+                @if member.has_work_lock() {
+                    p #locked.quiet { "It is not switched off while it has a power lock, even if it fails." }
                 }
+                @if may_begin { (start_work_form(viewer, member)) }
             }
         }
     }
@@ -334,7 +334,11 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
     html! {
         details #begin-work open[refused.is_some()] data-keep[refused.is_some()] {
             summary { "Begin work on " (member.name) }
-            p { "Restart it, switch it off, unplug it: Apelora does not switch it off before you end the work." }
+            @if member.has_work_lock() {
+                p { "You get a lock of your own, which stays when the others end their work. Agree with them before you switch it." }
+            } @else {
+                p { "Restart it, switch it off, unplug it: Apelora does not switch it off before you end the work." }
+            }
             p.quiet {
                 "Its instances stop with the server. This command moves them away first: "
                 code { "apelora member work start " (shell_quote(&member.name)) " --reason WHY --evacuate" }
@@ -364,9 +368,9 @@ fn may_be_booting(member: &Member) -> bool {
     }
 }
 
-/// Whether Apelora would switch `member` off as soon as its power lock is released.
+/// Whether Apelora would switch `member` off as soon as one of its power locks is released.
 pub fn is_switched_off_on_release(member: &Member) -> bool {
-    member.is_offline() && !member.fenced
+    member.is_offline() && !member.fenced && member.work_locks().count() <= 1
 }
 
 fn end_work_form(viewer: &Viewer, member: &Member, lock: &PowerLock) -> Markup {

@@ -7,10 +7,10 @@ use apelora_api::{
 };
 use maud::{Markup, html};
 
-use crate::audit_text;
 use crate::failure_timeline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{self, Tone, badge};
+use crate::recent_events;
 use crate::server_summary::{bad_health, immovable};
 use crate::simulation::{self, SimulatedServer};
 use crate::state_timeline::{self, TimelineSpan};
@@ -62,7 +62,7 @@ pub fn servers(viewer: &Viewer, page: &ServersPage<'_>) -> String {
         (simulation::form(viewer, page.simulated))
         (verdict::notes(&findings, None))
         (state_timeline::card(&members.leader, page.past_states, page.span))
-        (audit_text::recent_events(clock, page.audit_rows))
+        (recent_events::card(clock, page.audit_rows))
         p.quiet { (prose(&leader_summary(&members.leader))) }
     };
     viewer.page(Some(Section::Servers), "Servers", &content)

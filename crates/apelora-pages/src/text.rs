@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use apelora_api::MaintainedNode;
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -21,6 +22,9 @@ pub(crate) fn truncate(text: &str, max: usize) -> Cow<'_, str> {
 
 /// Renders Apelora's own text as HTML. Parts in backticks are formatted as code.
 pub(crate) fn prose(text: &str) -> Markup {
+    // An error message can quote what a user wrote.
+    let text = without_direction_controls(text);
+    let text = text.as_str();
     // An unpaired final backtick does not start a code span.
     let is_odd = !text.matches('`').count().is_multiple_of(2);
     let (pairs, rest) = match text.rsplit_once('`') {
@@ -52,9 +56,18 @@ fn with_times(text: &str) -> Markup {
 
 /// Renders text that a user wrote. It cannot reorder its surroundings or look like a command of Apelora.
 pub(crate) fn user_text(text: &str) -> Markup {
+    whole_user_text(&truncate(text, LIST_TEXT_MAX))
+}
+
+/// Like [`user_text`], but does not shorten the text.
+pub(crate) fn whole_user_text(text: &str) -> Markup {
     // `bdi` alone is not enough: U+2069 in the text would end the isolation.
-    let is_direction_control = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    html! { bdi { (truncate(text, LIST_TEXT_MAX).replace(is_direction_control, "")) } }
+    html! { bdi { (without_direction_controls(text)) } }
+}
+
+/// Removes the characters that change the direction of what follows them.
+pub(crate) fn without_direction_controls(text: &str) -> String {
+    text.replace(|c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'), "")
 }
 
 /// Returns the display name of a user.
@@ -100,6 +113,16 @@ pub(crate) fn server_url(name: &str) -> String {
 /// The address of a node's page.
 pub(crate) fn node_url(uuid: &str) -> String {
     format!("/ui/nodes/{}", url_encode(uuid))
+}
+
+/// Returns a node's name, or its UUID if it has none.
+pub(crate) fn node_name(node: &MaintainedNode) -> &str {
+    node.name.as_deref().unwrap_or(&node.uuid)
+}
+
+/// Links to a node's page.
+pub(crate) fn node_link(node: &MaintainedNode) -> Markup {
+    html! { a href=(node_url(&node.uuid)) { (node_name(node)) } }
 }
 
 /// Builds a query string from `pairs`, skipping pairs whose value is empty.

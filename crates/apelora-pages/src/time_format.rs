@@ -52,9 +52,15 @@ impl PageTime {
         Some(self.time_of_day(&format_iso(at)))
     }
 
-    /// Returns how many whole days ago the ISO 8601 timestamp `at` was.
-    pub(crate) fn days_since(self, at: &str) -> Option<i64> {
-        parse_iso(at).map(|at| (self.0 - at).whole_days())
+    /// Shows a planned time with its date, to the minute.
+    pub(crate) fn date_and_time(self, at: &str) -> Markup {
+        let Some(at) = parse_iso(at) else { return html! { (at) } };
+        let text = if at.year() == self.0.year() {
+            at.format(format_description!("[day padding:none] [month repr:short] [hour]:[minute]"))
+        } else {
+            at.format(format_description!("[day padding:none] [month repr:short] [year] [hour]:[minute]"))
+        };
+        html! { time.clock.dated datetime=(format_iso(at)) title=(format_long(at)) { (text.unwrap_or_default()) } }
     }
 
     fn checked_sub(self, age: Duration) -> Option<PrimitiveDateTime> {
@@ -101,7 +107,8 @@ mod tests {
         assert!(CLOCK.time_of_day("2026-12-16T06:06:22Z").into_string().contains(">16 Dec 06:06:22<"));
         let before = CLOCK.time_before("2026-12-17T06:06:22Z", 30.0).unwrap().into_string();
         assert!(before.contains(">06:05:52<"), "{before}");
-        assert_eq!(CLOCK.days_since("2026-12-07T06:10:01Z"), Some(9));
+        assert!(CLOCK.date_and_time("2026-12-17T23:00:00+01:00").into_string().contains(">17 Dec 22:00<"));
+        assert!(CLOCK.date_and_time("2027-01-02T22:00:00Z").into_string().contains(">2 Jan 2027 22:00<"));
     }
 
     #[test]

@@ -17,7 +17,8 @@ use crate::accept_header::Accept;
 use crate::args::Args;
 use crate::auth::Caller;
 use crate::error::ApiError;
-use crate::maintenance_version::Versions;
+use crate::maintenance_version::{HEADER_1_1, Versions};
+use crate::microversion::STANDARD_HEADER;
 
 /// Maximum size of a body in bytes.
 pub(crate) const BODY_MAX: usize = 1 << 20;
@@ -61,7 +62,7 @@ impl AuthenticatedRequest {
         request
     }
 
-    /// Builds an internal API request on behalf of the same caller, at the highest microversion.
+    /// Builds an internal API request on behalf of the same caller, at the highest versions.
     ///
     /// # Errors
     /// Returns 400 if `path` is invalid.
@@ -73,7 +74,8 @@ impl AuthenticatedRequest {
     ) -> Result<Self, ApiError> {
         let uri = path.parse().map_err(|_| ApiError::bad_request("The address is not valid."))?;
         let json = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let headers = HeaderMap::from_iter(body.map(|_| json));
+        let mut headers = HeaderMap::from_iter(body.map(|_| json));
+        headers.insert(STANDARD_HEADER, HeaderValue::from_static(HEADER_1_1));
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         Ok(Self {
             caller: self.caller.clone(),

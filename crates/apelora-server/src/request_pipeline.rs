@@ -71,7 +71,7 @@ pub(crate) const RESERVATION_ATTEMPTS: u32 = 3;
 pub(crate) const RESERVATION_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Timeout for a write request. It is long enough for a database cluster to evict a failed host and resume.
-const WRITE_TIMEOUT: Duration = Duration::from_millis(4_800);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_millis(4_800);
 
 /// The route label of requests that match no route.
 const NO_ROUTE: &str = "none";

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, NodeEntryPage};
+use apelora_api::{ConfirmedOff, MaintenanceEntry, MemberDetail, NewMaintenanceEntry};
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::{entry_types, json as maintenance_json};
 use apelora_pages::{FlashMessage, Form, FormAction};
-use http::{Method, StatusCode};
+use apelora_store::with_deadline;
+use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use serde_json::{Map, Value, json};
-use tokio::time::sleep;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use super::pages::{self, PageRequest, error_advice};
 use crate::error::ApiError;
-use crate::request_pipeline::{RESERVATION_ATTEMPTS, RESERVATION_RETRY_DELAY};
+use crate::request_pipeline::{RESERVATION_ATTEMPTS, RESERVATION_RETRY_DELAY, WRITE_TIMEOUT};
 use crate::response::Success;
 
 /// The maximum duration of planned work that the form accepts, in hours.
@@ -50,29 +51,9 @@ pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
     respond(page, form, result, pages::node).await
 }
 
-/// Handles the form that releases several holds.
-pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
-    let form = page.submitted_form();
-    let result = release_selected(&page, &form).await;
-    if matches!(result, Ok(None)) {
-        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Release.as_str())));
-    }
-    respond(page, form, result, pages::release).await
-}
-
-/// Handles the form that adds a hold to several nodes.
-pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
-    let form = page.submitted_form();
-    let result = hold_selected(&page, &form).await;
-    if matches!(result, Ok(None)) {
-        return Ok(Success::see_other(&format!("/ui/holds?done={}", FormAction::Add.as_str())));
-    }
-    respond(page, form, result, pages::add_holds).await
-}
-
 /// Responds to a form. On success it redirects to the page. On failure it shows the page again, with the
 /// error and the user's input.
-async fn respond<F>(
+pub(super) async fn respond<F>(
     mut page: PageRequest,
     form: Form,
     result: FormResult,
@@ -88,18 +69,23 @@ where
         }
         Ok(Some(notice)) => {
             page.notice = Some(notice);
-            render(page).await
+            with_own_deadline(render(page)).await
         }
         Err(error) => {
             page.notice = Some(FlashMessage::warning(error_text(&error)));
             page.form = form;
-            Ok(render(page).await?.with_status(error.status()))
+            Ok(with_own_deadline(render(page)).await?.with_status(error.status()))
         }
     }
 }
 
+/// Gives `step` the time of a whole request. A form can take longer than that, if it changes many nodes.
+pub(super) async fn with_own_deadline<T>(step: impl Future<Output = T>) -> T {
+    with_deadline(Instant::now() + WRITE_TIMEOUT, step).await
+}
+
 /// Rewords an API error for the web UI.
-fn error_text(error: &ApiError) -> String {
+pub(super) fn error_text(error: &ApiError) -> String {
     if let ApiError::Reserved { host, .. } = error {
         return format!(
             "Another service ({host}) is changing this node. Nothing was changed. Please try again."
@@ -114,12 +100,12 @@ fn error_text(error: &ApiError) -> String {
         .map_or_else(|| text.to_owned(), |(text, _)| format!("{text}, tick the box."))
 }
 
-fn unknown_action() -> ApiError {
+pub(super) fn unknown_action() -> ApiError {
     ApiError::bad_request("This page cannot do that.")
 }
 
 impl PageRequest {
-    fn submitted_form(&self) -> Form {
+    pub(super) fn submitted_form(&self) -> Form {
         Form::parse(self.request.request.body())
     }
 
@@ -136,11 +122,16 @@ impl PageRequest {
         self.call(method, path, body).await
     }
 
-    async fn add_hold(&self, node: &str, hold: &Value) -> Result<Success, ApiError> {
-        self.change(Method::POST, &format!("/v1/nodes/{node}/maintenance"), Some(hold)).await
+    pub(super) async fn add_hold(
+        &self,
+        node: &str,
+        hold: &NewMaintenanceEntry,
+    ) -> Result<MaintenanceEntry, ApiError> {
+        let path = format!("/v1/nodes/{node}/maintenance");
+        self.parse_response(self.change(Method::POST, &path, Some(&json!(hold))).await?)
     }
 
-    async fn release_hold(&self, node: &str, hold: &str, note: &str) -> Result<(), ApiError> {
+    pub(super) async fn release_hold(&self, node: &str, hold: &str, note: &str) -> Result<(), ApiError> {
         let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
         let mut path = format!("/v1/nodes/{node}/maintenance/{}", encoded(hold));
         if !note.is_empty() {
@@ -151,66 +142,53 @@ impl PageRequest {
 }
 
 async fn change_node(page: &PageRequest, form: &Form) -> FormResult {
+    let node = page.last_segment();
     match form.action() {
-        Some(FormAction::Add) => {
-            let hold = json!({"type": form.get("type"), "reason": form.get("reason")});
-            page.add_hold(page.last_segment(), &hold).await?;
-        }
-        Some(FormAction::Release) => {
-            page.release_hold(page.last_segment(), form.get("hold"), form.get("note")).await?;
+        Some(FormAction::Add) => drop(page.add_hold(node, &apelora_pages::new_hold(form)).await?),
+        Some(FormAction::Amend) => return amend(page, node, form).await,
+        Some(FormAction::Release) => page.release_hold(node, form.get("hold"), form.get("note")).await?,
+        Some(FormAction::Cancel) => {
+            if !chosen_entry(&page.holds_and_windows(node).await?, form)?.is_planned() {
+                return Err(ApiError::conflict(
+                    "The window has begun in the meantime. Release it to end it.",
+                ));
+            }
+            page.release_hold(node, form.get("hold"), "").await?;
         }
         _ => return Err(unknown_action()),
     }
     Ok(None)
 }
 
-/// Adds a hold to each node listed in the page's URL. An error on one node does not stop the others.
-async fn hold_selected(page: &PageRequest, form: &Form) -> FormResult {
-    if form.action() != Some(FormAction::Add) {
-        return Err(unknown_action());
-    }
-    let hold = json!({"type": form.get("type"), "reason": form.get("reason")});
-    let nodes = page.selected_nodes();
-    let mut errors = Vec::new();
-    for node in &nodes {
-        match page.add_hold(node, &hold).await {
-            Ok(_) => {}
-            // The node already has this hold, perhaps from a previous attempt.
-            Err(ApiError::Resource(refusal)) if refusal.status == StatusCode::CONFLICT => {}
-            Err(error) => errors.push(error),
-        }
-    }
-    let Some(error) = errors.first() else { return Ok(None) };
-    let added = nodes.len() - errors.len();
-    Err(ApiError::resource(
-        error.status(),
-        format!("{added} of {} nodes have the hold. The first refusal: {}", nodes.len(), error_text(error)),
-    ))
+/// Returns the hold or planned window that a form is about.
+fn chosen_entry<'a>(entries: &'a [MaintenanceEntry], form: &Form) -> Result<&'a MaintenanceEntry, ApiError> {
+    let entry = entries.iter().find(|entry| entry.uuid == form.get("hold"));
+    entry.ok_or_else(|| ApiError::not_found("This hold has ended in the meantime. Nothing was changed."))
 }
 
-/// Releases each hold listed in the page's URL. An error on one hold does not stop the others.
-async fn release_selected(page: &PageRequest, form: &Form) -> FormResult {
-    if form.action() != Some(FormAction::Release) {
-        return Err(unknown_action());
+/// Changes the user's own hold, by adding it again.
+async fn amend(page: &PageRequest, node: &str, form: &Form) -> FormResult {
+    let entries = page.holds_and_windows(node).await?;
+    let before = chosen_entry(&entries, form)?;
+    if before.asserted_by.as_ref() != Some(&page.request.caller.user) {
+        return Err(ApiError::forbidden("Only its author can change a hold."));
     }
-    let entries: NodeEntryPage = page.holds().await?;
-    let selected = apelora_pages::selected_holds(&entries, page.query());
-    let mut errors = Vec::new();
-    for placed in &selected {
-        let (node, entry) = (&placed.node, &placed.entry);
-        match page.release_hold(&node.uuid, &entry.uuid, form.get("note")).await {
-            // Somebody else released it at the same moment.
-            Err(error) if error.status() == StatusCode::NOT_FOUND => {}
-            Err(error) => errors.push((node.name.as_ref().unwrap_or(&node.uuid), error)),
-            Ok(()) => {}
-        }
+    let hold = apelora_pages::amended_hold(form, before);
+    if apelora_pages::meets_other_window(&hold, before, &entries) {
+        return Err(ApiError::conflict(
+            "These times overlap another of your windows. Change or cancel that one first.",
+        ));
     }
-    let Some((name, error)) = errors.first() else { return Ok(None) };
-    let released = selected.len() - errors.len();
-    Err(ApiError::resource(
-        error.status(),
-        format!("{released} of {} were released. {name} was not: {}", selected.len(), error_text(error)),
-    ))
+    let after = page.add_hold(node, &hold).await?;
+    if after.uuid == before.uuid {
+        return Ok(None);
+    }
+    if !before.is_planned() {
+        let text = "A second hold was added instead, because the first one is not of your current project, or has just ended.";
+        return Ok(Some(FlashMessage::warning(text)));
+    }
+    // To the API, a window that does not overlap the old one is another window.
+    page.release_hold(node, &before.uuid, "moved to another time").await.map(|()| None)
 }
 
 async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
@@ -251,7 +229,7 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
             let member = page.get::<MemberDetail>(&member_path).await?.member;
             let node =
                 member.node_uuid.ok_or_else(|| ApiError::conflict("This server has no node to hold."))?;
-            page.add_hold(&node, &json!({"type": form.get("type"), "reason": form.get("reason")})).await?;
+            page.add_hold(&node, &apelora_pages::new_hold(form)).await?;
         }
         Some(FormAction::StartWork) => return start_work(page, form, &member_path).await,
         Some(FormAction::EndWork) => end_work(page, form, &member_path).await?,
@@ -266,21 +244,23 @@ async fn start_work(page: &PageRequest, form: &Form, member_path: &str) -> FormR
     if !reason.chars().any(char::is_alphanumeric) {
         return Err(ApiError::bad_request("Describe the work. Whoever is on call will read it."));
     }
-    let mut extra = Map::new();
-    if let Ok(hours) = form.get("hours").parse::<i64>() {
-        let until = page.now()
-            + Duration::from_secs(3_600) * u32::try_from(hours.clamp(1, WORK_HOURS_MAX)).unwrap_or(1);
-        extra.insert("until".to_owned(), maintenance_json::format_iso(until).into());
-    }
+    let until = form.get("hours").parse::<i64>().ok().map(|hours| {
+        let hours = u32::try_from(hours.clamp(1, WORK_HOURS_MAX)).unwrap_or(1);
+        maintenance_json::format_iso(page.now() + Duration::from_secs(3_600) * hours)
+    });
     let before: MemberDetail = page.get(member_path).await?;
     let name = &before.member.name;
     let node = before.member.node_uuid.as_ref().ok_or_else(|| {
         let remedy = before.node_remedy.as_deref().unwrap_or_default();
         ApiError::conflict(format!("{name} has no node, and the lock is a hold of the node. {remedy}"))
     })?;
-    let hold = json!({"type": entry_types::POWER_LOCK, "reason": reason, "extra": extra});
-    let added = page.add_hold(node, &hold).await?;
-    let entry: MaintenanceEntry = page.parse_response(added)?;
+    let hold = NewMaintenanceEntry {
+        entry_type: entry_types::POWER_LOCK.to_owned(),
+        reason: Some(reason.to_owned()),
+        until,
+        ..NewMaintenanceEntry::default()
+    };
+    let entry = page.add_hold(node, &hold).await?;
 
     // The worker may have sent a power-off before the lock was set.
     let after = page.get::<MemberDetail>(member_path).await?.member;

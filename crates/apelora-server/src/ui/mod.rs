@@ -6,6 +6,7 @@
 mod browser_middleware;
 mod change_events;
 mod forms;
+mod holds;
 mod login;
 mod pages;
 mod static_files;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use apelora_api::{AuditTrail, MaintenanceEntries, MemberDetail, Members, NodeEntryPage, PastStates, Status};
+use apelora_api::{AuditRow, AuditTrail, MaintenanceEntries, MemberDetail, Members, PastStates, Status};
 use apelora_maintenance::{NodeFacts, Scope, entry_types};
 use apelora_pages::{
-    AuditFilter, FlashMessage, Form, FormAction, HoldFilter, HoldPermissions, InstanceFilter, Node, NodeList,
-    NodesQuery, Section, ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer,
+    AuditFilter, FlashMessage, Form, FormAction, HoldPermissions, InstanceFilter, Node, NodeList, NodesQuery,
+    Section, ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer,
 };
 use axum::Router;
 use axum::extract::{FromRequestParts, Request};
@@ -23,7 +23,7 @@ use serde_json::Value;
 use time::PrimitiveDateTime;
 use tracing::error;
 
-use super::{forms, viewer};
+use super::{forms, holds, viewer};
 use crate::app::{App, PermittedChanges};
 use crate::authorise::{self, authorise};
 use crate::error::ApiError;
@@ -35,17 +35,10 @@ use crate::simulation::Simulation;
 /// The path of the start page.
 pub(super) const START_PAGE: &str = "/ui/";
 
-/// The API URL for the latest audit rows, some of which the Servers page shows.
-const LATEST_AUDIT_URL: &str = "/apelora/v1/audit?sort_dir=desc&limit=50";
-
 const STATUS_URL: &str = "/apelora/v1/status";
 const INSTANCES_URL: &str = "/apelora/v1/instances";
 /// The API URL for the servers' state history of the last 24 hours.
 const STATES_URL: &str = "/apelora/v1/member-states";
-/// The API URL that lists the holds of all nodes, oldest first.
-const HOLDS_URL: &str = "/apelora/v1/maintenance";
-/// Maximum number of API requests for the Holds page. Each returns up to 1,000 holds.
-const HOLD_REQUESTS_MAX: usize = 5;
 
 /// Maximum number of API requests for one node search. Each returns up to 1,000 nodes.
 const NODE_REQUESTS_MAX: usize = 20;
@@ -75,9 +68,9 @@ pub(super) fn routes(api: &Api, apis: Router, document: &[u8]) -> Router {
         .route("/ui/", get(servers).post(forms::servers))
         .route("/ui/servers/{server}", get(server).post(forms::server))
         .route("/ui/instances", get(instances))
-        .route("/ui/holds", get(holds))
-        .route("/ui/holds/release", get(release).post(forms::release))
-        .route("/ui/holds/add", get(add_holds).post(forms::add_holds))
+        .route("/ui/holds", get(holds::list))
+        .route("/ui/holds/release", get(holds::preview).post(holds::release))
+        .route("/ui/holds/add", get(add_holds).post(holds::add))
         .route("/ui/nodes", get(nodes))
         .route("/ui/nodes/{node}", get(node).post(forms::node))
         .route("/ui/audit", get(audit))
@@ -137,24 +130,6 @@ impl PageRequest {
         })
     }
 
-    /// Returns the holds that the user may see, oldest first. The list may be truncated.
-    pub(super) async fn holds(&self) -> Result<NodeEntryPage, ApiError> {
-        let mut entries: NodeEntryPage = self.get(HOLDS_URL).await?;
-        for _ in 1..HOLD_REQUESTS_MAX {
-            let Some(last) = entries.maintenance.last().filter(|_| entries.next.is_some()) else { break };
-            let newer = self.get(&format!("{HOLDS_URL}?marker={}", last.entry.uuid)).await;
-            let newer: NodeEntryPage = match newer {
-                Ok(newer) => newer,
-                // The hold that serves as the marker has been released in the meantime.
-                Err(error) if error.status() == StatusCode::BAD_REQUEST => break,
-                Err(error) => return Err(error),
-            };
-            entries.maintenance.extend(newer.maintenance);
-            entries.next = newer.next;
-        }
-        Ok(entries)
-    }
-
     /// Returns which hold types the user may add to the node, and which holds they may release.
     async fn hold_changes(&self, node_uuid: &str) -> Result<HoldPermissions, ApiError> {
         let permitted = self.pages.app.permitted_changes(&self.request.caller, node_uuid).await?;
@@ -192,7 +167,7 @@ impl PageRequest {
         Viewer { notice: self.notice.clone(), form: self.form.clone(), ..viewer }
     }
 
-    async fn viewer(&self) -> Viewer {
+    pub(super) async fn viewer(&self) -> Viewer {
         viewer::with_verdict(&self.pages.app, self.plain_viewer()).await
     }
 }
@@ -217,11 +192,8 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
     }
     let past: PastStates = page.get(STATES_URL).await?;
     let simulated = page.pages.simulation.as_ref().map(|cluster| cluster.servers()).unwrap_or_default();
-    let latest = if viewer.sections.contains(&Section::Audit) {
-        page.get::<AuditTrail>(LATEST_AUDIT_URL).await?.audit
-    } else {
-        Vec::new()
-    };
+    let latest =
+        if viewer.sections.contains(&Section::Audit) { recent_events(&page).await? } else { Vec::new() };
     let content = ServersPage {
         status: &status,
         members: &members,
@@ -232,6 +204,19 @@ pub(super) async fn servers(page: PageRequest) -> Result<Success, ApiError> {
         simulated: &simulated,
     };
     Ok(Success::html(apelora_pages::servers(&viewer.with_verdict(Some(&status)), &content)))
+}
+
+/// Reads as many of the latest audit rows as the Servers page needs.
+async fn recent_events(page: &PageRequest) -> Result<Vec<AuditRow>, ApiError> {
+    let mut rows = Vec::new();
+    while let Some(url) = apelora_pages::recent_events_url(&rows) {
+        let older: AuditTrail = page.get(&url).await?;
+        rows.extend(older.audit);
+        if older.next.is_none() {
+            break;
+        }
+    }
+    Ok(rows)
 }
 
 pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
@@ -281,17 +266,6 @@ async fn instances(page: PageRequest) -> Result<Success, ApiError> {
     Ok(Success::html(apelora_pages::instances(&viewer, &status, &all, &InstanceFilter::parse(page.query()))))
 }
 
-async fn holds(page: PageRequest) -> Result<Success, ApiError> {
-    let filter = HoldFilter::parse(page.query());
-    let entries = page.holds().await?;
-    Ok(Success::html(apelora_pages::holds(&page.viewer().await, &entries, &filter)))
-}
-
-pub(super) async fn release(page: PageRequest) -> Result<Success, ApiError> {
-    let entries = page.holds().await?;
-    Ok(Success::html(apelora_pages::release(&page.viewer().await, &entries, page.query())))
-}
-
 async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
     let filter = NodesQuery::parse(page.query());
     let (mut found, mut marker) = (Vec::new(), filter.marker.clone());
@@ -333,7 +307,7 @@ pub(super) async fn node(page: PageRequest) -> Result<Success, ApiError> {
     let address = format!("/v1/nodes/{}", page.last_segment());
     let node: Node = page.get(&address).await?;
     let changes = page.hold_changes(&node.uuid).await?;
-    let entries: MaintenanceEntries = page.get(&format!("{address}/maintenance")).await?;
+    let entries = page.holds_and_windows(&node.uuid).await?;
     let history = match page.get(&format!("{address}/history?detail=true&sort_dir=desc&limit=50")).await {
         Ok(history) => Some(history),
         Err(error) if error.status() == StatusCode::FORBIDDEN => None,

@@ -39,5 +39,6 @@ mod trail;
 mod typed;
 mod ui;
 mod ui_changes;
+mod ui_holds;
 mod ui_live;
 mod ui_login;

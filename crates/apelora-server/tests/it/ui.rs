@@ -62,7 +62,7 @@ async fn pages_show_what_the_api_knows() {
     assert_page(&open(&lab, "/ui/servers/s2").await, 200, "s2 failed and is being switched off.");
     for (path, title) in [
         ("/ui/holds", "1 node is out of service."),
-        ("/ui/holds?text=disk&type=hardware_failure&days=", "1 node is out of service."),
+        ("/ui/holds?text=disk&type=hardware_failure&days=", "1 hold on 1 node matches."),
         (&format!("/ui/nodes/{uuid}"), "rack1-n1 is out of service. You can release it."),
         ("/ui/nodes/rack1-n1", "rack1-n1 is out of service. You can release it."),
         ("/ui/audit", "What happened, newest first"),

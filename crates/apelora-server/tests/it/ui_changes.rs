@@ -14,30 +14,30 @@ use crate::cloud::{Cloud, custom_token_body, project};
 use crate::fake_worker::{FakeWorker, report};
 use crate::lab::Lab;
 
-const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
-const OWN_PAGE: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
+pub(crate) const FORM: (&str, &str) = ("Content-Type", "application/x-www-form-urlencoded");
+pub(crate) const OWN_PAGE: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 
-fn encoded(fields: &[(&str, &str)]) -> String {
+pub(crate) fn encoded(fields: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish()
 }
 
 /// Sends a form as the browser does.
-async fn send(lab: &Lab, path: &str, fields: &[(&str, &str)]) -> HttpResponse {
+pub(crate) async fn send(lab: &Lab, path: &str, fields: &[(&str, &str)]) -> HttpResponse {
     client::send(lab.address, "POST", path, &[FORM, OWN_PAGE], Some(encoded(fields).as_bytes())).await
 }
 
-async fn open(lab: &Lab, path: &str) -> String {
+pub(crate) async fn open(lab: &Lab, path: &str) -> String {
     client::send(lab.address, "GET", path, &[], None).await.expect(200).body
 }
 
 /// Asserts that a form submission succeeded: the response redirects to `page`.
 #[track_caller]
-fn assert_redirect(answer: &HttpResponse, page: &str) {
+pub(crate) fn assert_redirect(answer: &HttpResponse, page: &str) {
     assert_eq!((answer.status, answer.header("location")), (303, Some(page)), "{}", answer.body);
 }
 
 #[track_caller]
-fn assert_contains(page: &str, texts: &[&str]) {
+pub(crate) fn assert_contains(page: &str, texts: &[&str]) {
     for text in texts {
         assert!(page.contains(text), "{text} in {page}");
     }
@@ -127,9 +127,9 @@ async fn several_holds_are_released_after_a_look_at_what_stays() {
         &preview,
         &["Release 2 holds? 1 node returns to service, 1 stays out.", "stays out of service", "fan 2"],
     );
-    assert_redirect(
-        &send(&lab, &path, &[("action", "release"), ("note", "CHG-1 is over")]).await,
-        "/ui/holds?done=release",
+    assert_contains(
+        &send(&lab, &path, &[("action", "release"), ("note", "CHG-1 is over")]).await.expect(200).body,
+        &["Released 2 holds. 1 node is back in service. 1 node is still held.", "still held by", "fan 2"],
     );
     let left = lab.get("/apelora/v1/maintenance").await;
     assert_eq!(left["maintenance"].as_array().unwrap().len(), 1, "{left}");
@@ -365,7 +365,7 @@ async fn forms_stand_where_policy_lets_the_reader_send_them() {
         assert_eq!(page.contains("value=\"add\""), adds, "{page}");
         assert_eq!(page.contains("value=\"power_lock\""), locks, "{page}");
         let holds = cloud.send(&headers, "GET", "/ui/holds", None).await.expect(200).body;
-        assert_eq!(holds.matches("type=\"checkbox\"").count(), releases, "{holds}");
+        assert_eq!(holds.matches("type=\"checkbox\" name=\"hold\"").count(), releases, "{holds}");
         if releases == 0 {
             let headers = [("X-Auth-Token", token.as_str()), OWN_PAGE, FORM];
             let body = encoded(&[("action", "add"), ("type", "operator_hold"), ("reason", "r")]);

@@ -1,0 +1,134 @@
+//! The forms that add a hold or change one, and the requests that they stand for.
+
+use apelora_api::{MaintenanceEntry, NewMaintenanceEntry};
+use apelora_maintenance::entry_types::{self, LEGAL_HOLD, OPERATOR_HOLD, POWER_LOCK, SCHEDULED_WINDOW};
+use apelora_maintenance::json::parse_iso;
+use maud::{Markup, html};
+
+use crate::form::{Form, FormAction, HoldPermissions, submit, text_field};
+use crate::hold_text::{POWER_LOCK_EFFECT, type_name};
+use crate::layout::Viewer;
+use crate::time_field::{time_field, with_zone};
+
+/// What each type does, for the form.
+const EFFECTS: [(&str, &str); 3] = [
+    (
+        SCHEDULED_WINDOW,
+        "A scheduled window begins and ends by itself; without From, it begins now. Any other hold stays until \
+         somebody releases it, and is only marked as overdue after Until.",
+    ),
+    (POWER_LOCK, POWER_LOCK_EFFECT),
+    (LEGAL_HOLD, "A legal hold needs a reference and has no end. Owners and lessees do not see its text."),
+];
+
+/// Returns the request for a form that adds a hold. Empty fields are left out.
+pub fn new_hold(form: &Form) -> NewMaintenanceEntry {
+    let given = |name| Some(form.get(name)).filter(|text| !text.is_empty());
+    NewMaintenanceEntry {
+        entry_type: form.get("type").to_owned(),
+        reason: given("reason").map(str::to_owned),
+        reference: given("reference").map(str::to_owned),
+        from: given("from").map(with_zone),
+        until: given("until").map(with_zone),
+        ..NewMaintenanceEntry::default()
+    }
+}
+
+/// Returns the request for a form that changes `entry`.
+pub fn amended_hold(form: &Form, entry: &MaintenanceEntry) -> NewMaintenanceEntry {
+    let mut hold = NewMaintenanceEntry {
+        entry_type: entry.entry_type.clone(),
+        reference: entry.reference().map(str::to_owned),
+        ..new_hold(form)
+    };
+    // A text field drops line breaks. They stay in a reason that the user did not edit.
+    if let Some(reason) = &entry.reason
+        && reason.replace(['\r', '\n'], "").trim() == form.get("reason")
+    {
+        hold.reason = Some(reason.clone());
+    }
+    hold
+}
+
+/// Whether the new times of the planned window `entry` reach into another window of its author and reference.
+///
+/// The API would then change that other window.
+pub fn meets_other_window(
+    hold: &NewMaintenanceEntry,
+    entry: &MaintenanceEntry,
+    all: &[MaintenanceEntry],
+) -> bool {
+    let time = |text: Option<&str>| text.and_then(parse_iso);
+    let Some((from, until)) = time(hold.from.as_deref()).zip(time(hold.until.as_deref())) else {
+        return false;
+    };
+    all.iter().any(|other| {
+        other.uuid != entry.uuid
+            && (other.reference(), &other.asserted_by) == (entry.reference(), &entry.asserted_by)
+            && time(other.from())
+                .zip(time(other.until()))
+                .is_some_and(|(start, end)| start < until && from < end)
+    })
+}
+
+/// Renders the fields and the button for a new hold of one of the `types`. After a rejected submission,
+/// `refused` supplies their values.
+pub(crate) fn add_form(refused: Option<&Form>, types: &[&str], button: &Markup) -> Markup {
+    let sent = |name| refused.map_or("", |form| form.get(name));
+    let selected_type = refused.map_or(OPERATOR_HOLD, |form| form.get("type"));
+    // Only operators may give references, and only they may add legal holds.
+    let has_reference = types.contains(&LEGAL_HOLD);
+    html! {
+        form.row method="post" {
+            label { "Type"
+                select name="type" {
+                    @for entry_type in types { option value=(entry_type) selected[*entry_type == selected_type] { (type_name(entry_type)) } }
+                }
+            }
+            (text_field(refused, "reason", "Reason", "what is going on"))
+            @if has_reference {
+                label { "Reference" input name="reference" value=(sent("reference")) placeholder="change, ticket or case" autocomplete="off"; }
+            }
+            div.whole {}
+            (time_field("from", "From, for a window", sent("from"), false))
+            (time_field("until", "Until", sent("until"), false))
+            (button)
+        }
+        ul.hints.quiet {
+            @for (entry_type, effect) in EFFECTS { @if types.contains(&entry_type) { li { (effect) } } }
+        }
+    }
+}
+
+/// Whether the viewer can change the entry by adding it again.
+pub(crate) fn is_amendable(viewer: &Viewer, entry: &MaintenanceEntry, permissions: &HoldPermissions) -> bool {
+    let entry_type = entry.entry_type.as_str();
+    entry.asserted_by.as_ref() == Some(&viewer.name)
+        && permissions.add.contains(&entry_type)
+        && (entry.reference().is_some()
+            || entry_type == SCHEDULED_WINDOW
+            || entry_types::locks_power(entry_type))
+}
+
+/// Renders the folded form that changes the reason and the times of the viewer's own entry.
+pub(crate) fn amend_form(viewer: &Viewer, entry: &MaintenanceEntry) -> Markup {
+    let refused = viewer.refused_form(FormAction::Amend, Some(&entry.uuid));
+    let value = |name, stored: Option<&str>| {
+        refused.map_or(stored.unwrap_or_default(), |form| form.get(name)).to_owned()
+    };
+    html! {
+        details id=(format!("amend-{}", entry.uuid)) open[refused.is_some()] data-keep[refused.is_some()] {
+            summary { "Change" }
+            form.stack method="post" {
+                input type="hidden" name="hold" value=(entry.uuid);
+                label { "New reason" input name="reason" value=(value("reason", entry.reason.as_deref())) autocomplete="off" required; }
+                @if entry.is_planned() { (time_field("from", "New start", &value("from", entry.from()), true)) }
+                @if entry.entry_type != LEGAL_HOLD {
+                    // The API keeps an end that is left out, so an empty field could not remove it.
+                    (time_field("until", "New end", &value("until", entry.until()), entry.until().is_some()))
+                }
+                div.actions { (submit(FormAction::Amend, "", "Save")) }
+            }
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The pages before and after a release of several holds.
+
+use apelora_api::NodeEntry;
+use apelora_pages::{Form, HoldFilter, HoldSelection, ReleasePage, released};
+use serde_json::json;
+
+use crate::samples::{assert_shows, entries, placed, release_page, save_and_check, viewer, window};
+
+#[test]
+fn the_release_page_says_what_stays_out_of_service() {
+    let chosen = |numbers: &[u32]| {
+        let hold = |number| format!("hold=8f5bd07e-f66c-40e1-ad6a-{number:012}");
+        numbers.iter().map(hold).collect::<Vec<_>>().join("&")
+    };
+    for (numbers, title) in [
+        (&[][..], "There is nothing to release."),
+        (&[5], "There is nothing to release."),
+        (&[2], "Release 1 hold? Its node returns to service."),
+        (&[3], "Release 1 hold? Its node stays out of service."),
+        (&[1, 2], "Release 2 holds? All 2 nodes return to service."),
+        (&[1, 2, 3], "Release 3 holds? 2 nodes return to service, 1 stays out."),
+    ] {
+        let page = release_page(&viewer(), &chosen(numbers), &entries().maintenance);
+        assert!(page.contains(&format!("<h1>{title}</h1>")), "{title} in {page}");
+    }
+    let page = release_page(&viewer(), &chosen(&[1, 3, 4]), &entries().maintenance);
+    save_and_check("release.html", &page);
+    assert!(
+        page.contains("GPU 5 falls off the bus") && page.contains("How do you know that nobody works there?")
+    );
+}
+
+/// A change on 1,000 nodes, of which n7 also has a legal hold.
+fn change() -> Vec<NodeEntry> {
+    let mut all: Vec<_> = (1..=1_000).map(|number| placed(number, &json!({"reference": "CHG-1"}))).collect();
+    all.push(placed(7, &json!({"type": "legal_hold", "reference": "CASE-7", "reason": "keep the disks"})));
+    all
+}
+
+#[test]
+fn a_whole_change_is_shown_in_two_rows_below_the_button() {
+    let page = release_page(&viewer(), "group=CHG-1", &change());
+    save_and_check("release-change.html", &page);
+    let order = [
+        "<h1>Release 1000 holds? 999 nodes return to service, 1 stays out.</h1>",
+        "Note for the history (optional)",
+        ">Release 1000 holds</button>",
+        ">n7</a>",
+        "keep the disks",
+        "<summary>999 nodes</summary>",
+    ];
+    assert!(order.map(|text| page.find(text).expect(text)).is_sorted(), "{page}");
+    assert_eq!(page.matches("<th scope=\"row\">").count(), 2);
+}
+
+#[test]
+fn a_legal_hold_among_all_needs_a_note() {
+    let mut all = change();
+    all[0].releasable = false;
+    assert_shows(
+        &release_page(&viewer(), "all=true", &all),
+        &[
+            "Release 1000 holds?",
+            "you cannot end them: 1.",
+            "This ends 1 legal hold.",
+            "Who has lifted",
+            " required>",
+        ],
+    );
+}
+
+#[test]
+fn only_what_was_shown_is_released_and_the_result_names_what_still_holds() {
+    let (all, filter) = (change(), &HoldFilter::default());
+    let selection =
+        &HoldSelection::parse("all=true&group=CHG-1").confirmed_by(&Form::parse(b"shown=hold-1+hold-7+gone"));
+    let uuids: Vec<_> = selection.among(&all).iter().map(|placed| placed.entry.uuid.as_str()).collect();
+    assert_eq!(uuids, ["hold-1", "hold-7"]);
+    let page = released(&viewer(), &ReleasePage { filter, selection, matching: &all, active: &all[1_000..] });
+    save_and_check("released.html", &page);
+    assert_shows(
+        &page,
+        &[
+            "<h1>Released 2 holds. 1 node is back in service. 1 node is still held.</h1>",
+            "meantime: 1.",
+            "still held by",
+            "CASE-7",
+        ],
+    );
+}
+
+#[test]
+fn planned_windows_are_cancelled() {
+    let page = release_page(
+        &viewer(),
+        "planned=true&group=CHG-1",
+        &[window(1, "CHG-1", 19), window(2, "CHG-2", 19)],
+    );
+    assert_shows(&page, &["<h1>Cancel 1 planned window?</h1>", "value=\"cancel\"", ">19 Dec 22:00<"]);
+    assert!(!page.contains("service") && !page.contains("CHG-2"), "{page}");
+}
