@@ -2,8 +2,9 @@
 //!
 //! A dozen nodes are spread over three projects. In addition, each cluster member has a node.
 
-use apelora_maintenance::entry_types::{HARDWARE_FAILURE, OPERATOR_HOLD};
+use apelora_maintenance::entry_types::{HARDWARE_FAILURE, LEGAL_HOLD, OPERATOR_HOLD, SCHEDULED_WINDOW};
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, NewEntry, Operation, Scope};
+use time::{Duration, PrimitiveDateTime};
 
 /// A node of the demo.
 pub(crate) struct DemoNode {
@@ -57,20 +58,31 @@ fn authority(scope: Scope, user: &str, project: &str) -> Authority {
     Authority { scope: Some(scope), user: user.to_owned(), project: project.to_owned() }
 }
 
+fn new_entry(entry_type: &str, reason: &str) -> NewEntry {
+    NewEntry { entry_type: entry_type.to_owned(), reason: Some(reason.to_owned()), ..NewEntry::default() }
+}
+
 fn hold(entry_type: &str, reason: &str) -> Operation {
-    Operation::Add(NewEntry {
-        entry_type: entry_type.to_owned(),
-        reason: Some(reason.to_owned()),
-        ..NewEntry::default()
-    })
+    Operation::Add(new_entry(entry_type, reason))
+}
+
+fn with_reference(reference: &str, entry: NewEntry) -> Operation {
+    Operation::Add(NewEntry { reference: Some(reference.to_owned()), ..entry })
 }
 
 /// Returns the demo's entries as `(node, age in hours, operation, author)`, oldest first per node.
-pub(crate) fn entries() -> Vec<(&'static str, i64, Operation, Authority)> {
+pub(crate) fn entries(now: PrimitiveDateTime) -> Vec<(&'static str, i64, Operation, Authority)> {
     let operator = || authority(Scope::System, "dc-operator", "operations");
     let finance = || authority(Scope::Owner, "finance-admin", "finance");
     let research = || authority(Scope::Owner, "research-admin", "research");
     let vision = || authority(Scope::Lessee, "vision-member", "vision");
+    let network = || authority(Scope::System, "network-team", "operations");
+    let change =
+        || with_reference("CHG-2304", new_entry(OPERATOR_HOLD, "new uplinks for the storage network"));
+    let midnight = now.date().midnight() + Duration::days(3);
+    let (from, until) = (Some(midnight - Duration::hours(2)), Some(midnight + Duration::hours(2)));
+    let window =
+        || with_reference("CHG-2350", NewEntry { from, until, ..new_entry(SCHEDULED_WINDOW, "BIOS update") });
     vec![
         // A script that only uses the boolean flag.
         (
@@ -109,6 +121,20 @@ pub(crate) fn entries() -> Vec<(&'static str, i64, Operation, Authority)> {
             operator(),
         ),
         ("rack3-n2", 12, hold(HARDWARE_FAILURE, "fan 2 at 40 % speed"), operator()),
+        // One change on several nodes, two of which are also held for other reasons.
+        ("rack2-n1", 6, change(), network()),
+        ("rack3-n1", 6, change(), network()),
+        ("rack3-n2", 6, change(), network()),
+        // A window in the night after tomorrow's. Its nodes are still in service.
+        ("rack3-n3", 8, window(), operator()),
+        ("rack3-n4", 8, window(), operator()),
+        // The node's owner and lessee do not see this text.
+        (
+            "rack2-n3",
+            40,
+            with_reference("LEGAL-17", new_entry(LEGAL_HOLD, "keep the disks as evidence")),
+            authority(Scope::System, "counsel", "legal"),
+        ),
     ]
 }
 
@@ -120,7 +146,7 @@ mod tests {
     fn every_entry_has_its_node_and_nobody_acts_without_standing() {
         assert_eq!(NODES.len(), 12 + MEMBERS.len());
         assert!(MEMBERS.iter().all(|member| NODES.iter().any(|n| n.name == *member)));
-        for (name, _, _, authority) in entries() {
+        for (name, _, _, authority) in entries(time::macros::datetime!(2026-07-01 00:00)) {
             let node = NODES.iter().find(|n| n.name == name).expect(name);
             match authority.scope.expect(name) {
                 Scope::System => {}

@@ -40,7 +40,7 @@ pub(crate) async fn populate(
         let patch = node_columns(node, &stamp).with(NodeColumn::Uuid, uuid);
         store.create_node(&stamp, patch, None).await.map_err(|e| PopulateError::Node(node.name, e))?;
     }
-    let mut entries = entries();
+    let mut entries = entries(stamp(0).at);
     // Insert the oldest entries first, so that the audit trail is chronological.
     entries.sort_by_key(|(_, hours_ago, ..)| Reverse(*hours_ago));
     for (name, hours_ago, operation, authority) in entries {

@@ -45,6 +45,7 @@ fn the_first_printed_address_serves_the_fleet_and_nothing_stays() {
                 "hardware_failure owner",
                 "hardware_failure system",
                 "legacy system",
+                "legal_hold system",
                 "operator_hold lessee",
                 "operator_hold owner",
                 "operator_hold system"
