@@ -18,7 +18,8 @@ from ironicclient import shell
 from harness import Server, clean_environment
 
 BIN = pathlib.Path(sys.executable).parent
-USERS = "admin:$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq\n"
+HASH = "$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq"
+USERS = "".join(f"{user}:{HASH}\n" for user in ("admin", "anna", "ben"))
 LOGIN = {"OS_USERNAME": "admin", "OS_PASSWORD": "secret"}
 
 

@@ -79,7 +79,9 @@ def test_many_nodes(cli, plain, node, tmp_path):
     plain.api().must(201, "POST", f"/v1/nodes/{nodes[0]}/maintenance", {"type": "hardware_failure", "reason": DISK})
     names = "\n".join(nodes)
     assert set(results(cli(*REMOVE, "--nodes-from", "-", "--reason", POWER, stdin=names)).values()) == {"released"}
-    assert set(results(cli(*REMOVE, *nodes, "--reason", POWER)).values()) == {"unchanged"}
+    assert set(results(cli(*REMOVE, *nodes, "--reason", POWER, code=1)).values()) == {"unchanged"}
+    # Where nothing is left, the release was done before.
+    assert set(results(cli(*REMOVE, *nodes[1:], "--reason", POWER)).values()) == {"unchanged"}
     assert [flag(plain, name)[0] for name in nodes] == [True, False, False]
 
 
@@ -107,6 +109,9 @@ def test_what_is_not_clear_changes_nothing(cli, plain, node):
         ((mine, "--all", "--owner", "x"), "not both"),
         ((mine, entry["UUID"], "--all"), f"Node {entry['UUID']} could not be found"),
         (("--all",), "No node was given"),
+        ((mine, "--ref", " "), "--ref is empty"),
+        ((mine, "--ref", "CHG-1", "--all"), "--all releases entries of every type"),
+        (("--ref", "CHG-1", "--nodes-from", ""), "No node was given"),
         (("--all", "--nodes-from", "/nosuch"), "/nosuch cannot be read"),
         (("", "--all"), "is empty"),
     ]:

@@ -50,6 +50,11 @@ def test_login_with_clouds_yaml(people, tmp_path):
     settings.write_text(json.dumps({"clouds": {"lab": {"region_name": "RegionOne", "auth": login}}}))
     operator.environment = Cli(tmp_path / "home", OS_CLOUD="lab", OS_CLIENT_CONFIG_FILE=str(settings)).environment
     assert json.loads(operator.openstack("node", "maintenance", "list", identity.NODE, "-f", "json")) == []
+    # The login tells whose hold it is.
+    add = ("node", "maintenance", "add", identity.NODE, "--type", "operator_hold", "-f", "value", "-c", "Result")
+    assert [operator.openstack(*add), operator.openstack(*add)] == ["held\n", "unchanged\n"]
+    identity.Person(people.server, "system-member").openstack_refused("It is not yours", *add)
+    operator.openstack("node", "maintenance", "remove", identity.NODE, "--all")
 
 
 def test_scenario_5_scoped_holds_and_denials(people, run):

@@ -1,5 +1,6 @@
 """The resource and the proxy of openstacksdk, and how the API is found."""
 
+import datetime
 import importlib.metadata
 
 import openstack
@@ -33,6 +34,42 @@ def test_proxy(plain, node):
     assert baremetal.node_maintenance_entries(mine) == []
 
 
+def test_references_and_windows(plain, node, monkeypatch):
+    monkeypatch.setattr("apelora_client.entry.PAGE_SIZE", 2)
+    nodes = [node(name) for name in "abc"]
+    baremetal = connect(plain.url, vendor_hook="apelora_client:extend").baremetal
+    add = baremetal.add_node_maintenance_entry
+    holds = [add(name, "operator_hold", reference="SDK-1") for name in nodes]
+    other = add(nodes[0], "operator_hold", reference="SDK-2", until="2020-01-01T00:00:00Z")
+    assert (other.reference, other.is_overdue, other.is_planned) == ("SDK-2", True, False)
+    start = datetime.datetime(2090, 1, 1, 22, tzinfo=datetime.timezone(datetime.timedelta(hours=1)))
+    with pytest.raises(exceptions.BadRequestException, match="until"):
+        add(nodes[0], "scheduled_window", until=start.replace(tzinfo=None))
+    window = add(nodes[0], "scheduled_window", reference="SDK-1", starts_at=start, until="2090-01-02T00:00:00Z")
+    [listed] = baremetal.node_maintenance_entries(nodes[0], planned=True)
+    assert (listed.id, listed.is_planned) == (window.id, True)
+    assert (listed.starts_at, listed.until) == ("2090-01-01T21:00:00+00:00", "2090-01-02T00:00:00+00:00")
+    assert [one.node_name for one in baremetal.maintenance_entries(reference="SDK-1")] == nodes
+    with pytest.raises(exceptions.InvalidRequest):
+        baremetal.remove_maintenance_entries(None)
+    assert {one.id for one in baremetal.remove_maintenance_entries("SDK-1")} == {one.id for one in [*holds, window]}
+    assert [one.id for one in baremetal.node_maintenance_entries(nodes[0])] == [other.id]
+    with pytest.raises(exceptions.NotFoundException, match="SDK-1"):
+        baremetal.remove_maintenance_entries("SDK-1")
+
+
+def test_what_version_1_0_lacks_is_not_sent(service):
+    older = service(lambda *_: (200, {}, {"name": "Apelora", "version": "0.1.0", "maintenance": ALONE}))
+    found = MaintenanceApi.find(to(older.url))
+    older.requests.clear()
+    for fields in ({"type": "legal_hold"}, {"reference": "CHG-1"}, {"until": "2090-01-01T00:00:00Z"}):
+        with pytest.raises(NotAvailable, match="upgrade"):
+            NodeMaintenanceEntry.new(node_id="n1", **{"type": "operator_hold", **fields}).create(found)
+    with pytest.raises(NotAvailable, match="upgrade"):
+        list(NodeMaintenanceEntry.list(found, node_id="n1", is_planned=True))
+    assert older.requests == []
+
+
 def test_resource_with_an_unchanged_connection(plain, node):
     mine = node("1")
     baremetal = connect(plain.url).baremetal
@@ -61,6 +98,7 @@ def to(url):
 ALONE = {"microversion": "1.116", "service_type": "baremetal-maintenance", "min_version": "1.0", "max_version": "1.0"}
 RANGE = {"X-OpenStack-Ironic-API-Minimum-Version": "1.1", "X-OpenStack-Ironic-API-Maximum-Version": "1.109"}
 OWN = {"openstack-api-version": "baremetal-maintenance 1.0"}
+LATEST = {"openstack-api-version": "baremetal-maintenance 1.1"}
 
 
 @pytest.mark.parametrize(
@@ -68,7 +106,8 @@ OWN = {"openstack-api-version": "baremetal-maintenance 1.0"}
     [
         pytest.param(ALONE, OWN, id="alone"),
         pytest.param({**ALONE, "microversion": None}, OWN, id="beside an Ironic"),
-        pytest.param({**ALONE, "max_version": "1.7"}, OWN, id="newer"),
+        pytest.param({**ALONE, "max_version": "1.1"}, LATEST, id="latest"),
+        pytest.param({**ALONE, "max_version": "1.7"}, LATEST, id="newer"),
         pytest.param({"microversion": "1.116"}, {"x-openstack-ironic-api-version": "1.116"}, id="only in its series"),
     ],
 )

@@ -2,6 +2,7 @@
 
 from .api import MaintenanceApi, NotAvailable
 from .entry import NodeMaintenanceEntry
+from .filters import EntryFilter
 from .proxy import Proxy, extend
 
-__all__ = ["MaintenanceApi", "NodeMaintenanceEntry", "NotAvailable", "Proxy", "extend"]
+__all__ = ["EntryFilter", "MaintenanceApi", "NodeMaintenanceEntry", "NotAvailable", "Proxy", "extend"]

@@ -3,10 +3,11 @@
 import re
 import time
 import urllib.parse
-from typing import Any
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 import requests
-from keystoneauth1 import adapter
+from keystoneauth1 import adapter, http_basic, noauth
 from openstack import exceptions
 
 ABOUT = "/apelora/v1"
@@ -16,7 +17,22 @@ SERVICE_TYPE = "baremetal-maintenance"
 """The API's own service type. It is valid beside any Ironic, unlike the number in Ironic's series."""
 
 VERSION = "1.0"
-"""The API's version under its own service type that this client speaks."""
+"""The first version of the API under its own service type."""
+
+LATEST_VERSION = "1.1"
+"""The highest version that this client speaks. It has references, times, legal holds and windows."""
+
+LEGAL_HOLD = "legal_hold"
+SCHEDULED_WINDOW = "scheduled_window"
+
+_LATEST_ONLY = {
+    "reference": "references",
+    "from": "planned times",
+    "until": "planned times",
+    "planned": "planned windows",
+    "overdue": "filter for overdue entries",
+}
+"""The fields and parameters that version 1.0 lacks, with words for them."""
 
 MICROVERSION = "1.116"
 """The first version of the Bare Metal API with typed maintenance. Older servers offer it only there."""
@@ -29,6 +45,21 @@ RETRY_LIMIT = 15.0
 
 class NotAvailable(exceptions.SDKException):
     """The service has no typed maintenance entries. The message names its version."""
+
+
+class Caller(NamedTuple):
+    """The user and project that the service knows a caller by. Both are ``None`` if the login does not tell."""
+
+    user: str | None
+    project: str | None
+
+    def is_author(self, asserted_by: str | None) -> bool:
+        """Whether an entry's author is known to be the caller. Without authentication, everybody is ``noauth``."""
+        return asserted_by is not None and asserted_by in {self.user, "noauth"}
+
+    def is_in_project(self, asserted_by_project: str | None) -> bool:
+        """Whether an entry's project may be the caller's. A project that is hidden from the caller is not."""
+        return asserted_by_project is not None and self.project in {None, asserted_by_project}
 
 
 class MaintenanceApi(adapter.Adapter):
@@ -65,10 +96,10 @@ class MaintenanceApi(adapter.Adapter):
         if response.status_code != 404:
             exceptions.raise_from_response(response)
         match _json(response):
-            case {"maintenance": {"service_type": str(name), "min_version": low, "max_version": high}} if (
-                _number(low) <= _number(VERSION) <= _number(high)
-            ):
-                return connect(name, VERSION)
+            case {"maintenance": {"service_type": str(name), "min_version": low, "max_version": high}} if common := [
+                one for one in (VERSION, LATEST_VERSION) if _number(low) <= _number(one) <= _number(high)
+            ]:
+                return connect(name, common[-1])
             case {"maintenance": {"microversion": str(number)}}:
                 return connect("baremetal", number)
             case {"name": name, "version": version, "maintenance": None}:
@@ -91,9 +122,41 @@ class MaintenanceApi(adapter.Adapter):
             f"version is {highest}"
         )
 
+    @property
+    def is_latest(self) -> bool:
+        """Whether the service speaks :data:`LATEST_VERSION`."""
+        return self.service_type != "baremetal" and self.default_microversion == LATEST_VERSION
+
+    def check_supported(self, fields: Mapping[str, Any]) -> None:
+        """Refuse fields and parameters that the service does not have, and might ignore.
+
+        :raises NotAvailable: if one of them needs an upgrade of the service.
+        """
+        lacking = [words for name, words in _LATEST_ONLY.items() if fields.get(name) is not None]
+        if fields.get("type") in {LEGAL_HOLD, SCHEDULED_WINDOW}:
+            lacking.insert(0, f"type {fields['type']}")
+        if lacking and not self.is_latest:
+            raise NotAvailable(
+                f"The Apelora at {self.endpoint_override} has no {lacking[0]}: upgrade it to one with version "
+                f"{LATEST_VERSION} of the typed maintenance API"
+            )
+
+    def caller(self) -> Caller:
+        """Return who sends the requests."""
+        auth = self.auth or self.session.auth
+        if isinstance(auth, http_basic.HTTPBasicAuth):
+            return Caller(auth.username, "")
+        if auth is None or isinstance(auth, noauth.NoAuth):
+            return Caller("noauth", "")
+        user = self.get_user_id()
+        return Caller(user, self.get_project_id() or "") if user else Caller(None, None)
+
     def request(self, url: str, method: str, **kwargs: Any) -> requests.Response:
         """Send a request. A response with an error status is returned, not raised."""
         _check_path(url)
+        for fields in (kwargs.get("json"), kwargs.get("params")):
+            if isinstance(fields, Mapping):
+                self.check_supported(fields)
         kwargs["raise_exc"] = False
         # An option of openstacksdk's own adapters.
         kwargs.pop("skip_cache", None)

@@ -4,11 +4,12 @@ They exist for ``openstack`` and for the standalone ``baremetal``.
 """
 
 import argparse
+import datetime
 import sys
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from cliff import columns
 from ironicclient.common import utils
@@ -17,15 +18,31 @@ from openstack import exceptions as sdk_errors
 from osc_lib import exceptions
 from osc_lib.command import command
 
-from . import selection
+from . import outcome, selection, times
 from .api import MaintenanceApi
 from .entry import NodeMaintenanceEntry, quoted
+from .filters import EntryFilter
+from .outcome import (
+    AMENDED,
+    CANCELLED,
+    HELD,
+    NOT_TRIED,
+    PARTLY_RELEASED,
+    PLANNED,
+    REFUSED,
+    RELEASED,
+    UNCHANGED,
+    Outcome,
+    Wanted,
+)
 
-HELD = "held"
-RELEASED = "released"
-UNCHANGED = "unchanged"
-REFUSED = "refused"
-NOT_TRIED = "not tried"
+DRY_RUN = {
+    result: f"would be {result}" for result in (HELD, PLANNED, AMENDED, RELEASED, CANCELLED, PARTLY_RELEASED, REFUSED)
+}
+"""The results as a dry run tells them."""
+
+_FATAL = {401, 502, 503, 504}
+"""The statuses with which the next nodes would fail, too."""
 
 
 class Text(columns.FormattableColumn[str | None]):
@@ -35,6 +52,10 @@ class Text(columns.FormattableColumn[str | None]):
         """Return the text with control characters escaped."""
         shown = self._value or ""
         return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in shown)
+
+    def __lt__(self, other: object) -> bool:
+        """Sort a missing text as an empty one."""
+        return str(self) < str(other)
 
 
 SHORT: dict[str, Callable[[NodeMaintenanceEntry], Any]] = {
@@ -53,33 +74,109 @@ LONG: dict[str, Callable[[NodeMaintenanceEntry], Any]] = SHORT | {
 }
 """The columns of a list with ``--long``."""
 
+ALL: dict[str, Callable[[NodeMaintenanceEntry], Any]] = LONG | {
+    "Reference": lambda entry: Text(entry.reference or ""),
+    "From": lambda entry: Text(_text(entry.starts_at)),
+    "Until": lambda entry: Text(_text(entry.until)),
+    "Overdue": lambda entry: entry.is_overdue,
+}
+"""The columns that ``--column`` can name."""
 
-class Outcome(NamedTuple):
-    """What became of one node."""
-
-    result: str
-    uuids: Sequence[str] = ()
-    details: str = ""
+ALL_NODES: dict[str, Callable[[NodeMaintenanceEntry], Any]] = {
+    "Node": lambda entry: Text(entry.node_name or entry.node_id),
+    **ALL,
+    "Stale": lambda entry: entry.is_stale,
+}
+"""The columns that ``--column`` can name in a list of all nodes."""
 
 
 class ListMaintenance(command.Lister):
-    """List the maintenance entries of a node: every reason for which it is out of service"""
+    """List the maintenance entries of a node, or of all nodes: every reason for which they are out of service"""
 
     def get_parser(self, prog_name: str) -> argparse.ArgumentParser:
         """Return the parser of the command."""
         parser = super().get_parser(prog_name)
-        parser.add_argument("node", metavar="<node>", help="Name or UUID of the node")
+        where = parser.add_mutually_exclusive_group()
+        where.add_argument("node", metavar="<node>", nargs="?", help="Name or UUID of the node")
+        where.add_argument(
+            "--all-nodes",
+            action="store_true",
+            help="List the entries of all nodes. A filter without a node does so too",
+        )
         parser.add_argument("--long", action="store_true", help="Show also who asserted each entry, and when")
+        group = parser.add_argument_group("filters", "Several filters hold together.")
+        group.add_argument(
+            "--author", metavar="<user>", help="Asserted by this user. With Keystone, give the user's id"
+        )
+        group.add_argument("--older-than", metavar="<age>", help="Older than a duration such as 90d, or than a time")
+        group.add_argument("--type", metavar="<type>", help="Of this type")
+        group.add_argument("--ref", metavar="<reference>", type=str.strip, help="With exactly this reference")
+        group.add_argument(
+            "--text", metavar="<text>", help="With this text in the reason or the reference, or in a listed node name"
+        )
+        group.add_argument("--overdue", action="store_true", help="Past their --until")
+        group.add_argument("--planned", action="store_true", help="Windows that have not started, instead of entries")
+        group.add_argument(
+            "--stale", action="store_true", help="For all nodes: asserted by a former owner or lessee of the node"
+        )
         return parser
 
     def take_action(self, parsed_args: argparse.Namespace) -> tuple[Sequence[str], Iterable[Any]]:
         """Return the table."""
+        wanted = _filter(parsed_args)
+        if parsed_args.node is None and not (parsed_args.all_nodes or wanted.query()):
+            raise exceptions.CommandError("Give a node, --all-nodes, or a filter")
+        parsed_args.all_nodes = parsed_args.node is None
         try:
-            entries = _entries(_api(self.app), parsed_args.node)
+            api = _api(self.app)
+            if parsed_args.all_nodes:
+                entries = list(NodeMaintenanceEntry.of_all_nodes(api, wanted))
+            else:
+                api.check_supported(wanted.query())
+                found = NodeMaintenanceEntry.of_node(api, quoted(parsed_args.node), planned=wanted.planned)
+                entries = list(filter(wanted.matches, found))
         except sdk_errors.HttpException as why:
             raise exceptions.CommandError(_message(why)) from why
-        shown = LONG if parsed_args.long else SHORT
+        shown = ALL_NODES if parsed_args.all_nodes else ALL
+        parsed_args.columns = parsed_args.columns or _default_columns(parsed_args, entries)
         return list(shown), [[read(entry) for read in shown.values()] for entry in entries]
+
+
+def _filter(args: argparse.Namespace) -> EntryFilter:
+    """Return the filters of ``list``."""
+    if args.stale and args.node is not None:
+        raise exceptions.CommandError("--stale lists all nodes: leave the node out")
+    _refuse_empty(args, "author", "type", "ref", "text")
+    now = _now()
+    before = _moment("--older-than", args.older_than, now, before=True)
+    if before and before > now:
+        raise exceptions.CommandError(f"--older-than: {args.older_than} is in the future. Give a duration such as 90d")
+    return EntryFilter(
+        type=args.type,
+        reference=args.ref,
+        author=args.author,
+        text=args.text,
+        before=before,
+        overdue=args.overdue,
+        stale=args.stale,
+        planned=args.planned,
+    )
+
+
+def _default_columns(args: argparse.Namespace, entries: Sequence[NodeMaintenanceEntry]) -> list[str]:
+    """Return the columns of a list without ``--column``.
+
+    Scripts read a node's entries by position, or compare them, so those columns never change. Only the table is free
+    to show what people need.
+    """
+    is_table = args.formatter == "table"
+    if not (is_table or args.all_nodes or args.planned):
+        return list(LONG if args.long else SHORT)
+    if args.long:
+        return list(ALL_NODES)
+    when = [name for name in ("From", "Until") if not is_table or any(str(ALL[name](entry)) for entry in entries)]
+    fleet = ["Node", "Asserted At"] if args.all_nodes else []
+    return [*SHORT, "Asserted By", "Reference", *when, *fleet]
 
 
 class ChangeMaintenance(command.Lister):
@@ -91,39 +188,69 @@ class ChangeMaintenance(command.Lister):
         """Return the parser of the command."""
         parser = super().get_parser(prog_name)
         selection.add_options(parser)
+        parser.add_argument(
+            "--dry-run", action="store_true", help="Show what would happen, and change nothing. Checks no permissions"
+        )
         return parser
 
     def run(self, parsed_args: argparse.Namespace) -> int:
-        """Run the command. The exit code is 1 if the change of a node was refused."""
+        """Run the command. The exit code is 1 if the change of a node was refused, or no entry matched."""
         return super().run(parsed_args) or int(self.refused)
 
     def check(self, args: argparse.Namespace) -> None:
         """Refuse options that do not fit together, before anything is sent."""
 
+    def select(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
+        """Return the nodes to change."""
+        app: Any = self.app
+        return selection.select(args, app.client_manager.baremetal)
+
     def change(self, api: MaintenanceApi, node: str, args: argparse.Namespace) -> Outcome:
         """Change one node."""
         raise NotImplementedError
 
+    def failure(self, results: Iterable[str], args: argparse.Namespace) -> str | None:
+        """Say why the command has failed although no node was refused."""
+        return None
+
     def take_action(self, parsed_args: argparse.Namespace) -> tuple[Sequence[str], Iterable[Any]]:
         """Change the nodes and return the table."""
         self.check(parsed_args)
-        app: Any = self.app
         try:
-            api = _api(app)
+            api = _api(self.app)
+            nodes = self.select(api, parsed_args)
         except sdk_errors.HttpException as why:
             raise exceptions.CommandError(_message(why)) from why
-        nodes = selection.select(parsed_args, app.client_manager.baremetal)
+        outcomes = self._change_all(api, nodes, parsed_args)
+        is_one = len(nodes) == 1 and parsed_args.nodes and not selection.is_given(parsed_args)
+        if is_one and outcomes[nodes[0]].result == REFUSED:
+            raise exceptions.CommandError(str(Text(outcomes[nodes[0]].details)))
+        rows = {node: outcomes.get(node, Outcome(NOT_TRIED)) for node in nodes}
+        counts = Counter(row.result for row in rows.values())
+        failure = self.failure(counts, parsed_args)
+        self.refused = bool(failure or counts[REFUSED] or counts[PARTLY_RELEASED] or counts[NOT_TRIED])
+        words = DRY_RUN if parsed_args.dry_run else {}
+        if len(rows) > 1:
+            print(", ".join(f"{n} {words.get(result, result)}" for result, n in counts.items()), file=sys.stderr)
+        if failure:
+            print(failure, file=sys.stderr)
+        return ("Node", "Result", "UUID", "Details"), [
+            (node, words.get(row.result, row.result), " ".join(row.uuids), Text(row.details))
+            for node, row in rows.items()
+        ]
+
+    def _change_all(self, api: MaintenanceApi, nodes: Sequence[str], args: argparse.Namespace) -> dict[str, Outcome]:
+        """Change the nodes until the service fails. The result lacks those that were not tried."""
         outcomes: dict[str, Outcome] = {}
         progress = len(nodes) > 1 and sys.stderr.isatty()
         for number, node in enumerate(nodes, 1):
             if progress:
                 print(f"\r{number} of {len(nodes)}", end="", file=sys.stderr, flush=True)
             try:
-                outcomes[node] = self.change(api, node, parsed_args)
+                outcomes[node] = self.change(api, node, args)
             except sdk_errors.HttpException as why:
                 outcomes[node] = Outcome(REFUSED, details=_message(why))
-                if why.status_code in {401, 502, 503, 504}:
-                    # The next nodes would fail in the same way.
+                if why.status_code in _FATAL:
                     break
             except (keystone_errors.ClientException, KeyboardInterrupt) as why:
                 cause = str(why) or "interrupted"
@@ -131,22 +258,14 @@ class ChangeMaintenance(command.Lister):
                 break
         if progress:
             print("\r\033[K", end="", file=sys.stderr, flush=True)
-        if len(nodes) == 1 and not selection.is_given(parsed_args) and outcomes[nodes[0]].result == REFUSED:
-            raise exceptions.CommandError(outcomes[nodes[0]].details)
-        rows = [(node, outcomes.get(node, Outcome(NOT_TRIED))) for node in nodes]
-        self.refused = any(outcome.result in {REFUSED, NOT_TRIED} for _, outcome in rows)
-        if len(rows) > 1:
-            counts = Counter(outcome.result for _, outcome in rows)
-            print(", ".join(f"{number} {result}" for result, number in counts.items()), file=sys.stderr)
-        return ("Node", "Result", "UUID", "Details"), [
-            (node, outcome.result, " ".join(outcome.uuids), Text(outcome.details)) for node, outcome in rows
-        ]
+        return outcomes
 
 
 class AddMaintenance(ChangeMaintenance):
     """Take nodes out of service for one more reason
 
-    Repeating the command is safe: a node that has the entry already is left unchanged.
+    Repeating the command is safe: a node that has your entry already is left unchanged. Your own power lock,
+    window or hold with a reference is amended. A hold of somebody else is never shared.
     """
 
     def get_parser(self, prog_name: str) -> argparse.ArgumentParser:
@@ -157,36 +276,76 @@ class AddMaintenance(ChangeMaintenance):
             "--type",
             metavar="<type>",
             required=True,
-            help="Type of the entry: hardware_failure, operator_hold or power_lock",
+            help=f"Type of the entry: {', '.join(outcome.TYPES)}",
         )
         parser.add_argument("--reason", metavar="<text>", help="The reason, for people")
         parser.add_argument(
             "--extra", metavar="<key=value>", action="append", help="Further data to keep with it. Can be repeated"
         )
+        parser.add_argument(
+            "--ref",
+            metavar="<reference>",
+            type=str.strip,
+            help="The ticket or change, such as CHG-2211. Each reference has a hold of its own, which `maintenance "
+            "unset` does not release. For operators",
+        )
+        parser.add_argument(
+            "--from",
+            dest="starts_at",
+            metavar="<time>",
+            help="When a scheduled_window starts: a time in ISO 8601, one such as 22:00 or 'Sat 22:00 UTC', or a "
+            "duration such as 2h. Without a zone, a time is local. Default: now",
+        )
+        parser.add_argument(
+            "--until",
+            metavar="<time>",
+            help="When a scheduled_window ends, or another hold becomes overdue: a time, or a duration from the start",
+        )
         return parser
+
+    def check(self, args: argparse.Namespace) -> None:
+        """Refuse options that do not fit together, before anything is sent."""
+        _refuse_empty(args, "ref")
+        # Once, so that all nodes get the same times.
+        now = _now()
+        starts_at = _moment("--from", args.starts_at, now)
+        until = _moment("--until", args.until, now, starts_at)
+        extra = utils.key_value_pairs_to_dict(args.extra)
+        args.wanted = Wanted(args.type, args.reason or None, extra, args.ref, starts_at, until)
+        if problem := args.wanted.problem(now):
+            raise exceptions.CommandError(problem)
+        if args.dry_run and args.type not in outcome.TYPES:
+            raise exceptions.CommandError(f"--dry-run knows only these types: {', '.join(outcome.TYPES)}")
 
     def change(self, api: MaintenanceApi, node: str, args: argparse.Namespace) -> Outcome:
         """Assert the entry on one node."""
-        given = {"type": args.type, "reason": args.reason, "extra": utils.key_value_pairs_to_dict(args.extra)}
-        new = NodeMaintenanceEntry.new(node_id=quoted(node), **{name: value for name, value in given.items() if value})
+        wanted: Wanted = args.wanted
+        api.check_supported(wanted.fields())
+        if args.dry_run:
+            entries = _entries(api, node, planned_too=wanted.is_window)
+            return outcome.predicted(wanted, entries, api.caller(), _now(), shared_locks=not api.is_latest)
+        before = _if_readable(api, node, planned_too=wanted.is_window) if wanted.is_amendable else []
         try:
-            return Outcome(HELD, [new.create(api).id])
+            entry = NodeMaintenanceEntry.new(node_id=quoted(node), **wanted.fields()).create(api)
         except sdk_errors.ConflictException as conflict:
             message = _message(conflict)
-            there = next((entry for entry in _entries(api, node) if entry.id in message), None)
+            entries = _if_readable(api, node, planned_too=wanted.is_window) or []
+            there = next((entry for entry in entries if entry.id in message), None)
             if there is None:
                 raise
-        if (there.reason or None, there.extra or {}) == (args.reason or None, given["extra"]):
-            asserted_by = there.asserted_by or "(hidden)"
-            return Outcome(UNCHANGED, [there.id], f"asserted at {there.asserted_at} by {asserted_by}")
-        return Outcome(REFUSED, [there.id], f"{message}. Its reason: {there.reason or '-'}")
+            return outcome.duplicate(there, wanted, api.caller(), message)
+        return outcome.added(entry, before or [])
 
 
 class RemoveMaintenance(ChangeMaintenance):
-    """Release maintenance entries: one by its UUID, those with a reason, or all
+    """Release maintenance entries: one by its UUID, those with a reference or a reason, or all
 
-    Examples: `remove n1 8d8d9a25-c1d0-4d4c-93a6-2a4a7e2bf7d8`, `remove n1 n2 --reason "CHG-2211"`, `remove n1 --all`.
+    Examples: `remove n1 8d8d9a25-c1d0-4d4c-93a6-2a4a7e2bf7d8`, `remove --ref CHG-2211`,
+    `remove n1 n2 --reason "row C power"`, `remove n1 --all`. All but the last also cancel planned windows.
     """
+
+    is_held = False
+    """Whether a node has an entry or a planned window that the options do not mean."""
 
     def get_parser(self, prog_name: str) -> argparse.ArgumentParser:
         """Return the parser of the command."""
@@ -195,53 +354,151 @@ class RemoveMaintenance(ChangeMaintenance):
             "nodes",
             metavar="<node>",
             nargs="*",
-            help="Names or UUIDs of the nodes. Without --reason and --all: one node, and the UUID of its entry",
+            help="Names or UUIDs of the nodes. Without --ref, --reason and --all: one node, and the UUID of its entry",
+        )
+        parser.add_argument(
+            "--ref",
+            metavar="<reference>",
+            type=str.strip,
+            help="Release the entries that have exactly this reference. Without nodes and filters: on all nodes",
         )
         what = parser.add_mutually_exclusive_group()
         what.add_argument(
-            "--reason", metavar="<text>", help="Release the entries that have exactly this reason, as `add` made them"
+            "--reason",
+            metavar="<text>",
+            help="Release the entries that have exactly this reason. A hold with a reference also needs --ref",
         )
         what.add_argument("--all", action="store_true", help="Release all entries of a node, or none")
-        parser.add_argument("--type", metavar="<type>", help="With --reason: release only entries of this type")
+        parser.add_argument("--type", metavar="<type>", help="With --ref or --reason: release only this type")
         parser.add_argument(
-            "--note", metavar="<text>", help="Why this is safe. Needed for a power lock that somebody else asserted"
+            "--note",
+            metavar="<text>",
+            help="Why this is safe. Needed for a legal hold, and for somebody else's power lock",
         )
         return parser
 
     def check(self, args: argparse.Namespace) -> None:
         """Refuse options that do not fit together, before anything is sent."""
-        if args.all and (args.type or args.note):
-            raise exceptions.CommandError("--all releases entries of every type, and takes no --type and no --note")
+        if args.all and (args.type or args.note or args.ref):
+            raise exceptions.CommandError("--all releases entries of every type, and takes no --type, --ref or --note")
         if args.reason == "":
             raise exceptions.CommandError("--reason is empty: entries without a reason are released by their UUID")
+        _refuse_empty(args, "ref")
         args.entry = None
         if args.all and len(args.nodes) == 2 and _is_uuid(args.nodes[1]):
             # If this is not a node, it is meant as an entry, and not all entries are to be released.
             app: Any = self.app
             app.client_manager.baremetal.node.get(args.nodes[1], fields=["uuid"])
-        if args.all or args.reason is not None:
+        if args.all or args.ref or args.reason:
             return
         if selection.is_given(args) or len(args.nodes) != 2 or not _is_uuid(args.nodes[1]):
-            raise exceptions.CommandError("Give a node and the UUID of its entry; or nodes with --reason or --all")
+            raise exceptions.CommandError(
+                "Give a node and the UUID of its entry; or nodes with --ref, --reason or --all"
+            )
         args.entry = args.nodes.pop()
+
+    def select(self, api: MaintenanceApi, args: argparse.Namespace) -> list[str]:
+        """Return the nodes to change."""
+        api.check_supported({"reference": args.ref})
+        if args.nodes or selection.is_given(args) or not args.ref:
+            return super().select(api, args)
+        # The planned windows first, so that one that starts in between is found.
+        filters = [EntryFilter(reference=args.ref, type=args.type, planned=planned) for planned in (True, False)]
+        found = [entry for wanted in filters for entry in NodeMaintenanceEntry.of_all_nodes(api, wanted)]
+        if not found:
+            raise exceptions.CommandError(f"{_no_match(args)}. `list --all-nodes` shows the entries")
+        return sorted({entry.node_name or entry.node_id for entry in found})
 
     def change(self, api: MaintenanceApi, node: str, args: argparse.Namespace) -> Outcome:
         """Release entries of one node."""
+        is_named = args.entry and not args.dry_run
+        entries = (_if_readable if is_named else _entries)(api, node, planned_too=True)
+        chosen = [entry for entry in entries or [] if _is_chosen(entry, args)]
+        left = None if entries is None else [entry for entry in entries if not _is_chosen(entry, args)]
+        self.is_held |= bool(left)
         if args.all:
-            released = [entry.id for entry in _entries(api, node)]
-            # Also without entries: an older service may have raised the flag alone.
-            NodeMaintenanceEntry.delete_all(api, quoted(node))
-        else:
-            released = [args.entry] if args.entry else _matching(_entries(api, node), args.reason, args.type)
-            for entry in released:
-                found = NodeMaintenanceEntry.new(node_id=quoted(node), id=entry)
-                found.delete(api, params={"note": args.note} if args.note else None)
-        return Outcome(RELEASED, released) if released else Outcome(UNCHANGED, details="no such entry")
+            if not args.dry_run:
+                # Also without entries: an older service may have raised the flag alone.
+                NodeMaintenanceEntry.delete_all(api, quoted(node))
+            elif problem := outcome.release_problem(chosen, api.caller(), together=True, note=None):
+                return Outcome(REFUSED, details=problem)
+            return outcome.removed(chosen, left)
+        if args.entry and not chosen:
+            if args.dry_run:
+                return Outcome(REFUSED, details=f"The node has no entry {args.entry}")
+            # The service says what is wrong with it.
+            chosen = [NodeMaintenanceEntry.new(node_id=quoted(node), id=args.entry)]
+        refusals = {entry.id: problem for entry in chosen if (problem := _release(api, entry, args))}
+        gone = [entry for entry in chosen if entry.id not in refusals]
+        if left is not None:
+            left += [entry for entry in chosen if entry.id in refusals]
+        return outcome.removed(gone, left, list(refusals.values()))
+
+    def failure(self, results: Iterable[str], args: argparse.Namespace) -> str | None:
+        """Say so if a reference or a reason matches on no node. If the nodes are free, it was released before."""
+        return _no_match(args) if self.is_held and not args.all and set(results) == {UNCHANGED} else None
 
 
-def _matching(entries: Iterable[NodeMaintenanceEntry], reason: str, type: str | None) -> list[str]:
-    """Return the UUIDs of the entries with this reason, and with this type if one is given."""
-    return [entry.id for entry in entries if entry.reason == reason and type in {None, entry.type}]
+def _release(api: MaintenanceApi, entry: NodeMaintenanceEntry, args: argparse.Namespace) -> str | None:
+    """Release one entry, unless it is a dry run. Return the refusal if there is one."""
+    if args.dry_run:
+        return outcome.release_problem([entry], api.caller(), together=False, note=args.note)
+    try:
+        entry.delete(api, params={"note": args.note} if args.note else None)
+    except sdk_errors.HttpException as why:
+        if why.status_code in _FATAL:
+            raise
+        return _message(why)
+    return None
+
+
+def _is_chosen(entry: NodeMaintenanceEntry, args: argparse.Namespace) -> bool:
+    """Whether the options of ``remove`` mean this entry."""
+    if args.all:
+        return not entry.is_planned
+    if args.entry:
+        return bool(entry.id == args.entry.lower())
+    return (
+        (entry.reference or None) == args.ref
+        and args.reason in {None, entry.reason}
+        and args.type in {None, entry.type}
+    )
+
+
+def _no_match(args: argparse.Namespace) -> str:
+    given = {"type": args.type, "reference": args.ref, "reason": args.reason}
+    what = " and ".join(f"the {name} {value!r}" for name, value in given.items() if value)
+    return f"Nothing was released: no entry {'' if args.ref else 'without a reference '}has {what}"
+
+
+def _refuse_empty(args: argparse.Namespace, *options: str) -> None:
+    """Refuse an empty value, which is mostly an unset variable of a script."""
+    for option in options:
+        if getattr(args, option) == "":
+            raise exceptions.CommandError(f"--{option} is empty: give a value, or leave the option out")
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC).replace(microsecond=0)
+
+
+def _moment(
+    option: str,
+    text: str | None,
+    now: datetime.datetime,
+    base: datetime.datetime | None = None,
+    *,
+    before: bool = False,
+) -> datetime.datetime | None:
+    try:
+        return None if text is None else times.moment(text, now, base, before=before)
+    except ValueError as why:
+        raise exceptions.CommandError(f"{option}: {why}") from why
+
+
+def _text(value: object) -> str:
+    """Return a value of ``extra``, which can be any JSON."""
+    return "" if value is None else str(value)
 
 
 def _api(app: Any) -> MaintenanceApi:
@@ -249,8 +506,20 @@ def _api(app: Any) -> MaintenanceApi:
     return MaintenanceApi.find(app.client_manager.baremetal.http_client)
 
 
-def _entries(api: MaintenanceApi, node: str) -> list[NodeMaintenanceEntry]:
-    return list(NodeMaintenanceEntry.list(api, paginated=False, node_id=quoted(node)))
+def _entries(api: MaintenanceApi, node: str, *, planned_too: bool) -> list[NodeMaintenanceEntry]:
+    """Return the active entries of a node, then its planned windows."""
+    # In this order, a window that starts in between is in both lists instead of none.
+    planned = NodeMaintenanceEntry.of_node(api, quoted(node), planned=True) if planned_too and api.is_latest else []
+    active = NodeMaintenanceEntry.of_node(api, quoted(node))
+    return active + [window for window in planned if all(window.id != entry.id for entry in active)]
+
+
+def _if_readable(api: MaintenanceApi, node: str, *, planned_too: bool) -> list[NodeMaintenanceEntry] | None:
+    """Return ``None`` if policy does not let the caller list the entries. It may still allow a change."""
+    try:
+        return _entries(api, node, planned_too=planned_too)
+    except sdk_errors.ForbiddenException:
+        return None
 
 
 def _is_uuid(text: str) -> bool:

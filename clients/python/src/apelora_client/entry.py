@@ -1,11 +1,20 @@
 """The maintenance entry of a node as a resource of openstacksdk."""
 
+import builtins
 import urllib.parse
+from collections.abc import Iterator
+from typing import Any, Self
 
 from keystoneauth1 import adapter
 from openstack import exceptions, resource
 
 from .api import MaintenanceApi
+from .filters import EntryFilter
+
+ALL_NODES = "/apelora/v1/maintenance"
+"""The list of the entries of all nodes."""
+
+PAGE_SIZE = 1000
 
 
 def quoted(node: str) -> str:
@@ -17,7 +26,8 @@ class NodeMaintenanceEntry(resource.Resource):
     """One reason for which a node is out of service.
 
     All methods take ``connection.baremetal`` as session, or a :class:`~apelora_client.MaintenanceApi`, which asks only
-    once where the API is.
+    once where the API is. ``reference``, ``starts_at``, ``until``, ``is_planned`` and ``is_overdue`` need version 1.1
+    of the API.
     """
 
     resources_key = "maintenance"
@@ -27,6 +37,8 @@ class NodeMaintenanceEntry(resource.Resource):
     allow_fetch = True
     allow_delete = True
     allow_list = True
+
+    _query_mapping = resource.QueryParameters(is_planned="planned")
 
     #: The name or uuid of the node.
     node_id = resource.URI("node_id")
@@ -48,6 +60,56 @@ class NodeMaintenanceEntry(resource.Resource):
     extra = resource.Body("extra")
     #: Links to the entry.
     links = resource.Body("links")
+    #: The ticket or change that the hold belongs to. Empty if there is none.
+    reference = resource.Body("reference")
+    #: When a window starts: ISO 8601 with a zone.
+    starts_at = resource.Body("from", alias="_from_in_extra")
+    #: When a window ends, or when another hold becomes overdue: ISO 8601 with a zone.
+    until = resource.Body("until", alias="_until_in_extra")
+    #: Whether it is a window that has not started. ``list(is_planned=True)`` lists these instead of active entries.
+    is_planned = resource.Body("planned")
+    #: Whether ``until`` has passed.
+    is_overdue = resource.Body("overdue")
+    #: The name of the node. Only :meth:`of_all_nodes` sets it.
+    node_name = resource.Body("node_name")
+    #: Whether its project no longer owns or leases the node. Only :meth:`of_all_nodes` sets it.
+    is_stale = resource.Body("stale")
+
+    # A request has the times as fields of their own, and an answer has them in `extra`.
+    @property
+    def _from_in_extra(self) -> Any:
+        return (self.extra or {}).get("from")
+
+    @property
+    def _until_in_extra(self) -> Any:
+        return (self.extra or {}).get("until")
+
+    @classmethod
+    def of_node(cls, session: adapter.Adapter, node_id: str, *, planned: bool = False) -> builtins.list[Self]:
+        """Return the active entries of a node, or its planned windows."""
+        query: dict[str, Any] = {"is_planned": "true"} if planned else {}
+        return list(cls.list(session, paginated=False, node_id=node_id, **query))
+
+    @classmethod
+    def of_all_nodes(cls, session: adapter.Adapter, wanted: EntryFilter | None = None) -> Iterator[Self]:
+        """Return the entries of all nodes that the caller may see, oldest first."""
+        api, wanted = cls._get_session(session), wanted or EntryFilter()
+        api.check_supported(wanted.query())
+        # Version 1.0 has only one of the filters.
+        query = (wanted if api.is_latest else EntryFilter(stale=wanted.stale)).query() | {"limit": str(PAGE_SIZE)}
+        while True:
+            response = api.get(ALL_NODES, params=query, headers={"Accept": "application/json"})
+            exceptions.raise_from_response(response)
+            page = response.json()
+            for row in page["maintenance"]:
+                node = row["node"]
+                entry = cls.existing(node_id=node["uuid"], node_name=node["name"], stale=row["stale"], **row["entry"])
+                if api.is_latest or wanted.matches(entry):
+                    yield entry
+            if "next" not in page:
+                return
+            # Only the marker: behind a proxy, the link may name another address.
+            query["marker"] = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(page["next"]).query))["marker"]
 
     @classmethod
     def delete_all(cls, session: adapter.Adapter, node_id: str) -> None:

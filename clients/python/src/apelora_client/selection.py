@@ -74,7 +74,7 @@ def select(args: argparse.Namespace, baremetal: Any) -> list[str]:
 
 def is_given(args: argparse.Namespace) -> bool:
     """Whether one of the options is given."""
-    return bool(args.nodes_from or _filters(args))
+    return args.nodes_from is not None or bool(_filters(args))
 
 
 def _filters(args: argparse.Namespace) -> dict[str, Any]:

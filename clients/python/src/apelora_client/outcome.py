@@ -1,0 +1,213 @@
+"""Decides what to tell about the change of a node, also in a dry run. Nothing here sends a request."""
+
+import dataclasses
+import datetime
+import unicodedata
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from . import times
+from .api import LEGAL_HOLD, SCHEDULED_WINDOW, Caller
+from .entry import NodeMaintenanceEntry
+
+HELD = "held"
+PLANNED = "planned"
+AMENDED = "amended"
+RELEASED = "released"
+CANCELLED = "cancelled"
+PARTLY_RELEASED = "partly released"
+UNCHANGED = "unchanged"
+REFUSED = "refused"
+NOT_TRIED = "not tried"
+
+REFERENCE_MAX = 128
+
+POWER_LOCK = "power_lock"
+TYPES = ("hardware_failure", "operator_hold", POWER_LOCK, LEGAL_HOLD, SCHEDULED_WINDOW)
+"""The types that people assert. A newer service may have more."""
+
+
+class Outcome(NamedTuple):
+    """What became of one node."""
+
+    result: str
+    uuids: Sequence[str] = ()
+    details: str = ""
+
+
+@dataclasses.dataclass(frozen=True)
+class Wanted:
+    """The entry that ``add`` asks for."""
+
+    type: str
+    reason: str | None = None
+    extra: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    reference: str | None = None
+    starts_at: datetime.datetime | None = None
+    until: datetime.datetime | None = None
+
+    @property
+    def is_window(self) -> bool:
+        """Whether it is a scheduled window."""
+        return self.type == SCHEDULED_WINDOW
+
+    @property
+    def is_amendable(self) -> bool:
+        """Whether its author changes such an entry by asking for it again."""
+        return self.is_window or self.type == POWER_LOCK or self.reference is not None
+
+    def fields(self) -> dict[str, Any]:
+        """Return the body of the request."""
+        given = {"type": self.type, "reason": self.reason, "extra": self.extra, "reference": self.reference}
+        return {name: value for name, value in given.items() if value} | self.times()
+
+    def times(self) -> dict[str, Any]:
+        """Return the given times, as an entry has them in ``extra``."""
+        return {name: times.iso(time) for name, time in (("from", self.starts_at), ("until", self.until)) if time}
+
+    def problem(self, now: datetime.datetime) -> str | None:
+        """Say why no node can get this entry."""
+        problems = {
+            f"--ref has a control character, or more than {REFERENCE_MAX} characters: give the number of a ticket": (
+                self.reference and (len(self.reference) > REFERENCE_MAX or _has_control_character(self.reference))
+            ),
+            "--from is only for --type scheduled_window: other entries begin at once": (
+                self.starts_at and not self.is_window
+            ),
+            "A legal_hold needs --ref: give the number of the case": self.type == LEGAL_HOLD and not self.reference,
+            "A legal_hold lasts until a person releases it: leave --until out": self.type == LEGAL_HOLD and self.until,
+            "--until is not after --from: check the dates and time zones": (
+                self.starts_at and self.until and self.until <= self.starts_at
+            ),
+            "--until has passed: give a later time": self.until and self.until <= now,
+        }
+        return next((text for text, is_so in problems.items() if is_so), None)
+
+
+def added(entry: NodeMaintenanceEntry, before: Iterable[NodeMaintenanceEntry]) -> Outcome:
+    """Tell what an accepted request did, from its answer and the node's entries before it."""
+    old = next((one for one in before if one.id == entry.id), None)
+    if old is None:
+        return Outcome(PLANNED if entry.is_planned else HELD, [entry.id], _period(entry.extra))
+    return _changed(old, entry.reason, entry.extra)
+
+
+def duplicate(there: NodeMaintenanceEntry, wanted: Wanted, caller: Caller, message: str) -> Outcome:
+    """Tell what it means that an entry is in the way. Only the caller's own, equal entry counts as success."""
+    is_equal = (there.reason or None, there.extra or {}) == (wanted.reason, {**wanted.extra, **wanted.times()})
+    if not caller.is_author(there.asserted_by):
+        whose = "It is not yours" if caller.user else "Your login does not tell whether it is yours"
+        remedy = f"{whose}. An operator gets a hold of their own with a --ref that the node does not have yet"
+    elif is_equal and not wanted.is_amendable:
+        return Outcome(UNCHANGED, [there.id], _since(there))
+    else:
+        remedy = "It is yours, but cannot be amended in this way: remove it first"
+    return Outcome(REFUSED, [there.id], f"{message}. Its reason: {there.reason or '-'}. {remedy}")
+
+
+def predicted(
+    wanted: Wanted, entries: Iterable[NodeMaintenanceEntry], caller: Caller, now: datetime.datetime, shared_locks: bool
+) -> Outcome:
+    """Tell what the service would do, if it allows the caller the request.
+
+    :param entries: The node's active entries, then its planned windows.
+    :param shared_locks: Whether the service has one power lock for all operators, as before version 1.1.
+    """
+    start = max(wanted.starts_at or now, now)
+    rivals = [
+        entry
+        for entry in entries
+        if (entry.type, entry.reference or None) == (wanted.type, wanted.reference)
+        and caller.is_in_project(entry.asserted_by_project)
+        and (entry.type != POWER_LOCK or shared_locks or not caller.user or caller.is_author(entry.asserted_by))
+        and (not wanted.is_window or _overlaps(entry, start, wanted.until))
+    ]
+    if not rivals:
+        if wanted.is_window and not wanted.until:
+            return Outcome(REFUSED, details="A new scheduled_window needs --until")
+        return Outcome(PLANNED if start > now else HELD, details=_period(wanted.times()))
+    there = rivals[0]
+    if not wanted.is_amendable or not caller.is_author(there.asserted_by):
+        return duplicate(there, wanted, caller, f"The node has {describe([there])}")
+    if len(rivals) > 1 and wanted.until:
+        return duplicate(rivals[1], wanted, caller, f"The node has {describe(rivals[1:])}")
+    if start > now and not there.is_planned:
+        return Outcome(REFUSED, [there.id], "The window has started: leave --from out, or remove it first")
+    new_times = {name: time for name, time in wanted.times().items() if name != "from" or there.is_planned}
+    extra = {name: value for name, value in {**there.extra, **wanted.extra, **new_times}.items() if value is not None}
+    return _changed(there, wanted.reason or there.reason, extra)
+
+
+def release_problem(
+    entries: Iterable[NodeMaintenanceEntry], caller: Caller, *, together: bool, note: str | None
+) -> str | None:
+    """Say why the service would refuse to release these entries, as far as the entries show it.
+
+    :param together: Whether one request is to release them all, without naming them.
+    """
+    for entry in entries:
+        is_lock = entry.type == POWER_LOCK
+        if together and (is_lock or entry.reference or entry.type == LEGAL_HOLD):
+            return f"{describe([entry])} is not released by --all: remove it by its UUID, {entry.id}"
+        if not note and (entry.type == LEGAL_HOLD or (is_lock and not caller.is_author(entry.asserted_by))):
+            return f"{describe([entry])} needs --note"
+    return None
+
+
+def removed(
+    gone: Sequence[NodeMaintenanceEntry], left: Iterable[NodeMaintenanceEntry] | None, refusals: Sequence[str] = ()
+) -> Outcome:
+    """Tell whose entries went, and what the node still has. ``left`` is ``None`` if that is not known."""
+    if refusals and not gone:
+        return Outcome(REFUSED, details="; ".join(refusals))
+    details = "; ".join([f"{describe(gone) or 'no such entry'}{_remaining(left)}", *refusals])
+    if not gone:
+        return Outcome(UNCHANGED, details=details)
+    result = CANCELLED if all(entry.is_planned for entry in gone) else RELEASED
+    return Outcome(PARTLY_RELEASED if refusals else result, [entry.id for entry in gone], details)
+
+
+def _remaining(entries: Iterable[NodeMaintenanceEntry] | None) -> str:
+    """Return the end of a sentence that names what holds a node, now and later."""
+    if entries is None:
+        return "; the node's other entries could not be read"
+    entries = list(entries)
+    active = describe(entry for entry in entries if not entry.is_planned)
+    planned = describe(entry for entry in entries if entry.is_planned)
+    return (f"; still held by {active}" if active else "") + (f"; still planned: {planned}" if planned else "")
+
+
+def describe(entries: Iterable[NodeMaintenanceEntry]) -> str:
+    """Name entries for people, for example ``operator_hold CHG-2211 of anna (row C power)``."""
+
+    def words(entry: NodeMaintenanceEntry) -> Iterable[str]:
+        author = entry.asserted_by and f"of {entry.asserted_by}"
+        period = _period(entry.extra or {}) if entry.type == SCHEDULED_WINDOW else ""
+        return filter(
+            None, (entry.type or entry.id, entry.reference, author, period, entry.reason and f"({entry.reason})")
+        )
+
+    return ", ".join(" ".join(words(entry)) for entry in entries)
+
+
+def _changed(old: NodeMaintenanceEntry, reason: str | None, extra: Mapping[str, Any]) -> Outcome:
+    if (old.reason, old.extra) == (reason, extra):
+        return Outcome(UNCHANGED, [old.id], _since(old))
+    return Outcome(AMENDED, [old.id], _period(extra))
+
+
+def _has_control_character(text: str) -> bool:
+    return any(unicodedata.category(character) == "Cc" for character in text)
+
+
+def _since(entry: NodeMaintenanceEntry) -> str:
+    return f"asserted at {entry.asserted_at} by {entry.asserted_by or '(hidden)'}"
+
+
+def _period(extra: Mapping[str, Any]) -> str:
+    return " ".join(f"{name} {extra[name]}" for name in ("from", "until") if name in extra)
+
+
+def _overlaps(window: NodeMaintenanceEntry, start: datetime.datetime, end: datetime.datetime | None) -> bool:
+    its_start, its_end = times.read(window.starts_at), times.read(window.until)
+    return (not its_end or start < its_end) and (not its_start or not end or its_start < end)

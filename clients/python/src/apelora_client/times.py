@@ -1,0 +1,89 @@
+"""Reads the times and durations of the command line, and writes times as the API wants them."""
+
+import datetime
+import re
+import zoneinfo
+
+UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
+"""The seconds of each unit of a duration."""
+
+WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+
+
+def duration(text: str) -> datetime.timedelta | None:
+    """Return a duration such as ``2h`` or ``1h30m``, or ``None`` if the text is none."""
+    if not re.fullmatch(r"([0-9]+[smhdw])+", text):
+        return None
+    return datetime.timedelta(seconds=sum(int(n) * UNITS[unit] for n, unit in re.findall("([0-9]+)(.)", text)))
+
+
+def moment(
+    text: str, now: datetime.datetime, base: datetime.datetime | None = None, *, before: bool = False
+) -> datetime.datetime:
+    """Return the time that a text means, in UTC.
+
+    :param text: A duration; a time in ISO 8601; or a time of day, perhaps after a weekday, ``today`` or ``tomorrow``.
+        The name of a zone may follow. Without a zone, a time is local.
+    :param base: The time from which a duration counts, and after which a time of day is next. The default is ``now``.
+    :param before: Whether a duration counts backwards.
+    :raises ValueError: if the text does not mean exactly one time. The message says what to give instead.
+    """
+    base = base or now
+    try:
+        length = duration(text)
+        if length is not None:
+            return base - length if before else base + length
+        given = _clock_time(text, now, base).replace(microsecond=0)
+        # `fold` chooses between the offsets before and after a change of the clocks.
+        first, second = (given.replace(fold=fold).astimezone(datetime.UTC) for fold in (0, 1))
+    except (ValueError, OverflowError, OSError, zoneinfo.ZoneInfoNotFoundError):
+        raise ValueError(
+            f"{text!r} is not a time. Give one such as 2026-11-30T16:00:00Z, '2026-11-30 16:00' or 'Sat 22:00 UTC', or "
+            "a duration such as 90m, 2h or 3d"
+        ) from None
+    if first != second:
+        raise ValueError(
+            f"{text} is repeated or skipped by a change of the clocks. Give it with an offset, such as "
+            f"{min(first, second).astimezone(given.tzinfo).isoformat()}"
+        )
+    return first
+
+
+def _clock_time(text: str, now: datetime.datetime, base: datetime.datetime) -> datetime.datetime:
+    """Return what the clock shows at the time that a text means, with the zone if the text has one."""
+    words, zone = text.split(), None
+    if len(words) > 1 and words[-1][0].isalpha():
+        name = words.pop()
+        zone = datetime.UTC if name.upper() in {"UTC", "Z"} else zoneinfo.ZoneInfo(name)
+    day = words.pop(0).lower() if words and words[0].isalpha() else None
+    rest = " ".join(words) or ("00:00" if day else "")
+    if not re.fullmatch(r"[0-9]{1,2}(:[0-9]{2}){1,2}", rest):
+        given = datetime.datetime.fromisoformat(rest)
+        if day or (zone and given.tzinfo):
+            raise ValueError(text)
+        return given.replace(tzinfo=zone or given.tzinfo)
+    hour, _, minutes = rest.partition(":")
+    time = datetime.time.fromisoformat(f"{hour:0>2}:{minutes}")
+    first_day = (now if day in {"today", "tomorrow"} else base).astimezone(zone).date()
+    coming = [datetime.datetime.combine(first_day + datetime.timedelta(days=n), time, zone) for n in range(8)]
+    if day in {"today", "tomorrow"}:
+        return coming[day == "tomorrow"]
+    for one in coming:
+        weekday = WEEKDAYS[one.weekday()]
+        if day in {None, weekday, weekday[:3]} and one.astimezone(datetime.UTC) > base:
+            return one
+    raise ValueError(text)
+
+
+def iso(time: datetime.datetime | str | None) -> str | None:
+    """Return a time as text. A time without a zone stays so, and the service refuses it."""
+    return time.isoformat(timespec="seconds") if isinstance(time, datetime.datetime) else time
+
+
+def read(text: object) -> datetime.datetime | None:
+    """Return a time that the service wrote, or ``None`` if the text is none."""
+    try:
+        time = datetime.datetime.fromisoformat(str(text))
+    except ValueError:
+        return None
+    return time if time.tzinfo else time.replace(tzinfo=datetime.UTC)
