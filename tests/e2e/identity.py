@@ -23,7 +23,7 @@ from harness import APELORA, OLD, ROOT, Server, Work, clean_environment, equal, 
 
 LAB = pathlib.Path(os.environ['APELORA_TEST_KEYSTONE'])
 SCRIPT = ROOT / 'tests/labs/keystone.sh'
-BIN = pathlib.Path(shutil.which('openstack')).parent
+BIN = pathlib.Path(shutil.which('openstack') or sys.executable).parent
 HOME = ROOT / '.work' / 'clients-home'
 PERSONAS = json.loads((LAB / 'personas.json').read_text())
 PROJECTS = PERSONAS['projects']

@@ -1,0 +1,1 @@
+"""Tempest API tests for the typed node maintenance of Apelora."""
