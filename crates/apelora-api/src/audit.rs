@@ -62,3 +62,19 @@ pub struct AuditRow {
     #[schema(value_type = Object)]
     pub evidence: Option<Value>,
 }
+
+impl AuditRow {
+    /// Returns the maintenance entries that the row is about: one, or all that ended with a node.
+    pub fn entries(&self) -> impl Iterator<Item = &Value> {
+        let field = |name: &str| self.evidence.as_ref()?.get(name);
+        let several = field("entries").and_then(Value::as_array);
+        field("entry").into_iter().chain(several.into_iter().flatten())
+    }
+
+    /// Returns a text field of the row's [entries](Self::entries), such as `reason`. Several are joined with `; `.
+    pub fn entry_field(&self, name: &str) -> Option<String> {
+        let texts: Vec<_> =
+            self.entries().filter_map(|entry| entry[name].as_str()).filter(|text| !text.is_empty()).collect();
+        (!texts.is_empty()).then(|| texts.join("; "))
+    }
+}

@@ -57,3 +57,4 @@ pub use query_result::{AuditRecord, EntryCount, EntryNode, EntryWithNode, Histor
 pub use retention::Retention;
 pub use status::{Contradictions, NodeSample, Retries, SchemaStatus, StoreHealth};
 pub use store::Store;
+pub use table::audit::AUDIT_ACTIONS;

@@ -157,6 +157,8 @@ pub struct AuditQuery {
     pub outcome: Option<String>,
     /// The acting user.
     pub user: Option<String>,
+    /// Only rows whose evidence contains this text. Depending on the engine, letter case and accents are ignored.
+    pub evidence_contains: Option<String>,
     /// The earliest time to include.
     pub from: Option<PrimitiveDateTime>,
     /// The end of the time range (exclusive).

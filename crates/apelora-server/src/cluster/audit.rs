@@ -1,13 +1,14 @@
 //! The audit trail: `GET /apelora/v1/audit`.
 
 use apelora_api::{AuditRow, AuditTrail};
-use apelora_maintenance::json::{self, format_iso};
-use apelora_store::{AuditQuery, AuditRecord};
+use apelora_maintenance::json;
+use apelora_store::AuditQuery;
 use axum::response::{IntoResponse as _, Response};
 use http::HeaderValue;
 use serde_json::Value;
 use time::PrimitiveDateTime;
 
+use super::audit_search::AuditSearch;
 use super::csv;
 use super::extractors::{AllowedRequest, Json};
 use crate::accept_header::Accept;
@@ -19,7 +20,7 @@ use crate::response::{Success, json_text};
 pub(super) const AUDIT: &str = "/apelora/v1/audit";
 
 /// The columns of the CSV format. Their order never changes. New columns are appended.
-const COLUMNS: [&str; 16] = [
+const COLUMNS: [&str; 19] = [
     "seq",
     "uuid",
     "at",
@@ -36,28 +37,10 @@ const COLUMNS: [&str; 16] = [
     "hardware_uuid",
     "summary",
     "evidence",
+    "entry_type",
+    "entry_reason",
+    "entry_reference",
 ];
-
-fn to_response(row: AuditRecord) -> AuditRow {
-    AuditRow {
-        seq: row.seq,
-        uuid: row.uuid,
-        at: format_iso(row.at),
-        user: row.user,
-        project: row.project,
-        scope: row.scope,
-        epoch: row.epoch,
-        action: row.action,
-        outcome: row.outcome,
-        reason_code: row.reason_code,
-        node_uuid: row.node_uuid,
-        node_name: row.node_name,
-        member: row.member,
-        hardware_uuid: row.hardware_uuid,
-        summary: row.summary,
-        evidence: serde_json::from_str(&row.evidence).ok(),
-    }
-}
 
 fn write_csv(row: &AuditRow, out: &mut String) {
     let text = |cell: &Option<String>| cell.clone().unwrap_or_default();
@@ -78,6 +61,9 @@ fn write_csv(row: &AuditRow, out: &mut String) {
         text(&row.hardware_uuid),
         row.summary.clone(),
         row.evidence.as_ref().map(Value::to_string).unwrap_or_default(),
+        text(&row.entry_field("type")),
+        text(&row.entry_field("reason")),
+        text(&row.entry_field("reference")),
     ];
     csv::write_row(out, cells.iter().map(String::as_str));
 }
@@ -119,7 +105,7 @@ impl AuditFormat {
 }
 
 /// Parses the filter and pagination arguments.
-fn query(args: &Args) -> Result<AuditQuery, ApiError> {
+fn search(args: &Args) -> Result<AuditSearch, ApiError> {
     let text = |name: &str| Ok::<_, ApiError>(args.text(name)?.map(str::to_owned));
     let (mut node_uuid, mut node_name) = (None, None);
     if let Some(node) = args.text("node")? {
@@ -128,19 +114,21 @@ fn query(args: &Args) -> Result<AuditQuery, ApiError> {
             None => node_name = Some(node.to_owned()),
         }
     }
-    Ok(AuditQuery {
+    let query = AuditQuery {
         node_uuid,
         node_name,
         member: text("member")?,
         action: text("action")?,
         outcome: text("outcome")?,
         user: text("actor")?,
+        evidence_contains: None,
         from: time(args, "from")?,
         until: time(args, "until")?,
         after: args.seq("marker")?,
         direction: args.direction()?,
         limit: args.limit(PAGE_MAX)?,
-    })
+    };
+    Ok(AuditSearch { query, entry_type: text("type")?, reference: text("reference")? })
 }
 
 /// Parses a time in ISO 8601. Without an offset it is UTC. A date means the start of that day.
@@ -157,11 +145,13 @@ fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> 
     path = AUDIT,
     operation_id = "ListAudit",
     params(
-        ("member" = Option<String>, Query, description = "Only rows about this cluster member"),
+        ("member" = Option<String>, Query, description = "Only rows about this cluster member, including the power locks of its node"),
         ("node" = Option<String>, Query, description = "Only rows about this node, by uuid, or by the name it had"),
         ("action" = Option<String>, Query, description = "Only rows of this action, such as `cluster.member.power_off`"),
         ("outcome" = Option<String>, Query, description = "Only rows of this outcome: `success`, `failed` or `refused`"),
         ("actor" = Option<String>, Query, description = "Only what this user did"),
+        ("type" = Option<String>, Query, description = "Only rows about maintenance entries of this type"),
+        ("reference" = Option<String>, Query, description = "Only rows about holds with this reference"),
         ("from" = Option<String>, Query, description = "Only rows of this time or later: ISO 8601, in UTC unless it says otherwise"),
         ("until" = Option<String>, Query, description = "Only rows before this time"),
         ("sort_dir" = Option<String>, Query, description = "`asc`: from the oldest row on, the default; `desc`: from the newest"),
@@ -181,15 +171,26 @@ fn time(args: &Args, name: &str) -> Result<Option<PrimitiveDateTime>, ApiError> 
 pub(super) async fn list(call: AllowedRequest) -> Result<Response, ApiError> {
     let args = call.request.query();
     args.deny_unknown(&[
-        "member", "node", "action", "outcome", "actor", "from", "until", "sort_dir", "marker", "limit",
+        "member",
+        "node",
+        "action",
+        "outcome",
+        "actor",
+        "type",
+        "reference",
+        "from",
+        "until",
+        "sort_dir",
+        "marker",
+        "limit",
         "format",
     ])?;
     let format = AuditFormat::negotiate(&args, &call.accept)?;
-    let query = query(&args)?;
-    let rows = call.app.store().audit(&query).await.map_err(crate::app::store_error)?;
-    let is_full = rows.len() == query.limit as usize;
+    let search = search(&args)?;
+    let rows = search.page(&call.app).await?;
+    let is_full = rows.len() == search.query.limit as usize;
     let next = rows.last().filter(|_| is_full).map(|last| args.next_page_url(&call.base, AUDIT, last.seq));
-    let rows = rows.into_iter().map(to_response);
+    let rows = rows.into_iter();
     Ok(match format {
         AuditFormat::Json => Json(AuditTrail { audit: rows.collect(), next }).into_response(),
         AuditFormat::JsonLines => {

@@ -112,11 +112,17 @@ pub(super) async fn find(app: &App, name: &str) -> Result<(ClusterSnapshot, Memb
     if names.contains(&name) {
         return Ok((snapshot, name));
     }
-    // People type a name in capitals, or with its domain.
-    let host = |name: &MemberName| name.as_str().split('.').next().unwrap_or_default().to_lowercase();
-    let similar = names.iter().find(|known| host(known) == host(&name));
-    let hint = similar.map(|known| format!(" Did you mean {known}?")).unwrap_or_default();
+    let hint = similar_name(&names, &name).map(|known| format!(" Did you mean {known}?")).unwrap_or_default();
     Err(ApiError::not_found(format!("Member {name} could not be found.{hint}")))
+}
+
+/// Finds the member that somebody means who types its name in capitals, or with its domain.
+pub(super) fn similar_name<'a>(
+    names: impl IntoIterator<Item = &'a MemberName>,
+    typed: &MemberName,
+) -> Option<&'a MemberName> {
+    let host = |name: &MemberName| name.as_str().split('.').next().unwrap_or_default().to_lowercase();
+    names.into_iter().find(|known| host(known) == host(typed))
 }
 
 fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {

@@ -4,6 +4,7 @@
 //! are operator confirmations, for example that a member is off, and the targets of messages.
 
 mod audit;
+mod audit_search;
 mod condition;
 mod confirmations;
 mod csv;

@@ -64,6 +64,10 @@ async fn ten_thousand_rows_are_read_whole_in_both_orders() {
         let mut newest = all(&lab, "?sort_dir=desc&limit=777").await;
         newest.reverse();
         assert!(newest == oldest, "{engine}");
+        for member in ["S3", "nobody"] {
+            let fault = lab.call("GET", &format!("{AUDIT}?member={member}"), None).await.expect(400).fault();
+            assert!(fault.contains(&format!("There is no member '{member}'")), "{engine} {fault}");
+        }
         // The `next` links keep the filter.
         let some = all(&lab, "?member=s3&outcome=failed&limit=100").await;
         let wanted = |row: &&Value| row["member"] == "s3" && row["outcome"] == "failed";
@@ -81,8 +85,7 @@ async fn ten_thousand_rows_are_read_whole_in_both_orders() {
             ("?member=s3&actor=u1&outcome=success", &|row| {
                 row["member"] == "s3" && row["user"] == "u1" && row["outcome"] == "success"
             }),
-            ("?member=S3", &|_| false),
-            ("?member=nobody", &|_| false),
+            ("?member=s3&actor=nobody", &|_| false),
         ] {
             let found = all(&lab, query).await;
             let expected: Vec<_> = oldest.iter().filter(|row| wanted(row)).cloned().collect();
@@ -111,6 +114,42 @@ async fn rows_are_found_by_the_node_they_are_about() {
             assert!(row["evidence"].is_object(), "{engine} {row}");
         }
         assert_eq!(rows(&lab.get(&format!("{AUDIT}?node=n3")).await).len(), 0, "{engine}");
+    }
+}
+
+#[tokio::test]
+async fn rows_are_found_by_the_type_and_the_reference_of_their_entry() {
+    for (engine, lab) in engines().await {
+        lab.node("n1").await;
+        let reference = "Ä_100%\\\"";
+        // The others have the text in their reason, in another case, or where a wildcard would find it.
+        for (entry_type, reference, reason) in [
+            ("operator_hold", "other", reference),
+            ("operator_hold", "ä_100%\\\"", "legal_hold"),
+            ("operator_hold", reference, "first"),
+            ("operator_hold", "Ä-1000\\\"", "r"),
+            ("legal_hold", reference, "second"),
+        ] {
+            let body = json!({"type": entry_type, "reference": reference, "reason": reason}).to_string();
+            let headers = [
+                ("OpenStack-API-Version", "baremetal 1.116, baremetal-maintenance 1.1"),
+                ("Content-Type", "application/json"),
+            ];
+            client::send(lab.address, "POST", "/v1/nodes/n1/maintenance", &headers, Some(body.as_bytes()))
+                .await
+                .expect(201);
+        }
+        let reference: String = form_urlencoded::byte_serialize(reference.as_bytes()).collect();
+        for (query, wanted) in [
+            (format!("?limit=1&reference={reference}"), &["first", "second"][..]),
+            (format!("?limit=1&reference={reference}&type=operator_hold"), &["first"]),
+            ("?limit=1&type=legal_hold".to_owned(), &["second"]),
+        ] {
+            let found = all(&lab, &query).await;
+            let reasons: Vec<_> =
+                found.iter().map(|row| row["evidence"]["entry"]["reason"].as_str().unwrap()).collect();
+            assert_eq!(reasons, wanted, "{engine} {query}");
+        }
     }
 }
 
@@ -194,8 +233,8 @@ async fn no_text_of_others_breaks_out_of_its_cell() {
             c => cell.push(c),
         }
     }
-    assert_eq!(cells.len(), 16 * (hostile.len() + 1), "{csv}");
-    let users: BTreeSet<&str> = cells.chunks(16).skip(1).map(|row| row[3].as_str()).collect();
+    assert_eq!(cells.len(), 19 * (hostile.len() + 1), "{csv}");
+    let users: BTreeSet<&str> = cells.chunks(19).skip(1).map(|row| row[3].as_str()).collect();
     for text in hostile {
         let guarded = format!("'{text}");
         let shown = if text.starts_with(['=', '+', '-', '@']) { guarded.as_str() } else { text };
@@ -215,11 +254,21 @@ async fn questions_that_cannot_be_asked_are_refused_with_the_argument() {
         ("?sort_dir=up", "Invalid sort direction: up"),
         ("?member=%00", "member"),
         ("?member=a&member=b", "member"),
+        ("?action=power_off", "Did you mean cluster.member.power_off?"),
+        ("?action=cluster.bmc", "cluster.bmc.checked or cluster.bmc.distrusted or cluster.bmc.trusted"),
+        ("?action=maintenance.relaesed", "Did you mean maintenance.released?"),
+        ("?action=reboot", "Give one of: cluster.bmc.checked, "),
+        ("?outcome=Failed", "Did you mean failed?"),
+        ("?type=power-lock", "Did you mean power_lock?"),
+        ("?member=s1", "There is no member 's1'"),
+        ("?from=2026-03-01&until=2026-03-01", "such as 2026-03-02"),
+        ("?from=2026-03-01&until=2026-02-01", "Give a later until"),
     ] {
         let fault = lab.call("GET", &format!("{AUDIT}{query}"), None).await.expect(400).fault();
         assert!(fault.contains(words), "{query}: {fault}");
     }
     for query in [
+        "?action=cluster.member.fenced",
         "?marker=-5",
         "?marker=9223372036854775807",
         "?from=0001-01-01",

@@ -13,6 +13,37 @@ use crate::{AuditQuery, AuditRecord, CellKind, Engine};
 
 pub(crate) const TABLE: &str = "apelora_audit";
 
+/// Every action that this version writes to the audit trail.
+pub const AUDIT_ACTIONS: &[&str] = &[
+    "cluster.bmc.checked",
+    "cluster.bmc.distrusted",
+    "cluster.bmc.trusted",
+    "cluster.member.boot_ended",
+    "cluster.member.confirmed_off",
+    "cluster.member.fenced",
+    "cluster.member.lock_takeover_permitted",
+    "cluster.member.locks_taken_over",
+    "cluster.member.node_created",
+    "cluster.member.power_off",
+    "cluster.member.proof_withdrawn",
+    "cluster.member.recovered",
+    "cluster.member.returned",
+    "cluster.member.shutdown_began",
+    "cluster.member.shutdown_ended",
+    "maintenance.amended",
+    "maintenance.asserted",
+    "maintenance.cancelled",
+    "maintenance.missed",
+    "maintenance.planned",
+    "maintenance.reconciled",
+    "maintenance.released",
+    "node.deleted",
+    "node.deletion_requested",
+    "notify.target.added",
+    "notify.target.removed",
+    "notify.target.tested",
+];
+
 const COLUMNS: [(&str, CellKind); 16] = [
     ("seq", CellKind::Int),
     ("uuid", CellKind::Text),
@@ -55,6 +86,7 @@ pub(crate) struct NewAuditRow {
 impl NewAuditRow {
     /// Creates the row of a successful action. It names no node or member; summary and evidence are empty.
     pub(crate) fn new(uuid: Uuid, at: PrimitiveDateTime, actor: &Authority, action: &'static str) -> Self {
+        debug_assert!(AUDIT_ACTIONS.contains(&action), "add {action} to AUDIT_ACTIONS");
         Self {
             uuid,
             at,
@@ -143,6 +175,7 @@ fn select_page(engine: Engine, query: &AuditQuery) -> SelectStatement {
     for (column, value) in filters {
         select.and_where(engine.secondary_filter(column, value));
     }
+    select.and_where_option(query.evidence_contains.as_deref().map(|text| engine.contains("evidence", text)));
     select.and_where_option(from.map(|from| Expr::col("at").gte(from)));
     select.and_where_option(until.map(|until| Expr::col("at").lt(until)));
     select.and_where_option(after.map(|after| after_marker("seq", *direction, after)));

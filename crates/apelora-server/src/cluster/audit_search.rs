@@ -1,0 +1,192 @@
+//! Finds the audit rows that match a request, and refuses filters that can match nothing.
+
+use std::collections::BTreeSet;
+
+use apelora_api::AuditRow;
+use apelora_fencing::MemberName;
+use apelora_maintenance::entry_types::{self, POWER_LOCK};
+use apelora_maintenance::json::{self, format_iso};
+use apelora_store::{AUDIT_ACTIONS, AuditQuery, AuditRecord, Direction};
+use serde_json::Value;
+
+use super::members::similar_name;
+use crate::app::{App, store_error};
+use crate::error::ApiError;
+
+const OUTCOMES: [&str; 3] = ["success", "failed", "refused"];
+/// How similar a known word must be to the typed one to be suggested, from 0 to 1.
+const TYPO_SIMILARITY: f64 = 0.8;
+/// Maximum number of members that an error lists.
+const MEMBERS_SHOWN: usize = 20;
+
+/// The filters of a request. Type and reference are not columns, but part of the evidence.
+#[derive(Debug, Clone)]
+pub(super) struct AuditSearch {
+    pub(super) query: AuditQuery,
+    pub(super) entry_type: Option<String>,
+    pub(super) reference: Option<String>,
+}
+
+impl AuditSearch {
+    /// Reads one page.
+    ///
+    /// # Errors
+    /// Returns 400 with a suggestion if a filter can match nothing.
+    pub(super) async fn page(&self, app: &App) -> Result<Vec<AuditRow>, ApiError> {
+        self.check_time_range()?;
+        let mut rows = self.read(app).await?;
+        for locks in self.lock_searches(app).await? {
+            rows.extend(locks.read(app).await?);
+        }
+        rows.sort_by_key(|row| row.seq);
+        rows.dedup_by_key(|row| row.seq);
+        if self.query.direction == Direction::Descending {
+            rows.reverse();
+        }
+        rows.truncate(self.query.limit as usize);
+        if rows.is_empty() {
+            self.check_names(app).await?;
+        }
+        Ok(rows)
+    }
+
+    /// Reads a page of the rows that match all filters.
+    async fn read(&self, app: &App) -> Result<Vec<AuditRow>, ApiError> {
+        // The database finds the text anywhere in the evidence, such as in a reason. `matches_entry` is exact.
+        let text = self.reference.as_ref().or(self.entry_type.as_ref());
+        let evidence_contains = text.and_then(|text| json::to_string(text).ok());
+        let mut query = AuditQuery { evidence_contains, ..self.query.clone() };
+        let limit = query.limit as usize;
+        let mut rows = Vec::new();
+        loop {
+            let page = app.store().audit(&query).await.map_err(store_error)?;
+            let is_last = page.len() < limit;
+            query.after = page.last().map(|row| row.seq);
+            rows.extend(page.into_iter().map(to_response).filter(|row| self.matches_entry(row)));
+            if is_last || rows.len() >= limit {
+                return Ok(rows);
+            }
+        }
+    }
+
+    fn matches_entry(&self, row: &AuditRow) -> bool {
+        let wanted = [("type", &self.entry_type), ("reference", &self.reference)];
+        let matches = |entry: &Value| {
+            wanted.iter().all(|(field, text)| text.is_none() || text.as_deref() == entry[*field].as_str())
+        };
+        wanted.iter().all(|(_, text)| text.is_none()) || row.entries().any(matches)
+    }
+
+    /// Returns the searches for the power locks of the member in the filter. Their rows name only a node.
+    async fn lock_searches(&self, app: &App) -> Result<Vec<Self>, ApiError> {
+        let wants_locks = self.entry_type.as_deref().is_none_or(|name| name == POWER_LOCK);
+        let Some(member) = self.query.member.as_deref().filter(|_| wants_locks) else {
+            return Ok(Vec::new());
+        };
+        let mut members = app.store().member_nodes().await.map_err(store_error)?;
+        let links = members.remove(&MemberName::from(member)).unwrap_or_default();
+        // A node with one of the member's UUIDs can lock it, and may have been deleted since.
+        let uuids = [links.node.map(|node| node.uuid), links.mapped_uuid, links.hardware_uuid];
+        let uuids: BTreeSet<_> = uuids.into_iter().flatten().collect();
+        let wanted =
+            uuids.into_iter().filter(|uuid| self.query.node_uuid.as_ref().is_none_or(|only| only == uuid));
+        let search = |uuid| Self {
+            query: AuditQuery { member: None, node_uuid: Some(uuid), ..self.query.clone() },
+            entry_type: Some(POWER_LOCK.to_owned()),
+            reference: self.reference.clone(),
+        };
+        Ok(wanted.map(search).collect())
+    }
+
+    fn check_time_range(&self) -> Result<(), ApiError> {
+        match self.query.from.zip(self.query.until) {
+            Some((from, until)) if until <= from => {
+                let next_day = from.date().next_day().unwrap_or(from.date());
+                Err(ApiError::bad_request(format!(
+                    "No time is at or after from ({}) and before until ({}). Give a later until, such as {next_day} for \
+                     the rest of that day",
+                    format_iso(from),
+                    format_iso(until),
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses names that nothing has. A former member, or an action of another version, counts if any row has it.
+    async fn check_names(&self, app: &App) -> Result<(), ApiError> {
+        let AuditQuery { member, action, outcome, .. } = &self.query;
+        let any_row = || AuditQuery { limit: 1, ..AuditQuery::default() };
+        if let Some(typed) = action.as_deref().filter(|typed| !AUDIT_ACTIONS.contains(typed))
+            && !has_rows(app, AuditQuery { action: action.clone(), ..any_row() }).await?
+        {
+            return Err(unknown("action", typed, AUDIT_ACTIONS));
+        }
+        if let Some(typed) = outcome.as_deref().filter(|typed| !OUTCOMES.contains(typed)) {
+            return Err(unknown("outcome", typed, &OUTCOMES));
+        }
+        if let Some(typed) = self.entry_type.as_deref().filter(|typed| entry_types::find(typed).is_none()) {
+            let known: Vec<_> = entry_types::TYPES.iter().map(|known| known.name).collect();
+            return Err(unknown("type", typed, &known));
+        }
+        if let Some(typed) = member.as_deref().map(MemberName::from)
+            && !has_rows(app, AuditQuery { member: member.clone(), ..any_row() }).await?
+        {
+            let names = app.snapshot().await?.member_names();
+            if !names.contains(&typed) {
+                return Err(unknown_member(&typed, &names));
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn has_rows(app: &App, query: AuditQuery) -> Result<bool, ApiError> {
+    Ok(!app.store().audit(&query).await.map_err(store_error)?.is_empty())
+}
+
+/// The error for a word that is not among `known`. It suggests the similar ones, or else lists all.
+fn unknown(filter: &str, typed: &str, known: &[&str]) -> ApiError {
+    let word = typed.trim().to_lowercase().replace(['-', ' '], "_");
+    let is_similar = |name: &&str| {
+        name.contains(&word) || strsim::normalized_damerau_levenshtein(name, &word) > TYPO_SIMILARITY
+    };
+    let similar: Vec<_> = known.iter().copied().filter(is_similar).collect();
+    let advice = match similar.is_empty() {
+        true => format!("Give one of: {}", known.join(", ")),
+        false => format!("Did you mean {}?", similar.join(" or ")),
+    };
+    ApiError::bad_request(format!("There is no {filter} '{typed}'. {advice}"))
+}
+
+fn unknown_member(typed: &MemberName, names: &BTreeSet<MemberName>) -> ApiError {
+    let shown: Vec<_> = names.iter().take(MEMBERS_SHOWN).map(MemberName::as_str).collect();
+    let more = if names.len() > shown.len() { ", …" } else { "" };
+    let advice = match similar_name(names, typed) {
+        Some(known) => format!("Did you mean {known}?"),
+        None if names.is_empty() => "No cluster is known; for a node, filter by node".to_owned(),
+        None => format!("The members are {}{more}; for a node, filter by node", shown.join(", ")),
+    };
+    ApiError::bad_request(format!("There is no member '{typed}'. {advice}"))
+}
+
+fn to_response(row: AuditRecord) -> AuditRow {
+    AuditRow {
+        seq: row.seq,
+        uuid: row.uuid,
+        at: format_iso(row.at),
+        user: row.user,
+        project: row.project,
+        scope: row.scope,
+        epoch: row.epoch,
+        action: row.action,
+        outcome: row.outcome,
+        reason_code: row.reason_code,
+        node_uuid: row.node_uuid,
+        node_name: row.node_name,
+        member: row.member,
+        hardware_uuid: row.hardware_uuid,
+        summary: row.summary,
+        evidence: serde_json::from_str(&row.evidence).ok(),
+    }
+}
