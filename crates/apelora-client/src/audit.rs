@@ -25,6 +25,10 @@ pub struct AuditSearch {
     pub outcome: Option<String>,
     /// The user who performed the action.
     pub actor: Option<String>,
+    /// The type of a maintenance entry that the rows concern.
+    pub entry_type: Option<String>,
+    /// The reference of a maintenance entry that the rows concern.
+    pub reference: Option<String>,
     /// The start of the time range (inclusive), in ISO 8601 format.
     pub from: Option<String>,
     /// The end of the time range (exclusive).
@@ -59,7 +63,7 @@ impl Client {
     /// Reads at most `limit` audit rows that match `filter`, starting at `cursor`.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
+    /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::NoAuditTrail`] if the
     /// server does not expose its audit trail.
     pub async fn audit(
         &self,
@@ -106,6 +110,8 @@ impl Client {
             ("action", filter.action.as_deref()),
             ("outcome", filter.outcome.as_deref()),
             ("actor", filter.actor.as_deref()),
+            ("type", filter.entry_type.as_deref()),
+            ("reference", filter.reference.as_deref()),
             ("from", filter.from.as_deref()),
             ("until", filter.until.as_deref()),
             ("sort_dir", filter.newest_first.then_some("desc")),
@@ -114,7 +120,13 @@ impl Client {
             ("format", format),
         ]);
         let call = ApiCall::new(Method::Get, format!("{PATH}{}", query.as_str()));
-        self.call(&call).await.map_err(|error| error.unsupported_if_404("an audit trail to be read"))
+        self.call(&call).await.map_err(|error| match error {
+            ClientError::Refused(refusal) if refusal.status == 404 => ClientError::NoAuditTrail,
+            ClientError::Refused(refusal) if refusal.message.starts_with("Unexpected arguments") => {
+                ClientError::Unsupported { feature: "audit filters by type and reference" }
+            }
+            other => other,
+        })
     }
 }
 

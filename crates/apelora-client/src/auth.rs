@@ -11,6 +11,15 @@ use crate::ClientError;
 
 const X_AUTH_TOKEN: HeaderName = HeaderName::from_static("x-auth-token");
 
+/// Who a client is, in the words of an entry's `asserted_by` and `asserted_by_project`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Account {
+    /// The user's id in Keystone, or else the user's name.
+    pub user: String,
+    /// The project's id. It is empty if there is none.
+    pub project: String,
+}
+
 /// How the client authenticates.
 #[derive(Debug, Clone, Default)]
 pub enum Auth {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use apelora_api::Service;
+use apelora_api::{NOAUTH_USER, Service};
 use apelora_http::header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue, USER_AGENT};
 use apelora_http::{
     Answer, ConnectionLimits, ConnectionPool, HttpError, Method, Network, Peer, Request, Trust,
@@ -19,11 +19,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::auth::{Login, basic_header, token_header};
 use crate::base_url::BaseUrl;
-use crate::{Auth, ClientError, Refusal, RetryPolicy, Version, keystone};
+use crate::{Account, Auth, ClientError, MaintenanceVersion, Refusal, RetryPolicy, Version, keystone};
 
 /// The name of the generic OpenStack microversion header, used to request the typed maintenance API.
 const OPENSTACK_API_VERSION: HeaderName = HeaderName::from_static("openstack-api-version");
-const TYPED_MAINTENANCE: HeaderValue = HeaderValue::from_static("baremetal-maintenance 1.0");
 const VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-version");
 const MIN_VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-minimum-version");
 const MAX_VERSION: HeaderName = HeaderName::from_static("x-openstack-ironic-api-maximum-version");
@@ -87,10 +86,8 @@ pub struct Client {
     session: Mutex<Option<Arc<ResolvedServer>>>,
     /// The minor number of the API version in requests.
     version: AtomicU16,
-    /// Whether the server offers typed maintenance through the `baremetal-maintenance` version header.
-    ///
-    /// The client asks once, and only if the server's Bare Metal version is too old for typed maintenance.
-    has_maintenance_version: OnceCell<bool>,
+    /// The version of the typed maintenance API that discovery offers, if any. The client asks once.
+    maintenance_version: OnceCell<Option<MaintenanceVersion>>,
 }
 
 /// The API's address and the credentials, which the client determines before its first request.
@@ -99,6 +96,7 @@ struct ResolvedServer {
     address: BaseUrl,
     pool: ConnectionPool,
     credential: Option<(HeaderName, HeaderValue)>,
+    account: Option<Account>,
 }
 
 /// An API request, before the client adds the address, version and credentials.
@@ -153,7 +151,7 @@ impl Query {
         query
     }
 
-    fn push(&mut self, name: &str, value: &str) {
+    pub(crate) fn push(&mut self, name: &str, value: &str) {
         self.0.push(if self.0.is_empty() { '?' } else { '&' });
         self.0.push_str(name);
         self.0.push('=');
@@ -170,6 +168,9 @@ impl Query {
 pub(crate) trait Page: DeserializeOwned {
     /// The type of the items.
     type Item;
+
+    /// Whether the form of the items depends on the version of the typed maintenance API.
+    const HAS_ENTRIES: bool = false;
 
     /// Returns the items, and whether there may be more.
     fn into_parts(self) -> (Vec<Self::Item>, bool);
@@ -198,8 +199,33 @@ impl Client {
             configured_address,
             session: Mutex::new(None),
             version: AtomicU16::new(Version::MAX.minor()),
-            has_maintenance_version: OnceCell::new(),
+            maintenance_version: OnceCell::new(),
         })
+    }
+
+    /// Returns the account under which the server records this client's changes. Logs in if necessary.
+    ///
+    /// The result is `None` for a token that is sent as it is, because only the server can read it.
+    pub async fn account(&self) -> Result<Option<Account>, ClientError> {
+        Ok(self.session().await?.account.clone())
+    }
+
+    /// Returns the highest version of the typed maintenance API that client and server share.
+    ///
+    /// The result is `None` if discovery offers none, as with a plain Ironic.
+    pub async fn maintenance_version(&self) -> Result<Option<MaintenanceVersion>, ClientError> {
+        let discover = async || {
+            let call = ApiCall::new(Method::Get, "/apelora/v1".to_owned());
+            let service = match self.send(&call, None).await {
+                Ok(answer) => decode::<Service>(&answer).ok(),
+                // A wrong password or an outage says nothing about the version.
+                Err(ClientError::Refused(refusal)) if !matches!(refusal.status, 401 | 500..) => None,
+                Err(error) => return Err(error),
+            };
+            let api = service.and_then(|service| service.maintenance);
+            Ok(api.map(|api| MaintenanceVersion::highest_up_to(&api.max_version)))
+        };
+        self.maintenance_version.get_or_try_init(discover).await.copied()
     }
 
     /// Reads all pages of a list.
@@ -210,6 +236,7 @@ impl Client {
         path: &str,
         query: &Query,
     ) -> Result<Vec<P::Item>, ClientError> {
+        let maintenance = if P::HAS_ENTRIES { self.maintenance_version().await? } else { None };
         let mut items: Vec<P::Item> = Vec::new();
         loop {
             let mut query = query.clone();
@@ -219,8 +246,8 @@ impl Client {
                     P::marker(last).ok_or_else(|| ClientError::Answer("an item without uuid".to_owned()))?;
                 query.push("marker", marker);
             }
-            let (page, has_next) =
-                self.get_json::<P>(format!("{path}{}", query.as_str())).await?.into_parts();
+            let call = ApiCall::new(Method::Get, format!("{path}{}", query.as_str()));
+            let (page, has_next) = decode::<P>(&self.send(&call, maintenance).await?)?.into_parts();
             // Stops if the server ignores the marker. Otherwise the loop would never end.
             if let (Some(previous), Some(current)) = (items.last(), page.last())
                 && P::marker(previous) == P::marker(current)
@@ -247,6 +274,16 @@ impl Client {
 
     /// Sends a request and retries it where appropriate. Any status except 2xx is an error.
     pub(crate) async fn call(&self, call: &ApiCall) -> Result<Answer, ClientError> {
+        let maintenance = if call.typed_feature.is_some() { self.maintenance_version().await? } else { None };
+        self.send(call, maintenance).await
+    }
+
+    /// Like [`call`](Self::call), with the given version of the typed maintenance API.
+    async fn send(
+        &self,
+        call: &ApiCall,
+        maintenance: Option<MaintenanceVersion>,
+    ) -> Result<Answer, ClientError> {
         let started = Instant::now();
         let mut attempts = 0;
         let mut renewed = false;
@@ -255,10 +292,7 @@ impl Client {
             let version = Version::new(self.version.load(Ordering::Relaxed));
             if let Some(feature) = call.typed_feature
                 && version < Version::TYPED_MAINTENANCE
-                && !*self
-                    .has_maintenance_version
-                    .get_or_try_init(|| self.probe_maintenance_version(&session, version))
-                    .await?
+                && maintenance.is_none()
             {
                 return Err(ClientError::Version {
                     feature,
@@ -266,7 +300,7 @@ impl Client {
                     server_max: version,
                 });
             }
-            let answer = self.exchange(&session, call, version).await?;
+            let answer = self.exchange(&session, call, version, maintenance).await?;
             attempts += 1;
             match answer.status {
                 200..=299 => return Ok(answer),
@@ -292,24 +326,12 @@ impl Client {
         }
     }
 
-    /// Asks the server whether it offers typed maintenance under a separate API version.
-    async fn probe_maintenance_version(
-        &self,
-        session: &ResolvedServer,
-        version: Version,
-    ) -> Result<bool, ClientError> {
-        let call = ApiCall::new(Method::Get, "/apelora/v1".to_owned());
-        let answer = self.exchange(session, &call, version).await?;
-        // A plain Ironic does not serve this route.
-        let service = serde_json::from_slice::<Service>(&answer.body).ok().filter(|_| answer.status == 200);
-        Ok(service.and_then(|service| service.maintenance).is_some())
-    }
-
     async fn exchange(
         &self,
         session: &ResolvedServer,
         call: &ApiCall,
         version: Version,
+        maintenance: Option<MaintenanceVersion>,
     ) -> Result<Answer, ClientError> {
         let path = format!("{}{}", session.address.prefix, call.path);
         let mut request = Request::new(call.method, &path)
@@ -317,8 +339,8 @@ impl Client {
             .header(USER_AGENT, AGENT)
             .header(VERSION, version.header()?)
             .body(call.body.clone());
-        if call.typed_feature.is_some() {
-            request = request.header(OPENSTACK_API_VERSION, TYPED_MAINTENANCE);
+        if let Some(maintenance) = maintenance {
+            request = request.header(OPENSTACK_API_VERSION, maintenance.header());
         }
         if !call.body.is_empty() {
             request = request.header(CONTENT_TYPE, JSON);
@@ -355,23 +377,26 @@ impl Client {
             return Ok(Arc::clone(session));
         }
         let mut address = self.configured_address.clone();
-        let credential = match &self.config.auth {
-            Auth::None => None,
-            Auth::HttpBasic { user, password } => Some(basic_header(user, password)?),
-            Auth::Token(token) => Some(token_header(token.expose_secret().as_bytes())?),
+        let without_project = |user: &str| Some(Account { user: user.to_owned(), project: String::new() });
+        let (credential, account) = match &self.config.auth {
+            Auth::None => (None, without_project(NOAUTH_USER)),
+            Auth::HttpBasic { user, password } => {
+                (Some(basic_header(user, password)?), without_project(user))
+            }
+            Auth::Token(token) => (Some(token_header(token.expose_secret().as_bytes())?), None),
             Auth::Keystone(login) => {
                 let result = self.log_in(login).await?;
                 if address.is_none() {
                     let source = "the address of `baremetal` in Keystone's catalogue";
                     address = Some(api_address(source, result.endpoint(login)?, self.config.plain_http)?);
                 }
-                Some(result.credential)
+                (Some(result.credential), result.account)
             }
         };
         let address =
             address.ok_or_else(|| ClientError::Setting("endpoint: not set; give --endpoint".to_owned()))?;
         let pool = self.new_pool(&address);
-        let new = Arc::new(ResolvedServer { address, pool, credential });
+        let new = Arc::new(ResolvedServer { address, pool, credential, account });
         *session = Some(Arc::clone(&new));
         Ok(new)
     }

@@ -2,18 +2,24 @@
 //!
 //! Source: docs/maintenance.md, *Entries*.
 
-use apelora_api::{MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage};
+use apelora_api::{
+    EntryFilter, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage,
+};
 use apelora_http::Method;
 use serde_json::json;
 
 use crate::client::{ApiCall, Page, Query, node_path, segment};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, MaintenanceVersion};
 
 /// The feature name used in the error message when the server is too old for typed entries.
 const ENTRIES: &str = "a list of typed maintenance entries";
+/// The entry types that came with version 1.1 of the typed maintenance API.
+const TYPES_OF_1_1: [&str; 2] = ["legal_hold", "scheduled_window"];
 
 impl Page for NodeEntryPage {
     type Item = NodeEntry;
+
+    const HAS_ENTRIES: bool = true;
 
     fn into_parts(self) -> (Vec<NodeEntry>, bool) {
         (self.maintenance, self.next.is_some())
@@ -31,27 +37,67 @@ impl Client {
         Ok(self.call_json::<MaintenanceEntries>(&call).await?.maintenance)
     }
 
-    /// Reads the active entries of all nodes that the user may see.
-    ///
-    /// If `stale_only` is set, returns only the entries whose project no longer owns or leases the node.
+    /// Reads the windows of a node that have not started, the earliest first.
+    pub async fn planned_windows(&self, node: &str) -> Result<Vec<MaintenanceEntry>, ClientError> {
+        let path = format!("{}?planned=true", maintenance_path(node)?);
+        self.require_maintenance_1_1("a list of planned windows").await?;
+        let call = ApiCall::new(Method::Get, path).requires_typed_maintenance(ENTRIES);
+        Ok(self.call_json::<MaintenanceEntries>(&call).await?.maintenance)
+    }
+
+    /// Reads the entries that pass `filter`, of all nodes that the user may see.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the request fails. The error is [`ClientError::Unsupported`] if the
-    /// server does not offer this endpoint.
-    pub async fn entries_of_all_nodes(&self, stale_only: bool) -> Result<Vec<NodeEntry>, ClientError> {
-        let query = Query::new([("stale", stale_only.then_some("true"))]);
+    /// server does not offer this endpoint. All filters but `stale` need [`MaintenanceVersion::V1_1`].
+    pub async fn entries_of_all_nodes(&self, filter: &EntryFilter) -> Result<Vec<NodeEntry>, ClientError> {
+        let mut query = Query::default();
+        for (name, value) in filter.pairs() {
+            if name != "stale" {
+                self.require_maintenance_1_1("this filter").await?;
+            }
+            query.push(name, value);
+        }
         let entries = self.pages::<NodeEntryPage>("/apelora/v1/maintenance", &query).await;
         entries.map_err(|error| error.unsupported_if_404("a list of the entries of all nodes"))
     }
 
-    /// Creates `entry` on `node`.
+    /// Whether the server has version 1.1 of the typed maintenance API.
+    pub async fn has_maintenance_1_1(&self) -> Result<bool, ClientError> {
+        Ok(self.maintenance_version().await? >= Some(MaintenanceVersion::V1_1))
+    }
+
+    /// Fails unless the server has version 1.1 of the typed maintenance API. The error names `feature`.
+    pub async fn require_maintenance_1_1(&self, feature: &'static str) -> Result<(), ClientError> {
+        if self.has_maintenance_1_1().await? {
+            Ok(())
+        } else {
+            Err(ClientError::MaintenanceVersion { feature })
+        }
+    }
+
+    /// Fails if the server is too old for the type or a field of `entry`.
+    pub async fn require_support_for(&self, entry: &NewMaintenanceEntry) -> Result<(), ClientError> {
+        let feature = if TYPES_OF_1_1.contains(&entry.entry_type.as_str()) {
+            "this type of hold"
+        } else if entry.reference.is_some() {
+            "a reference"
+        } else if entry.from.is_some() || entry.until.is_some() {
+            "a hold with a start or an end"
+        } else {
+            return Ok(());
+        };
+        self.require_maintenance_1_1(feature).await
+    }
+
+    /// Creates `entry` on `node`, or plans it if it is a window that starts later.
     ///
-    /// If `entry` is a power lock and the caller already has one on the node, the server updates that lock
-    /// instead. Fields that `entry` omits then keep their values.
+    /// If the caller repeats this for their own power lock, window or hold with a reference, the server amends
+    /// it instead. Fields that `entry` omits then keep their values.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the request fails. The status is 409 if the caller's project already has
-    /// an entry of the same type and scope. The client does not retry such a conflict.
+    /// Returns a [`ClientError`] if the request fails. The status is 409 if the node has such an entry already,
+    /// and the caller cannot amend it. The client does not retry such a conflict.
     pub async fn add_entry(
         &self,
         node: &str,
@@ -60,12 +106,14 @@ impl Client {
         let call = ApiCall::new(Method::Post, maintenance_path(node)?)
             .json(entry)?
             .requires_typed_maintenance("a typed maintenance entry");
+        self.require_support_for(entry).await?;
         self.call_json(&call).await
     }
 
-    /// Releases a maintenance entry by its uuid.
+    /// Releases a maintenance entry, or cancels a planned window, by its uuid.
     ///
-    /// `note` says why the release is safe. A note is required to release another user's power lock.
+    /// `note` says why the release is safe. A note is required for a legal hold, and for another user's
+    /// power lock.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the request fails. The status is 403 if the caller may not release the

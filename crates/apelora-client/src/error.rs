@@ -65,6 +65,21 @@ pub enum ClientError {
         /// The highest API version that the server supports.
         server_max: Version,
     },
+    /// The client did not send the request, because it needs version 1.1 of the typed maintenance API.
+    #[error(
+        "{feature} needs version 1.1 of the typed maintenance API, which this server does not offer; upgrade the Apelora \
+         server, and its plugin or gateway if it runs beside Ironic"
+    )]
+    MaintenanceVersion {
+        /// The requested feature.
+        feature: &'static str,
+    },
+    /// The address does not serve the audit trail.
+    #[error(
+        "this address has no audit trail. Ironic and the gateway do not serve it: give the address of the Apelora server \
+         itself, which has a port of its own, such as --endpoint http://127.0.0.1:6386. If this is that server, upgrade it"
+    )]
+    NoAuditTrail,
     /// Client and server have no common API version.
     #[error(
         "this client supports the Bare Metal API up to version {max}, and the server only from {lowest} on",

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::ClientError;
-use crate::auth::{Domain, IdOrName, Login, LoginCredentials, RequestedScope, token_header};
+use crate::auth::{Account, Domain, IdOrName, Login, LoginCredentials, RequestedScope, token_header};
 use crate::base_url::BaseUrl;
 use crate::error::request_id;
 
@@ -25,6 +25,8 @@ const SERVICE_TYPES: [&str; 2] = ["baremetal", "bare-metal"];
 pub(crate) struct LoginResult {
     /// The header that authenticates requests.
     pub(crate) credential: (HeaderName, HeaderValue),
+    /// Whose token it is, if Keystone says so.
+    pub(crate) account: Option<Account>,
     catalogue: Vec<CatalogueService>,
 }
 
@@ -81,7 +83,10 @@ pub(crate) fn parse_login_answer(answer: &Answer, address: &BaseUrl) -> Result<L
     let token = answer.headers.get(X_SUBJECT_TOKEN).ok_or_else(invalid)?;
     let credential = token_header(token.as_bytes()).map_err(|_| invalid())?;
     let body: LoginAnswer = serde_json::from_slice(&answer.body).map_err(|_| invalid())?;
-    Ok(LoginResult { credential, catalogue: body.token.catalog })
+    let TokenAnswer { catalog, user, project } = body.token;
+    let project = project.map(|project| project.id).unwrap_or_default();
+    let account = user.map(|user| Account { user: user.id, project });
+    Ok(LoginResult { credential, account, catalogue: catalog })
 }
 
 /// Whether an error response really comes from Keystone, rather than from some other kind of server.
@@ -126,6 +131,13 @@ struct LoginAnswer {
 struct TokenAnswer {
     #[serde(default)]
     catalog: Vec<CatalogueService>,
+    user: Option<WithId>,
+    project: Option<WithId>,
+}
+
+#[derive(Deserialize)]
+struct WithId {
+    id: String,
 }
 
 #[derive(Deserialize)]
@@ -245,7 +257,8 @@ mod tests {
                 {"interface": "public", "url": "http://outer-a", "region": "a", "region_id": "a"},
                 {"interface": "public", "url": "http://outer-b", "region_id": "b"}]}]}))
         .unwrap();
-        let found = LoginResult { credential: token_header(b"t").unwrap(), catalogue: answer.catalog };
+        let found =
+            LoginResult { account: None, credential: token_header(b"t").unwrap(), catalogue: answer.catalog };
         let login = |interface, region: Option<&str>| Login {
             url: "https://k".into(),
             credentials: LoginCredentials::Token("t".into()),

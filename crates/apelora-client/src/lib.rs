@@ -7,7 +7,8 @@
 //!   catalogue then gives the API's address. [`parse_openstack_env`] reads the `OS_*` variables of the
 //!   `openstack` command.
 //! * **Versions** are negotiated. Requests use [`Version::MAX`] or the server's highest version. If a request
-//!   needs a newer server, it is not sent, and the error names both versions.
+//!   needs a newer server, it is not sent, and the error names both versions. The typed maintenance API has
+//!   versions of its own ([`MaintenanceVersion`]), which the client learns from discovery.
 //! * **Retries** are limited in number and time ([`RetryPolicy`]). The client retries only if the request
 //!   certainly had no effect: another operation has locked the node (409), or the server asks for a retry
 //!   (503). A duplicate (409) is not retried.
@@ -33,7 +34,7 @@ mod version;
 pub use apelora_api as api;
 pub use apelora_http::Trust;
 pub use audit::{AuditCursor, AuditPage, AuditSearch, AuditTextFormat};
-pub use auth::{Auth, Domain, EndpointInterface, IdOrName, Login, LoginCredentials, RequestedScope};
+pub use auth::{Account, Auth, Domain, EndpointInterface, IdOrName, Login, LoginCredentials, RequestedScope};
 pub use base_url::BaseUrl;
 pub use client::{Client, ClientConfig};
 pub use error::{ClientError, Refusal};
@@ -41,4 +42,4 @@ pub use history::HistoryRecord;
 pub use node::{Node, NodeSearch, PatchOp};
 pub use openstack_env::{OpenStackEnv, parse_openstack_env};
 pub use retry::RetryPolicy;
-pub use version::Version;
+pub use version::{MaintenanceVersion, Version};

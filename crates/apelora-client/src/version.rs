@@ -1,4 +1,6 @@
-//! Microversions of the Bare Metal API. Source: OpenStack API-WG, *Microversion Specification*.
+//! Microversions of the Bare Metal API and of the typed maintenance API.
+//!
+//! Source: OpenStack API-WG, *Microversion Specification*.
 
 use std::fmt;
 
@@ -43,6 +45,30 @@ impl Version {
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "1.{}", self.0)
+    }
+}
+
+/// A version of the typed maintenance API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MaintenanceVersion {
+    /// Typed entries.
+    V1_0,
+    /// References, planned ends, legal holds, windows, and filters for the entries of all nodes.
+    V1_1,
+}
+
+impl MaintenanceVersion {
+    /// Returns the highest version that a server with the given `max_version` offers.
+    pub(crate) fn highest_up_to(max_version: &str) -> Self {
+        if Version::parse(max_version).is_some_and(|max| max.minor() >= 1) { Self::V1_1 } else { Self::V1_0 }
+    }
+
+    /// The value for the header `OpenStack-API-Version`.
+    pub(crate) const fn header(self) -> HeaderValue {
+        HeaderValue::from_static(match self {
+            Self::V1_0 => "baremetal-maintenance 1.0",
+            Self::V1_1 => "baremetal-maintenance 1.1",
+        })
     }
 }
 

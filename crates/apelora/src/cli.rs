@@ -27,9 +27,9 @@ pub(crate) use member::{
     WorkStopArgs,
 };
 pub(crate) use node::{
-    MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs, MaintenanceSetArgs,
-    NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs, NodeListArgs,
-    NodeSelectionArgs, NodeSetArgs,
+    EntryFilterArgs, MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs,
+    MaintenanceSetArgs, NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs,
+    NodeListArgs, NodeSelectionArgs, NodeSetArgs,
 };
 pub(crate) use notify::{NotifyAddArgs, NotifyCommand};
 pub(crate) use parser::{public_command, try_parse};

@@ -13,6 +13,7 @@ mod demo;
 mod filesystem;
 #[cfg(test)]
 mod generated_docs;
+mod human_time;
 mod logging;
 mod output;
 mod printable;

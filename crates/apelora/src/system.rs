@@ -11,6 +11,7 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 use uuid::Uuid;
 
 use crate::config::{BMC_SECRET_PREFIX, EnvVars};
+use crate::human_time::TimeContext;
 
 /// Returns the environment of this process. The values of BMC secret variables are blanked; [`bmc_secret`]
 /// reads them on demand.
@@ -39,6 +40,11 @@ pub(crate) fn now() -> PrimitiveDateTime {
     #[expect(clippy::disallowed_methods, reason = "the one place where the clock is read")]
     let now = OffsetDateTime::now_utc();
     PrimitiveDateTime::new(now.date(), now.time())
+}
+
+/// Returns the current time with the local time zone, which comes from `TZ` or `/etc/localtime`.
+pub(crate) fn time_context() -> TimeContext {
+    TimeContext { now: now(), local: jiff::tz::TimeZone::try_system().ok() }
 }
 
 /// Returns the current Unix time.

@@ -54,6 +54,26 @@ impl<'a, T> Table<'a, T> {
         self.column(heading, fit, |item| value(item).as_ref().map(V::to_string).unwrap_or_default())
     }
 
+    /// Like [`optional`](Self::optional), but omits the column if no item has a value.
+    pub(crate) fn if_any<V: ToString>(
+        self,
+        heading: &str,
+        fit: Fit,
+        value: impl Fn(&'a T) -> Option<V>,
+    ) -> Self {
+        if self.rows.iter().any(|(item, _)| value(item).is_some()) {
+            self.optional(heading, fit, value)
+        } else {
+            self
+        }
+    }
+
+    /// Formats the table with every cell in full. Returns `None` if it is wider than the terminal.
+    pub(crate) fn render_if_it_fits(self, max_width: Option<usize>) -> Option<String> {
+        let text = self.render(None);
+        max_width.is_none_or(|max| text.lines().all(|line| line.chars().count() <= max)).then_some(text)
+    }
+
     /// Formats the table. `max_width` is the width of the terminal, if there is one.
     pub(crate) fn render(mut self, max_width: Option<usize>) -> String {
         self.header.max_height(1);

@@ -1,7 +1,7 @@
 //! Tests the client's methods for maintenance entries.
 
 use apelora_client::ClientError;
-use apelora_client::api::{NewMaintenanceEntry, OpenEnum};
+use apelora_client::api::{EntryFilter, NewMaintenanceEntry, OpenEnum};
 use apelora_lab::redfish::{FullResponse, HttpReply};
 use apelora_maintenance::Scope;
 use serde_json::{Value, json};
@@ -76,6 +76,10 @@ async fn the_servers_refusals_are_told_in_its_words() {
     assert_eq!(client.entries("n1").await.unwrap(), [first], "nothing else was done");
 }
 
+fn stale() -> EntryFilter {
+    EntryFilter { stale: true, ..EntryFilter::default() }
+}
+
 /// Builds an item of the response that lists the entries of all nodes.
 fn entry_with_node(number: usize, stale: bool) -> Value {
     json!({
@@ -97,7 +101,7 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
         json!({"maintenance": [entry_with_node(1_000, false)]}),
     ];
     let server = StubServer::start(pages.map(|page| HttpReply::Full(FullResponse::json(200, &page)))).await;
-    let entries = server.client().entries_of_all_nodes(true).await.unwrap();
+    let entries = server.client().entries_of_all_nodes(&stale()).await.unwrap();
     assert_eq!(entries.len(), 1_001);
     assert!(entries[0].stale && !entries[1_000].stale);
     assert_eq!(
@@ -119,7 +123,7 @@ async fn the_entries_of_all_nodes_come_page_by_page() {
 async fn a_server_that_repeats_a_page_is_not_asked_for_ever() {
     let page = json!({"maintenance": [entry_with_node(1, false)], "next": "x"});
     let server = StubServer::start([HttpReply::Full(FullResponse::json(200, &page))]).await;
-    let outcome = server.client().entries_of_all_nodes(false).await;
+    let outcome = server.client().entries_of_all_nodes(&EntryFilter::default()).await;
     assert!(matches!(outcome, Err(ClientError::Answer(_))), "{outcome:?}");
     assert_eq!(server.requests().len(), 2);
 }
@@ -127,7 +131,7 @@ async fn a_server_that_repeats_a_page_is_not_asked_for_ever() {
 #[tokio::test]
 async fn a_server_without_the_list_of_all_nodes_is_said_to_lack_it() {
     let server = StubServer::start([HttpReply::Full(fault(404, "Not Found"))]).await;
-    let outcome = server.client().entries_of_all_nodes(true).await;
+    let outcome = server.client().entries_of_all_nodes(&stale()).await;
     assert!(
         matches!(&outcome, Err(error @ ClientError::Unsupported { .. }) if error.to_string().contains("upgrade")),
         "{outcome:?}"

@@ -95,16 +95,32 @@ pub(crate) fn expect_refusal<T: std::fmt::Debug>(outcome: Result<T, ClientError>
 
 /// A stub server that sends the given responses in order, then repeats the last one.
 pub(crate) struct Script {
+    /// The highest version of the typed API. If it is set, discovery is answered apart from the script.
+    typed_version: Option<&'static str>,
     replies: Mutex<VecDeque<HttpReply>>,
     requests: Mutex<Vec<ReceivedRequest>>,
 }
 
 impl Handler for Script {
     fn answer(&self, request: &ReceivedRequest) -> HttpReply {
+        if let Some(version) = self.typed_version.filter(|_| request.path == "/apelora/v1") {
+            return discovery(version);
+        }
         self.requests.lock().unwrap().push(request.clone());
         let mut replies = self.replies.lock().unwrap();
         if replies.len() > 1 { replies.pop_front().unwrap() } else { replies[0].clone() }
     }
+}
+
+/// The answer to discovery of a server whose highest version of the typed API is `max_version`.
+pub(crate) fn discovery(max_version: &str) -> HttpReply {
+    let api = json!({
+        "microversion": "1.116", "service_type": "baremetal-maintenance", "min_version": "1.0", "max_version": max_version,
+    });
+    HttpReply::Full(FullResponse::json(
+        200,
+        &json!({"name": "Apelora", "version": "0.1.0", "maintenance": api}),
+    ))
 }
 
 pub(crate) struct StubServer {
@@ -114,8 +130,15 @@ pub(crate) struct StubServer {
 
 impl StubServer {
     pub(crate) async fn start(replies: impl IntoIterator<Item = HttpReply>) -> Self {
-        let script =
-            Script { replies: Mutex::new(replies.into_iter().collect()), requests: Mutex::default() };
+        Self::offering(Some("1.1"), replies).await
+    }
+
+    pub(crate) async fn offering(
+        typed_version: Option<&'static str>,
+        replies: impl IntoIterator<Item = HttpReply>,
+    ) -> Self {
+        let replies = Mutex::new(replies.into_iter().collect());
+        let script = Script { typed_version, replies, requests: Mutex::default() };
         let server = https(script);
         let listener = server.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         Self { server, listener }

@@ -1,11 +1,12 @@
 //! Tests the negotiation of API versions.
 
-use apelora_client::api::NewMaintenanceEntry;
-use apelora_client::{ClientError, Version};
-use apelora_lab::redfish::HttpReply;
+use apelora_client::api::{EntryFilter, NewMaintenanceEntry};
+use apelora_client::{AuditCursor, AuditSearch, ClientError, Version};
+use apelora_lab::redfish::{FullResponse, HttpReply};
 use apelora_server::Microversion;
+use serde_json::json;
 
-use crate::lab::{StubServer, TestServer, expect_refusal, fault, node};
+use crate::lab::{StubServer, TestServer, discovery, expect_refusal, fault, node};
 
 #[tokio::test]
 async fn an_older_server_is_spoken_to_at_its_version() {
@@ -82,4 +83,68 @@ async fn a_refusal_that_lowers_nothing_is_told() {
         .map(|s| s.header("x-openstack-ironic-api-version").unwrap().to_owned())
         .collect();
     assert_eq!(asked, ["1.116", "1.30"]);
+}
+
+fn no_entries() -> HttpReply {
+    HttpReply::Full(FullResponse::json(200, &json!({"maintenance": []})))
+}
+
+#[tokio::test]
+async fn the_typed_version_is_the_highest_that_discovery_offers() {
+    for (offered, requested) in [("1.0", "1.0"), ("1.1", "1.1"), ("1.10", "1.1")] {
+        let server = StubServer::offering(Some(offered), [no_entries()]).await;
+        let client = server.client();
+        client.entries("n1").await.unwrap();
+        client.entries_of_all_nodes(&EntryFilter::default()).await.unwrap();
+        let header = format!("baremetal-maintenance {requested}");
+        let requests = server.requests();
+        let sent: Vec<_> = requests.iter().map(|request| request.header("openstack-api-version")).collect();
+        assert_eq!(sent, [Some(header.as_str()); 2], "{offered}");
+    }
+}
+
+#[tokio::test]
+async fn what_needs_typed_version_1_1_is_not_sent_to_an_older_server() {
+    let server = StubServer::offering(Some("1.0"), [no_entries()]).await;
+    let client = server.client();
+    let of_type =
+        |name: &str| NewMaintenanceEntry { entry_type: name.into(), ..NewMaintenanceEntry::default() };
+    let mut outcomes = vec![
+        client.planned_windows("n1").await.map(drop),
+        client.entries_of_all_nodes(&EntryFilter { planned: true, ..EntryFilter::default() }).await.map(drop),
+    ];
+    for new in [
+        of_type("legal_hold"),
+        of_type("scheduled_window"),
+        NewMaintenanceEntry { reference: Some("CHG-1".into()), ..of_type("operator_hold") },
+        NewMaintenanceEntry { until: Some("2999-01-01T00:00:00Z".into()), ..of_type("operator_hold") },
+    ] {
+        outcomes.push(client.add_entry("n1", &new).await.map(drop));
+    }
+    for outcome in outcomes {
+        let Err(error @ ClientError::MaintenanceVersion { .. }) = outcome else { panic!("{outcome:?}") };
+        assert!(error.to_string().contains("upgrade"), "{error}");
+    }
+    assert_eq!(server.requests().len(), 0);
+}
+
+#[tokio::test]
+async fn a_failed_discovery_is_not_taken_for_an_old_server() {
+    let server =
+        StubServer::offering(None, [HttpReply::Full(fault(502, "away")), discovery("1.1"), no_entries()])
+            .await;
+    let client = server.client();
+    assert_eq!(expect_refusal(client.planned_windows("n1").await).status, 502);
+    for _ in 0..2 {
+        assert_eq!(client.planned_windows("n1").await.unwrap(), []);
+    }
+    assert_eq!(server.requests().iter().filter(|request| request.path == "/apelora/v1").count(), 2);
+}
+
+#[tokio::test]
+async fn the_audit_trail_at_the_address_of_ironic_points_to_the_port_of_apelora() {
+    let server = StubServer::start([HttpReply::Full(fault(404, "Not Found"))]).await;
+    let error =
+        server.client().audit(&AuditSearch::default(), &AuditCursor::default(), None).await.unwrap_err();
+    assert!(error.to_string().contains("--endpoint http://127.0.0.1:6386"), "{error}");
 }

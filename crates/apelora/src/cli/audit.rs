@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::common_args::ConfigArgs;
+use super::node::parse_reference;
 use crate::config::ClientSettings;
 
 /// Read the audit trail.
@@ -15,7 +16,7 @@ pub(crate) enum AuditCommand {
 /// Options of `audit list`.
 #[derive(Debug, Args)]
 pub(crate) struct AuditListArgs {
-    /// Only rows about this cluster member
+    /// Only rows about this cluster member, including the power locks of its node
     #[arg(long, value_name = "MEMBER")]
     pub(crate) member: Option<String>,
     /// Only rows about this node. Give its UUID, or the name it had when the row was written
@@ -30,6 +31,12 @@ pub(crate) struct AuditListArgs {
     /// Only actions of this user
     #[arg(long, value_name = "USER")]
     pub(crate) actor: Option<String>,
+    /// Only rows about maintenance entries of this type
+    #[arg(long = "type", value_name = "TYPE")]
+    pub(crate) entry_type: Option<String>,
+    /// Only rows about holds with this reference
+    #[arg(long = "ref", value_name = "REF", value_parser = parse_reference)]
+    pub(crate) reference: Option<String>,
     /// Only rows from this time on: ISO 8601, in UTC if it has no offset
     #[arg(long, value_name = "TIME")]
     pub(crate) from: Option<String>,

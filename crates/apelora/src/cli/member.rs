@@ -1,9 +1,7 @@
 //! Command-line definitions for members, their BMCs and fencing.
 
-use apelora_maintenance::json;
 use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
-use time::PrimitiveDateTime;
 
 use super::common_args::ClientArgs;
 use super::worker::{BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
@@ -52,7 +50,7 @@ pub(crate) enum WorkCommand {
     /// Run it again to change the reason or the planned end. The lock stays until `member work stop`, even after the planned
     /// end.
     Start(WorkStartArgs),
-    /// Release the power lock, and move evacuated instances back.
+    /// Release your power lock. If no other remains, move evacuated instances back.
     Stop(WorkStopArgs),
 }
 
@@ -64,9 +62,10 @@ pub(crate) struct WorkStartArgs {
     /// Description of the work, shown in lists and in the audit trail
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: String,
-    /// Planned end: ISO 8601, in UTC if it has no offset. After that the work is shown as overdue
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub(crate) until: Option<PrimitiveDateTime>,
+    /// Planned end, such as 2h or 16:00 (local time), or ISO 8601 (UTC if it has no offset). After that the work is
+    /// shown as overdue
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
     /// Move the member's instances away first. Use this option on the worker's host, with the worker's
     /// environment variables
     #[arg(long)]
@@ -95,11 +94,6 @@ pub(crate) struct WorkStopArgs {
     pub(crate) incus: Flags<IncusConfig>,
     #[command(flatten)]
     pub(crate) common: ClientArgs,
-}
-
-/// Parses an ISO 8601 time, which is in UTC if it has no offset.
-fn parse_time(text: &str) -> Result<PrimitiveDateTime, String> {
-    json::parse_iso(text).ok_or_else(|| "give a time in ISO 8601, such as 2026-11-30T16:00:00Z".to_owned())
 }
 
 /// Options of `member confirm-off`.

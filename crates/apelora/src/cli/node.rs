@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use apelora_maintenance::entry_types;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Map, Value};
+use time::Duration;
 
 use super::ClientArgs;
+use crate::human_time::parse_duration;
 
 /// Manage nodes and their maintenance.
 #[derive(Debug, Subcommand)]
@@ -34,11 +36,13 @@ pub(crate) enum MaintenanceCommand {
     Set(MaintenanceSetArgs),
     /// Release all entries of a node, as older clients do. If any entry is refused, none is released.
     Unset(NodeArgs),
-    /// Add an entry, which is one reason why a node is out of service.
+    /// Add an entry, which is one reason why a node is out of service, or plan a window.
+    ///
+    /// Run it again to amend your own power lock, window or hold with a reference.
     Add(MaintenanceAddArgs),
-    /// List the active entries of a node, or of all nodes.
+    /// List the active entries or the planned windows of a node, or of all nodes.
     List(MaintenanceListArgs),
-    /// Release one entry of a node, or entries of many nodes.
+    /// Release entries and cancel planned windows, on one node or on many.
     Remove(MaintenanceRemoveArgs),
 }
 
@@ -191,9 +195,22 @@ pub(crate) struct MaintenanceAddArgs {
     /// Why the node is out of service
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
+    /// Ticket, change or case, such as CHG-2211. Each reference has a hold of its own, which `unset` cannot release
+    #[arg(long = "ref", value_name = "REF", value_parser = parse_reference)]
+    pub(crate) reference: Option<String>,
+    /// Start of a scheduled_window, such as 22:00, "Sat 22:00", "2026-11-30 22:00 UTC" or 2h. Without a zone, it is
+    /// local time [default: now]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) from: Option<String>,
+    /// End of a scheduled_window, as a time or as a duration from its start. Other holds stay, and become overdue
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
     /// Additional data, as a JSON object or as KEY=VALUE (VALUE may be JSON). Can be repeated
     #[arg(long, value_name = "KEY=VALUE|JSON", value_parser = parse_key_values)]
     pub(crate) extra: Vec<KeyValues>,
+    /// Only show what would happen on each node
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) common: ClientArgs,
 }
@@ -207,22 +224,52 @@ fn type_help() -> String {
 #[derive(Debug, Args)]
 pub(crate) struct MaintenanceListArgs {
     /// Name or UUID of the node
-    #[arg(required_unless_present = "all_nodes", conflicts_with = "all_nodes")]
+    #[arg(required_unless_present_any = ["all_nodes", "EntryFilterArgs"], conflicts_with = "all_nodes")]
     pub(crate) node: Option<String>,
-    /// Show the entries of all nodes that you may see
+    /// Show the entries of all nodes that you may see. A filter without a node does so too
     #[arg(long)]
     pub(crate) all_nodes: bool,
     /// Only entries whose project is no longer owner or lessee of the node
     #[arg(long, requires = "all_nodes", conflicts_with = "node")]
     pub(crate) stale: bool,
     #[command(flatten)]
+    pub(crate) filter: EntryFilterArgs,
+    #[command(flatten)]
     pub(crate) common: ClientArgs,
+}
+
+/// Selects entries by their fields.
+#[derive(Debug, Args)]
+pub(crate) struct EntryFilterArgs {
+    /// Only entries of this user. With Keystone, give the user's id
+    #[arg(long, value_name = "USER")]
+    pub(crate) author: Option<String>,
+    /// Only entries that are older than this, such as 90d or 12h
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) older_than: Option<Duration>,
+    /// Only entries of this type
+    #[arg(long = "type", value_name = "TYPE")]
+    pub(crate) entry_type: Option<String>,
+    /// Only entries with exactly this reference
+    #[arg(long = "ref", value_name = "REF", value_parser = parse_reference)]
+    pub(crate) reference: Option<String>,
+    /// Only entries with this text in their reason or reference, in any letter case. Names of nodes count too
+    /// if all nodes are listed
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) text: Option<String>,
+    /// Only entries whose planned end has passed
+    #[arg(long, conflicts_with = "planned")]
+    pub(crate) overdue: bool,
+    /// Show the windows that have not started, instead of the active entries
+    #[arg(long)]
+    pub(crate) planned: bool,
 }
 
 /// Options of `node maintenance remove`.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("matching").args(["reference", "reason"]).multiple(true)))]
 pub(crate) struct MaintenanceRemoveArgs {
-    /// One node, followed by the UUID of the entry. With --all or --reason: a list of node names or UUIDs
+    /// One node, followed by the UUID of the entry or planned window. With --all, --reason or --ref: a list of node names or UUIDs
     #[arg(value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
     #[command(flatten)]
@@ -230,17 +277,31 @@ pub(crate) struct MaintenanceRemoveArgs {
     /// Release all entries of each node. If one cannot be released, all entries of that node stay
     #[arg(long)]
     pub(crate) all: bool,
-    /// Release only entries with exactly this reason
+    /// Release the holds and cancel the planned windows with this reference. Without nodes: on all nodes
+    #[arg(long = "ref", value_name = "REF", conflicts_with = "all", value_parser = parse_reference)]
+    pub(crate) reference: Option<String>,
+    /// Release only entries with exactly this reason. A hold with a reference also needs --ref
     #[arg(long, value_name = "TEXT", conflicts_with = "all", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) reason: Option<String>,
     /// Release only entries of this type
-    #[arg(long = "type", value_name = "TYPE", requires = "reason")]
+    #[arg(long = "type", value_name = "TYPE", requires = "matching")]
     pub(crate) entry_type: Option<String>,
-    /// Why it is safe to release another person's power lock. It is written to the audit trail
+    /// Why it is right to release a legal hold, or another person's power lock. It is written to the audit trail
     #[arg(long, value_name = "TEXT", conflicts_with = "all")]
     pub(crate) note: Option<String>,
+    /// Only show what would happen on each node
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) common: ClientArgs,
+}
+
+/// Removes the spaces around a reference, as the server does. An empty one would match the holds that have none.
+pub(super) fn parse_reference(text: &str) -> Result<String, String> {
+    match text.trim() {
+        "" => Err("give the number of a ticket or change, such as CHG-2211".to_owned()),
+        reference => Ok(reference.to_owned()),
+    }
 }
 
 /// The key-value pairs from one argument such as `--extra`.

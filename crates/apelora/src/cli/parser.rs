@@ -11,7 +11,7 @@ use super::{Cli, examples};
 const ALIASES: [(&str, &str); 4] =
     [("list", "ls"), ("show", "info"), ("check", "test"), ("status", "doctor")];
 /// The options whose value is a person's own text.
-const TEXT_OPTIONS: [&str; 3] = ["--reason", "--note", "--description"];
+const TEXT_OPTIONS: [&str; 4] = ["--reason", "--note", "--description", "--text"];
 /// How similar an unknown command must be to a known one to count as a typing error, from 0 to 1.
 const TYPO_SIMILARITY: f64 = 0.7;
 

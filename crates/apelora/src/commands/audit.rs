@@ -6,7 +6,7 @@ use apelora_client::api::AuditRow;
 use apelora_client::{AuditCursor, AuditSearch, AuditTextFormat, Client, ClientError};
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 
-use super::api_client;
+use super::{api_client, entry_text};
 use crate::cli::{AuditCommand, AuditListArgs, AuditOutputFormat, ClientArgs, OutputArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -26,6 +26,8 @@ pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Com
         action,
         outcome,
         actor,
+        entry_type,
+        reference,
         from,
         until,
         newest_first,
@@ -33,7 +35,18 @@ pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Com
         format,
         config,
     } = *args;
-    let filter = AuditSearch { member, node, action, outcome, actor, from, until, newest_first };
+    let filter = AuditSearch {
+        member,
+        node,
+        action,
+        outcome,
+        actor,
+        entry_type,
+        reference,
+        from,
+        until,
+        newest_first,
+    };
     let (client, _) =
         api_client::create(ClientArgs { config, output: OutputArgs { format: Format::Text } }, environment)?;
     match format {
@@ -146,7 +159,8 @@ fn table(rows: &[AuditRow], width: Option<usize>) -> String {
         .column("When", Fit::Full, |run| whole_seconds(&run.row.at))
         .column("Action", Fit::Full, |run| &run.row.action)
         .column("Outcome", Fit::Full, |run| &run.row.outcome)
-        .optional("Reason", Fit::Full, |run| run.row.reason_code.as_ref())
+        .optional("Reason", Fit::Wrap, |run| run.row.reason_code.clone().or_else(|| run.hold_reason()))
+        .if_any("Reference", Fit::Truncate, |run| run.row.entry_field("reference"))
         .optional("Member or node", Fit::Full, RowRun::subject)
         .column("Who", Fit::Truncate, |run| &run.row.user)
         .column("Summary", Fit::Wrap, RowRun::summary)
@@ -173,11 +187,17 @@ impl RowRun<'_> {
         }
     }
 
-    /// The summary with the outcome, unless that is a success, and with the user.
+    fn hold_reason(&self) -> Option<String> {
+        self.row.entry_field("reason").as_deref().map(entry_text::shorten)
+    }
+
+    /// The summary with the outcome, unless that is a success, the user, and a hold's reference and reason.
     fn full_summary(&self) -> String {
         let AuditRow { outcome, user, .. } = self.row;
         let outcome = if *outcome == RecordOutcome::Success { String::new() } else { format!("{outcome}: ") };
-        format!("{outcome}{} (by {user})", self.summary())
+        let hold = [self.row.entry_field("reference"), self.hold_reason()];
+        let hold: String = hold.into_iter().flatten().map(|text| format!(": {text}")).collect();
+        format!("{outcome}{} (by {user}){hold}", self.summary())
     }
 }
 

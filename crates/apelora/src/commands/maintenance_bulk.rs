@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 
-use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry};
+use apelora_client::api::MaintenanceEntry;
 use apelora_client::{Client, ClientError, NodeSearch};
 use serde::Serialize;
 
@@ -15,12 +15,19 @@ use crate::command_error::CommandError;
 use crate::output::{Format, print, terminal_width};
 use crate::table::{Fit, Table};
 
+/// On a narrower terminal, the table omits the UUIDs of the entries to make room for the details.
+const WIDE_TERMINAL: usize = 130;
+
 /// The outcome of a change for one node. The summary line lists the outcomes in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&str")]
-enum NodeOutcome {
+pub(super) enum NodeOutcome {
     Held,
+    Planned,
+    Amended,
     Released,
+    Cancelled,
+    PartlyReleased,
     Unchanged,
     Refused,
     NotTried,
@@ -30,7 +37,11 @@ impl From<NodeOutcome> for &str {
     fn from(outcome: NodeOutcome) -> Self {
         match outcome {
             NodeOutcome::Held => "held",
+            NodeOutcome::Planned => "planned",
+            NodeOutcome::Amended => "amended",
             NodeOutcome::Released => "released",
+            NodeOutcome::Cancelled => "cancelled",
+            NodeOutcome::PartlyReleased => "partly released",
             NodeOutcome::Unchanged => "unchanged",
             NodeOutcome::Refused => "refused",
             NodeOutcome::NotTried => "not tried",
@@ -38,26 +49,43 @@ impl From<NodeOutcome> for &str {
     }
 }
 
-/// What a command does to each node.
-#[derive(Debug)]
-pub(super) enum BulkChange {
-    /// Asserts an entry.
-    Add(NewMaintenanceEntry),
-    /// Releases the maintenance entries whose reason equals `reason`.
-    Remove { reason: String, entry_type: Option<String>, note: Option<String> },
-    /// Releases all entries of a node atomically.
-    RemoveAll,
-}
-
 /// The result of a bulk change for one node.
 #[derive(Debug, Serialize)]
-struct NodeResult {
-    node: String,
-    result: NodeOutcome,
-    /// The UUIDs of the entries that were created, already present or released.
-    entries: Vec<String>,
-    /// Why the change was refused or had no effect. Empty for other outcomes.
-    details: String,
+pub(super) struct NodeResult {
+    pub(super) node: String,
+    pub(super) result: NodeOutcome,
+    /// The UUIDs of the entries that were created, amended, already present or released.
+    pub(super) entries: Vec<String>,
+    /// The times of a new hold, what remains after a release, or why nothing was changed.
+    pub(super) details: String,
+    /// Whether `result` only says what would happen.
+    pub(super) dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) released_entries: Option<Vec<MaintenanceEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) still_held_by: Option<Vec<MaintenanceEntry>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) still_planned: Option<Vec<MaintenanceEntry>>,
+}
+
+impl NodeResult {
+    pub(super) fn new(node: &str, result: NodeOutcome, details: impl Into<String>) -> Self {
+        Self {
+            node: node.to_owned(),
+            result,
+            entries: Vec::new(),
+            details: details.into(),
+            dry_run: false,
+            released_entries: None,
+            still_held_by: None,
+            still_planned: None,
+        }
+    }
+
+    /// Whether a release left neither an entry nor a planned window on the node.
+    pub(super) fn is_free(&self) -> bool {
+        [&self.still_held_by, &self.still_planned].into_iter().flatten().all(Vec::is_empty)
+    }
 }
 
 /// Returns the names or UUIDs of the selected nodes, without duplicates.
@@ -105,42 +133,52 @@ fn read_node_file(file: &Path) -> Result<Vec<String>, CommandError> {
     Ok(lines.filter(|node| !node.is_empty()).map(str::to_owned).collect())
 }
 
-/// Applies `change` to each of `nodes`, and prints a table of the results.
+/// Applies `change` to each of `nodes`, prints a table of the results, and returns them.
 ///
-/// # Errors
-/// Returns [`CommandError::AlreadyReported`] if the API refused the change for any node.
+/// `dry_run` says that `change` only previews.
 pub(super) fn run(
-    client: &Client,
     format: Format,
     nodes: &[String],
-    change: &BulkChange,
-) -> Result<(), CommandError> {
+    dry_run: bool,
+    change: impl AsyncFn(&str) -> Result<NodeResult, ClientError>,
+) -> Result<Vec<NodeResult>, CommandError> {
     let shows_progress = nodes.len() > 1 && io::stderr().is_terminal();
-    let results = api_client::block_on(change_all(client, nodes, change, shows_progress));
+    let results = api_client::block_on(change_all(nodes, change, shows_progress));
     if shows_progress {
         show_progress("");
     }
-    let results = results?;
-    print(format, &table(&results), &results)?;
-    match results.iter().any(|node| [NodeOutcome::Refused, NodeOutcome::NotTried].contains(&node.result)) {
+    let results: Vec<_> = results?.into_iter().map(|result| NodeResult { dry_run, ..result }).collect();
+    print(format, &table(&results, dry_run, terminal_width()), &results)?;
+    Ok(results)
+}
+
+/// Returns [`CommandError::AlreadyReported`] unless the change was made, or was not needed, on every node.
+pub(super) fn exit(results: &[NodeResult]) -> Result<(), CommandError> {
+    let failures = [NodeOutcome::PartlyReleased, NodeOutcome::Refused, NodeOutcome::NotTried];
+    match results.iter().any(|node| failures.contains(&node.result)) {
         true => Err(CommandError::AlreadyReported),
         false => Ok(()),
     }
 }
 
-fn table(results: &[NodeResult]) -> String {
-    let table = Table::new(results)
-        .column("Node", Fit::Full, |row| &row.node)
-        .column("Result", Fit::Full, |row| <&str>::from(row.result))
-        .column("Entry", Fit::Full, |row| row.entries.join(" "))
-        .column("Details", Fit::Wrap, |row| &row.details);
+fn table(results: &[NodeResult], dry_run: bool, width: Option<usize>) -> String {
+    let mut table = Table::new(results).column("Node", Fit::Full, |row| &row.node).column(
+        if dry_run { "Would be" } else { "Result" },
+        Fit::Full,
+        |row| <&str>::from(row.result),
+    );
+    if !dry_run && width.is_none_or(|width| width >= WIDE_TERMINAL) {
+        table = table.column("Entry", Fit::Full, |row| row.entries.join(" "));
+    }
+    let table = table.column("Details", Fit::Wrap, |row| &row.details);
     let mut counts = BTreeMap::<_, usize>::new();
     for row in results {
         *counts.entry(row.result).or_default() += 1;
     }
     let counts: Vec<_> =
         counts.into_iter().map(|(outcome, n)| format!("{n} {}", <&str>::from(outcome))).collect();
-    format!("{}\n\n{}", table.render(terminal_width()), counts.join(", "))
+    let preface = if dry_run { "Dry run, nothing was changed. Would be: " } else { "" };
+    format!("{}\n\n{preface}{}", table.render(width), counts.join(", "))
 }
 
 /// Applies `change` to the nodes one by one. Stops early at an error that would affect all remaining nodes,
@@ -149,9 +187,8 @@ fn table(results: &[NodeResult]) -> String {
 /// # Errors
 /// Fails only if such an error occurs on the first node.
 async fn change_all(
-    client: &Client,
     nodes: &[String],
-    change: &BulkChange,
+    change: impl AsyncFn(&str) -> Result<NodeResult, ClientError>,
     shows_progress: bool,
 ) -> Result<Vec<NodeResult>, ClientError> {
     let mut results = Vec::new();
@@ -159,7 +196,7 @@ async fn change_all(
         if shows_progress {
             show_progress(&format!("{} of {}", results.len() + 1, nodes.len()));
         }
-        let (result, is_fatal) = match change.apply(client, node).await {
+        let (result, is_fatal) = match change(node).await {
             Ok(result) => (result, false),
             Err(error) if results.is_empty() && !concerns_one_node(&error) => return Err(error),
             Err(error) => {
@@ -184,87 +221,10 @@ fn show_progress(text: &str) {
 }
 
 /// Whether the error is specific to one node, so that the remaining nodes are still worth trying.
-fn concerns_one_node(error: &ClientError) -> bool {
+pub(super) fn concerns_one_node(error: &ClientError) -> bool {
     match error {
         ClientError::Refused(refusal) => !matches!(refusal.status, 401 | 502..=504),
         ClientError::Input(_) => true,
         _ => false,
-    }
-}
-
-impl NodeResult {
-    fn new(node: &str, result: NodeOutcome, details: impl Into<String>) -> Self {
-        Self { node: node.to_owned(), result, entries: Vec::new(), details: details.into() }
-    }
-}
-
-impl BulkChange {
-    async fn apply(&self, client: &Client, node: &str) -> Result<NodeResult, ClientError> {
-        let released = match self {
-            Self::Add(request) => {
-                let (entry, is_new) = ensure_entry(client, node, request).await?;
-                let result = match is_new {
-                    true => NodeResult::new(node, NodeOutcome::Held, ""),
-                    false => {
-                        let author = entry.asserted_by.as_deref().unwrap_or("(hidden)");
-                        NodeResult::new(
-                            node,
-                            NodeOutcome::Unchanged,
-                            format!("asserted at {} by {author}", entry.asserted_at),
-                        )
-                    }
-                };
-                return Ok(NodeResult { entries: vec![entry.uuid], ..result });
-            }
-            Self::Remove { reason, entry_type, note } => {
-                let mut entries = client.entries(node).await?;
-                entries.retain(|entry| {
-                    entry.reason.as_ref() == Some(reason)
-                        && entry_type.as_ref().is_none_or(|wanted| *wanted == entry.entry_type)
-                });
-                for entry in &entries {
-                    client.remove_entry(node, &entry.uuid, note.as_deref()).await?;
-                }
-                entries
-            }
-            Self::RemoveAll => {
-                let entries = client.entries(node).await?;
-                // Do this even if the node has no entries: an older service may have set only the flag.
-                client.clear_maintenance(node).await?;
-                entries
-            }
-        };
-        if released.is_empty() {
-            return Ok(NodeResult::new(node, NodeOutcome::Unchanged, "no such entry"));
-        }
-        let entries = released.into_iter().map(|entry| entry.uuid).collect();
-        Ok(NodeResult { entries, ..NodeResult::new(node, NodeOutcome::Released, "") })
-    }
-}
-
-/// Creates a maintenance entry unless an identical one exists. Returns the entry and whether it is new.
-///
-/// # Errors
-/// Returns a [`ClientError`] if the request fails. The status is 409 if a different entry of the same type
-/// exists. The message then ends with that entry's reason.
-pub(super) async fn ensure_entry(
-    client: &Client,
-    node: &str,
-    request: &NewMaintenanceEntry,
-) -> Result<(MaintenanceEntry, bool), ClientError> {
-    let mut refusal = match client.add_entry(node, request).await {
-        Err(ClientError::Refused(refusal)) if refusal.status == 409 && !refusal.is_node_locked() => refusal,
-        answer => return Ok((answer?, true)),
-    };
-    // Report the original refusal even if the entries cannot be read.
-    let entries = client.entries(node).await.unwrap_or_default();
-    match entries.into_iter().find(|entry| refusal.message.contains(&entry.uuid)) {
-        Some(entry) if entry.reason == request.reason && entry.extra == request.extra => Ok((entry, false)),
-        Some(MaintenanceEntry { reason: Some(reason), .. }) => {
-            refusal.message.push_str(": ");
-            refusal.message.push_str(&reason);
-            Err(ClientError::Refused(refusal))
-        }
-        _ => Err(ClientError::Refused(refusal)),
     }
 }

@@ -1,5 +1,6 @@
 //! `apelora member work start|stop`: planned work on a member's server.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use apelora_fencing::MemberName;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::entry_types::POWER_LOCK;
-use apelora_maintenance::json::format_iso;
+use apelora_maintenance::json::{format_iso, parse_iso};
 use apelora_worker::IncusConfig;
 use apelora_worker::evacuation::{Evacuation, EvacuationOutcome, evacuate};
 use serde_json::{Map, Value, json};
+use time::PrimitiveDateTime;
 use tokio::time::Instant;
 
 use super::api_client;
@@ -45,8 +47,22 @@ pub(super) fn describe_lock(lock: &PowerLock) -> String {
     format!("stays on for {asserted_by}{reason}{until}")
 }
 
+/// Summarizes several power locks. Returns `None` if there are none.
+fn describe_locks(locks: &[&PowerLock]) -> Option<String> {
+    let all: Vec<_> = locks.iter().map(|lock| describe_lock(lock)).collect();
+    (!all.is_empty()).then(|| all.join("; and "))
+}
+
+/// Parses `--until`. In this command, ISO 8601 without an offset has always meant UTC.
+fn parse_until(text: &str) -> Result<PrimitiveDateTime, CommandError> {
+    let context = system::time_context();
+    let until = parse_iso(text).map_or_else(|| context.parse(text, context.now), Ok);
+    until.map_err(|problem| CommandError::usage(format_args!("--until: {problem}")))
+}
+
 fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> {
     let WorkStartArgs { member, reason, until, evacuate, incus, common } = args;
+    let until = until.as_deref().map(parse_until).transpose()?;
     if let Some(until) = until.filter(|until| *until <= system::now()) {
         let (until, now) = (format_iso(until), whole_seconds(&format_iso(system::now())));
         return Err(CommandError::usage(format_args!(
@@ -65,7 +81,10 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
         before.member.node_uuid.clone().ok_or_else(|| CommandError::Failed(missing_node_message(&before)))?;
     let mut extra = Map::new();
     extra.extend(until.map(|until| ("until".to_owned(), Value::from(format_iso(until)))));
-    extra.extend(evacuate.then(|| ("evacuated".to_owned(), Value::from(true))));
+    // Whoever joins the work on an evacuated member may finish last, and must then bring the instances back.
+    let joins_evacuation =
+        before.member.is_evacuated() && before.member.work_locks().any(|lock| lock.evacuated);
+    extra.extend((evacuate || joins_evacuation).then(|| ("evacuated".to_owned(), Value::from(true))));
     let new = NewMaintenanceEntry {
         entry_type: POWER_LOCK.to_owned(),
         reason: Some(reason),
@@ -101,12 +120,16 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     let since =
         if was_locked { format!(" (since {})", whole_seconds(&entry.asserted_at)) } else { String::new() };
     let until = lock.until.as_deref().map(|until| format!(" Planned end: {}.", whole_seconds(until)));
+    let others: Vec<_> = now.work_locks().filter(|other| other.asserted_by != lock.asserted_by).collect();
+    let safety = match describe_locks(&others) {
+        None => "Safe: restart it, switch it off, unplug it.".to_owned(),
+        Some(locks) => {
+            format!("NOT alone: it also {locks}. Ask before you switch it on or off, or restart it.")
+        }
+    };
     let mut lines = vec![
         format!("{member} is locked for you{since}.{}", until.unwrap_or_default()),
-        format!(
-            "Safe: restart it, switch it off, unplug it. Apelora does not switch it off before `apelora member work stop \
-             {member}`."
-        ),
+        format!("{safety} Apelora does not switch it off before `apelora member work stop {member}`."),
         if is_evacuated {
             "Its instances are away.".to_owned()
         } else {
@@ -122,7 +145,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     }
     let json = json!({
         "member": member, "node": node, "entry": entry.uuid, "since": entry.asserted_at, "until": lock.until,
-        "evacuated": is_evacuated, "power_off_was_sent": was_sent,
+        "evacuated": is_evacuated, "power_off_was_sent": was_sent, "other_locks": others,
     });
     let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
     print(format, &lines.join("\n"), &json)
@@ -130,7 +153,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
 
 /// Creates a power lock on the member's node.
 ///
-/// If another person already holds a power lock, the error advises talking to them.
+/// An older server allows only one person's lock. The error then advises talking to that person.
 async fn assert_lock(
     client: &Client,
     member: &str,
@@ -170,7 +193,10 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(common, environment.clone())?;
     let before = api_client::block_on(client.member(&member))?.member;
     let is_evacuated = before.is_evacuated();
-    let would_be_switched_off = before.is_offline() && !before.fenced && before.has_work_lock();
+    // The command ends the locks of one person at most, so with several holders the member stays locked.
+    let holders: BTreeSet<_> = before.work_locks().map(|lock| &lock.asserted_by).collect();
+    let is_last_holder = holders.len() == 1;
+    let would_be_switched_off = before.is_offline() && !before.fenced && is_last_holder;
     if would_be_switched_off && !switch_off {
         let when = if before.is_shutting_down() {
             "when its boot time has passed"
@@ -182,33 +208,49 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
              `apelora member list` says that it is running, and repeat this. If it has failed and nobody works on it, add --switch-off"
         )));
     }
-    if is_evacuated && before.condition.state == MemberState::Silent && before.has_work_lock() && !switch_off
-    {
+    if is_evacuated && before.condition.state == MemberState::Silent && is_last_holder && !switch_off {
         return Err(CommandError::Failed(format!(
             "{member} does not answer, so its instances cannot come back yet. Wait until `apelora member list` no longer \
              calls it silent, and repeat this. To release the lock anyway, add --switch-off"
         )));
     }
     let locks: Vec<_> = before.work_locks().cloned().collect();
-    let released = api_client::block_on(release_locks(&client, &locks, note.as_deref()))?;
-    let remaining: Vec<_> = locks.iter().filter(|lock| !released.contains(lock)).collect();
+    let released =
+        api_client::block_on(release_locks(&client, &locks, note.as_deref().filter(|_| is_last_holder)))?;
     let mut text = if released.is_empty() {
         format!("{member} was not locked.")
     } else {
         format!("Released the power lock of {member}.")
     };
+    // Read the member again: somebody may have begun or finished work in the meantime.
+    let after = api_client::block_on(client.member(&member))
+        .map_err(|error| {
+            CommandError::Failed(format!(
+                "{} Other locks could not be read, so nothing was restored: {error}",
+                printable(&text)
+            ))
+        })?
+        .member;
+    let remaining: Vec<_> = after.work_locks().collect();
     let should_restore = evacuate || released.iter().any(|lock| lock.evacuated);
     let mut restored = false;
-    if let Some(other) = remaining.first() {
-        text.push_str(&format!(" It still {}", describe_lock(other)));
-        text.push_str(if should_restore { ": its instances stay away until that ends." } else { "." });
+    if let Some(others) = describe_locks(&remaining) {
+        text.push_str(&format!(" It still {others}."));
+        if should_restore && remaining.iter().all(|lock| lock.evacuated) {
+            text.push_str(" Its instances stay away until that work ends.");
+        } else if should_restore {
+            text.push_str(&format!(
+                " Its instances stay away. Whoever finishes last brings them back with `apelora member work stop {member} \
+                 --evacuate`."
+            ));
+        }
     } else {
         if before.is_shutting_down() {
             text.push_str(&format!(
                 " It shut down cleanly, and stays on until it has had time to boot. If it hangs: `apelora member end-boot \
                  {member}`."
             ));
-        } else if would_be_switched_off {
+        } else if after.is_offline() && !after.fenced && !released.is_empty() {
             text.push_str(" It is not Online, so it is switched off now.");
         } else {
             text.push_str(" From now on it is switched off again if it fails.");
@@ -232,38 +274,39 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
     }
     let json = json!({
         "member": member, "released": released.iter().map(|lock| &lock.entry_uuid).collect::<Vec<_>>(),
-        "locked": !remaining.is_empty(), "restored": restored,
+        "locked": !remaining.is_empty(), "restored": restored, "other_locks": remaining,
     });
     api_client::print_result(format, &text, &json)
 }
 
-/// Tries to release each power lock, and returns those that were released.
+/// Releases the caller's own power locks, and returns them.
 ///
-/// The first attempt sends no note. If it is refused and `locks` has only one element, a second attempt sends
-/// `note`.
+/// The server refuses other people's locks without a note. `note` is sent only if the caller has no lock.
 async fn release_locks<'l>(
     client: &Client,
     locks: &'l [PowerLock],
     note: Option<&str>,
 ) -> Result<Vec<&'l PowerLock>, ClientError> {
-    let (mut released, mut refused) = (Vec::new(), None);
+    let (mut released, mut refusals) = (Vec::new(), Vec::new());
     for lock in locks {
         match client.remove_entry(&lock.node_uuid, &lock.entry_uuid, None).await {
             Ok(()) => released.push(lock),
-            Err(ClientError::Refused(error)) if error.status == 403 => {
-                refused = Some(ClientError::Refused(error));
-            }
+            Err(ClientError::Refused(refusal)) if refusal.status == 403 => refusals.push(refusal),
             Err(other) => return Err(other),
         }
     }
-    match (refused, locks, note) {
-        (Some(_), [only], Some(_)) => {
-            client.remove_entry(&only.node_uuid, &only.entry_uuid, note).await?;
-            Ok(vec![only])
-        }
-        (Some(error), ..) if released.is_empty() => Err(error),
-        _ => Ok(released),
+    let refusal = refusals.into_iter().reduce(|mut all, next| {
+        all.message = format!("{}; {}", all.message, next.message);
+        all
+    });
+    let Some(refusal) = refusal.filter(|_| released.is_empty()) else { return Ok(released) };
+    if note.is_none() {
+        return Err(ClientError::Refused(refusal));
     }
+    for lock in locks {
+        client.remove_entry(&lock.node_uuid, &lock.entry_uuid, note).await?;
+    }
+    Ok(locks.iter().collect())
 }
 
 /// Loads the connection settings of the cluster, in the same way as the worker.

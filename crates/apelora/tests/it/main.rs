@@ -19,6 +19,7 @@ mod documents;
 mod failures;
 mod fence;
 mod graph;
+mod holds;
 mod lease;
 mod maintenance;
 mod members;

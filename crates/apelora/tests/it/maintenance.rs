@@ -28,7 +28,8 @@ fn holds_are_released_one_at_a_time_or_all_at_once() {
         "--format",
         "json",
     ];
-    let disk = server.ok(&disk).json();
+    let mut disk = server.ok(&disk).json();
+    assert_eq!(disk.as_object_mut().unwrap().remove("result"), Some(json!("held")));
     assert_eq!(
         (&disk["type"], &disk["scope"], &disk["extra"]),
         (&json!("hardware_failure"), &json!("system"), &json!({"slot": 3}))
@@ -57,7 +58,8 @@ fn holds_are_released_one_at_a_time_or_all_at_once() {
     assert!(other.contains(disk_uuid) && other.contains(": Disk 3 (HTTP 409)"), "{other}");
 
     let output = server.ok(&["node", "maintenance", "remove", "n1", hold]).out;
-    assert_eq!(output, format!("Released maintenance entry {hold} of node n1.\n"));
+    let still = "The node is still held by noauth (hardware_failure: Disk 3).";
+    assert_eq!(output, format!("Released maintenance entry {hold} of node n1.\n{still}\n"));
     let gone = server.refused(&["node", "maintenance", "remove", "n1", hold]);
     assert!(gone.contains("(HTTP 404)"), "{gone}");
     assert_eq!(
@@ -65,7 +67,10 @@ fn holds_are_released_one_at_a_time_or_all_at_once() {
         1
     );
     let all = server.ok(&["node", "maintenance", "remove", "n1", "--all", "--format", "json"]).json();
-    assert_eq!(all, json!({"node": "n1", "released": "all"}));
+    assert_eq!(
+        all,
+        json!({"node": "n1", "released": "all", "released_entries": [disk], "still_held_by": [], "still_planned": []})
+    );
     assert_eq!(server.ok(&["node", "maintenance", "list", "n1", "--format", "json"]).json(), json!([]));
 }
 
@@ -110,8 +115,9 @@ fn many_nodes_are_held_and_released_by_one_command() {
     let from_input = ["node", "maintenance", "remove", "--nodes-from", "-", "--endpoint", &server.url];
     let released = run_with_input(server.dir.path(), &[&from_input[..], &by_reason].concat(), "n1\nn2");
     assert_eq!((released.code, results(&released)), (0, vec!["n1 released".into(), "n2 released".into()]));
+    // n1 is still held, so the reason could be mistyped.
     let again = with("remove", &["n1", "n2"], &by_reason);
-    assert_eq!((again.code, results(&again)), (0, vec!["n1 unchanged".into(), "n2 unchanged".into()]));
+    assert_eq!((again.code, results(&again)), (1, vec!["n1 unchanged".into(), "n2 unchanged".into()]));
     let held = || server.ok(&["node", "list", "--maintenance", "--fields", "name"]).out;
     assert_eq!(held(), "name\nn1\nn3\n");
 
@@ -133,7 +139,8 @@ fn the_flag_is_set_and_unset_as_by_older_clients() {
     let list = server.ok(&["node", "list", "--maintenance"]).out;
     assert!(list.contains("rebalancing rack"), "{list}");
     let output = server.ok(&["node", "maintenance", "unset", "n1", "--format", "json"]).json();
-    assert_eq!(output, json!({"node": "n1", "maintenance": false}));
+    assert_eq!((&output["node"], &output["maintenance"]), (&json!("n1"), &json!(false)));
+    assert_eq!(output["released_entries"][0]["reason"], "rebalancing rack");
 
     let history = server.ok(&["history", "list", "n1"]).out;
     let lines: Vec<_> = history.lines().collect();

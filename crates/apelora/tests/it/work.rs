@@ -10,17 +10,21 @@ use crate::running::{request, until};
 
 const START: [&str; 6] = ["member", "work", "start", "s2", "--reason", "new disk"];
 
-/// An API server with two operator accounts (password `secret`) and one known cluster member, `s2`.
-struct Operators(TestServer);
+/// An API server with three operator accounts (password `secret`) and one known cluster member, `s2`.
+pub(crate) struct Operators(TestServer);
 
 impl Operators {
     fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    pub(crate) fn start_with(more_flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let users = folder.path().join("users");
         let hash = "$2b$05$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq";
-        std::fs::write(&users, format!("anna:{hash}\nben:{hash}\n")).unwrap();
+        std::fs::write(&users, format!("anna:{hash}\nben:{hash}\nrobot:{hash}\n")).unwrap();
         let flags = ["--auth-strategy", "http_basic", "--http-basic-user-file", users.to_str().unwrap()];
-        let server = TestServer::start(&flags);
+        let server = TestServer::start(&[&flags, more_flags].concat());
         sql(
             &server,
             "INSERT INTO apelora_member (member, incarnation, online, distrusted, touched) VALUES ('s2', 1, 1, 0, 1)",
@@ -28,19 +32,27 @@ impl Operators {
         Self(server)
     }
 
-    fn run(&self, user: &str, arguments: &[&str]) -> CommandOutput {
-        let variables = [
+    pub(crate) fn server(&self) -> &TestServer {
+        &self.0
+    }
+
+    /// The environment variables with which a command runs as `user`.
+    pub(crate) fn login<'a>(&'a self, user: &'a str) -> [(&'a str, &'a str); 4] {
+        [
             ("OS_AUTH_TYPE", "http_basic"),
             ("OS_ENDPOINT", self.0.url.as_str()),
             ("OS_USERNAME", user),
             ("OS_PASSWORD", "secret"),
-        ];
-        run(self.0.dir.path(), &variables, arguments)
+        ]
+    }
+
+    pub(crate) fn run(&self, user: &str, arguments: &[&str]) -> CommandOutput {
+        run(self.0.dir.path(), &self.login(user), arguments)
     }
 
     /// Runs a command as `user` and asserts that it succeeds.
     #[track_caller]
-    fn ok(&self, user: &str, arguments: &[&str]) -> CommandOutput {
+    pub(crate) fn ok(&self, user: &str, arguments: &[&str]) -> CommandOutput {
         let output = self.run(user, arguments);
         assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
         output
@@ -137,11 +149,6 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     let late = site.ok("ben", &["member", "list"]).out;
     assert!(late.contains("OVERDUE since 2020-01-01T00:00:00+00:00"), "{late}");
 
-    let refused = site.refused("ben", &["member", "work", "start", "s2", "--reason", "cables"]);
-    assert!(
-        refused.contains("by anna") && refused.contains("Another person's lock keeps s2 on"),
-        "{refused}"
-    );
     let refused = site.refused("ben", &["member", "work", "stop", "s2"]);
     assert!(refused.contains("anna keeps the server on") && refused.contains("--note TEXT"), "{refused}");
     let entry = again["entry"].as_str().unwrap();
@@ -159,6 +166,85 @@ fn a_lock_is_ended_by_whoever_began_it_or_with_a_note() {
     let entry = site.ok("anna", &[&START[..], &["--format", "json"]].concat()).json()["entry"].clone();
     let remove = ["node", "maintenance", "remove", "s2", entry.as_str().unwrap(), "--note", "she said so"];
     site.ok("ben", &remove);
+}
+
+/// Starts a server whose member `s2` has a node.
+fn site_with_node() -> Operators {
+    let site = Operators::start();
+    let uuid = "0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a";
+    sql(&site.0, &format!("UPDATE apelora_member SET hardware_uuid = '{uuid}'"));
+    site.ok("anna", &["node", "create", "--driver", "fake-hardware", "--name", "n1", "--uuid", uuid]);
+    site
+}
+
+#[test]
+fn two_people_work_on_one_server_and_each_ends_only_their_own_lock() {
+    let site = site_with_node();
+    let stop = ["member", "work", "stop", "s2"];
+    let with_note = [&stop[..], &["--note", "done"]].concat();
+    site.ok("anna", &START);
+    let second =
+        site.ok("ben", &["member", "work", "start", "s2", "--reason", "cables", "--until", "2h"]).out;
+    assert!(second.contains("\nNOT alone: it also stays on for anna: new disk. Ask before"), "{second}");
+    assert!(
+        second.starts_with("s2 is locked for you. Planned end: ") && !second.contains("Safe: "),
+        "{second}"
+    );
+    // One note does not speak for two people.
+    let refused = site.refused("robot", &with_note);
+    assert!(
+        refused.contains("anna keeps the server on") && refused.contains("ben keeps the server on"),
+        "{refused}"
+    );
+
+    // Ben's lock keeps the silent server on, so Anna may leave. Neither her note nor her evacuation touches his work.
+    sql(&site.0, "UPDATE apelora_member SET online = 0");
+    sql(&site.0, r#"UPDATE node_maintenance SET extra = '{"evacuated": true}' WHERE asserted_by = 'anna'"#);
+    let first = site.ok("anna", &[&with_note[..], &["--incus-url", "unix://no.socket"]].concat());
+    assert!(
+        first.out.starts_with("Released the power lock of s2. It still stays on for ben: cables"),
+        "{first:?}"
+    );
+    assert!(first.out.contains("Whoever finishes last") && first.err.is_empty(), "{first:?}");
+    assert!(site.refused("ben", &stop).contains("s2 is not Online"));
+    sql(&site.0, "UPDATE apelora_member SET online = 1");
+    assert!(site.refused("anna", &stop).contains("ben keeps the server on"));
+    let last = site.ok("ben", &[&stop[..], &["--format", "json"]].concat()).json();
+    assert_eq!((&last["locked"], &last["other_locks"]), (&json!(false), &json!([])));
+}
+
+#[test]
+fn the_audit_trail_of_a_member_has_its_power_locks() {
+    let site = site_with_node();
+    site.ok("anna", &START);
+    // This hold only looks like a power lock.
+    site.ok(
+        "anna",
+        &["node", "maintenance", "add", "n1", "--type", "operator_hold", "--extra", "type=power_lock"],
+    );
+    sql(
+        &site.0,
+        "INSERT INTO apelora_audit (uuid, at, \"user\", project, scope, action, outcome, member, summary, evidence) VALUES \
+         ('u', '2026-01-01 00:00:00.000000', 'w', '', 'system', 'cluster.bmc.checked', 'success', 's2', 's', '{}')",
+    );
+    site.ok("anna", &["member", "work", "stop", "s2"]);
+    let actions = |more: &[&str]| {
+        let rows =
+            site.ok("ben", &[&["audit", "list", "--member", "s2", "-f", "json"], more].concat()).json();
+        rows.as_array()
+            .unwrap()
+            .iter()
+            .map(|row| row["action"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
+    };
+    let [asserted, checked, released] =
+        ["maintenance.asserted", "cluster.bmc.checked", "maintenance.released"];
+    assert_eq!(actions(&[]), [asserted, checked, released]);
+    assert_eq!(actions(&["--newest-first", "--limit", "2"]), [released, checked]);
+    assert_eq!(actions(&["--type", "power_lock", "--limit", "2"]), [asserted, released]);
+    assert_eq!(actions(&["--action", released]), [released]);
+    assert!(actions(&["--action", "cluster.member.fenced"]).is_empty());
+    assert!(site.refused("ben", &["audit", "list", "--member", "S2"]).contains("Did you mean s2?"));
 }
 
 #[test]

@@ -1,0 +1,271 @@
+//! `apelora node maintenance add`: holds nodes, plans windows, and amends the caller's own holds.
+
+use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry};
+use apelora_client::{Client, ClientError};
+use apelora_maintenance::entry_types::{POWER_LOCK, SCHEDULED_WINDOW};
+use apelora_maintenance::json::format_iso;
+use apelora_maintenance::{Denial, Outcome, Scope};
+use serde::Serialize;
+use serde_json::Value;
+use time::PrimitiveDateTime;
+
+use super::api_client;
+use super::entry_text::{self, HIDDEN};
+use super::maintenance::{self, if_readable};
+use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
+use super::maintenance_preview::Preview;
+use crate::cli::{MaintenanceAddArgs, NodeSelectionArgs};
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::human_time::{TimeContext, short_utc};
+use crate::output::{Format, print, print_message, terminal_width};
+use crate::printable::printable;
+use crate::system;
+use crate::table::render_fields;
+
+/// What became of the request on one node.
+enum Added {
+    /// The node has the requested entry.
+    Done(NodeOutcome, Box<MaintenanceEntry>),
+    /// Another entry is in the way. The text says which, and what to do.
+    Conflict(String),
+}
+
+/// The JSON of a single added entry.
+#[derive(Serialize)]
+struct AddedEntry<'a> {
+    #[serde(flatten)]
+    entry: &'a MaintenanceEntry,
+    result: NodeOutcome,
+}
+
+pub(super) fn run(args: MaintenanceAddArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let request = request(&args, &system::time_context())?;
+    let MaintenanceAddArgs { nodes, selection, dry_run, common, .. } = args;
+    let (client, format) = api_client::create(common, environment)?;
+    let is_single = nodes.len() == 1 && selection == NodeSelectionArgs::default() && !dry_run;
+    let nodes = maintenance_bulk::select(&client, nodes, selection)?;
+    api_client::block_on(client.require_support_for(&request))?;
+    let result = match nodes.as_slice() {
+        [node] if is_single => {
+            print_added(format, api_client::block_on(add(&client, node, &request))?)?;
+            Ok(())
+        }
+        _ => {
+            let change = async |node: &str| match dry_run {
+                true => preview(&client, node, &request).await,
+                false => Ok(node_result(node, add(&client, node, &request).await?)),
+            };
+            maintenance_bulk::exit(&maintenance_bulk::run(format, &nodes, dry_run, change)?)
+        }
+    };
+    if request.entry_type != POWER_LOCK && !dry_run {
+        maintenance::warn_if_not_power_locked(&client, &nodes, format);
+    }
+    result
+}
+
+/// Builds the request. Times are resolved once, so that all nodes get the same.
+fn request(args: &MaintenanceAddArgs, context: &TimeContext) -> Result<NewMaintenanceEntry, CommandError> {
+    let parse = |flag: &str, text: Option<&str>, base| {
+        let at = text.map(|text| context.parse(text, base)).transpose();
+        at.map_err(|problem| CommandError::usage(format_args!("{flag}: {problem}")))
+    };
+    let from = parse("--from", args.from.as_deref(), context.now)?;
+    let until = parse("--until", args.until.as_deref(), from.unwrap_or(context.now))?;
+    if from.is_some() && args.entry_type != SCHEDULED_WINDOW {
+        return Err(CommandError::usage(format_args!(
+            "--from: other holds begin at once; leave it out, or use --type {SCHEDULED_WINDOW}"
+        )));
+    }
+    let shown = |at: PrimitiveDateTime| short_utc(&format_iso(at));
+    let bounds = [("--from", from), ("now", Some(context.now))];
+    if let Some(until) = until
+        && let Some((name, Some(bound))) = bounds.into_iter().find(|(_, bound)| Some(until) <= *bound)
+    {
+        return Err(CommandError::usage(format_args!(
+            "--until: {} is not after {name} ({}); give a later time",
+            shown(until),
+            shown(bound)
+        )));
+    }
+    Ok(NewMaintenanceEntry {
+        entry_type: args.entry_type.clone(),
+        reason: args.reason.clone(),
+        extra: args.extra.iter().flat_map(|part| part.0.clone()).collect(),
+        reference: args.reference.clone(),
+        from: from.map(format_iso),
+        until: until.map(format_iso),
+    })
+}
+
+async fn add(client: &Client, node: &str, request: &NewMaintenanceEntry) -> Result<Added, ClientError> {
+    // The server's answer does not say whether an amendment changed anything.
+    let is_amendable =
+        request.reference.is_some() || [POWER_LOCK, SCHEDULED_WINDOW].contains(&request.entry_type.as_str());
+    let before = if is_amendable { if_readable(rivals(client, node, request).await)? } else { None };
+    let mut refusal = match client.add_entry(node, request).await {
+        Err(ClientError::Refused(refusal)) if refusal.status == 409 && !refusal.is_node_locked() => refusal,
+        answer => {
+            let entry = answer?;
+            let outcome = match before.iter().flatten().find(|old| old.uuid == entry.uuid) {
+                Some(old) if (&old.reason, &old.extra) == (&entry.reason, &entry.extra) => {
+                    NodeOutcome::Unchanged
+                }
+                Some(_) => NodeOutcome::Amended,
+                None if entry.is_planned() => NodeOutcome::Planned,
+                None => NodeOutcome::Held,
+            };
+            return Ok(Added::Done(outcome, Box::new(entry)));
+        }
+    };
+    // Report the original refusal even if the entries cannot be read.
+    let entries = rivals(client, node, request).await.unwrap_or_default();
+    let Some(existing) = entries.into_iter().find(|entry| refusal.message.contains(&entry.uuid)) else {
+        return Err(ClientError::Refused(refusal));
+    };
+    let Some(advice) = advice(client, request, &existing).await? else {
+        return Ok(Added::Done(NodeOutcome::Unchanged, Box::new(existing)));
+    };
+    refusal.message.push_str(&reason_suffix(&existing));
+    Ok(Added::Conflict(format!("{refusal}. {advice}")))
+}
+
+async fn preview(
+    client: &Client,
+    node: &str,
+    request: &NewMaintenanceEntry,
+) -> Result<NodeResult, ClientError> {
+    if request.entry_type == POWER_LOCK {
+        // An older server allows only one lock, and the planner of this version would promise a second.
+        client.require_maintenance_1_1("a dry run of a power lock").await?;
+    }
+    let entries = rivals(client, node, request).await?;
+    let times = [("from", &request.from), ("until", &request.until)];
+    let times = times.iter().filter_map(|(name, at)| Some(format!("{name} {}", short_utc(at.as_deref()?))));
+    let times = times.collect::<Vec<_>>().join(" ");
+    let (outcome, details) = match Preview::new(client, node, &entries).await?.add(request) {
+        Ok(Outcome::Asserted(_)) => (NodeOutcome::Held, times),
+        Ok(Outcome::Planned(_)) => (NodeOutcome::Planned, times),
+        Ok(Outcome::Amended(_)) => (NodeOutcome::Amended, times),
+        Ok(_) => (NodeOutcome::Unchanged, times),
+        Err(denial) => {
+            let is_in_the_way = |entry: &&MaintenanceEntry| matches!(&denial, Denial::Duplicate { existing } if existing.uuid.to_string() == entry.uuid);
+            match entries.iter().find(is_in_the_way) {
+                Some(existing) => match advice(client, request, existing).await? {
+                    Some(advice) => {
+                        (NodeOutcome::Refused, format!("{denial}{}. {advice}", reason_suffix(existing)))
+                    }
+                    None => (NodeOutcome::Unchanged, times),
+                },
+                None => (NodeOutcome::Refused, denial.to_string()),
+            }
+        }
+    };
+    Ok(NodeResult::new(node, outcome, details))
+}
+
+/// Reads the entries that `request` could amend or conflict with.
+async fn rivals(
+    client: &Client,
+    node: &str,
+    request: &NewMaintenanceEntry,
+) -> Result<Vec<MaintenanceEntry>, ClientError> {
+    match request.entry_type.as_str() {
+        SCHEDULED_WINDOW => maintenance::entries_and_windows(client, node).await,
+        _ => client.entries(node).await,
+    }
+}
+
+/// Says what to do about the entry that is in the way of `request`.
+///
+/// Returns `None` if the entry is the caller's own, and is just what the request asks for.
+async fn advice(
+    client: &Client,
+    request: &NewMaintenanceEntry,
+    existing: &MaintenanceEntry,
+) -> Result<Option<&'static str>, ClientError> {
+    let is_own = client.account().await?.map(|account| existing.asserted_by == Some(account.user));
+    let mut extra = request.extra.clone();
+    extra.extend(request.until.clone().map(|until| ("until".to_owned(), Value::from(until))));
+    let is_window = existing.entry_type == SCHEDULED_WINDOW;
+    Ok(Some(match is_own {
+        Some(true) if is_window => {
+            "Your windows must not overlap: cancel one, or give this one another --ref"
+        }
+        Some(true) if existing.reason == request.reason && existing.extra == extra => return Ok(None),
+        Some(true) if existing.scope != Scope::System => "Release that hold of yours first",
+        Some(true) => {
+            "Your hold has no reference, so it cannot be amended: add one with --ref, then release this one"
+        }
+        None => {
+            "A token does not tell this command whether the hold is yours. With --ref, you get a hold of your own"
+        }
+        Some(false) if existing.scope != Scope::System => {
+            "It is somebody else's, and your project can have only one of this type: only operators can use --ref"
+        }
+        Some(false) if existing.reference().is_some() => {
+            "It is somebody else's, and only its author can amend it. For a hold of your own, give another --ref"
+        }
+        Some(false) => "It is somebody else's. For a hold of your own, give your ticket or change with --ref",
+    }))
+}
+
+fn reason_suffix(entry: &MaintenanceEntry) -> String {
+    entry_text::reason(entry).map(|reason| format!(": {reason}")).unwrap_or_default()
+}
+
+fn node_result(node: &str, added: Added) -> NodeResult {
+    match added {
+        Added::Conflict(message) => NodeResult::new(node, NodeOutcome::Refused, message),
+        Added::Done(outcome, entry) => {
+            let details = match outcome {
+                NodeOutcome::Unchanged => {
+                    format!("asserted at {} by {}", entry.asserted_at, entry_text::author(&entry))
+                }
+                _ => entry_text::times(&entry).unwrap_or_default(),
+            };
+            NodeResult { entries: vec![entry.uuid], ..NodeResult::new(node, outcome, details) }
+        }
+    }
+}
+
+fn print_added(format: Format, added: Added) -> Result<(), CommandError> {
+    let (result, entry) = match added {
+        Added::Done(result, entry) => (result, entry),
+        Added::Conflict(message) => return Err(CommandError::escaped(message)),
+    };
+    print(format, &fields(&entry), &AddedEntry { entry: &entry, result })?;
+    let message = match result {
+        _ if format != Format::Text => return Ok(()),
+        NodeOutcome::Unchanged => "The node had this entry already. Nothing was changed.".to_owned(),
+        NodeOutcome::Amended => "Your entry was amended. It keeps its author and its time.".to_owned(),
+        NodeOutcome::Planned => {
+            format!(
+                "The window is planned. It holds the node {}.",
+                entry_text::times(&entry).unwrap_or_default()
+            )
+        }
+        _ => return Ok(()),
+    };
+    print_message(&printable(&message));
+    Ok(())
+}
+
+fn fields(entry: &MaintenanceEntry) -> String {
+    let extra = Value::Object(entry.extra.clone()).to_string();
+    let scope = entry.scope.to_string();
+    let fields = [
+        ("uuid", Some(entry.uuid.as_str())),
+        ("type", Some(&entry.entry_type)),
+        ("reference", entry.reference()),
+        ("reason", Some(entry.reason.as_deref().unwrap_or_default())),
+        ("scope", Some(&scope)),
+        ("asserted_by", Some(entry_text::author(entry))),
+        ("asserted_by_project", Some(entry.asserted_by_project.as_deref().unwrap_or(HIDDEN))),
+        ("asserted_at", Some(&entry.asserted_at)),
+        ("extra", Some(&extra)),
+    ];
+    let present = fields.into_iter().filter_map(|(name, value)| Some((name, value?.to_owned())));
+    render_fields(present, terminal_width())
+}

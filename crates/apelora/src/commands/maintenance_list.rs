@@ -1,0 +1,226 @@
+//! `apelora node maintenance list`: finds the entries and planned windows of one node, or of all.
+
+use apelora_client::api::{EntryFilter, MaintenanceEntry, NodeEntry};
+use apelora_client::{Client, ClientError};
+use apelora_maintenance::entry_types::{self, FAULT};
+use apelora_maintenance::json::{format_iso, parse_iso};
+use time::PrimitiveDateTime;
+
+use super::entry_text::{self, HIDDEN};
+use super::{api_client, maintenance};
+use crate::cli::{EntryFilterArgs, MaintenanceListArgs};
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::output::{print, terminal_width};
+use crate::printable::printable;
+use crate::system;
+use crate::table::{Fit, Table, hanging_indent};
+
+pub(super) fn run(args: MaintenanceListArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    let now = system::now();
+    let filter = to_filter(args.filter, args.stale, now)?;
+    if filter.planned || filter.reference.is_some() {
+        let option = if filter.planned { "--planned" } else { "--ref" };
+        api_client::block_on(client.require_maintenance_1_1(option))?;
+    }
+    let width = terminal_width();
+    let Some(node) = args.node else {
+        let (rows, planned) = api_client::block_on(of_all_nodes(&client, &filter, now))?;
+        let mut text = all_nodes_table(&rows, now, width);
+        match planned {
+            0 => {}
+            1 => text.push_str("\n\n1 window is planned; --planned lists it."),
+            _ => text.push_str(&format!("\n\n{planned} windows are planned; --planned lists them.")),
+        }
+        return print(format, &text, &rows);
+    };
+    let all = api_client::block_on(maintenance::entries_and_windows(&client, &node))?;
+    let passing = all.into_iter().filter(|entry| passes(&filter, None, entry, now));
+    let (entries, others): (Vec<_>, Vec<_>) = passing.partition(|entry| entry.is_planned() == filter.planned);
+    let mut text = node_table(&entries, now, width);
+    if !filter.planned && !others.is_empty() {
+        text.push_str("\n\nPlanned windows:");
+        for window in &others {
+            text.push('\n');
+            text.push_str(&hanging_indent(
+                &format!("{}  ", printable(&window.uuid)),
+                &entry_text::describe(window),
+                width,
+            ));
+        }
+    }
+    print(format, &text, &entries)?;
+    if entries.iter().any(|entry| entry.entry_type != FAULT) {
+        maintenance::warn_if_not_power_locked(&client, &[node], format);
+    }
+    Ok(())
+}
+
+fn to_filter(
+    args: EntryFilterArgs,
+    stale: bool,
+    now: PrimitiveDateTime,
+) -> Result<EntryFilter, CommandError> {
+    let EntryFilterArgs { author, older_than, entry_type, reference, text, overdue, planned } = args;
+    if let Some(name) = entry_type.as_deref().filter(|name| entry_types::find(name).is_none()) {
+        let known: Vec<_> = entry_types::TYPES.iter().map(|known| known.name).collect();
+        return Err(CommandError::usage(format_args!(
+            "--type: there is no type {name:?}; give one of {}",
+            known.join(", ")
+        )));
+    }
+    let before = older_than.map(|age| {
+        let before = now.truncate_to_second().checked_sub(age).filter(|before| before.year() > 0);
+        before
+            .map(format_iso)
+            .ok_or_else(|| CommandError::usage("--older-than: give a shorter duration, such as 90d"))
+    });
+    Ok(EntryFilter {
+        stale,
+        planned,
+        overdue,
+        entry_type,
+        reference,
+        author,
+        text,
+        before: before.transpose()?,
+        since: None,
+    })
+}
+
+/// Returns the entries that pass `filter`, and how many planned windows pass it but are not among them.
+async fn of_all_nodes(
+    client: &Client,
+    filter: &EntryFilter,
+    now: PrimitiveDateTime,
+) -> Result<(Vec<NodeEntry>, usize), ClientError> {
+    if !client.has_maintenance_1_1().await? {
+        let mut rows = client
+            .entries_of_all_nodes(&EntryFilter { stale: filter.stale, ..EntryFilter::default() })
+            .await?;
+        rows.retain(|row| passes(filter, row.node.name.as_deref(), &row.entry, now));
+        return Ok((rows, 0));
+    }
+    let rows = client.entries_of_all_nodes(filter).await?;
+    let planned = match filter.planned {
+        true => 0,
+        false => client.entries_of_all_nodes(&EntryFilter { planned: true, ..filter.clone() }).await?.len(),
+    };
+    Ok((rows, planned))
+}
+
+/// Applies the filters other than `stale` and `planned`, where the server cannot: to the entries of one node,
+/// and with version 1.0 of the typed API.
+fn passes(
+    filter: &EntryFilter,
+    node_name: Option<&str>,
+    entry: &MaintenanceEntry,
+    now: PrimitiveDateTime,
+) -> bool {
+    let equals =
+        |wanted: &Option<String>, value: Option<&str>| wanted.is_none() || wanted.as_deref() == value;
+    let contains = |wanted: &str| {
+        let texts = [entry.reason.as_deref(), entry.reference(), node_name];
+        texts.into_iter().flatten().any(|text| text.to_lowercase().contains(&wanted.to_lowercase()))
+    };
+    let has_ended = || entry.until().and_then(parse_iso).is_some_and(|until| until < now);
+    equals(&filter.entry_type, Some(&entry.entry_type))
+        && equals(&filter.reference, entry.reference())
+        && equals(&filter.author, entry.asserted_by.as_deref())
+        && filter.text.as_deref().is_none_or(contains)
+        && filter.before.as_deref().is_none_or(|before| parse_iso(&entry.asserted_at) < parse_iso(before))
+        && (!filter.overdue || entry.overdue.unwrap_or_else(has_ended))
+}
+
+fn node_table(entries: &[MaintenanceEntry], now: PrimitiveDateTime, width: Option<usize>) -> String {
+    let full = Table::new(entries)
+        .column("UUID", Fit::Full, |entry| &entry.uuid)
+        .column("Type", Fit::Full, |entry| &entry.entry_type)
+        .column("Scope", Fit::Full, |entry| &entry.scope)
+        .if_any("Reference", Fit::Full, MaintenanceEntry::reference)
+        .optional("Reason", Fit::Full, |entry| entry.reason.as_ref())
+        .column("Asserted by", Fit::Full, entry_text::author)
+        .column("Project", Fit::Full, |entry| entry.asserted_by_project.as_deref().unwrap_or(HIDDEN))
+        .column("Asserted at", Fit::Full, |entry| &entry.asserted_at)
+        .if_any("Times", Fit::Full, entry_text::times);
+    full.render_if_it_fits(width).unwrap_or_else(|| {
+        Table::new(entries)
+            .column("UUID", Fit::Full, |entry| &entry.uuid)
+            .column("Age", Fit::Full, |entry| age(entry, now))
+            .column("Held by", Fit::Wrap, entry_text::describe)
+            .render(width)
+    })
+}
+
+fn all_nodes_table(rows: &[NodeEntry], now: PrimitiveDateTime, width: Option<usize>) -> String {
+    let nodes =
+        Table::new(rows).column("Node", Fit::Full, |row| row.node.name.as_deref().unwrap_or(&row.node.uuid));
+    let full = nodes
+        .clone()
+        .column("UUID", Fit::Full, |row| &row.entry.uuid)
+        .column("Type", Fit::Full, |row| &row.entry.entry_type)
+        .column("Scope", Fit::Full, |row| &row.entry.scope)
+        .column("Stale", Fit::Full, |row| if row.stale { "yes" } else { "no" })
+        .column("Project", Fit::Full, |row| row.entry.asserted_by_project.as_deref().unwrap_or(HIDDEN))
+        .optional("Owner", Fit::Full, |row| row.node.owner.as_ref())
+        .optional("Lessee", Fit::Full, |row| row.node.lessee.as_ref())
+        .if_any("Reference", Fit::Full, |row| row.entry.reference())
+        .optional("Reason", Fit::Full, |row| row.entry.reason.as_ref())
+        .column("Asserted by", Fit::Full, |row| entry_text::author(&row.entry))
+        .column("Asserted at", Fit::Full, |row| &row.entry.asserted_at)
+        .if_any("Times", Fit::Full, |row| entry_text::times(&row.entry));
+    full.render_if_it_fits(width).unwrap_or_else(|| {
+        nodes
+            .column("Type", Fit::Full, |row| &row.entry.entry_type)
+            .if_any("Reference", Fit::Wrap, |row| row.entry.reference())
+            .column("Author", Fit::Wrap, |row| entry_text::author(&row.entry))
+            .column("Age", Fit::Full, |row| age(&row.entry, now))
+            .column("Reason", Fit::Wrap, reason_with_remarks)
+            .render(width)
+    })
+}
+
+/// The reason, followed by what has no column in the narrow table.
+fn reason_with_remarks(row: &NodeEntry) -> String {
+    let project = row.entry.asserted_by_project.as_deref().unwrap_or(HIDDEN);
+    let remarks =
+        [entry_text::times(&row.entry), row.stale.then(|| format!("stale: left by project {project}"))];
+    let remarks = remarks.into_iter().flatten().map(|remark| format!("({remark})"));
+    entry_text::reason(&row.entry).into_iter().chain(remarks).collect::<Vec<_>>().join(" ")
+}
+
+/// The entry's age in its largest unit, in the form that `--older-than` takes.
+fn age(entry: &MaintenanceEntry, now: PrimitiveDateTime) -> String {
+    match parse_iso(&entry.asserted_at).map(|at| now - at) {
+        Some(age) if age.whole_days() > 0 => format!("{}d", age.whole_days()),
+        Some(age) if age.whole_hours() > 0 => format!("{}h", age.whole_hours()),
+        Some(age) => format!("{}m", age.whole_minutes().max(0)),
+        None => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use time::macros::datetime;
+
+    use super::*;
+
+    #[test]
+    fn entries_of_version_1_0_are_filtered_here() {
+        let entry: MaintenanceEntry = serde_json::from_value(json!({
+            "uuid": "u", "type": "power_lock", "reason": "Größe", "scope": "system", "asserted_by": "anna",
+            "asserted_by_project": "", "asserted_at": "2026-01-01T00:00:00+00:00", "extra": {"until": "2026-06-01"},
+        }))
+        .unwrap();
+        let (spring, winter) = (datetime!(2026-04-01 00:00), datetime!(2026-12-01 00:00));
+        let overdue = EntryFilter { overdue: true, ..EntryFilter::default() };
+        assert!(passes(&overdue, None, &entry, winter) && !passes(&overdue, None, &entry, spring));
+        let text = |text: &str| EntryFilter { text: Some(text.to_owned()), ..EntryFilter::default() };
+        for (wanted, expected) in [("GRÖ", true), ("Rack1", true), ("anna", false)] {
+            assert_eq!(passes(&text(wanted), Some("rack1-n1"), &entry, winter), expected, "{wanted}");
+        }
+        assert_eq!(age(&entry, spring), "90d");
+    }
+}

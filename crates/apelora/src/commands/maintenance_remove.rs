@@ -1,0 +1,316 @@
+//! `apelora node maintenance remove|unset`: releases entries, cancels planned windows, and says what remains.
+
+use std::collections::BTreeSet;
+
+use apelora_client::api::{EntryFilter, MaintenanceEntry, NodeEntry};
+use apelora_client::{Client, ClientError};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::api_client;
+use super::entry_text::{describe, describe_all};
+use super::maintenance::{entries_and_windows, if_readable};
+use super::maintenance_bulk::{self, NodeOutcome, NodeResult};
+use super::maintenance_preview::Preview;
+use crate::cli::{MaintenanceRemoveArgs, NodeArgs, NodeSelectionArgs};
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::output::{Format, print};
+use crate::printable::printable;
+
+const WHAT_TO_GIVE: &str = "give a node and the uuid of its entry, or nodes with --all or --reason, or --ref";
+/// How similar a reference must be to the typed one to be suggested, from 0 to 1.
+const TYPO_SIMILARITY: f64 = 0.6;
+/// Maximum number of suggested references.
+const SUGGESTIONS_MAX: usize = 5;
+
+/// Which entries of a node a command releases.
+enum Wanted {
+    /// All active entries, or none.
+    All,
+    /// The entry or planned window with this id.
+    Uuid(Uuid),
+    /// The entries and planned windows with these values. Without `reference`, only those that have none.
+    Matching { reference: Option<String>, reason: Option<String>, entry_type: Option<String> },
+}
+
+impl Wanted {
+    fn includes(&self, entry: &MaintenanceEntry) -> bool {
+        match self {
+            Self::All => !entry.is_planned(),
+            Self::Uuid(uuid) => entry.uuid == uuid.to_string(),
+            Self::Matching { reference, reason, entry_type } => {
+                entry.reference() == reference.as_deref()
+                    && (reason.is_none() || *reason == entry.reason)
+                    && entry_type.as_ref().is_none_or(|wanted| *wanted == entry.entry_type)
+            }
+        }
+    }
+}
+
+/// A release, as it applies to each node.
+struct Release {
+    wanted: Wanted,
+    note: Option<String>,
+    dry_run: bool,
+}
+
+pub(super) fn unset(args: NodeArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    release_all(&client, format, &args.node, json!({"node": args.node, "maintenance": false}))
+}
+
+pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let MaintenanceRemoveArgs {
+        mut nodes,
+        selection,
+        all,
+        reference,
+        reason,
+        entry_type,
+        note,
+        dry_run,
+        common,
+    } = args;
+    let (client, format) = api_client::create(common, environment)?;
+    let only_named = selection == NodeSelectionArgs::default();
+    if let Some(reference) = &reference {
+        api_client::block_on(client.require_maintenance_1_1("--ref"))?;
+        if nodes.is_empty() && only_named {
+            nodes = nodes_with_reference(&client, reference)?;
+        }
+    }
+    let wanted = match nodes.as_slice() {
+        _ if reference.is_some() || reason.is_some() => Wanted::Matching { reference, reason, entry_type },
+        [node] if all && only_named && !dry_run => {
+            return release_all(&client, format, node, json!({"node": node, "released": "all"}));
+        }
+        [_, last] if all && only_named && Uuid::parse_str(last).is_ok() => {
+            // Check that the UUID names a node. Otherwise the user meant a single entry, and releasing all
+            // entries would be wrong.
+            api_client::block_on(client.node(last))?;
+            Wanted::All
+        }
+        _ if all => Wanted::All,
+        [node, entry] if only_named && !dry_run => {
+            return release_one(&client, format, node, entry, note.as_deref());
+        }
+        [_, entry] if only_named => {
+            let uuid = Uuid::parse_str(entry).map_err(|_| CommandError::usage(WHAT_TO_GIVE))?;
+            nodes.pop();
+            Wanted::Uuid(uuid)
+        }
+        _ => return Err(CommandError::usage(WHAT_TO_GIVE)),
+    };
+    let nodes = maintenance_bulk::select(&client, nodes, selection)?;
+    let release = Release { wanted, note, dry_run };
+    let results = maintenance_bulk::run(format, &nodes, dry_run, async |node: &str| {
+        release.apply(&client, node).await
+    })?;
+    maintenance_bulk::exit(&results)?;
+    // If nothing is left on the nodes, the release was done before. Otherwise it may be mistyped.
+    let has_matched = results.iter().any(|node| node.result != NodeOutcome::Unchanged);
+    let is_done = match release.wanted {
+        Wanted::All => true,
+        Wanted::Uuid(_) => false,
+        Wanted::Matching { .. } => results.iter().all(NodeResult::is_free),
+    };
+    if has_matched || is_done {
+        return Ok(());
+    }
+    Err(CommandError::Failed(
+        "nothing matches, so nothing was released. Compare with the holds above: yours is mistyped, or was released \
+         before. A hold with a reference needs --ref"
+            .to_owned(),
+    ))
+}
+
+/// Finds the nodes that have an entry or a planned window with `reference`.
+fn nodes_with_reference(client: &Client, reference: &str) -> Result<Vec<String>, CommandError> {
+    let rows = api_client::block_on(fleet_entries(client, Some(reference)))?;
+    if !rows.is_empty() {
+        return Ok(rows.into_iter().map(|row| row.node.name.unwrap_or(row.node.uuid)).collect());
+    }
+    let all = api_client::block_on(fleet_entries(client, None))?;
+    let is_similar = |other: &&str| {
+        strsim::normalized_damerau_levenshtein(&other.to_lowercase(), &reference.to_lowercase())
+            > TYPO_SIMILARITY
+    };
+    let similar: BTreeSet<_> =
+        all.iter().filter_map(|row| row.entry.reference()).filter(is_similar).collect();
+    let similar: Vec<_> = similar.into_iter().take(SUGGESTIONS_MAX).collect();
+    let hint = if similar.is_empty() {
+        String::new()
+    } else {
+        format!(". Similar references: {}", similar.join(", "))
+    };
+    Err(CommandError::escaped(format_args!(
+        "nothing was released: no hold and no planned window has the reference {reference}. It is mistyped, or was \
+         released before{hint}"
+    )))
+}
+
+/// Reads the planned windows and active entries of all nodes. A window that starts in between is not missed.
+async fn fleet_entries(client: &Client, reference: Option<&str>) -> Result<Vec<NodeEntry>, ClientError> {
+    let mut rows = Vec::new();
+    for planned in [true, false] {
+        let filter =
+            EntryFilter { planned, reference: reference.map(str::to_owned), ..EntryFilter::default() };
+        rows.extend(client.entries_of_all_nodes(&filter).await?);
+    }
+    Ok(rows)
+}
+
+impl Release {
+    async fn apply(&self, client: &Client, node: &str) -> Result<NodeResult, ClientError> {
+        let before = entries_and_windows(client, node).await?;
+        let preview = if self.dry_run { Some(Preview::new(client, node, &before).await?) } else { None };
+        let (wanted, mut remaining): (Vec<_>, Vec<_>) =
+            before.into_iter().partition(|entry| self.wanted.includes(entry));
+        let (mut released, mut refusals) = (Vec::new(), Vec::new());
+        if matches!(self.wanted, Wanted::All) {
+            let denial = match &preview {
+                Some(preview) => preview.release_all().err(),
+                // Do this even if the node has no entries: an older service may have set only the flag.
+                None => client.clear_maintenance(node).await.map(|()| None)?,
+            };
+            if let Some(denial) = denial {
+                return Ok(NodeResult::new(node, NodeOutcome::Refused, denial.to_string()));
+            }
+            released = wanted;
+        } else {
+            for entry in wanted {
+                match self.try_release(client, preview.as_ref(), node, &entry).await? {
+                    None => released.push(entry),
+                    Some(refusal) => {
+                        refusals.push(refusal);
+                        remaining.push(entry);
+                    }
+                }
+            }
+        }
+        let outcome = match (released.is_empty(), refusals.is_empty()) {
+            (true, true) => NodeOutcome::Unchanged,
+            (true, false) => NodeOutcome::Refused,
+            (false, false) => NodeOutcome::PartlyReleased,
+            (false, true) if released.iter().all(MaintenanceEntry::is_planned) => NodeOutcome::Cancelled,
+            (false, true) => NodeOutcome::Released,
+        };
+        // People know their own holds, unless the command named none.
+        let user = client
+            .account()
+            .await?
+            .map(|account| account.user)
+            .filter(|_| !matches!(self.wanted, Wanted::All));
+        let news = released.iter().filter(|entry| user.is_none() || entry.asserted_by != user);
+        let (planned, held): (Vec<_>, Vec<_>) = remaining.into_iter().partition(MaintenanceEntry::is_planned);
+        let details = [
+            (outcome == NodeOutcome::Unchanged).then(|| "no such entry".to_owned()),
+            describe_all(news).map(|holds| format!("ended for {holds}")),
+            Some(
+                describe_all(&held).map_or("in service".to_owned(), |holds| format!("still held by {holds}")),
+            ),
+            describe_all(&planned).map(|windows| format!("planned by {windows}")),
+        ];
+        let details: Vec<_> = details.into_iter().flatten().chain(refusals).collect();
+        Ok(NodeResult {
+            entries: released.iter().map(|entry| entry.uuid.clone()).collect(),
+            released_entries: Some(released),
+            still_held_by: Some(held),
+            still_planned: Some(planned),
+            ..NodeResult::new(node, outcome, details.join("; "))
+        })
+    }
+
+    /// Releases one entry, or only asks `preview`. Returns the refusal, if there is one.
+    async fn try_release(
+        &self,
+        client: &Client,
+        preview: Option<&Preview>,
+        node: &str,
+        entry: &MaintenanceEntry,
+    ) -> Result<Option<String>, ClientError> {
+        let note = self.note.as_deref();
+        if let Some(preview) = preview {
+            let uuid = Uuid::parse_str(&entry.uuid).unwrap_or_default();
+            return Ok(preview.release(uuid, note).err().map(|denial| denial.to_string()));
+        }
+        match client.remove_entry(node, &entry.uuid, note).await {
+            Ok(()) => Ok(None),
+            // It has just ended in another way, for example as a window.
+            Err(ClientError::Refused(refusal))
+                if refusal.status == 404 && refusal.message.contains(&entry.uuid) =>
+            {
+                Ok(None)
+            }
+            Err(error) if maintenance_bulk::concerns_one_node(&error) => Ok(Some(error.to_string())),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Releases all entries of one node, and says whose they were.
+fn release_all(client: &Client, format: Format, node: &str, json: Value) -> Result<(), CommandError> {
+    let before = api_client::block_on(async {
+        let before = if_readable(entries_and_windows(client, node).await)?;
+        client.clear_maintenance(node).await.map(|()| before)
+    })?;
+    let parts = before.map(|before| before.into_iter().partition::<Vec<_>, _>(|entry| !entry.is_planned()));
+    let lines = match &parts {
+        None => vec![format!("Released every maintenance entry of node {node}.")],
+        Some((released, _)) if released.is_empty() => vec![format!("Node {node} had no maintenance entry.")],
+        Some((released, _)) => {
+            let holds = released.iter().map(|entry| format!("  {}", describe(entry)));
+            [format!("Released every maintenance entry of node {node}. It was held by:")]
+                .into_iter()
+                .chain(holds)
+                .collect()
+        }
+    };
+    print_release(format, lines, json, parts)
+}
+
+/// Releases one entry, or cancels one planned window, and says what remains.
+fn release_one(
+    client: &Client,
+    format: Format,
+    node: &str,
+    entry: &str,
+    note: Option<&str>,
+) -> Result<(), CommandError> {
+    let before = api_client::block_on(async {
+        let before = if_readable(entries_and_windows(client, node).await)?;
+        client.remove_entry(node, entry, note).await.map(|()| before)
+    })?;
+    let wanted = Wanted::Uuid(Uuid::parse_str(entry).unwrap_or_default());
+    let parts =
+        before.map(|before| before.into_iter().partition::<Vec<_>, _>(|entry| wanted.includes(entry)));
+    let was_planned =
+        parts.as_ref().is_some_and(|(released, _)| released.iter().any(MaintenanceEntry::is_planned));
+    let sentence = match was_planned {
+        true => format!("Cancelled the planned window {entry} of node {node}."),
+        false => format!("Released maintenance entry {entry} of node {node}."),
+    };
+    print_release(format, vec![sentence], json!({"node": node, "released": entry}), parts)
+}
+
+/// Prints a release on one node. `parts` has the released and the remaining entries, if they could be read.
+fn print_release(
+    format: Format,
+    mut lines: Vec<String>,
+    mut json: Value,
+    parts: Option<(Vec<MaintenanceEntry>, Vec<MaintenanceEntry>)>,
+) -> Result<(), CommandError> {
+    if let Some((released, remaining)) = parts {
+        let (planned, held): (Vec<_>, Vec<_>) = remaining.into_iter().partition(MaintenanceEntry::is_planned);
+        let state =
+            describe_all(&held).map_or("in service".to_owned(), |holds| format!("still held by {holds}"));
+        lines.push(format!("The node is {state}."));
+        lines.extend(planned.iter().map(|window| format!("A window is planned by {}.", describe(window))));
+        json["released_entries"] = json!(released);
+        json["still_held_by"] = json!(held);
+        json["still_planned"] = json!(planned);
+    }
+    let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
+    print(format, &lines.join("\n"), &json)
+}
