@@ -191,12 +191,11 @@ impl RowRun<'_> {
         self.row.entry_field("reason").as_deref().map(entry_text::shorten)
     }
 
-    /// The summary with the outcome, unless that is a success, the user, and a hold's reference and reason.
+    /// The summary with the outcome, unless that is a success, the user, and a hold's reason.
     fn full_summary(&self) -> String {
         let AuditRow { outcome, user, .. } = self.row;
         let outcome = if *outcome == RecordOutcome::Success { String::new() } else { format!("{outcome}: ") };
-        let hold = [self.row.entry_field("reference"), self.hold_reason()];
-        let hold: String = hold.into_iter().flatten().map(|text| format!(": {text}")).collect();
+        let hold = self.hold_reason().map(|reason| format!(": {reason}")).unwrap_or_default();
         format!("{outcome}{} (by {user}){hold}", self.summary())
     }
 }

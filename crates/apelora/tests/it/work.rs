@@ -273,6 +273,32 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
     let on = cluster.site.cluster().running_on("default", "web3");
     assert!(on.len() == 1 && on[0] != "s3", "{on:?}");
 
+    // A second person joins the work and leaves first. Without a login, the first lock gets its author by SQL.
+    until(|| {
+        server.ok(&["member", "show", "s3", "--format", "json"]).json()["member"]["status"] == "Evacuated"
+    });
+    let set_author = |user| {
+        sql(
+            server,
+            &format!(
+                "UPDATE node_maintenance SET asserted_by = '{user}', holder = '{user}' WHERE reason = 'firmware'"
+            ),
+        );
+    };
+    set_author("anna");
+    let joined = on_s3(&["member", "work", "start", "s3", "--reason", "cables"]);
+    assert!(
+        joined.out.contains("NOT alone") && joined.out.ends_with("Its instances are away.\n"),
+        "{joined:?}"
+    );
+    let left = on_s3(&["member", "work", "stop", "s3"]);
+    assert!(
+        left.out.ends_with("for anna: firmware. Its instances stay away until that work ends.\n"),
+        "{left:?}"
+    );
+    assert_eq!(cluster.site.cluster().running_on("default", "web3"), on);
+    set_author("noauth");
+
     let silent = worker.err("INFO apelora_worker::notice: s2: silent for");
     assert!(silent.contains("it stays on: locked by noauth for \"new disk\""), "{silent}");
     let refusals =
