@@ -1,6 +1,7 @@
 //! The definition of a built-in rule.
 
 use crate::creds::TokenScope;
+use crate::rule_names;
 
 /// A built-in rule with its default expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +18,14 @@ pub struct BuiltInRule<'a> {
     pub description: &'a str,
     /// The method and path of the requests that use the rule.
     pub operations: &'a [(&'a str, &'a str)],
+}
+
+impl BuiltInRule<'_> {
+    /// Whether the rule is about nodes or their entries, and allows operators. The rules of the cluster are not.
+    pub(crate) fn is_for_operators_of_nodes(&self) -> bool {
+        let is_about_nodes = self.name.starts_with("baremetal:") || self.name == rule_names::ENTRIES_LIST_ALL;
+        is_about_nodes && self.check.contains("system_scope:all")
+    }
 }
 
 /// A deprecated policy rule that a newer rule has replaced.

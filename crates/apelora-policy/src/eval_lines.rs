@@ -156,7 +156,11 @@ fn eval_line(line: &[u8]) -> Result<EvalAnswer, String> {
 
 fn compile_rules(line: &Line) -> Result<Rules, String> {
     let default_rule = line.policy_default_rule.clone().unwrap_or(RuleSettings::default().default_rule);
-    let settings = RuleSettings { enforce_new_defaults: line.enforce_new_defaults, default_rule };
+    let settings = RuleSettings {
+        enforce_new_defaults: line.enforce_new_defaults,
+        default_rule,
+        ..RuleSettings::default()
+    };
     let has_sources =
         line.registered.is_some() || line.policy_file.is_some() || line.policy_dir_files.is_some();
     let compiled = if let Some(rules) = &line.rules {

@@ -16,6 +16,9 @@ use crate::policy_file::{self, FileRule, RuleBody, Source};
 pub struct RuleSettings {
     /// If true, the deprecated defaults of built-in rules are ignored (`APELORA_ENFORCE_NEW_DEFAULTS`).
     pub enforce_new_defaults: bool,
+    /// If false, an administrator of any project passes the built-in rules about nodes as a system administrator
+    /// does (`APELORA_ENFORCE_SCOPE`).
+    pub enforce_scope: bool,
     /// The name of the fallback rule. If such a rule is defined, it is evaluated in place of any unknown
     /// rule.
     pub default_rule: String,
@@ -23,7 +26,7 @@ pub struct RuleSettings {
 
 impl Default for RuleSettings {
     fn default() -> Self {
-        Self { enforce_new_defaults: true, default_rule: "default".to_owned() }
+        Self { enforce_new_defaults: true, enforce_scope: true, default_rule: "default".to_owned() }
     }
 }
 
@@ -35,6 +38,8 @@ pub enum RuleOrigin {
     /// The built-in rule and its deprecated predecessor, joined by `or` because `enforce_new_defaults` is
     /// off.
     DefaultOrDeprecated,
+    /// The built-in rule, which also allows every administrator because `enforce_scope` is off.
+    DefaultOrAdministrator,
     /// A policy file.
     File {
         /// The file's name.
@@ -58,6 +63,9 @@ impl fmt::Display for RuleOrigin {
         match self {
             Self::Default => f.write_str("built-in default"),
             Self::DefaultOrDeprecated => f.write_str("built-in default or its deprecated predecessor"),
+            Self::DefaultOrAdministrator => {
+                f.write_str("built-in default or, without enforce_scope, any administrator")
+            }
             Self::File { file, line } => write_position(f, file, *line),
             Self::DeprecatedName { name, file, line } => {
                 write_position(f, file, *line)?;
@@ -100,7 +108,7 @@ impl Rule {
     pub(crate) fn position(&self) -> FilePosition {
         let rule = Some(self.name.clone());
         match &self.origin {
-            RuleOrigin::Default | RuleOrigin::DefaultOrDeprecated => {
+            RuleOrigin::Default | RuleOrigin::DefaultOrDeprecated | RuleOrigin::DefaultOrAdministrator => {
                 FilePosition { rule, ..FilePosition::default() }
             }
             RuleOrigin::File { file, line } | RuleOrigin::DeprecatedName { file, line, .. } => {
@@ -239,7 +247,9 @@ impl Builder {
     fn merge_defaults(&mut self, built_in: &[BuiltInRule<'_>], settings: &RuleSettings) {
         let mut replaced: HashMap<&str, Vec<&str>> = HashMap::new();
         for default in built_in {
-            let scopes = Some(default.scopes);
+            // A rule for system scope alone would refuse a project's administrator before it is evaluated.
+            let project = default.scopes.project || admits_administrators(default, settings);
+            let scopes = Some(ScopeTypes { project, ..default.scopes });
             let name = default.name.to_owned();
             if let Some((rule, expr)) = self.overrides.get(default.name) {
                 let equals_default = is_equivalent(expr, default.check);
@@ -322,20 +332,36 @@ fn rule_from_file(rule: &FileRule, expr: &CompiledExpr) -> Rule {
     Rule { name: rule.name.clone(), text, origin, expr: expr.clone(), scopes: None, equals_default: false }
 }
 
+/// The check for an administrator, whatever the scope of the token.
+const ANY_ADMINISTRATOR: &str = "rule:admin_api";
+
+fn admits_administrators(default: &BuiltInRule<'_>, settings: &RuleSettings) -> bool {
+    !settings.enforce_scope && default.is_for_operators_of_nodes()
+}
+
 fn compile_default(
     default: &BuiltInRule<'_>,
     settings: &RuleSettings,
 ) -> Result<(String, CompiledExpr, RuleOrigin), ProblemKind> {
-    let expr = CompiledExpr::from_text(default.check)?;
+    let mut checks = vec![default.check];
+    let mut origin = RuleOrigin::Default;
     let deprecated = default
         .deprecated
         .filter(|deprecated| !settings.enforce_new_defaults && deprecated.check != default.check);
-    let Some(deprecated) = deprecated else {
-        return Ok((default.check.to_owned(), expr, RuleOrigin::Default));
-    };
-    let text = format!("{} or {}", parenthesise(default.check), parenthesise(deprecated.check));
-    let either = CompiledExpr::Or(vec![expr, CompiledExpr::from_text(deprecated.check)?]);
-    Ok((text, either, RuleOrigin::DefaultOrDeprecated))
+    if let Some(deprecated) = deprecated {
+        checks.push(deprecated.check);
+        origin = RuleOrigin::DefaultOrDeprecated;
+    }
+    if admits_administrators(default, settings) {
+        checks.push(ANY_ADMINISTRATOR);
+        origin = RuleOrigin::DefaultOrAdministrator;
+    }
+    if origin == RuleOrigin::Default {
+        return Ok((default.check.to_owned(), CompiledExpr::from_text(default.check)?, origin));
+    }
+    let text = checks.iter().map(|check| parenthesise(check)).collect::<Vec<_>>().join(" or ");
+    let alternatives = checks.into_iter().map(CompiledExpr::from_text).collect::<Result<_, _>>()?;
+    Ok((text, CompiledExpr::Or(alternatives), origin))
 }
 
 /// Formats a rule's text for embedding in another rule.

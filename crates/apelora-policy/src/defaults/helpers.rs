@@ -30,7 +30,11 @@ pub(super) const HELPERS: &[BuiltInRule<'static>] = &[
         "rule:admin_api or (rule:is_member and role:baremetal_admin)",
         "An administrator of the time before scopes. Counts while APELORA_ENFORCE_NEW_DEFAULTS is off.",
     ),
-    helper("admin_api", "role:admin or role:administrator", "Older helper of is_admin."),
+    helper(
+        "admin_api",
+        "role:admin or role:administrator",
+        "Older helper of is_admin. An operator on every node while APELORA_ENFORCE_SCOPE is off.",
+    ),
     helper(
         "is_member",
         "(project_domain_id:default or project_domain_id:None) and (project_name:demo or project_name:baremetal)",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_policy::{PolicyTarget, RuleSettings, Rules, Source, defaults, sample};
+use apelora_policy::{Identity, PolicyTarget, RuleSettings, Rules, Source, defaults, sample};
 use granit_parser::{Event, Parser};
 
 use crate::support::{built_in, compile_file, creds, data, project_caller, system_caller};
@@ -182,6 +182,40 @@ fn older_deployments_keep_their_administrators() {
     assert!(!pinned.enforce("baremetal:node:get", &admin, &target).allowed);
     let operator = creds(&system_caller(&["reader"]));
     assert!(pinned.enforce("baremetal:node:get", &operator, &target).allowed);
+}
+
+#[test]
+fn without_enforce_scope_a_projects_administrator_is_an_operator_of_nodes_only() {
+    const ROLES: &[&str] = &["admin", "manager", "member", "reader"];
+    let settings = RuleSettings { enforce_scope: false, ..RuleSettings::default() };
+    let (open, strict) = (Rules::compile(&[], &settings).unwrap(), built_in());
+    assert_eq!(open.warnings(), strict.warnings());
+    let allows = |rules: &Rules, name: &str, caller: &Identity| {
+        let caller = creds(caller);
+        rules.enforce(name, &caller, &PolicyTarget::node(&caller, Some("owner"), Some("lessee"))).allowed
+    };
+    let admin = project_caller("elsewhere", ROLES);
+    let of_a_domain = Identity { domain_id: Some("d".to_owned()), project_id: None, ..admin.clone() };
+    let mut others = vec![of_a_domain, system_caller(&["reader"]), Identity::default()];
+    for project in ["owner", "lessee", "elsewhere"] {
+        others.extend([&ROLES[1..], &["service"]].map(|roles| project_caller(project, roles)));
+    }
+    let mut gained = 0;
+    for name in strict.names() {
+        let before = allows(&strict, name, &admin);
+        let is_about_nodes = name.starts_with("baremetal:") || name.starts_with("apelora:maintenance:");
+        let expected = before || (is_about_nodes && allows(&strict, name, &system_caller(ROLES)));
+        assert_eq!(allows(&open, name, &admin), expected, "{name}");
+        gained += usize::from(expected && !before);
+        for caller in &others {
+            assert_eq!(allows(&open, name, caller), allows(&strict, name, caller), "{name} for {caller:?}");
+        }
+    }
+    assert!(gained > 50, "{gained}");
+
+    let file =
+        Source { name: "policy.yaml", text: "'baremetal:node:get': role:reader and system_scope:all\n" };
+    assert!(!allows(&Rules::compile(&[file], &settings).unwrap(), "baremetal:node:get", &admin));
 }
 
 #[test]

@@ -201,3 +201,38 @@ async fn contract_release_cases() {
     println!("{} cases", cases.len());
     assert!(cases.len() > 100, "only {} cases", cases.len());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_enforce_scope_a_projects_administrator_is_an_operator_on_every_node() {
+    for enforce_scope in [true, false] {
+        let cloud = Cloud::configured(
+            |_| {},
+            |server| {
+                server.policy.settings.enforce_scope = enforce_scope;
+                server.policy.authority.project_admin_is_system = !enforce_scope;
+            },
+        )
+        .await;
+        let operator = cloud.persona("system-admin");
+        let roles = ["admin", "manager", "member", "reader"];
+        let admin =
+            cloud.issue_token(custom_token_body("owner-a-member", "eve", Some(("cloud", "admin")), &roles));
+        let path =
+            format!("/v1/nodes/{}/maintenance", cloud.node(&operator, "n1", Some("other"), None).await);
+        let hold = json!({"type": "hardware_failure"});
+        let held = cloud.call(&operator, "POST", &path, Some(hold)).await.expect(201).json();
+        let held = format!("{path}/{}", held["uuid"].as_str().unwrap());
+
+        let listed = cloud.call(&admin, "GET", "/apelora/v1/maintenance", None).await.expect(200);
+        assert_eq!(listed.body.contains("hardware_failure"), !enforce_scope, "{}", listed.body);
+        cloud.call(&admin, "GET", "/apelora/v1/audit", None).await.expect(403);
+        let added = cloud.call(&admin, "POST", &path, Some(json!({"type": "operator_hold"}))).await;
+        let released = cloud.call(&admin, "DELETE", &held, None).await;
+        if enforce_scope {
+            assert_eq!((added.status, released.status), (404, 404));
+        } else {
+            assert_eq!(added.expect(201).json()["scope"], "system");
+            released.expect(204);
+        }
+    }
+}

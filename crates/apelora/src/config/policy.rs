@@ -18,7 +18,8 @@ settings! {
         policy_file: Option<PathBuf> = Example("/etc/apelora/policy.yaml"), "FILE", RawValues::readable_file;
         /// If 0, the older default rules also grant access, and project administrators count as operators
         enforce_new_defaults: bool = Default("1"), "0|1", RawValues::flag;
-        /// If 0, project administrators get the authority of operators, as in older deployments
+        /// If 0, an administrator of any project is an operator on every node. The rules of the cluster, the
+        /// audit trail and the settings stay as they are
         enforce_scope: bool = Default("1"), "0|1", RawValues::flag;
         /// If 1, callers count as operators if they have the role `service` in the project named by
         /// service_project
@@ -36,7 +37,7 @@ impl From<PolicySettings> for PolicyFiles {
         let PolicySettings { enforce_new_defaults, enforce_scope, .. } = settings;
         Self {
             file: settings.policy_file,
-            settings: RuleSettings { enforce_new_defaults, ..RuleSettings::default() },
+            settings: RuleSettings { enforce_new_defaults, enforce_scope, ..RuleSettings::default() },
             authority: AuthoritySettings {
                 one_trust_domain: false,
                 project_admin_is_system: !(enforce_new_defaults && enforce_scope),

@@ -326,6 +326,9 @@ fn what_makes_an_operator() {
     assert!(older.authority.project_admin_is_system && !older.settings.enforce_new_defaults);
     let scope = policy(&[("enforce_scope", "0")]);
     assert!(scope.authority.project_admin_is_system && scope.settings.enforce_new_defaults);
+    assert!(
+        !scope.settings.enforce_scope && older.settings.enforce_scope && policy(&[]).settings.enforce_scope
+    );
     assert_eq!(policy(&[("service_project", "nova")]).authority.elevated_service_project, None);
     let elevated = policy(&[("service_role_elevated", "1")]);
     assert_eq!(elevated.authority.elevated_service_project.as_deref(), Some("service"));
