@@ -2,7 +2,7 @@
 clears by accident, an Ironic that goes on without Apelora, and the way back.
 
   beside_ironic.py          the short form
-  beside_ironic.py long     also load on both services, and the added time of a passed request
+  beside_ironic.py long     on the newest release, also load on both services, and the added time of a passed request
 
 The cases build on each other. ironic_lab.py says how to choose the release of Ironic.
 """
@@ -26,8 +26,8 @@ import openstack
 from ironicclient import shell
 from openstack import exceptions as sdk_errors
 
-from harness import clean_environment, equal, eventually
-from ironic_lab import LAB, client, settled
+from harness import apelora, clean_environment, equal, eventually
+from ironic_lab import LAB, Release, client, settled
 
 BIN = pathlib.Path(sys.executable).parent
 # What differs between two runs of the same requests.
@@ -219,6 +219,33 @@ def direct_access():
         equal(flag_of(path), (True, 'power_lock: new disk', None), 'with the guard in the database')
 
 
+def history_of(path):
+    """The first words of Apelora's records, as Ironic itself reads them."""
+    api = client(LAB.url)
+    events = [record['event'] for record in api.must(200, 'GET', f'{path}/history?detail=true').json['history']]
+    return sorted(event.split(' (')[0] for event in events if event.startswith('Maintenance '))
+
+
+def ironics_own_tools():
+    """Ironic refuses rows of an object version that it does not know."""
+    with held(LAB.gateway.url, 'recorded') as (path, _):
+        equal(history_of(path), ['Maintenance asserted: power_lock'])
+        LAB.dbsync('upgrade')
+
+
+def own_command():
+    """`apelora` starts with a version that neither service has, and finds the ones that they have."""
+    def node(*arguments):
+        return apelora('node', *arguments, OS_AUTH_TYPE='http_basic', OS_ENDPOINT=LAB.gateway.url, OS_USERNAME='admin',
+                       OS_PASSWORD='secret')
+
+    node('maintenance', 'add', 'before', '--type', 'operator_hold', '--reason', 'CHG-2')
+    for arguments in (['list'], ['show', 'before'], ['maintenance', 'list', '--all-nodes']):
+        equal('CHG-2' in node(*arguments, '--format', 'json'), True, ' '.join(arguments))
+    node('maintenance', 'remove', '--maintenance', '--reason', 'CHG-2')
+    equal(types_of('/v1/nodes/before'), ['legacy'])
+
+
 # The conductor ------------------------------------------------------------------------------------------------------
 
 
@@ -311,7 +338,8 @@ def adoption():
     """While Ironic runs, with a node in maintenance."""
     equal('Nothing was changed' in LAB.adopt('--ironic-url', LAB.url, '--guard', '--dry-run'), True)
     same_schema()
-    LAB.adopt('--ironic-url', LAB.url, '--guard')
+    said = LAB.adopt('--ironic-url', LAB.url, '--guard')
+    equal(('release' in said, 'migration' in said, 'not tested' in said), (True, False, False), said)
     LAB.start_apelora()
     equal(types_of('/v1/nodes/before'), ['legacy'])
 
@@ -339,6 +367,34 @@ def way_back():
     api.must(204, 'DELETE', '/v1/nodes/before')
 
 
+def upgrade():
+    """To the newest release, while Apelora runs. The old Ironic serves on the new schema until it is replaced."""
+    newest = Release.of(sys.executable)
+    LAB.adopt('--ironic-url', LAB.url, '--guard')
+    LAB.start_apelora()
+    with held(LAB.gateway.url, 'upgraded') as (path, _):
+        LAB.dbsync('upgrade', newest)
+        LAB.database.write("UPDATE nodes SET instance_name = 'web' WHERE name = 'upgraded'")
+        direct = client(LAB.apelora.url)
+        eventually(lambda: direct.must(200, 'GET', path, version=newest.version).json['instance_name'] == 'web', 30,
+                   'Apelora to use the new columns')
+        typed = client(LAB.gateway.url, typed=True)
+        entry = typed.must(201, 'POST', f'{path}/maintenance', {'type': 'operator_hold'}).json['uuid']
+        both = ['Maintenance asserted: operator_hold', 'Maintenance asserted: power_lock']
+        equal(history_of(path), both, 'through the old Ironic')
+
+        LAB.ironic('stop')
+        LAB.release = newest
+        LAB.ironic('start')
+        equal(history_of(path), both, 'through the new Ironic')
+        records = client(LAB.url).must(200, 'GET', f'{path}/history?detail=true').json['history']
+        equal([record['state'] for record in records if 'operator_hold' in record['event']], ['enroll'])
+        LAB.dbsync('online_data_migrations')
+        client(LAB.gateway.url, typed=True).must(204, 'DELETE', f'{path}/maintenance/{entry}')
+        client(LAB.url).must(202, 'DELETE', f'{path}/maintenance')
+        equal(flag_of(path), (True, 'power_lock: new disk', None), 'with the guard in the upgraded database')
+
+
 def same_results(url):
     for mine, wanted in zip(conversation(url), BEFORE['conversation'], strict=True):
         equal(mine, wanted)
@@ -351,6 +407,8 @@ GATEWAY = [
     ('gateway: no hold ends by accident', lambda: refusals(LAB.gateway.url)),
     ('gateway: Ironic serves on without Apelora', lambda: without_apelora(LAB.gateway.url)),
     ('past the gateway: the guard keeps the hold', direct_access),
+    ('Ironic reads the history that Apelora writes, and ironic-dbsync accepts it', ironics_own_tools),
+    ('gateway: apelora node finds the versions', own_command),
 ]
 PLUGIN = [
     ('plugin: Ironic starts with it', plugin),
@@ -364,6 +422,7 @@ CONDUCTOR = [
     ('conductor: a hold during a deployment', deployment),
 ]
 BACK = [('the way back', way_back)]
+UPGRADE = [('Ironic is upgraded under a running Apelora', upgrade)]
 
 
 # The long form ------------------------------------------------------------------------------------------------------
@@ -496,4 +555,7 @@ LONG = [
 if __name__ == '__main__':
     # The long cases need both ways to Ironic, which there are before the plugin is installed.
     long = LONG if sys.argv[1:] == ['long'] else []
-    LAB.report([*GATEWAY, *long, *(PLUGIN if LAB.release.has_plugin else []), *CONDUCTOR, *BACK])
+    if LAB.release.has_plugin:
+        LAB.report([*GATEWAY, *long, *PLUGIN, *CONDUCTOR, *BACK])
+    else:
+        LAB.report([*GATEWAY, *CONDUCTOR, *BACK, *UPGRADE])

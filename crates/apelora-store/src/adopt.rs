@@ -18,8 +18,8 @@ const REQUIRED_PRIVILEGES: [&str; 9] =
 pub struct IronicDatabase {
     /// The revision of Ironic's schema.
     pub revision: String,
-    /// Whether Apelora was tested with this schema revision.
-    pub is_known_revision: bool,
+    /// The releases of Ironic that have this schema revision. `None` if Apelora does not know it.
+    pub releases: Option<&'static str>,
     /// The number of nodes.
     pub nodes: u64,
     /// The number of nodes in maintenance.
@@ -38,19 +38,43 @@ pub struct IronicDatabase {
     pub ironic_url: Option<String>,
 }
 
+/// What `apelora adopt --undo` would remove from Ironic's database.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Removal {
+    /// The number of nodes in maintenance.
+    pub in_maintenance: u64,
+    /// The number of legal holds.
+    pub legal_holds: u64,
+    /// The number of windows that have started and not ended.
+    pub running_windows: u64,
+    /// The number of windows that have not started.
+    pub planned_windows: u64,
+    /// Whether [`Store::connect`] accepts the database, so that flags and entries can be reconciled first.
+    pub is_usable: bool,
+    /// Whether `node_maintenance` is Ironic's own table, and therefore stays.
+    pub keeps_entry_table: bool,
+}
+
 impl Store {
     /// Examines Ironic's database without changing it.
     ///
     /// # Errors
-    /// Fails if the database is not Ironic's, or if its tables lack a column that this program uses.
+    /// Fails if the database is not Ironic's, or if Apelora cannot work with this Ironic's tables.
     pub fn inspect_ironic(config: &StoreConfig) -> BoxFuture<'_, Result<IronicDatabase, ConnectError>> {
         Box::pin(async move {
-            let database = config.url.to_string();
-            if config.url.file().is_some_and(|file| !file.exists()) {
-                return Err(not_ironic_error(&database));
-            }
-            let pools = open(config).await?;
-            pools.close_after(inspect(&pools, &database)).await
+            let pools = open_existing(config).await?;
+            pools.close_after(inspect(&pools, &config.url.to_string())).await
+        })
+    }
+
+    /// Finds out what [`Self::remove_from_ironic`] would do, without changing anything.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as that method.
+    pub fn inspect_removal(config: &StoreConfig) -> BoxFuture<'_, Result<Removal, ConnectError>> {
+        Box::pin(async move {
+            let pools = open_existing(config).await?;
+            pools.close_after(inspect_removal(&pools, &config.url.to_string())).await
         })
     }
 
@@ -100,7 +124,8 @@ impl Store {
     /// Returns the number of nodes whose `fault` was cleared.
     ///
     /// # Errors
-    /// Fails if Ironic did not create this database, a worker still holds the leader lease, or a database
+    /// Fails if Ironic did not create this database, if it has Ironic's own `node_maintenance` and nothing of
+    /// Apelora's, if a newer Apelora has changed it, if a worker still holds the leader lease, or if a database
     /// error occurs.
     pub fn remove_from_ironic(config: &StoreConfig) -> BoxFuture<'_, Result<u64, ConnectError>> {
         Box::pin(async move {
@@ -108,10 +133,7 @@ impl Store {
             let pools = open_for_upgrade(config).await?;
             let removal = async {
                 let mut conn = pools.writer(None).await?;
-                if schema::revision(&mut conn).await?.is_none() {
-                    return Err(not_ironic_error(&database));
-                }
-                let tables = schema::tables(&mut conn).await?;
+                let tables = tables_to_drop(&mut conn, &database).await?;
                 if let Some(worker) = leader_host(&mut conn, &tables).await? {
                     return Err(ConnectError::Schema(format!(
                         "the worker on {worker} still uses the database {database}. Stop all workers and servers of Apelora, \
@@ -125,6 +147,14 @@ impl Store {
     }
 }
 
+/// Opens the database, but creates no SQLite file.
+async fn open_existing(config: &StoreConfig) -> Result<Pools, ConnectError> {
+    if config.url.file().is_some_and(|file| !file.exists()) {
+        return Err(not_ironic_error(&config.url.to_string()));
+    }
+    open(config).await
+}
+
 fn not_ironic_error(database: &str) -> ConnectError {
     ConnectError::Schema(format!(
         "the database {database} is not Ironic's: it has no table alembic_version with a revision. Give the URL \
@@ -136,12 +166,12 @@ async fn inspect(pools: &Pools, database: &str) -> Result<IronicDatabase, Connec
     let mut conn = pools.reader(None).await?;
     schema::check_server(&mut conn, database).await?;
     let revision = schema::revision(&mut conn).await?.ok_or_else(|| not_ironic_error(database))?;
-    schema::check_columns(&mut conn, database).await?;
+    schema::check_tables(&mut conn, database).await?;
     let tables = schema::tables(&mut conn).await?;
     let has_table = |name: &str| tables.iter().any(|table| table == name);
     let is_adopted = schema::status(&mut conn).await?.current >= schema::REPAIRS_SINCE;
     Ok(IronicDatabase {
-        is_known_revision: schema::is_known_revision(&revision),
+        releases: schema::releases_of(&revision),
         revision,
         nodes: fetch_count(&mut conn, "SELECT count(*) FROM nodes").await?,
         in_maintenance: fetch_count(&mut conn, "SELECT count(*) FROM nodes WHERE maintenance = TRUE").await?,
@@ -156,6 +186,57 @@ async fn inspect(pools: &Pools, database: &str) -> Result<IronicDatabase, Connec
         has_guard: has_guard(&mut conn).await?,
         ironic_url: if is_adopted { schema::ironic_url(&mut conn).await? } else { None },
     })
+}
+
+async fn inspect_removal(pools: &Pools, database: &str) -> Result<Removal, ConnectError> {
+    let mut conn = pools.reader(None).await?;
+    schema::check_server(&mut conn, database).await?;
+    let tables = tables_to_drop(&mut conn, database).await?;
+    let (legal, window) = (entry_types::LEGAL_HOLD, entry_types::SCHEDULED_WINDOW);
+    // An Ironic that was upgraded beyond what Apelora can use is a reason for the removal, not an obstacle.
+    let fits = schema::check_tables(&mut conn, database).await.is_ok();
+    Ok(Removal {
+        in_maintenance: fetch_count(&mut conn, "SELECT count(*) FROM nodes WHERE maintenance = TRUE").await?,
+        legal_holds: count_type(&mut conn, &tables, "node_maintenance", legal).await?,
+        running_windows: count_type(&mut conn, &tables, "node_maintenance", window).await?,
+        planned_windows: count_type(&mut conn, &tables, "apelora_window", window).await?,
+        is_usable: fits && schema::status(&mut conn).await?.usable,
+        keeps_entry_table: schema::has_ironics_entry_table(&mut conn).await?,
+    })
+}
+
+/// Returns the tables in Ironic's database that Apelora created, with the table of migrations first.
+async fn tables_to_drop(conn: &mut Conn, database: &str) -> Result<Vec<String>, ConnectError> {
+    if schema::revision(conn).await?.is_none() {
+        return Err(not_ironic_error(database));
+    }
+    let status = schema::status(conn).await?;
+    if status.current > status.required {
+        return Err(ConnectError::Schema(format!(
+            "the database {database} has schema version {}, and this program knows only the tables of version {}. \
+             Run this with a newer apelora",
+            status.current, status.required
+        )));
+    }
+    let own = schema::own_tables(conn.engine());
+    let mut tables = schema::tables(conn).await?;
+    tables.retain(|table| own.contains(table));
+    if schema::has_ironics_entry_table(conn).await? {
+        tables.retain(|table| table != "node_maintenance");
+        if tables.is_empty() {
+            return Err(schema::ironics_entry_table_error(database));
+        }
+    }
+    tables.sort_by_key(|table| table != "apelora_migration");
+    Ok(tables)
+}
+
+/// Counts the rows of one type of entry in `table`, if that is among Apelora's `own` tables.
+async fn count_type(conn: &mut Conn, own: &[String], table: &str, entry_type: &str) -> Result<u64, DbError> {
+    if !own.iter().any(|name| name == table) {
+        return Ok(0);
+    }
+    fetch_count(conn, &format!("SELECT count(*) FROM {table} WHERE type = '{entry_type}'")).await
 }
 
 async fn fetch_count(conn: &mut Conn, query: &str) -> Result<u64, DbError> {
@@ -310,7 +391,7 @@ async fn remove_triggers(conn: &mut Conn) -> Result<(), DbError> {
     Ok(())
 }
 
-/// Drops Apelora's triggers, index and tables. Returns the number of nodes whose `fault` column was cleared.
+/// Drops Apelora's triggers, its index and `tables`. Returns the number of nodes whose `fault` column was cleared.
 async fn drop_own_schema(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbError> {
     let engine = conn.engine();
     if engine == Engine::Sqlite {
@@ -330,11 +411,8 @@ async fn drop_own_schema(mut conn: Conn, tables: Vec<String>) -> Result<u64, DbE
     }
     let on_table = if engine == Engine::MariaDb { " ON nodes" } else { "" };
     conn.run(format!("DROP INDEX IF EXISTS {MAINTENANCE_INDEX}{on_table}")).await?;
-    // Drop the migration table first: after an interruption, `apelora adopt` then recreates what is missing.
-    let mut own_tables: Vec<_> =
-        tables.iter().filter(|t| *t == "node_maintenance" || t.starts_with("apelora_")).collect();
-    own_tables.sort_by_key(|table| *table != "apelora_migration");
-    for table in own_tables {
+    // The migration table goes first: after an interruption, `apelora adopt` then recreates what is missing.
+    for table in &tables {
         conn.run(format!("DROP TABLE IF EXISTS {table}")).await?;
     }
     if engine == Engine::Sqlite {

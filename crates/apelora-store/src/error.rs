@@ -139,6 +139,17 @@ pub enum Unstorable {
         /// The column that has no value.
         column: NodeColumn,
     },
+    /// The tables are those of an Ironic that does not have the column yet.
+    #[error(
+        "{column} cannot be set, because the database is that of an Ironic before {release}: upgrade it with \
+         ironic-dbsync first"
+    )]
+    NoColumn {
+        /// The column that the table lacks.
+        column: NodeColumn,
+        /// The first release of Ironic that has the column.
+        release: &'static str,
+    },
     /// The change sets a column that the store manages itself.
     #[error("{column} cannot be set")]
     NotSettable {

@@ -22,6 +22,7 @@ mod node_change;
 mod node_column;
 mod node_row;
 mod node_write;
+mod optional_columns;
 mod query;
 mod query_result;
 mod random;
@@ -34,7 +35,7 @@ mod store;
 mod table;
 mod windows;
 
-pub use adopt::IronicDatabase;
+pub use adopt::{IronicDatabase, Removal};
 pub use backfill::{BackfillProgress, BackfillReport};
 pub use config::{DatabaseUrl, Engine, StoreConfig};
 pub use deadline::with_deadline;

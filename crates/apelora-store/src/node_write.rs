@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use crate::engine::{Conn, DbError, ErrorClass};
 use crate::messages::hold_events;
+use crate::optional_columns::AbsentColumns;
 use crate::retry::{Abort, RetryableWrite, WriteError};
 use crate::schema::AdoptedTables;
 use crate::table::{audit, change_feed, entry, history, node, window};
@@ -62,7 +63,8 @@ impl RetryableWrite for ChangeNode<'_> {
         }
         let NodeChange { fields, plan, remove_node } =
             (self.decide)(&locked).map_err(|()| Abort::Refused(ChangeError::Refused(())))?;
-        fields.check().map_err(|e| Abort::Refused(ChangeError::Unstorable(e)))?;
+        fields.check().map_err(unstorable)?;
+        AbsentColumns::of(tx).await?.check(&fields).map_err(unstorable)?;
 
         let (stamp, fields, plan) = (self.stamp, &fields, plan.as_ref());
         let LockedRow { mut row, node: before } = locked;
@@ -149,6 +151,10 @@ fn changed_node(row: NodeRow, plan: Option<&Plan>, entries: Vec<Entry>) -> Chang
     ChangedNode { row, entry, is_new, entries }
 }
 
+fn unstorable<E>(problem: Unstorable) -> Abort<ChangeError<E>> {
+    Abort::Refused(ChangeError::Unstorable(problem))
+}
+
 fn abort_on_conflict<E>(error: DbError, fields: &NodePatch) -> Abort<ChangeError<E>> {
     match node::conflict(&error, fields) {
         Some(conflict) => Abort::Duplicate(ChangeError::Conflict(conflict)),
@@ -184,6 +190,7 @@ impl RetryableWrite for InsertNode<'_> {
     async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<Self::Output, Abort<Self::Refusal>> {
         let Self { stamp, key, fields, plan } = self;
         let plan = plan.as_ref();
+        AbsentColumns::of(tx).await?.check(fields).map_err(unstorable)?;
         node::insert(tx, fields, plan, stamp.at).await.map_err(|error| abort_on_conflict(error, fields))?;
         let row = node::read(tx, key, NodeColumn::ALL).await?;
         let row =

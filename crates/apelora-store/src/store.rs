@@ -14,6 +14,7 @@ use crate::backfill::UpdatePin;
 use crate::engine::clock::micros;
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
 use crate::node_write::{ChangeNode, Decide, InsertNode};
+use crate::optional_columns::AbsentColumns;
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
@@ -65,7 +66,7 @@ impl Store {
         Box::pin(async move {
             let pools = open(config).await?;
             let database = config.url.to_string();
-            if let Pools::Sqlite { .. } = pools {
+            if pools.engine() == Engine::Sqlite {
                 schema::upgrade(&pools, None, &database).await?;
             }
             let limits = RetryLimits {
@@ -74,9 +75,11 @@ impl Store {
                 commit_budget: config.commit_budget,
             };
             let mut conn = pools.reader(Some(limits.statement)).await?;
+            schema::check_tables(&mut conn, &database).await?;
             let status = schema::status(&mut conn).await?;
             status.check(&database)?;
-            schema::check_columns(&mut conn, &database).await?;
+            schema::warn_of_unknown_revision(&mut conn).await?;
+            AbsentColumns::of(&mut conn).await?;
             let adopted = schema::adopted_tables(&mut conn).await?;
             let ironic_url = schema::ironic_url(&mut conn).await?;
             let version = server_version(&mut conn).await?;

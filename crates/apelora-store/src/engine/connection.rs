@@ -1,5 +1,6 @@
 //! A database connection that works the same on every engine.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -7,6 +8,7 @@ use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, Executor, MySql, Postgres, Sqlite};
 
 use super::{DbError, ErrorClass, IntoSql, Sql, values};
+use crate::optional_columns::ColumnCache;
 use crate::{Cell, CellKind, Engine, deadline};
 
 pub(super) enum DriverConn {
@@ -24,6 +26,7 @@ pub(crate) struct Conn {
     /// Timeout of one statement; `None` for schema changes.
     timeout: Option<Duration>,
     is_idle: bool,
+    columns: Arc<ColumnCache>,
 }
 
 macro_rules! with_driver {
@@ -53,8 +56,12 @@ macro_rules! with_driver {
 }
 
 impl Conn {
-    pub(super) fn new(driver_conn: DriverConn, timeout: Option<Duration>) -> Self {
-        Self { driver_conn, timeout, is_idle: true }
+    pub(super) fn new(driver_conn: DriverConn, timeout: Option<Duration>, columns: Arc<ColumnCache>) -> Self {
+        Self { driver_conn, timeout, is_idle: true, columns }
+    }
+
+    pub(crate) fn column_cache(&self) -> &ColumnCache {
+        &self.columns
     }
 
     pub(crate) fn engine(&self) -> Engine {

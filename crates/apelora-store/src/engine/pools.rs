@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -16,6 +17,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Database, Executor, MySqlP
 
 use super::connection::DriverConn;
 use super::{Conn, DbError, ErrorClass};
+use crate::optional_columns::ColumnCache;
 use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 
 /// How long the database waits for a lock, in seconds.
@@ -32,7 +34,13 @@ const SQLITE_ROWS_AHEAD: usize = 1_000;
 
 /// The connection pools of one database.
 #[derive(Debug, Clone)]
-pub(crate) enum Pools {
+pub(crate) struct Pools {
+    drivers: Drivers,
+    columns: Arc<ColumnCache>,
+}
+
+#[derive(Debug, Clone)]
+enum Drivers {
     /// SQLite. All writers queue for one connection in FIFO order, because SQLite's own locking is not fair.
     Sqlite {
         writer: SqlitePool,
@@ -47,7 +55,7 @@ pub(crate) enum Pools {
 ///
 /// SQLite keeps writing to a removed or replaced file. Such writes are lost at the next restart.
 #[derive(Debug, Clone)]
-pub(crate) struct SqliteFile {
+struct SqliteFile {
     path: PathBuf,
     /// Device and inode numbers.
     identity: (u64, u64),
@@ -77,11 +85,16 @@ impl SqliteFile {
 }
 
 impl Pools {
+    /// Returns other pools for the same database.
+    fn with_drivers(&self, drivers: Drivers) -> Self {
+        Self { drivers, columns: Arc::clone(&self.columns) }
+    }
+
     pub(crate) fn engine(&self) -> Engine {
-        match self {
-            Self::Sqlite { .. } => Engine::Sqlite,
-            Self::Postgres(_) => Engine::Postgres,
-            Self::MariaDb(_) => Engine::MariaDb,
+        match &self.drivers {
+            Drivers::Sqlite { .. } => Engine::Sqlite,
+            Drivers::Postgres(_) => Engine::Postgres,
+            Drivers::MariaDb(_) => Engine::MariaDb,
         }
     }
 
@@ -91,28 +104,28 @@ impl Pools {
     }
 
     async fn acquire_reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
-        let driver_conn = match self {
-            Self::Sqlite { readers, file, .. } => {
+        let driver_conn = match &self.drivers {
+            Drivers::Sqlite { readers, file, .. } => {
                 file.check()?;
                 DriverConn::Sqlite(readers.acquire().await?)
             }
-            Self::Postgres(pool) => DriverConn::Postgres(pool.acquire().await?),
-            Self::MariaDb(pool) => DriverConn::MariaDb(pool.acquire().await?),
+            Drivers::Postgres(pool) => DriverConn::Postgres(pool.acquire().await?),
+            Drivers::MariaDb(pool) => DriverConn::MariaDb(pool.acquire().await?),
         };
-        Ok(Conn::new(driver_conn, timeout))
+        Ok(Conn::new(driver_conn, timeout, Arc::clone(&self.columns)))
     }
 
     /// Takes a connection for writes.
     pub(crate) fn writer(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Conn, DbError>> {
         Box::pin(async move {
-            match self {
-                Self::Sqlite { writer, file, .. } => {
+            match &self.drivers {
+                Drivers::Sqlite { writer, file, .. } => {
                     let conn = acquire_before_deadline(async { Ok(writer.acquire().await?) }).await?;
                     // Checked after the wait for the writer, which may be long.
                     file.check()?;
-                    Ok(Conn::new(DriverConn::Sqlite(conn), timeout))
+                    Ok(Conn::new(DriverConn::Sqlite(conn), timeout, Arc::clone(&self.columns)))
                 }
-                Self::Postgres(_) | Self::MariaDb(_) => self.reader(timeout).await,
+                Drivers::Postgres(_) | Drivers::MariaDb(_) => self.reader(timeout).await,
             }
         })
     }
@@ -126,15 +139,19 @@ impl Pools {
     /// file lock.
     pub(crate) fn renewal_pool(&self, timeout: Duration) -> Self {
         let session = SessionSettings { statement: timeout, lock: timeout, last_known: false };
-        match self {
-            Self::Sqlite { .. } => self.clone(),
-            Self::Postgres(pool) => {
+        match &self.drivers {
+            Drivers::Sqlite { .. } => self.clone(),
+            Drivers::Postgres(pool) => {
                 let options = with_session::<sqlx::Postgres>(persistent_pool(1, timeout), session.postgres());
-                Self::Postgres(options.connect_lazy_with((*pool.connect_options()).clone()))
+                self.with_drivers(Drivers::Postgres(
+                    options.connect_lazy_with((*pool.connect_options()).clone()),
+                ))
             }
-            Self::MariaDb(pool) => {
+            Drivers::MariaDb(pool) => {
                 let options = with_session::<sqlx::MySql>(persistent_pool(1, timeout), session.mariadb());
-                Self::MariaDb(options.connect_lazy_with((*pool.connect_options()).clone()))
+                self.with_drivers(Drivers::MariaDb(
+                    options.connect_lazy_with((*pool.connect_options()).clone()),
+                ))
             }
         }
     }
@@ -144,23 +161,25 @@ impl Pools {
     ///
     /// `statement` is the timeout of a statement.
     pub(crate) fn last_known(&self, statement: Duration) -> Option<Self> {
-        let Self::MariaDb(pool) = self else { return None };
+        let Drivers::MariaDb(pool) = &self.drivers else { return None };
         let session = SessionSettings { last_known: true, ..SessionSettings::new(statement) };
         let options = PoolOptions::<sqlx::MySql>::new()
             .max_connections(LAST_KNOWN_CONNECTIONS)
             .acquire_timeout(pool.options().get_acquire_timeout());
         let options = with_session(options, session.mariadb());
-        Some(Self::MariaDb(options.connect_lazy_with((*pool.connect_options()).clone())))
+        Some(
+            self.with_drivers(Drivers::MariaDb(options.connect_lazy_with((*pool.connect_options()).clone()))),
+        )
     }
 
     /// Returns the number of open connections and of idle ones.
     pub(crate) fn usage(&self) -> (u32, u32) {
-        let (open, idle) = match self {
-            Self::Sqlite { writer, readers, .. } => {
+        let (open, idle) = match &self.drivers {
+            Drivers::Sqlite { writer, readers, .. } => {
                 (writer.size() + readers.size(), writer.num_idle() + readers.num_idle())
             }
-            Self::Postgres(pool) => (pool.size(), pool.num_idle()),
-            Self::MariaDb(pool) => (pool.size(), pool.num_idle()),
+            Drivers::Postgres(pool) => (pool.size(), pool.num_idle()),
+            Drivers::MariaDb(pool) => (pool.size(), pool.num_idle()),
         };
         (open, u32::try_from(idle).unwrap_or(u32::MAX))
     }
@@ -174,13 +193,13 @@ impl Pools {
 
     /// Closes all connections.
     pub(crate) async fn close(&self) {
-        match self {
-            Self::Sqlite { writer, readers, .. } => {
+        match &self.drivers {
+            Drivers::Sqlite { writer, readers, .. } => {
                 readers.close().await;
                 writer.close().await;
             }
-            Self::Postgres(pool) => pool.close().await,
-            Self::MariaDb(pool) => pool.close().await,
+            Drivers::Postgres(pool) => pool.close().await,
+            Drivers::MariaDb(pool) => pool.close().await,
         }
     }
 }
@@ -210,24 +229,25 @@ pub(crate) async fn open_for_upgrade(config: &StoreConfig) -> Result<Pools, Conn
 
 async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, ConnectError> {
     let url = config.url.expose();
-    match config.url.engine() {
-        Engine::Sqlite => open_sqlite(config).await,
+    let drivers = match config.url.engine() {
+        Engine::Sqlite => open_sqlite(config).await?,
         Engine::Postgres => {
             let options = PgConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid postgresql:// URL".to_owned()))?
                 .application_name("apelora")
                 .disable_statement_logging();
             let session = SessionSettings::new(statement).postgres();
-            Ok(Pools::Postgres(open_server::<sqlx::Postgres>(config, options, session).await?))
+            Drivers::Postgres(open_server::<sqlx::Postgres>(config, options, session).await?)
         }
         Engine::MariaDb => {
             let options = MySqlConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid mysql:// URL".to_owned()))?
                 .disable_statement_logging();
             let session = SessionSettings::new(statement).mariadb();
-            Ok(Pools::MariaDb(open_server::<sqlx::MySql>(config, options, session).await?))
+            Drivers::MariaDb(open_server::<sqlx::MySql>(config, options, session).await?)
         }
-    }
+    };
+    Ok(Pools { drivers, columns: Arc::default() })
 }
 
 /// Settings that are sent to the database server for each new connection.
@@ -338,7 +358,7 @@ fn unreachable_error(
     ConnectError::Unreachable { database: config.url.to_string(), hint, cause: DatabaseMessage::new(cause) }
 }
 
-async fn open_sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
+async fn open_sqlite(config: &StoreConfig) -> Result<Drivers, ConnectError> {
     let path = config.url.path();
     create_file(&path).map_err(|(hint, error)| unreachable_error(config, hint, error))?;
     let file = SqliteConnectOptions::new()
@@ -372,7 +392,7 @@ async fn open_sqlite(config: &StoreConfig) -> Result<Pools, ConnectError> {
     let readers = persistent_pool(SQLITE_READERS, config.acquire_timeout)
         .connect_lazy_with(file.pragma("query_only", "1").row_buffer_size(SQLITE_ROWS_AHEAD));
     let file = SqliteFile::new(path).map_err(|error| unreachable_error(config, hint(), error))?;
-    Ok(Pools::Sqlite { writer, readers, file })
+    Ok(Drivers::Sqlite { writer, readers, file })
 }
 
 /// Creates the database file with owner-only permissions, if it is missing. SQLite's journal files inherit

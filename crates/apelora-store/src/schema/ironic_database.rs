@@ -2,16 +2,36 @@
 
 use sea_query::{Expr, ExprTrait, Query};
 
-use super::core_tables;
+use super::{core_tables, migrations};
 use crate::engine::{Conn, DbError, Sql};
-use crate::{ConnectError, Engine};
+use crate::{ConnectError, Engine, optional_columns};
 
-/// The revision of Ironic's schema that this program was tested with.
-const KNOWN_REVISION: &str = "9fb44677ef15";
+/// The revisions of Ironic's schema that Apelora supports, with the releases that have each.
+///
+/// Source: `db/sqlalchemy/alembic/versions` of these releases.
+const REVISIONS: [(&str, &str); 12] = [
+    ("01f21d5e5195", "24.1 (2024.1) to 26.0"),
+    ("66bd9c5604d5", "26.1 (2024.2)"),
+    ("6e9cf6acce0b", "27 or 28"),
+    ("21c48150dea9", "29 (2025.1)"),
+    ("1c14278d6e33", "30 or 31"),
+    ("3ef27505c9fb", "32 (2025.2)"),
+    ("15e9d00367b0", "33"),
+    ("9f8c7d6e5b4a", "34"),
+    ("2a3b4c5d6e7f", "35 (2026.1)"),
+    ("e2d316b60d9e", "36 or 37"),
+    ("16990309ad9d", "38"),
+    ("9fb44677ef15", "39 (2026.2)"),
+];
 
-/// Whether Apelora was tested with the given `revision` of Ironic's schema.
-pub(crate) fn is_known_revision(revision: &str) -> bool {
-    revision == KNOWN_REVISION
+/// The last revision that is too old (23.0 to 24.0), and the column of `nodes` that it added.
+///
+/// It has every column that Apelora needs, but `node_history.user` is too short for some of Keystone's ids.
+const LAST_TOO_OLD: (&str, &str) = ("aa2384fee727", "service_step");
+
+/// Returns the releases of Ironic whose schema has `revision`; `None` if it is not a supported one.
+pub(crate) fn releases_of(revision: &str) -> Option<&'static str> {
+    REVISIONS.iter().find(|(known, _)| *known == revision).map(|(_, releases)| *releases)
 }
 
 /// Ironic's tables that refer to a node. Their rows are deleted in this order, before the node.
@@ -60,19 +80,30 @@ pub(crate) async fn ironic_url(conn: &mut Conn) -> Result<Option<String>, DbErro
     Ok(conn.fetch_texts(&Query::select().column("ironic_url").from("apelora_pin").take()).await?.pop())
 }
 
-/// Fails if the database's tables lack a column that Apelora uses.
-///
-/// An unknown revision of Ironic's schema only causes a warning, because new revisions usually just add
-/// columns.
-pub(crate) async fn check_columns(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
+/// Fails if Apelora cannot work with the tables that somebody else has created.
+pub(crate) async fn check_tables(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
     let revision = revision(conn).await?;
+    if let Some(revision) = &revision {
+        let nodes = columns(conn, "nodes").await?;
+        let has = |name: &str| nodes.iter().any(|column| column == name);
+        if revision == LAST_TOO_OLD.0 || (has("provision_state") && !has(LAST_TOO_OLD.1)) {
+            return Err(ConnectError::Schema(format!(
+                "the database {database} belongs to an Ironic that is older than 2024.1 (schema revision \
+                 {revision}). Apelora needs Ironic 2024.1 (24.1) or newer. Upgrade Ironic first"
+            )));
+        }
+        if has_ironics_entry_table(conn).await? {
+            return Err(ironics_entry_table_error(database));
+        }
+    }
     for table in [core_tables::nodes(), core_tables::node_history()] {
-        if !has_table(conn, table.name).await? {
+        let existing = columns(conn, table.name).await?;
+        if existing.is_empty() {
             continue;
         }
-        let existing = columns(conn, table.name).await?;
-        let missing: Vec<&str> =
-            table.columns.iter().map(|c| c.name).filter(|c| !existing.iter().any(|t| t == c)).collect();
+        let needed =
+            table.columns.iter().map(|c| c.name).filter(|c| !optional_columns::is_optional(table.name, c));
+        let missing: Vec<&str> = needed.filter(|c| !existing.iter().any(|t| t == c)).collect();
         if !missing.is_empty() {
             let owner = match &revision {
                 Some(revision) => format!("It belongs to an Ironic at schema revision {revision}"),
@@ -80,19 +111,55 @@ pub(crate) async fn check_columns(conn: &mut Conn, database: &str) -> Result<(),
             };
             return Err(ConnectError::Schema(format!(
                 "the table {} of the database {database} lacks the columns {}. {owner}. Use a version of Apelora that \
-                 knows this schema, or another database; Ironic's schema {KNOWN_REVISION} fits",
+                 knows this schema, or another database; this one works with Ironic 2024.1 (24.1) to 39",
                 table.name,
                 missing.join(", "),
             )));
         }
     }
-    if let Some(revision) = revision.filter(|revision| !is_known_revision(revision)) {
+    Ok(())
+}
+
+/// Logs a revision of Ironic's schema that Apelora does not know. New revisions usually just add columns.
+pub(crate) async fn warn_of_unknown_revision(conn: &mut Conn) -> Result<(), DbError> {
+    if let Some(revision) = revision(conn).await?.filter(|revision| releases_of(revision).is_none()) {
         tracing::warn!(
             revision,
-            "Apelora was not tested with this revision of Ironic's schema, but all columns that it uses exist; starting"
+            "Apelora was not tested with this revision of Ironic's schema, but all columns that it needs exist; starting"
         );
     }
     Ok(())
+}
+
+/// Whether there is a table `node_maintenance` that Apelora did not create.
+///
+/// Ironic plans a table of that name. Apelora's has the column `flag_cleared`, unless its schema is older than that
+/// column, or the upgrade was interrupted. The table of migrations alone cannot tell: an interrupted removal has
+/// dropped it, and on MariaDB an interrupted upgrade may not have recorded the table yet.
+pub(crate) async fn has_ironics_entry_table(conn: &mut Conn) -> Result<bool, DbError> {
+    // The order of these reads keeps the answer right while another process upgrades the schema.
+    if !has_table(conn, "node_maintenance").await? {
+        return Ok(false);
+    }
+    let is_early_form = if conn.engine() == Engine::MariaDb {
+        // Ironic gives no table this collation.
+        let query = "SELECT table_name FROM information_schema.tables WHERE table_schema = database() \
+                     AND table_name = 'node_maintenance' AND table_collation = 'utf8mb4_nopad_bin'";
+        !conn.fetch_texts(Sql::plain(query)).await?.is_empty()
+    } else {
+        let versions = migrations::ENTRIES_SINCE..migrations::REPAIRS_SINCE;
+        migrations::current(conn).await?.is_some_and(|(version, _)| versions.contains(&version))
+    };
+    Ok(!is_early_form
+        && !columns(conn, "node_maintenance").await?.iter().any(|column| column == "flag_cleared"))
+}
+
+pub(crate) fn ironics_entry_table_error(database: &str) -> ConnectError {
+    ConnectError::Schema(format!(
+        "the database {database} has a table node_maintenance that Apelora did not create, so this Ironic has typed \
+         maintenance of its own. Apelora needs that name for its entries, and neither uses nor drops Ironic's table. \
+         Use Ironic's own typed maintenance"
+    ))
 }
 
 pub(super) async fn has_table(conn: &mut Conn, name: &str) -> Result<bool, DbError> {
@@ -117,7 +184,8 @@ pub(crate) async fn tables(conn: &mut Conn) -> Result<Vec<String>, DbError> {
     conn.fetch_texts(&select).await
 }
 
-async fn columns(conn: &mut Conn, table: &str) -> Result<Vec<String>, DbError> {
+/// Returns the names of a table's columns; none if there is no such table.
+pub(crate) async fn columns(conn: &mut Conn, table: &str) -> Result<Vec<String>, DbError> {
     let mut select = Query::select();
     match conn.engine() {
         Engine::Sqlite => {

@@ -112,6 +112,9 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     },
 ];
 
+/// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.
+pub(super) const ENTRIES_SINCE: u32 = 2;
+
 /// The first schema version that supports sharing the database with a running Ironic.
 pub(crate) const REPAIRS_SINCE: u32 = 7;
 

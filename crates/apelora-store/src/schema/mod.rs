@@ -12,8 +12,9 @@ mod upgrade;
 pub(crate) use core_tables::MAINTENANCE_INDEX;
 pub(crate) use fencing_tables::LEASE_NAME;
 pub(crate) use migrations::{REPAIRS_SINCE, status};
-pub(crate) use upgrade::{check_server, upgrade};
+pub(crate) use upgrade::{check_server, own_tables, upgrade};
 
 pub(crate) use ironic_database::{
-    AdoptedTables, adopted_tables, check_columns, ironic_url, is_known_revision, revision, tables,
+    AdoptedTables, adopted_tables, check_tables, columns, has_ironics_entry_table, ironic_url,
+    ironics_entry_table_error, releases_of, revision, tables, warn_of_unknown_revision,
 };

@@ -111,6 +111,12 @@ pub(super) fn create_tables(engine: Engine, tables: &[TableDef]) -> Vec<String> 
     tables.iter().flat_map(|table| table.create_statements(engine)).collect()
 }
 
+/// Returns the name of the table that `statement` creates, if it comes from [`TableDef::create_statements`].
+pub(super) fn created_table(statement: &str) -> Option<&str> {
+    let (name, _) = statement.strip_prefix("CREATE TABLE IF NOT EXISTS ")?.split_once(' ')?;
+    Some(name.trim_matches(['`', '"']))
+}
+
 /// Returns the statement that creates an index if it is missing.
 pub(super) fn create_index(engine: Engine, table: &str, name: &str, columns: &[&str]) -> String {
     let columns = quote_list(engine, columns);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::migrations::{self, MIGRATIONS, Migration};
-use super::table_sql::create_tables;
+use super::table_sql::{create_tables, created_table};
 use super::{core_tables, ironic_database};
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql};
 use crate::{ConnectError, Engine, random};
@@ -28,10 +28,10 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
         return upgrade_sqlite(conn, up_to, database).await;
     }
     check_server(&mut conn, database).await?;
+    ironic_database::check_tables(&mut conn, database).await?;
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
-    ironic_database::check_columns(&mut conn, database).await?;
     create_migration_tables(&mut conn).await?;
     let holder = random::holder_id();
     for _ in 0..LOCK_ATTEMPTS {
@@ -58,11 +58,11 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
 
 /// Upgrades an SQLite file in one transaction, which also locks out other processes.
 async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<(), ConnectError> {
+    ironic_database::check_tables(&mut conn, database).await?;
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
     conn.begin().await?;
-    ironic_database::check_columns(&mut conn, database).await?;
     for statement in core_tables::migration().create_statements(Engine::Sqlite) {
         conn.run(statement).await?;
     }
@@ -76,6 +76,7 @@ async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<()
 /// Applies migrations under the upgrade lock. Returns `false` if another process took the lock over.
 async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32) -> Result<bool, DbError> {
     let current = migrations::current(lock).await?.map_or(0, |(version, _)| version);
+    let is_ironics = ironic_database::revision(lock).await?.is_some();
     for migration in pending(current, up_to) {
         let mut conn = pools.writer(None).await?;
         match conn.engine() {
@@ -91,7 +92,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
             }
             // MariaDB: each schema change commits by itself.
             engine => {
-                for statement in (migration.statements)(engine) {
+                for statement in statements(&mut conn, migration).await? {
                     if conn.execute(renew_lock(engine, holder)).await? == 0 {
                         return Ok(false);
                     }
@@ -100,13 +101,34 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
                 conn.execute(migrations::record(engine, migration)).await?;
             }
         }
-        tracing::info!(version = migration.version, name = migration.name, "migration applied");
+        if is_ironics {
+            // Most migrations are about the cluster, and mean nothing to a site that runs Ironic.
+            tracing::debug!(version = migration.version, name = migration.name, "migration applied");
+        } else {
+            tracing::info!(version = migration.version, name = migration.name, "migration applied");
+        }
     }
     Ok(true)
 }
 
+/// Returns the statements of a migration. Ironic's own tables get nothing, not even an index that they lack.
+async fn statements(conn: &mut Conn, migration: &Migration) -> Result<Vec<String>, DbError> {
+    let is_left_to_ironic = migration.version < migrations::ENTRIES_SINCE
+        && ironic_database::revision(conn).await?.is_some()
+        && ironic_database::has_table(conn, "node_history").await?;
+    Ok(if is_left_to_ironic { Vec::new() } else { (migration.statements)(conn.engine()) })
+}
+
+/// Returns the names of all tables that an upgrade adds to Ironic's database, with the table of migrations first.
+pub(crate) fn own_tables(engine: Engine) -> Vec<String> {
+    let added = MIGRATIONS.iter().filter(|migration| migration.version >= migrations::ENTRIES_SINCE);
+    let mut statements = create_tables(engine, &[core_tables::migration(), core_tables::migration_lock()]);
+    statements.extend(added.flat_map(|migration| (migration.statements)(engine)));
+    statements.iter().filter_map(|statement| created_table(statement)).map(str::to_owned).collect()
+}
+
 async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
-    for statement in (migration.statements)(conn.engine()) {
+    for statement in statements(conn, migration).await? {
         match conn.run(statement).await {
             // SQLite has no `ADD COLUMN IF NOT EXISTS`.
             Err(error) if conn.engine() == Engine::Sqlite && error.to_string().contains(DUPLICATE_COLUMN) => {

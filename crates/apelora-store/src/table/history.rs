@@ -11,12 +11,17 @@ use time::PrimitiveDateTime;
 use super::CHUNK_SIZE;
 use super::paging::{Position, SortKey, paginate};
 use crate::engine::{Conn, DbError};
+use crate::optional_columns::AbsentColumns;
 use crate::{Cell, CellKind, HistoryColumn, HistoryQuery, HistoryRecord};
 
 const TABLE: &str = "node_history";
 const AUTHORS: &str = "apelora_history_author";
-/// The object version that Ironic expects in each row. Ironic cannot list rows without it.
-const VERSION: &str = "1.3";
+/// The object version of new rows: the first, which every supported release of Ironic knows.
+///
+/// Ironic cannot list rows without a version, or with one that is newer than its own. The schema does not tell which
+/// that is, because during an upgrade the old services keep running on the new schema. A newer Ironic reads all
+/// columns of such a row.
+const VERSION: &str = "1.0";
 
 const COLUMNS: [(&str, CellKind); 12] = [
     ("uuid", CellKind::Text),
@@ -33,43 +38,53 @@ const COLUMNS: [(&str, CellKind); 12] = [
     ("duration_seconds", CellKind::Int),
 ];
 
+/// The columns that [`values`] fills.
+const WRITTEN: [&str; 13] = [
+    "uuid",
+    "node_id",
+    "conductor",
+    "event_type",
+    "severity",
+    "event",
+    "user",
+    "project",
+    "state",
+    "target_provision_state",
+    "duration_seconds",
+    "version",
+    "created_at",
+];
+
+fn values(node_id: i64, e: &HistoryEvent) -> [Expr; WRITTEN.len()] {
+    [
+        e.uuid.to_string().into(),
+        node_id.into(),
+        e.conductor.clone().into(),
+        HistoryEvent::EVENT_TYPE.into(),
+        HistoryEvent::SEVERITY.into(),
+        e.event.clone().into(),
+        e.user.clone().into(),
+        e.project.clone().into(),
+        e.state.clone().into(),
+        e.target_provision_state.clone().into(),
+        e.duration_seconds.into(),
+        VERSION.into(),
+        e.at.into(),
+    ]
+}
+
 /// Inserts records into a node's history.
 pub(crate) async fn insert(conn: &mut Conn, node_id: i64, events: &[HistoryEvent]) -> Result<(), DbError> {
+    let absent = AbsentColumns::of(conn).await?;
+    let exists = |column: &str| !absent.contains(TABLE, column);
     for events in events.chunks(CHUNK_SIZE) {
         let mut records = Query::insert();
-        records.into_table(TABLE).columns([
-            "uuid",
-            "node_id",
-            "conductor",
-            "event_type",
-            "severity",
-            "event",
-            "user",
-            "project",
-            "state",
-            "target_provision_state",
-            "duration_seconds",
-            "version",
-            "created_at",
-        ]);
+        records.into_table(TABLE).columns(WRITTEN.into_iter().filter(|column| exists(column)));
         let mut authors = Query::insert();
         authors.into_table(AUTHORS).columns(["history_uuid", "node_id", "visible_from"]);
         for e in events {
-            records.values([
-                e.uuid.to_string().into(),
-                node_id.into(),
-                e.conductor.clone().into(),
-                HistoryEvent::EVENT_TYPE.into(),
-                HistoryEvent::SEVERITY.into(),
-                e.event.clone().into(),
-                e.user.clone().into(),
-                e.project.clone().into(),
-                e.state.clone().into(),
-                e.target_provision_state.clone().into(),
-                e.duration_seconds.into(),
-                VERSION.into(),
-                e.at.into(),
-            ])?;
+            let cells = WRITTEN.into_iter().zip(values(node_id, e));
+            records.values(cells.filter(|(column, _)| exists(column)).map(|(_, value)| value))?;
             authors.values([
                 e.uuid.to_string().into(),
                 node_id.into(),
@@ -82,9 +97,10 @@ pub(crate) async fn insert(conn: &mut Conn, node_id: i64, events: &[HistoryEvent
     Ok(())
 }
 
-fn select(node_id: i64) -> SelectStatement {
+fn select(node_id: i64, absent: AbsentColumns) -> SelectStatement {
     let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE).and_where(Expr::col("node_id").eq(node_id));
+    select.exprs(COLUMNS.map(|(name, _)| absent.expr(TABLE, name)));
+    select.from(TABLE).and_where(Expr::col("node_id").eq(node_id));
     select
 }
 
@@ -144,7 +160,10 @@ pub(crate) async fn list(
     node_id: i64,
     query: &HistoryQuery,
 ) -> Result<Option<Vec<HistoryRecord>>, DbError> {
+    let absent = AbsentColumns::of(conn).await?;
     let (column, direction) = query.sort;
+    // An absent column is null in every row, so the primary key decides alone.
+    let column = if absent.contains(TABLE, column.name()) { HistoryColumn::Id } else { column };
     let kind = match column {
         HistoryColumn::Id | HistoryColumn::DurationSeconds => CellKind::Int,
         HistoryColumn::CreatedAt | HistoryColumn::UpdatedAt => CellKind::Time,
@@ -166,7 +185,7 @@ pub(crate) async fn list(
             Some(Position { id: *id, key: key.clone() })
         }
     };
-    let mut select = select(node_id);
+    let mut select = select(node_id, absent);
     paginate(conn.engine(), &mut select, sort, after.as_ref(), query.limit);
     fetch(conn, &select).await.map(Some)
 }
@@ -177,7 +196,8 @@ pub(crate) async fn read(
     node_id: i64,
     uuid: &str,
 ) -> Result<Option<HistoryRecord>, DbError> {
-    let select = select(node_id).and_where(Expr::col("uuid").eq(uuid)).take();
+    let absent = AbsentColumns::of(conn).await?;
+    let select = select(node_id, absent).and_where(Expr::col("uuid").eq(uuid)).take();
     Ok(fetch(conn, &select).await?.pop())
 }
 

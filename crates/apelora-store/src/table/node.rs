@@ -7,19 +7,23 @@ use time::PrimitiveDateTime;
 use super::paging::{Position, SortKey, paginate};
 use crate::engine::{Conn, DbError, ErrorClass, value};
 use crate::node_row::Layout;
+use crate::optional_columns::AbsentColumns;
 use crate::{
     Cell, CellKind, Conflict, Engine, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery, NodeRow,
 };
 
-/// The object version that Ironic expects in each row. Ironic refuses rows without it.
-const VERSION: &str = "1.44";
+const TABLE: &str = "nodes";
+/// The object version of new rows: that of Ironic 2024.1, which every supported release knows.
+///
+/// Ironic refuses a row without a version, or with one that is newer than its own.
+const VERSION: &str = "1.40";
 
 fn col(column: NodeColumn) -> Expr {
     Expr::col(column.name())
 }
 
-fn select(columns: &[NodeColumn]) -> SelectStatement {
-    Query::select().columns(columns.iter().map(|c| c.name())).from("nodes").take()
+fn select(columns: &[NodeColumn], absent: AbsentColumns) -> SelectStatement {
+    Query::select().exprs(columns.iter().map(|c| absent.expr(TABLE, c.name()))).from(TABLE).take()
 }
 
 fn has_key(key: &NodeKey) -> SimpleExpr {
@@ -49,19 +53,22 @@ pub(crate) async fn read(
     let layout = Layout::new(columns);
     // SQL needs at least one column.
     let columns = if layout.columns().is_empty() { &[NodeColumn::Id] } else { layout.columns() };
-    let select = select(columns).and_where(has_key(key)).take();
+    let absent = AbsentColumns::of(conn).await?;
+    let select = select(columns, absent).and_where(has_key(key)).take();
     Ok(fetch(conn, &select, columns).await?.pop())
 }
 
 /// Locks a node and reads every column.
 pub(crate) async fn lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<NodeRow>, DbError> {
-    let select = select(NodeColumn::ALL).and_where(has_key(key)).lock(LockType::Update).take();
+    let absent = AbsentColumns::of(conn).await?;
+    let select = select(NodeColumn::ALL, absent).and_where(has_key(key)).lock(LockType::Update).take();
     Ok(fetch(conn, &select, NodeColumn::ALL).await?.pop())
 }
 
 /// Like [`lock`], but returns `None` if another transaction holds the lock.
 pub(crate) async fn try_lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<NodeRow>, DbError> {
-    let select = select(NodeColumn::ALL)
+    let absent = AbsentColumns::of(conn).await?;
+    let select = select(NodeColumn::ALL, absent)
         .and_where(has_key(key))
         .lock_with_behavior(LockType::Update, LockBehavior::SkipLocked)
         .take();
@@ -76,7 +83,8 @@ pub(crate) async fn lock_all(
     ids: &[i64],
     skip_locked: bool,
 ) -> Result<Vec<NodeRow>, DbError> {
-    let mut select = select(NodeColumn::ALL);
+    let absent = AbsentColumns::of(conn).await?;
+    let mut select = select(NodeColumn::ALL, absent);
     select
         .and_where(col(NodeColumn::Id).is_in(ids.iter().copied()))
         .order_by(NodeColumn::Id.name(), Order::Asc);
@@ -89,17 +97,24 @@ pub(crate) async fn lock_all(
 }
 
 /// Builds the query for a page of nodes.
-pub(crate) fn select_page(engine: Engine, query: &NodeQuery, after: Option<&Position>) -> SelectStatement {
-    let mut select = select(&query.columns);
+fn select_page(
+    engine: Engine,
+    absent: AbsentColumns,
+    query: &NodeQuery,
+    after: Option<&Position>,
+) -> SelectStatement {
+    let mut select = select(&query.columns, absent);
     for filter in &query.filters {
-        select.cond_where(condition(engine, filter));
+        select.cond_where(condition(engine, absent, filter));
     }
-    paginate(engine, &mut select, sort_key(query), after, query.limit);
+    paginate(engine, &mut select, sort_key(absent, query), after, query.limit);
     select
 }
 
-fn sort_key(query: &NodeQuery) -> SortKey {
+fn sort_key(absent: AbsentColumns, query: &NodeQuery) -> SortKey {
     let (column, direction) = query.sort;
+    // An absent column is null in every row, so the primary key decides alone.
+    let column = if absent.contains(TABLE, column.name()) { NodeColumn::Id } else { column };
     let nullable = !matches!(column, NodeColumn::Id | NodeColumn::ConductorGroup | NodeColumn::Protected);
     SortKey { column: column.name(), kind: column.kind(), nullable, direction }
 }
@@ -120,18 +135,21 @@ pub(crate) async fn list(conn: &mut Conn, query: &NodeQuery) -> Result<Option<Ve
     let layout = Layout::new(&query.columns);
     let columns = if layout.columns().is_empty() { vec![NodeColumn::Id] } else { layout.columns().to_vec() };
     let query = NodeQuery { columns, ..query.clone() };
-    let select = select_page(conn.engine(), &query, after.as_ref());
+    let absent = AbsentColumns::of(conn).await?;
+    let select = select_page(conn.engine(), absent, &query, after.as_ref());
     Ok(Some(fetch(conn, &select, &query.columns).await?))
 }
 
 /// Returns the SQL query plan for one page of nodes. An unknown pagination marker is ignored.
 pub(crate) async fn explain(conn: &mut Conn, query: &NodeQuery) -> Result<String, DbError> {
     let after = marker_position(conn, query).await?.flatten();
-    let select = select_page(conn.engine(), query, after.as_ref());
+    let absent = AbsentColumns::of(conn).await?;
+    let select = select_page(conn.engine(), absent, query, after.as_ref());
     super::explain(conn, &select).await
 }
 
-fn condition(engine: Engine, filter: &NodeFilter) -> Cond {
+fn condition(engine: Engine, absent: AbsentColumns, filter: &NodeFilter) -> Cond {
+    let col = |column: NodeColumn| absent.expr(TABLE, column.name());
     match filter {
         NodeFilter::Equals(column, Cell::Null) | NodeFilter::IsNull(column) => {
             Cond::all().add(col(*column).is_null())
@@ -154,10 +172,13 @@ fn condition(engine: Engine, filter: &NodeFilter) -> Cond {
             }
             any
         }
+        NodeFilter::Contains(column, _) if absent.contains(TABLE, column.name()) => {
+            Cond::all().add(always_false())
+        }
         NodeFilter::Contains(column, substring) => Cond::all().add(engine.contains(column.name(), substring)),
         NodeFilter::Any(filters) if filters.is_empty() => Cond::all().add(always_false()),
         NodeFilter::Any(filters) => {
-            filters.iter().fold(Cond::any(), |any, filter| any.add(condition(engine, filter)))
+            filters.iter().fold(Cond::any(), |any, filter| any.add(condition(engine, absent, filter)))
         }
     }
 }
@@ -175,6 +196,12 @@ fn plan_cells(plan: &Plan) -> [(NodeColumn, Cell); 3] {
     ]
 }
 
+/// Returns the cells of the columns that exist. [`AbsentColumns::check`] tells whether that loses a value.
+async fn storable_cells(conn: &mut Conn, fields: &NodePatch) -> Result<Vec<(NodeColumn, Cell)>, DbError> {
+    let absent = AbsentColumns::of(conn).await?;
+    Ok(fields.cells().iter().filter(|(column, _)| !absent.contains(TABLE, column.name())).cloned().collect())
+}
+
 /// Inserts a node. Columns without a value get the table's default.
 pub(crate) async fn insert(
     conn: &mut Conn,
@@ -182,7 +209,7 @@ pub(crate) async fn insert(
     plan: Option<&Plan>,
     at: PrimitiveDateTime,
 ) -> Result<(), DbError> {
-    let mut cells = fields.cells().to_vec();
+    let mut cells = storable_cells(conn, fields).await?;
     cells.extend(plan.map(plan_cells).into_iter().flatten());
     if plan.is_none() {
         cells.push((NodeColumn::Maintenance, Cell::Bool(false)));
@@ -190,7 +217,7 @@ pub(crate) async fn insert(
     cells.push((NodeColumn::Version, VERSION.into()));
     cells.push((NodeColumn::CreatedAt, at.into()));
     let mut insert = Query::insert();
-    insert.into_table("nodes").columns(cells.iter().map(|(c, _)| c.name()));
+    insert.into_table(TABLE).columns(cells.iter().map(|(c, _)| c.name()));
     insert.values(cells.iter().map(|(c, cell)| value(cell, c.kind()).into()))?;
     conn.execute(&insert).await.map(drop)
 }
@@ -203,11 +230,11 @@ pub(crate) async fn update(
     plan: Option<&Plan>,
     at: PrimitiveDateTime,
 ) -> Result<(), DbError> {
-    let mut cells = fields.cells().to_vec();
+    let mut cells = storable_cells(conn, fields).await?;
     cells.extend(plan.map(plan_cells).into_iter().flatten());
     cells.push((NodeColumn::UpdatedAt, at.into()));
     let mut update = Query::update();
-    update.table("nodes").values(cells.iter().map(|(c, cell)| (c.name(), value(cell, c.kind()).into())));
+    update.table(TABLE).values(cells.iter().map(|(c, cell)| (c.name(), value(cell, c.kind()).into())));
     update.and_where(col(NodeColumn::Id).eq(id(row)));
     conn.execute(&update).await?;
     for (column, cell) in cells {

@@ -12,7 +12,7 @@ use crate::lab::{
 use crate::schema::{catalogue, ironic_schema};
 
 /// Runs a test on each database engine that Ironic supports.
-async fn on_ironics_engines<F: Future<Output = ()>>(test: impl Fn(SharedLab) -> F) {
+pub async fn on_ironics_engines<F: Future<Output = ()>>(test: impl Fn(SharedLab) -> F) {
     for engine in [Engine::Sqlite, Engine::MariaDb] {
         on_engine(engine, &test).await;
     }
@@ -43,7 +43,7 @@ async fn an_adopted_database_is_given_back_as_it_was() {
         let found = Store::inspect_ironic(&lab.config).await.unwrap();
         assert_eq!((found.nodes, found.in_maintenance, found.has_guard), (3, 2, false));
         assert_eq!(found.missing_drivers, [("ipmi".to_owned(), 3)]);
-        assert!(found.is_known_revision && found.missing_rights.is_empty(), "{found:?}");
+        assert!(found.releases == Some("39 (2026.2)") && found.missing_rights.is_empty(), "{found:?}");
         assert_eq!(catalogue(&lab).await, before, "looking changes nothing");
 
         for round in 0..2 {
@@ -88,12 +88,12 @@ async fn a_later_schema_of_ironic_is_judged_by_its_columns() {
         lab.sql(&ironic_schema(lab.engine)).await;
         lab.sql("INSERT INTO alembic_version VALUES ('000000000000')").await;
         lab.sql("ALTER TABLE nodes ADD COLUMN later VARCHAR(9)").await;
-        assert!(!Store::inspect_ironic(&lab.config).await.unwrap().is_known_revision);
+        assert_eq!(Store::inspect_ironic(&lab.config).await.unwrap().releases, None);
         lab.store().await.close().await;
-        lab.sql("ALTER TABLE node_history DROP COLUMN duration_seconds").await;
+        lab.sql("ALTER TABLE node_history DROP COLUMN severity").await;
         let refused = Store::connect(&lab.config).await.unwrap_err().to_string();
         assert!(refused.contains("table node_history"), "{refused}");
-        assert!(refused.contains("lacks the columns duration_seconds. It belongs to an Ironic"), "{refused}");
+        assert!(refused.contains("lacks the columns severity. It belongs to an Ironic"), "{refused}");
     })
     .await;
 }

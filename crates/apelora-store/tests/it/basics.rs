@@ -41,7 +41,7 @@ async fn a_node_is_made_read_changed_and_removed() {
         assert_eq!(row.time(NodeColumn::CreatedAt), Some(START));
         assert_eq!(row.time(NodeColumn::ProvisionUpdatedAt), Some(START));
         assert_eq!(row.get(NodeColumn::UpdatedAt), &Cell::Null);
-        assert_eq!(row.text(NodeColumn::Version), Some("1.44"));
+        assert_eq!(row.text(NodeColumn::Version), Some("1.40"));
         assert_eq!(row.text(NodeColumn::ConductorGroup), Some(""));
         assert_eq!(row.int(NodeColumn::ChassisId), Some(7));
         for (column, value) in [
@@ -154,7 +154,7 @@ async fn entries_flag_reason_history_and_audit_go_together() {
         assert_eq!(history[0].author_visible_from, Some(Scope::System));
         assert_eq!(history[0].event_type.as_deref(), Some("maintenance"));
         assert_eq!(history[0].conductor.as_deref(), Some("lab"));
-        assert_eq!(lab.texts("SELECT version FROM node_history").await, ["1.3"; 6]);
+        assert_eq!(lab.texts("SELECT version FROM node_history").await, ["1.0"; 6]);
         let record = store.history_record(&uuid, &history[2].uuid).await.unwrap();
         assert_eq!(record.as_ref(), Some(&history[2]));
         let other = make_node(&store, "n2").await;

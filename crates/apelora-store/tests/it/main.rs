@@ -10,6 +10,7 @@ mod beside_ironic;
 mod commit;
 mod concurrency;
 mod foreign_rows;
+mod ironic_releases;
 mod lab;
 mod leader;
 mod messages;

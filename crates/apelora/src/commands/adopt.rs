@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::{ConnectionLimits, Endpoint, Method, Network, Peer, Request, Trust};
-use apelora_store::{IronicDatabase, Store};
+use apelora_store::{IronicDatabase, Removal, Store};
 use serde_json::{Value, json};
 use time::PrimitiveDateTime;
 use tokio::time::Instant;
@@ -47,13 +47,15 @@ async fn adopt(
         "database": config.database.database_url.to_string(),
         "ironic_url": url,
         "schema_revision": ironic.revision,
+        "releases": ironic.releases,
         "nodes": ironic.nodes,
         "in_maintenance": ironic.in_maintenance,
         "warnings": warnings,
         "changed": !dry_run,
     });
+    let release = ironic.releases.map(|releases| format!(", release {releases}")).unwrap_or_default();
     print_message(&format!(
-        "database  {}\nIronic    {url}, schema revision {}\nnodes     {}, {} in maintenance",
+        "database  {}\nIronic    {url}, schema revision {}{release}\nnodes     {}, {} in maintenance",
         config.database.database_url, ironic.revision, ironic.nodes, ironic.in_maintenance
     ));
     for warning in &warnings {
@@ -123,20 +125,25 @@ fn guard_text(has_guard: bool, guard_error: Option<&str>) -> String {
 
 async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result<(), CommandError> {
     let store_config = config.database.store_config();
-    let ironic = Store::inspect_ironic(&store_config).await?;
+    let removal = Store::inspect_removal(&store_config).await?;
     let mut json = json!({
         "database": config.database.database_url.to_string(),
-        "in_maintenance": ironic.in_maintenance,
+        "in_maintenance": removal.in_maintenance,
+        "legal_holds": removal.legal_holds,
+        "running_windows": removal.running_windows,
+        "planned_windows": removal.planned_windows,
         "changed": !dry_run,
     });
     if dry_run {
-        let text = "Nothing was changed. Without --dry-run, this would remove the tables node_maintenance and apelora_* with the \
-                    audit trail, and Apelora's triggers and index on nodes. Nodes would stay in maintenance with their \
-                    reasons. First stop all servers and workers of Apelora.";
-        return print(format, text, &json);
+        let text = format!(
+            "Nothing was changed. Without --dry-run, this would remove Apelora's tables, and its triggers and index on \
+             nodes. Nodes would stay in maintenance with their reasons. First stop all servers and workers of Apelora.\n\
+             This would be lost:\n{}",
+            losses_text(&removal)
+        );
+        return print(format, &text, &json);
     }
-    let status = Store::status(&store_config).await?;
-    if status.usable {
+    if removal.is_usable {
         print_message("Reconciling flags and entries…");
         let store = Store::connect(&store_config).await?;
         db::backfill_and_close(store, config).await?;
@@ -144,24 +151,47 @@ async fn undo(config: &DatabaseOptions, dry_run: bool, format: Format) -> Result
     print_message("Removing Apelora's tables…");
     let faults_cleared = Store::remove_from_ironic(&store_config).await?;
     json["faults_emptied"] = faults_cleared.into();
-    let mut text = "Everything that Apelora added is removed. Nodes stay in maintenance, with their reasons. To end that, run \
-                    `openstack baremetal node maintenance unset`."
-        .to_owned();
+    let mut text = format!(
+        "Everything that Apelora added is removed. Nodes stay in maintenance, with their reasons. To end that, run \
+         `openstack baremetal node maintenance unset`.\nThis is lost:\n{}",
+        losses_text(&removal)
+    );
     if faults_cleared > 0 {
         text.push_str(&format!(
-            "\n{faults_cleared} of them had a fault and a person's hold. Their field `fault` was cleared. Otherwise Ironic would end \
+            "\n{faults_cleared} nodes had a fault and a person's hold. Their field `fault` was cleared. Otherwise Ironic would end \
              the maintenance when the fault is over."
         ));
     }
     print(format, &text, &json)
 }
 
+/// Lists what goes with Apelora's tables.
+fn losses_text(removal: &Removal) -> String {
+    let mut text = "* the audit trail, and the authors and references of all holds: one `maintenance unset` ends them all, \
+                    and a power lock stops nothing"
+        .to_owned();
+    for (count, what, consequence) in [
+        (removal.legal_holds, "legal hold", "the text is gone, and the node can be cleaned or deleted"),
+        (removal.running_windows, "running window", "the node stays in maintenance after the planned end"),
+        (removal.planned_windows, "planned window", "the maintenance does not start"),
+    ] {
+        if count > 0 {
+            let plural = if count == 1 { "" } else { "s" };
+            text.push_str(&format!("\n* {count} {what}{plural}: {consequence}"));
+        }
+    }
+    if removal.keeps_entry_table {
+        text.push_str("\nThe table node_maintenance is Ironic's own, and stays.");
+    }
+    text
+}
+
 /// Returns warnings about non-fatal problems found in Ironic's database.
 fn warnings(ironic: &IronicDatabase, now: PrimitiveDateTime) -> Vec<String> {
     let mut warnings = Vec::new();
-    if !ironic.is_known_revision {
+    if ironic.releases.is_none() {
         warnings.push(format!(
-            "Apelora was not tested with Ironic's schema revision {}, but all columns that it uses exist",
+            "Apelora was not tested with Ironic's schema revision {}, but all columns that it needs exist",
             ironic.revision
         ));
     }
@@ -242,7 +272,7 @@ mod tests {
         let now = datetime!(2026-11-30 04:00:00);
         let mut ironic = IronicDatabase {
             revision: "9fb44677ef15".to_owned(),
-            is_known_revision: true,
+            releases: Some("39 (2026.2)"),
             nodes: 500,
             in_maintenance: 12,
             missing_drivers: Vec::new(),
@@ -254,7 +284,7 @@ mod tests {
         };
         assert_eq!(warnings(&ironic, now), Vec::<String>::new());
         ironic.revision = "later".to_owned();
-        ironic.is_known_revision = false;
+        ironic.releases = None;
         ironic.missing_drivers = vec![("ipmi".to_owned(), 3)];
         ironic.stores_all_characters = false;
         ironic.missing_rights = vec!["INDEX".to_owned(), "DROP".to_owned()];
@@ -269,6 +299,15 @@ mod tests {
         ] {
             assert!(warnings.contains(words), "{words} in {warnings}");
         }
+    }
+
+    #[test]
+    fn an_undo_names_the_legal_holds_and_windows_that_there_are() {
+        assert_eq!(losses_text(&Removal::default()).lines().count(), 1);
+        let removal = Removal { legal_holds: 1, planned_windows: 40, ..Removal::default() };
+        let text = losses_text(&removal);
+        let counted: Vec<_> = text.lines().skip(1).filter_map(|line| line.split(':').next()).collect();
+        assert_eq!(counted, ["* 1 legal hold", "* 40 planned windows"]);
     }
 
     #[test]

@@ -103,6 +103,37 @@ fn a_hold_beside_a_running_ironic_stays_in_force() {
 }
 
 #[test]
+fn an_undo_counts_the_legal_holds_and_windows_that_are_lost() {
+    let dir = ironic();
+    let adopt = |arguments: &[&str]| run(dir.path(), &[], &[&["adopt"], &DATABASE[..], arguments].concat());
+    assert!(adopt(&IRONIC).err.contains("schema revision 9fb44677ef15, release 39 (2026.2)"));
+    let columns = "uuid, node_id, type, scope, asserted_by, asserted_by_project, asserted_at, reference";
+    let values = |entry_type: &str| {
+        format!("uuid, id, '{entry_type}', 'system', 'anna', '', '2026-11-30 04:00:00', 'CASE-7'")
+    };
+    sql(
+        dir.path(),
+        &format!(
+            "INSERT INTO node_maintenance ({columns}) SELECT {} FROM nodes WHERE name = 'n2'; \
+             INSERT INTO apelora_window ({columns}, node_uuid, starts_at) \
+             SELECT {}, uuid, '2099-01-01 00:00:00' FROM nodes",
+            values("legal_hold"),
+            values("scheduled_window")
+        ),
+    );
+    let json = adopt(&["--undo", "--dry-run", "--format", "json"]).json();
+    let counts = ["legal_holds", "running_windows", "planned_windows"].map(|name| json[name].as_u64());
+    assert_eq!(counts, [Some(1), Some(0), Some(2)]);
+    for arguments in [&["--undo", "--dry-run"][..], &["--undo"]] {
+        let said = adopt(arguments);
+        assert!(
+            said.out.contains("* 1 legal hold: ") && said.out.contains("* 2 planned windows: "),
+            "{said:?}"
+        );
+    }
+}
+
+#[test]
 fn the_history_of_an_ironic_is_not_cleaned_up() {
     let dir = ironic();
     assert_eq!(run(dir.path(), &[], &[&["adopt"], &DATABASE[..], &IRONIC[..]].concat()).code, 0);
