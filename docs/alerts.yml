@@ -221,13 +221,13 @@ groups:
           description: "Apelora sets the flags again each time. `apelora audit list --action maintenance.reconciled --newest-first --limit 20` names the nodes."
 
       - alert: ApeloraHoldOverdue
-        expr: sum(max by (type, scope) (apelora_maintenance_entries_overdue)) > 0
+        expr: sum(max by (type) (apelora_maintenance_entries_overdue{scope="system"})) > 0
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} holds are past their planned end"
-          description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask for a release, or for a later `--until`."
+          summary: "{{ $value }} holds of operators are past their planned end"
+          description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask whether the work is done."
 
       # A legal hold is meant to last.
       - alert: ApeloraHoldForgotten

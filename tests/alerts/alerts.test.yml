@@ -383,8 +383,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: "2 holds are past their planned end"
-              description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask for a release, or for a later `--until`."
+              summary: "2 holds of operators are past their planned end"
+              description: "`apelora node maintenance list --all-nodes --overdue` names them and their authors. Ask whether the work is done."
       - alertname: ApeloraHoldForgotten
         eval_time: 25m
         exp_alerts:

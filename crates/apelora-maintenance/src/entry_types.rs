@@ -118,6 +118,11 @@ pub fn locks_power(name: &str) -> bool {
     find(name).is_some_and(|t| t.locks_power)
 }
 
+/// Whether the author of an entry of the type `name` can change it by asserting it again.
+pub fn is_amendable(name: &str, has_reference: bool) -> bool {
+    has_reference || name == SCHEDULED_WINDOW || locks_power(name)
+}
+
 /// The names of the types whose entries prevent power-offs.
 pub fn power_locking_names() -> Vec<String> {
     TYPES.iter().filter(|t| t.locks_power).map(|t| t.name.to_owned()).collect()

@@ -66,6 +66,12 @@ pub enum FieldProblem {
         "The window {0} has started, so its from cannot change. Leave from out, or release the window first"
     )]
     WindowHasStarted(Uuid),
+    /// The request has another reason and other times than the given window, and no reference links the two.
+    #[error(
+        "These times overlap your window {0}, which has another reason. For other work, give a reference. To change that \
+         window, change its reason and its times one after the other"
+    )]
+    OverlapsOtherWork(Uuid),
     /// The node has the most planned windows that a scope may have.
     #[error("The node has {PLANNED_MAX} planned windows of your scope, which is the limit. Cancel one first")]
     TooManyWindows,

@@ -41,6 +41,11 @@ pub fn amended_hold(form: &Form, entry: &MaintenanceEntry) -> NewMaintenanceEntr
         reference: entry.reference().map(str::to_owned),
         ..new_hold(form)
     };
+    // New times can make a window a new entry, which would lack the rest of `extra`.
+    if entry.is_planned() {
+        hold.extra.clone_from(&entry.extra);
+        hold.extra.retain(|key, _| key != "from" && key != "until");
+    }
     // A text field drops line breaks. They stay in a reason that the user did not edit.
     if let Some(reason) = &entry.reason
         && reason.replace(['\r', '\n'], "").trim() == form.get("reason")
@@ -105,9 +110,7 @@ pub(crate) fn is_amendable(viewer: &Viewer, entry: &MaintenanceEntry, permission
     let entry_type = entry.entry_type.as_str();
     entry.asserted_by.as_ref() == Some(&viewer.name)
         && permissions.add.contains(&entry_type)
-        && (entry.reference().is_some()
-            || entry_type == SCHEDULED_WINDOW
-            || entry_types::locks_power(entry_type))
+        && entry_types::is_amendable(entry_type, entry.reference().is_some())
 }
 
 /// Renders the folded form that changes the reason and the times of the viewer's own entry.

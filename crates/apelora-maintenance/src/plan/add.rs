@@ -54,7 +54,7 @@ impl Draft<'_> {
     ///
     /// The entry is changed in place, so that the node is never in service, or unlocked, in between.
     pub(super) fn amended(&self, existing: &Entry, requested: &Entry) -> Result<Entry, Denial> {
-        let is_amendable = existing.locks_power() || existing.is_window() || existing.has_reference();
+        let is_amendable = entry_types::is_amendable(&existing.entry_type, existing.has_reference());
         if !is_amendable || existing.asserted_by != self.actor.user {
             return Err(Denial::Duplicate { existing: Box::new(existing.clone()) });
         }
@@ -143,4 +143,5 @@ fn is_invisible(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
         || matches!(c, '\u{2060}'..='\u{206f}' | '\u{feff}')
+        || matches!(c, '\u{34f}' | '\u{3164}' | '\u{fe00}'..='\u{fe0f}' | '\u{e0000}'..='\u{e0fff}')
 }

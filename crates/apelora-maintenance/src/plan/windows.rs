@@ -55,6 +55,10 @@ impl Draft<'_> {
         let amended = with_times(amended, from, new.until)?;
         let (from, until) = (amended.planned_start(), amended.planned_end());
         check_order(from, until)?;
+        let has_new_times = (from, until) != (existing.planned_start(), existing.planned_end());
+        if has_new_times && amended.reason != existing.reason && !existing.has_reference() {
+            return Err(FieldProblem::OverlapsOtherWork(existing.uuid).into());
+        }
         let from = from.map_or(now, |from| from.max(now));
         if let Some(other) = self.overlapping(&amended, from, until).find(|other| other.uuid != amended.uuid)
         {

@@ -128,6 +128,23 @@ fn an_overlapping_request_amends_the_authors_window_and_is_refused_for_others() 
 }
 
 #[test]
+fn other_work_does_not_cut_a_window_short() {
+    let mut node = Node::new();
+    node.change(&window(2, 8), &operator()).unwrap();
+    let firmware =
+        |from, until| Operation::Add(NewEntry { reason: Some("firmware".into()), ..request(from, until) });
+    let refusal: Denial = FieldProblem::OverlapsOtherWork(node.locked.planned[0].uuid).into();
+    assert_eq!(node.change(&firmware(Some(3), Some(4)), &operator()).unwrap_err(), refusal);
+    advance(&mut node, hour(2));
+    assert_eq!(node.change(&firmware(None, Some(3)), &operator()).unwrap_err(), refusal);
+    node.change(&firmware(None, None), &operator()).unwrap();
+    assert_eq!(
+        (node.reason(), node.locked.entries[0].planned_end()),
+        (Some("scheduled_window: firmware"), Some(hour(8)))
+    );
+}
+
+#[test]
 fn a_window_without_a_start_or_with_a_past_one_starts_at_once() {
     for from in [None, Some(-1)] {
         let mut node = Node::new();

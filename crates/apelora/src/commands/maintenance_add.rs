@@ -2,7 +2,7 @@
 
 use apelora_client::api::{MaintenanceEntry, NewMaintenanceEntry};
 use apelora_client::{Client, ClientError};
-use apelora_maintenance::entry_types::{POWER_LOCK, SCHEDULED_WINDOW};
+use apelora_maintenance::entry_types::{self, POWER_LOCK, SCHEDULED_WINDOW};
 use apelora_maintenance::json::format_iso;
 use apelora_maintenance::{Denial, Outcome, Scope};
 use serde::Serialize;
@@ -101,8 +101,7 @@ fn request(args: &MaintenanceAddArgs, context: &TimeContext) -> Result<NewMainte
 
 async fn add(client: &Client, node: &str, request: &NewMaintenanceEntry) -> Result<Added, ClientError> {
     // The server's answer does not say whether an amendment changed anything.
-    let is_amendable =
-        request.reference.is_some() || [POWER_LOCK, SCHEDULED_WINDOW].contains(&request.entry_type.as_str());
+    let is_amendable = entry_types::is_amendable(&request.entry_type, request.reference.is_some());
     let before = if is_amendable { if_readable(rivals(client, node, request).await)? } else { None };
     let mut refusal = match client.add_entry(node, request).await {
         Err(ClientError::Refused(refusal)) if refusal.status == 409 && !refusal.is_node_locked() => refusal,
