@@ -60,6 +60,9 @@ def test_login_with_clouds_yaml(people, tmp_path):
 def test_scenario_5_scoped_holds_and_denials(people, run):
     [system] = rows(run(people.operator, "add", "--type", "hardware_failure", "--reason", "Disk 3"))
     [mine] = rows(run(people.lessee_a, "add", "--type", "operator_hold"))
+    # A bare token does not tell the client who it is, but the service does.
+    [again] = rows(run(people.lessee_a, "add", "--type", "operator_hold"))
+    assert (again["Result"], again["UUID"]) == ("unchanged", mine["UUID"])
     denied = run(people.lessee_a, "remove", "--all")
     words = f"{system['UUID']} (type hardware_failure, scope system): not permitted at lessee scope"
     assert denied.returncode == 1 and words in denied.stderr

@@ -46,6 +46,9 @@ pub struct MaintenanceEntry {
     /// Whether the time in `extra.until` has passed. Since typed API 1.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue: Option<bool>,
+    /// Whether the caller is the entry's author. Since typed API 1.1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own: Option<bool>,
 }
 
 impl MaintenanceEntry {

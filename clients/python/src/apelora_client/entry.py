@@ -68,6 +68,8 @@ class NodeMaintenanceEntry(resource.Resource):
     until = resource.Body("until", alias="_until_in_extra")
     #: Whether it is a window that has not started. ``list(is_planned=True)`` lists these instead of active entries.
     is_planned = resource.Body("planned")
+    #: Whether the caller asserted it. ``None`` before version 1.1 of the API.
+    is_own = resource.Body("own")
     #: Whether ``until`` has passed.
     is_overdue = resource.Body("overdue")
     #: The name of the node. Only :meth:`of_all_nodes` sets it.

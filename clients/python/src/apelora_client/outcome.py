@@ -95,8 +95,9 @@ def added(entry: NodeMaintenanceEntry, before: Iterable[NodeMaintenanceEntry]) -
 def duplicate(there: NodeMaintenanceEntry, wanted: Wanted, caller: Caller, message: str) -> Outcome:
     """Tell what it means that an entry is in the way. Only the caller's own, equal entry counts as success."""
     is_equal = (there.reason or None, there.extra or {}) == (wanted.reason, {**wanted.extra, **wanted.times()})
-    if not caller.is_author(there.asserted_by):
-        whose = "It is not yours" if caller.user else "Your login does not tell whether it is yours"
+    if not (there.is_own or caller.is_author(there.asserted_by)):
+        is_known = caller.user or there.is_own is not None
+        whose = "It is not yours" if is_known else "Your login does not tell whether it is yours"
         remedy = f"{whose}. An operator gets a hold of their own with a --ref that the node does not have yet"
     elif is_equal and not wanted.is_amendable:
         return Outcome(UNCHANGED, [there.id], _since(there))

@@ -30,6 +30,8 @@ pub(crate) struct RedactedEntry {
     pub(crate) planned: bool,
     /// Whether the planned end has passed.
     pub(crate) overdue: bool,
+    /// Whether the reader is the entry's author, and may know it.
+    pub(crate) own: bool,
 }
 
 /// The changes that an API caller may make to a node's entries.
@@ -246,7 +248,8 @@ pub(super) fn redact_entry(
 ) -> RedactedEntry {
     let asserter_hidden = entry.hides_asserter_from(reader.scope);
     let entry = entry.redacted_for(reader.scope);
-    RedactedEntry { overdue: entry.is_overdue(now), entry, asserter_hidden, planned }
+    let own = !asserter_hidden && entry.asserted_by == reader.user;
+    RedactedEntry { overdue: entry.is_overdue(now), own, entry, asserter_hidden, planned }
 }
 
 /// Parses an entry id, which must be a complete UUID.

@@ -144,7 +144,7 @@ pub(crate) fn entry_to_response(
     version: TypedVersion,
 ) -> MaintenanceEntry {
     let links = vec![Link { href: url(base, node_uuid, &redacted), rel: "self".to_owned() }];
-    let RedactedEntry { entry, asserter_hidden, planned, overdue } = redacted;
+    let RedactedEntry { entry, asserter_hidden, planned, overdue, own } = redacted;
     let is_1_1 = version >= TypedVersion::V1_1;
     let asserter = |text| Some(text).filter(|_| !asserter_hidden);
     MaintenanceEntry {
@@ -160,5 +160,6 @@ pub(crate) fn entry_to_response(
         reference: is_1_1.then_some(entry.reference),
         planned: is_1_1.then_some(planned),
         overdue: is_1_1.then_some(overdue),
+        own: is_1_1.then_some(own),
     }
 }

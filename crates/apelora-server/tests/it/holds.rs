@@ -65,6 +65,8 @@ async fn version_1_0_keeps_its_form_and_cannot_end_a_referenced_hold_by_accident
         (&json!("CHG-1"), &json!(false), &json!(false))
     );
 
+    assert_eq!((&made["own"], &site.list(&site.ben, N1).await[0]["own"]), (&json!(true), &json!(false)));
+
     let old = async |method, path: &str, body| site.cloud.call(&site.ben, method, path, body).await;
     for (path, pointer) in [(N1, "/maintenance/0"), (FLEET, "/maintenance/0/entry")] {
         let listed = old("GET", path, None).await.expect(200).json();

@@ -184,7 +184,10 @@ async fn advice(
     request: &NewMaintenanceEntry,
     existing: &MaintenanceEntry,
 ) -> Result<Option<&'static str>, ClientError> {
-    let is_own = client.account().await?.map(|account| existing.asserted_by == Some(account.user));
+    let is_own = match existing.own {
+        None => client.account().await?.map(|account| existing.asserted_by == Some(account.user)),
+        own => own,
+    };
     let mut extra = request.extra.clone();
     extra.extend(request.until.clone().map(|until| ("until".to_owned(), Value::from(until))));
     let is_window = existing.entry_type == SCHEDULED_WINDOW;
