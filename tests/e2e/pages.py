@@ -17,7 +17,7 @@ from harness import ROOT, Api, equal, eventually, report
 SHOTS = ROOT / '.work' / 'pages'
 PAGES = {'servers': '/ui/', 'server': '/ui/servers/s1', 'instances': '/ui/instances', 'holds': '/ui/holds',
          'nodes': '/ui/nodes', 'node': '/ui/nodes/rack2-n2', 'audit': '/ui/audit', 'settings': '/ui/settings', 'api': '/ui/api',
-         'document': '/ui/docs/pages', 'missing': '/ui/nothing'}
+         'planned': '/ui/holds?planned=true', 'document': '/ui/docs/pages', 'missing': '/ui/nothing'}
 TYPED_1_1 = {'OpenStack-API-Version': 'baremetal-maintenance 1.1'}
 PROTECTED = '4 of 4 servers are protected. Nothing is needed from you.'
 
@@ -270,7 +270,6 @@ def local_times():
 
         page.goto('/ui/holds')
         page.get_by_role('link', name='Planned windows').click()
-        looks_good(page, SHOTS / 'planned')
         page.get_by_role('button', name='Cancel all 4…').click()
         page.get_by_role('button', name='Cancel 4 windows').click()
         expect(page.locator('h1')).to_have_text('Cancelled 4 planned windows.')

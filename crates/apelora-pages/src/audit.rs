@@ -110,7 +110,7 @@ fn filter_form(filter: &AuditFilter) -> Markup {
             label { "Node" input name="node" value=(filter.get("node")); }
             label { "Person" input name="actor" value=(filter.get("actor")); }
             label { "Reference" input name="reference" value=(filter.get("reference")); }
-            label { "Action" input name="action" value=(filter.get("action")) placeholder="maintenance.released"; }
+            label { "Action" input name="action" value=(filter.get("action")); }
             label { "Outcome"
                 select name="outcome" {
                     option value="" { "any" }

@@ -151,6 +151,7 @@ impl HoldFilter {
                 }
                 label.tick { input type="checkbox" name="overdue" value="true" checked[self.overdue]; "Overdue" }
                 button { "Show" }
+                @if self.is_set() { a.button href=(self.cleared().url("")) { "Clear" } }
             }
         }
     }

@@ -66,7 +66,6 @@ pub fn holds(viewer: &Viewer, page: &HoldsPage<'_>) -> String {
         (headline(listed, filter).render(None))
         (filter.form(viewer, &listed.maintenance))
         (tabs(page))
-        @if rows.is_empty() && filter.is_set() { p { a href=(filter.cleared().url("")) { "Show all" } } }
         @if releasable > 0 {
             form #choose.cards action=(RELEASE_URL) {
                 div #buttons.actions.sticky {
@@ -87,11 +86,14 @@ pub fn holds(viewer: &Viewer, page: &HoldsPage<'_>) -> String {
     viewer.page(Some(Section::Holds), "Holds", &content)
 }
 
-/// Groups and sorts the entries: holds with the newest first, and planned windows with the next first.
+/// Groups and sorts the entries: holds with the newest first, planned windows with the next first, and the
+/// holds of one reference by node.
 fn rows<'a>(entries: &'a [NodeEntry], filter: &HoldFilter) -> Vec<Row<'a>> {
     let mut sorted: Vec<_> = entries.iter().rev().collect();
     if filter.planned {
         sorted.sort_by_key(|placed| (placed.entry.from(), node_name(&placed.node)));
+    } else if !filter.reference.is_empty() {
+        sorted.sort_by_key(|placed| node_name(&placed.node));
     }
     let mut rows: Vec<Row<'a>> = Vec::new();
     let mut row_of_reference = BTreeMap::new();

@@ -224,7 +224,7 @@ fn release_form(viewer: &Viewer, entry: &MaintenanceEntry) -> Markup {
     let hold = html! { input type="hidden" name="hold" value=(entry.uuid); };
     let (warning, question) = match entry.entry_type.as_str() {
         _ if entry.is_planned() => {
-            return html! { form method="post" { (hold) (submit(FormAction::Cancel, "", "Cancel")) } };
+            return html! { form method="post" { (hold) (submit(FormAction::Cancel, "", "Cancel the window")) } };
         }
         entry_types::LEGAL_HOLD => (LEGAL_HOLD_RELEASE, LEGAL_HOLD_QUESTION),
         name if entry_types::locks_power(name) => (POWER_LOCK_RELEASE, "How do you know that it is safe?"),

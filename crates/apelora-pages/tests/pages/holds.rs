@@ -46,7 +46,10 @@ fn the_headline_counts_what_needs_a_look() {
         ],
     );
     assert_shows(&holds_page(&viewer(), "text=n", &all[2..4], &[]), &["<h1>2 holds on 1 node match.</h1>"]);
-    assert_shows(&holds_page(&viewer(), "text=n", &[], &[]), &["<h1>No hold matches.</h1>", "Show all"]);
+    assert_shows(
+        &holds_page(&viewer(), "text=n", &[], &[]),
+        &["<h1>No hold matches.</h1>", "href=\"/ui/holds\">Clear"],
+    );
     assert_shows(&holds_page(&viewer(), "", &[], &[]), &["<h1>All nodes are in service.</h1>"]);
 }
 
@@ -97,7 +100,7 @@ fn the_pages_of_a_reference_have_each_hold_once() {
             "Page 2 of 3",
         ],
     );
-    assert_shows(&page(usize::MAX), &[">n1</a>", "Page 3 of 3"]);
+    assert_shows(&page(usize::MAX), &[">n99</a>", "Page 3 of 3"]);
 }
 
 #[test]

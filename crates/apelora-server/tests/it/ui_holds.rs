@@ -1,9 +1,11 @@
 //! Tests references, windows and legal holds on the pages, and changes to many holds at once.
 
+use apelora_fencing::write::{ObservedMember, OnlineDetails};
 use serde_json::Value;
 
 use crate::client::{self, HttpResponse};
 use crate::cloud::{Cloud, custom_token_body, project};
+use crate::fake_worker::{FakeWorker, report};
 use crate::lab::Lab;
 use crate::ui_changes::{FORM, OWN_PAGE, assert_contains, assert_redirect, encoded, open, send};
 
@@ -183,4 +185,47 @@ async fn the_hold_of_somebody_else_is_not_taken_for_ones_own() {
     visit(&cloud, &anna, "/ui/nodes/n1", &add).await.expect(303);
     let refused = visit(&cloud, &ben, "/ui/holds/add?node=n1&node=n2", &add).await.expect(409);
     assert_contains(&refused.body, &["1 of 2 nodes have the hold."]);
+}
+
+#[tokio::test]
+async fn a_second_technician_gets_a_lock_that_outlasts_the_first() {
+    let cloud = Cloud::start().await;
+    let worker = FakeWorker::start(&cloud.lab.store).await;
+    worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    worker.publish(&report(&[("s1", "Online"), ("s2", "Online"), ("s3", "Online")])).await;
+    let anna = cloud.persona("system-admin");
+    let ben =
+        cloud.issue_token(custom_token_body("system-admin", "ben", None, &["admin", "member", "reader"]));
+    cloud.lab.bind("s2", &cloud.node(&anna, "n2", None, None).await).await;
+    let path = "/ui/servers/s2";
+    for (token, reason) in [(&anna, "new disk"), (&ben, "new fan")] {
+        assert_contains(&visit(&cloud, token, path, &[]).await.body, &["Begin work on s2"]);
+        visit(&cloud, token, path, &[("action", "start-work"), ("reason", reason)]).await.expect(303);
+    }
+    assert_contains(&visit(&cloud, &anna, path, &[]).await.body, &["new disk", "new fan"]);
+    let locks = cloud.call(&anna, "GET", "/v1/nodes/n2/maintenance", None).await.json();
+    let first = locks["maintenance"][0]["uuid"].as_str().unwrap();
+    visit(&cloud, &anna, path, &[("action", "end-work"), ("hold", first)]).await.expect(303);
+    let page = visit(&cloud, &ben, path, &[]).await.body;
+    assert!(page.contains("new fan") && !page.contains("new disk"), "{page}");
+}
+
+#[tokio::test]
+async fn the_audit_page_finds_a_reference_and_suggests_an_action() {
+    let lab = Lab::sqlite().await;
+    lab.node("n1").await;
+    lab.entry("n1", "hardware_failure", "fan 2").await;
+    send(&lab, "/ui/nodes/n1", &window("2099-01-02T22:00", "2099-01-03T02:00")).await.expect(303);
+    let page = open(&lab, "/ui/audit?reference=CHG-1").await;
+    assert_contains(&page, &["Scheduled window planned (CHG-1): row C &lt;power&gt;.", ">2 Jan 2099 22:00<"]);
+    assert!(!page.contains("fan 2"), "{page}");
+    let refused = client::send(lab.address, "GET", "/ui/audit?action=planned&node=n1", &[], None).await;
+    assert_contains(
+        &refused.expect(400).body,
+        &[
+            "Did you mean maintenance.planned?",
+            "name=\"action\" value=\"planned\"",
+            "name=\"node\" value=\"n1\"",
+        ],
+    );
 }
