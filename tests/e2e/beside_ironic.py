@@ -197,11 +197,13 @@ def without_apelora(url):
     port = LAB.apelora.port
     LAB.apelora.kill()
     try:
+        api.must(202, 'PUT', f'{path}/states/provision', {'target': 'manage'})
+        settled(api, path)
         api.must(202, 'PUT', f'{path}/maintenance', {'reason': 'disk'})
         equal(flag_of(path), (True, 'disk', None))
         api.must(200, 'PATCH', path, [{'op': 'add', 'path': '/extra/a', 'value': 1}])
-        api.must(202, 'PUT', f'{path}/states/provision', {'target': 'manage'})
         for method, where, body in (('DELETE', f'{path}/maintenance', None), ('DELETE', path, None),
+                                    ('PUT', f'{path}/states/provision', {'target': 'provide'}),
                                     ('PATCH', path, [{'op': 'replace', 'path': '/maintenance', 'value': False}])):
             equal('Apelora' in api.must(503, method, where, body).fault, True)
     finally:

@@ -12,6 +12,17 @@ from oslo_config import cfg
 from apelora_ironic.middleware import Middleware
 
 UUID = "1be26c0b-03f2-4d2e-ae87-c02d7f33c781"
+# The moods of tests/data/beside-ironic/README.md.
+STATUSES = {
+    "willing": 204,
+    "refuses": 403,
+    "forbids": 403,
+    "rejects": 401,
+    "away": 503,
+    "fails": 500,
+    "old": 204,
+    "old, refuses": 403,
+}
 
 
 class Apelora:
@@ -22,6 +33,7 @@ class Apelora:
         self.headers: list[dict[str, str]] = []
         self.connections: set = set()
         self.mood = "willing"
+        self.has_entries = False
         apelora = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -33,9 +45,16 @@ class Apelora:
                 apelora.asked.append(["apelora", self.command, path, *([json.loads(body)] if body else [])])
                 apelora.headers.append({name.lower(): value for name, value in self.headers.items()})
                 apelora.connections.add(self.client_address)
-                status = {"willing": 204, "refuses": 403, "away": 503, "fails": 500}[apelora.mood]
+                is_gate = any(word in path for word in ("/gate-check", "/deletion-"))
+                status = STATUSES[apelora.mood]
+                if is_gate and apelora.mood.startswith("old"):
+                    status = 404
                 raw = b"" if status == 204 else json.dumps({"error_message": '{"faultstring": "Held."}'}).encode()
+                if status == 204 and apelora.has_entries and path.endswith("/deletion-begin"):
+                    status, raw = 200, json.dumps({"node_uuid": UUID}).encode()
                 self.send_response(status)
+                if is_gate and apelora.mood == "refuses":
+                    self.send_header("Apelora-Gate", "refused")
                 if raw:
                     self.send_header("Content-Type", "application/json")
                     self.send_header("Content-Length", str(len(raw)))
@@ -53,12 +72,14 @@ class Apelora:
 
 
 class Ironic:
-    """A WSGI application with one node."""
+    """A WSGI application with one node, which may have a parent or a child."""
 
     def __init__(self):
         self.asked: list[list] = []
         self.environments: list[dict] = []
         self.flag = False
+        self.parent: bool | None = None
+        self.child: bool | None = None
         self.is_known = True
         self.changes = 200
 
@@ -70,13 +91,20 @@ class Ironic:
             body = [came.json] if came.body else []
         except ValueError:
             return webob.Response(status=400)(environ, start_response)
-        self.asked.append(["ironic", came.method, came.path_qs, *body])
+        self.asked.append(["ironic", came.method, came.path_qs.replace(UUID, "{uuid}"), *body])
         status = 200 if self.is_known else 404
         if came.method == "PATCH" and self.changes != 200:
             answer = webob.Response(status=self.changes, json={"error_message": '{"faultstring": "Locked."}'})
         else:
-            answer = webob.Response(status=status, json={"uuid": UUID, "maintenance": self.flag})
+            answer = webob.Response(status=status, json=self.document(came))
         return answer(environ, start_response)
+
+    def document(self, came: webob.Request) -> dict:
+        node = {"uuid": UUID, "maintenance": self.flag, "parent_node": None if self.parent is None else "p1"}
+        children = {"p1": [node], UUID: [] if self.child is None else [{"uuid": "c1", "maintenance": self.child}]}
+        if "parent_node" in came.GET:
+            return {"nodes": children.get(came.GET["parent_node"], [])}
+        return {"uuid": "p1", "maintenance": self.parent} if came.path.endswith("/p1") else node
 
 
 @pytest.fixture

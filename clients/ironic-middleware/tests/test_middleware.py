@@ -4,13 +4,16 @@ import io
 import json
 import socket
 import threading
+import types
 
 import pytest
 import webob
 
 from apelora_ironic import apelora as client
+from apelora_ironic import notifications
 
 MAINTENANCE = "/v1/nodes/n1/maintenance"
+POWER = "/v1/nodes/n1/states/power"
 FLAG_DOWN = [{"op": "replace", "path": "/maintenance", "value": False}]
 NAME = {"op": "replace", "path": "/name", "value": "n2"}
 
@@ -49,7 +52,7 @@ def test_apelora_gets_the_credentials_and_no_forged_identity(door, apelora, iron
 def test_the_version_goes_with_maintenance_but_not_with_the_question(door, apelora):
     versions = {
         "X-OpenStack-Ironic-API-Version": "1.120",
-        "OpenStack-API-Version": "baremetal 1.120, baremetal-maintenance 1.0",
+        "OpenStack-API-Version": "baremetal 1.120, baremetal-maintenance 1.1",
     }
     ask(door, "GET", MAINTENANCE, versions)
     ask(door, "DELETE", "/v1/nodes/n1", versions)
@@ -133,11 +136,49 @@ def test_connections_are_kept_and_limited(apelora, door, monkeypatch):
 def test_a_server_that_is_gone_or_hangs_is_away(door, apelora, ironic, monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         monkeypatch.setattr(client.Apelora, "ANSWER_SECONDS", 1)
+        ironic.flag = True
         door.apelora = client.Apelora(f"http://127.0.0.1:{silent.getsockname()[1]}", None)
         assert ask(door, "DELETE", MAINTENANCE).status_code == 503
         assert ask(door, "PUT", MAINTENANCE, json={"reason": "disk"}).status_code == 200
     assert ask(door, "DELETE", MAINTENANCE).status_code == 503
-    assert ironic.asked == [["ironic", "PUT", MAINTENANCE, {"reason": "disk"}]]
+    changes = [asked for asked in ironic.asked if asked[1] != "GET"]
+    assert changes == [["ironic", "PUT", MAINTENANCE, {"reason": "disk"}]]
+
+
+def test_a_server_that_hangs_stops_only_nodes_in_maintenance(door, ironic, monkeypatch):
+    monkeypatch.setattr(client.Apelora, "ANSWER_SECONDS", 3600)
+    monkeypatch.setattr(client.Apelora, "DECISION_SECONDS", 0.05)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        door.apelora = client.Apelora(f"http://127.0.0.1:{silent.getsockname()[1]}", None)
+        for ironic.flag, status in ((False, 200), (True, 503)):
+            assert ask(door, "PUT", POWER, json={"target": "power on"}).status_code == status
+            assert ask(door, "DELETE", "/v1/nodes/n1").status_code == status
+
+
+def test_a_question_names_the_request_of_the_client(door, apelora):
+    forged = {"Apelora-Client-Request": "GET /v1/nodes/n1"}
+    ask(door, "PUT", POWER, forged, environ={"SCRIPT_NAME": "/baremetal"})
+    assert apelora.headers[0]["apelora-client-request"] == f"PUT /baremetal{POWER}"
+
+
+def test_a_parent_with_its_own_power_is_not_read(door, apelora, ironic):
+    apelora.mood, ironic.parent = "away", True
+    document = ironic.document
+    ironic.document = lambda came: {**document(came), "driver_info": {"has_dedicated_power_supply": True}}
+    assert ask(door, "PUT", POWER).status_code == 200
+
+
+def test_only_changes_that_apelora_took_up_are_notified(door, apelora, monkeypatch):
+    emitted = []
+    monkeypatch.setattr(notifications, "emit", lambda node, _: emitted.append(node))
+    ask(door, "PUT", MAINTENANCE)
+    assert emitted == [], "Ironic's notifications are off"
+    monkeypatch.setattr(notifications.cfg, "CONF", types.SimpleNamespace(notification_level="info"))
+    for method, path in (("PUT", ""), ("POST", ""), ("DELETE", "/e1"), ("DELETE", ""), ("GET", "")):
+        ask(door, method, MAINTENANCE + path)
+    apelora.mood = "refuses"
+    ask(door, "DELETE", MAINTENANCE)
+    assert emitted == ["n1"] * 4
 
 
 def test_a_server_that_hangs_leaves_threads_to_ironic(monkeypatch):
@@ -174,6 +215,6 @@ def test_a_chunked_body_is_read(door, apelora):
     assert apelora.asked == [["apelora", "PUT", MAINTENANCE, {"reason": "disk"}]]
 
 
-def test_apelora_says_itself_why_it_cannot_answer(door, apelora):
-    apelora.mood = "away"
+def test_apelora_says_itself_why_it_cannot_answer(door, apelora, ironic):
+    apelora.mood, ironic.flag = "away", True
     assert fault(ask(door, "DELETE", MAINTENANCE)) == "Held."

@@ -13,7 +13,8 @@ CASES = json.loads((ROOT / "tests/data/beside-ironic/routing.json").read_text())
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case["title"].replace(" ", "-"))
 def test_case(case, door, apelora, ironic):
-    ironic.flag = case.get("flag", False)
+    ironic.flag = apelora.has_entries = case.get("flag", False)
+    ironic.parent, ironic.child = case.get("parent"), case.get("child")
     ironic.is_known = case.get("ironic") != "unknown"
     apelora.mood = case.get("apelora", "willing")
     # Servers decode the path, so Ironic gets a decoded one.

@@ -9,6 +9,7 @@
 
 mod audit;
 mod confirmation;
+mod deletion;
 mod fence_record;
 mod maintenance;
 mod member;
@@ -23,6 +24,7 @@ pub use apelora_fencing::OpenEnum;
 pub use apelora_fencing::stored_rows::VoidReason;
 pub use audit::*;
 pub use confirmation::*;
+pub use deletion::*;
 pub use fence_record::*;
 pub use maintenance::*;
 pub use member::*;

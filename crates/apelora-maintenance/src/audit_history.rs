@@ -77,6 +77,9 @@ pub enum MaintenanceAction {
     /// Flag and entries were reconciled.
     #[strum(serialize = "maintenance.reconciled")]
     Reconciled,
+    /// The deletion of a node with entries was passed to Ironic.
+    #[strum(serialize = "node.deletion_requested")]
+    DeletionRequested,
     /// A node was deleted with its entries.
     #[strum(serialize = "node.deleted")]
     NodeDeleted,

@@ -32,6 +32,13 @@ impl Plan {
     }
 }
 
+impl AuditEvent {
+    /// Returns the holds that the row places or releases.
+    pub fn hold_events(&self) -> Vec<HoldEvent> {
+        hold_events(self)
+    }
+}
+
 fn hold_events(row: &AuditEvent) -> Vec<HoldEvent> {
     let entries = match row.action {
         MaintenanceAction::Asserted | MaintenanceAction::Released => {

@@ -11,10 +11,12 @@
 
 mod audit_history;
 mod authority;
+pub mod deletion;
 mod denial;
 mod entry;
 pub mod entry_types;
 mod field_problem;
+pub mod gate;
 mod hold_event;
 pub mod json;
 mod node;

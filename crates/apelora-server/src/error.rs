@@ -4,9 +4,13 @@
 //! contains internals such as SQL statements, paths or backtraces.
 
 use apelora_maintenance::Denial;
-use http::StatusCode;
+use http::{HeaderName, StatusCode};
 
 use crate::BadVersion;
+
+/// The header of an error that a node's entries cause. It tells the plugin and the gateway that the error is a
+/// decision about the client's request, and no failure of their question.
+pub(crate) const GATE_HEADER: HeaderName = HeaderName::from_static("apelora-gate");
 
 /// An error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +58,8 @@ pub(crate) struct Refusal {
     pub(crate) text: String,
     /// The `Retry-After` header in seconds.
     pub(crate) retry_after: Option<u16>,
+    /// Whether the response has [`GATE_HEADER`].
+    pub(crate) is_by_gate: bool,
 }
 
 /// Ironic's text for requests that need a higher version.
@@ -61,7 +67,15 @@ const NOT_IN_VERSION: &str = "Request not acceptable.";
 
 impl ApiError {
     pub(crate) fn resource(status: StatusCode, text: impl Into<String>) -> Self {
-        Self::Resource(Refusal { status, text: text.into(), retry_after: None })
+        Self::Resource(Refusal { status, text: text.into(), retry_after: None, is_by_gate: false })
+    }
+
+    /// Marks the error with [`GATE_HEADER`].
+    pub(crate) fn by_gate(mut self) -> Self {
+        if let Self::Resource(refusal) = &mut self {
+            refusal.is_by_gate = true;
+        }
+        self
     }
 
     /// Creates a 400 Bad Request error.
@@ -131,7 +145,7 @@ impl ApiError {
 
     /// Creates an error that tells the client to retry after `seconds`.
     pub(crate) fn retry_later(status: StatusCode, text: impl Into<String>, seconds: u16) -> Self {
-        Self::Resource(Refusal { status, text: text.into(), retry_after: Some(seconds) })
+        Self::Resource(Refusal { status, text: text.into(), retry_after: Some(seconds), is_by_gate: false })
     }
 
     /// Creates the 500 for an internal fault. Only the log has the details.

@@ -22,6 +22,11 @@ pub(crate) struct PublicAddress {
 }
 
 impl PublicAddress {
+    /// Returns the path prefix that a proxy has named, possibly empty. `None` if proxies are not trusted.
+    pub(crate) fn trusted_prefix(&self, headers: &HeaderMap) -> Option<String> {
+        self.proxy_headers.then(|| Forwarded::from_headers(headers).prefix.unwrap_or_default())
+    }
+
     /// Returns `scheme://host:port`, with the path prefix of a proxy if there is one.
     pub(crate) fn base(&self, uri: &Uri, headers: &HeaderMap) -> String {
         let forwarded =

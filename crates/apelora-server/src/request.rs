@@ -89,6 +89,12 @@ impl AuthenticatedRequest {
 }
 
 impl BufferedRequest {
+    /// Copies the head of a request whose body is not read.
+    pub(crate) fn without_body(parts: &request::Parts) -> Self {
+        let request::Parts { method, uri, headers, .. } = parts;
+        Self { method: method.clone(), uri: uri.clone(), headers: headers.clone(), body: Bytes::new() }
+    }
+
     /// Reads the whole body, which must arrive before `deadline`.
     ///
     /// # Errors

@@ -146,7 +146,8 @@ impl Api {
     /// Authenticates the sender of a request.
     pub(crate) async fn authenticate(&self, parts: &request::Parts) -> Result<Caller, ApiError> {
         let (now, limit) = (|| self.app.now(), &self.login_limit);
-        let authenticated = self.authenticator.authenticate(parts, now, &self.policy, limit).await;
+        let authenticated =
+            self.authenticator.authenticate(parts, &self.address, now, &self.policy, limit).await;
         authenticated.map_err(|(kind, error)| {
             match kind {
                 AuthFailure::Undecided(reason) => self.metrics.undecided.inc(reason),

@@ -18,7 +18,7 @@ use tracing::error;
 
 use crate::Microversion;
 use crate::accept_header::{Accept, ErrorFormat};
-use crate::error::{ApiError, Refusal};
+use crate::error::{ApiError, GATE_HEADER, Refusal};
 use crate::microversion::{LEGACY_HEADER, MAXIMUM_HEADER, MINIMUM_HEADER};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -224,6 +224,9 @@ impl ResponseContext {
             ApiError::Resource(Refusal { retry_after: Some(retry_after), .. })
             | ApiError::KeystoneUnavailable { retry_after } => {
                 headers.insert(RETRY_AFTER, HeaderValue::from(*retry_after));
+            }
+            ApiError::Resource(Refusal { is_by_gate: true, .. }) => {
+                headers.insert(GATE_HEADER, HeaderValue::from_static("refused"));
             }
             ApiError::TokenRequired { uri } => {
                 let challenge = HeaderValue::try_from(format!("Keystone uri=\"{uri}\""));

@@ -13,6 +13,9 @@ use crate::system;
 /// flag stays cleared until the next scan.
 const PERIOD: Duration = Duration::from_secs(1);
 
+/// The interval between searches for deleted nodes whose deletion nobody has reported.
+const DELETION_PERIOD: Duration = Duration::from_secs(10);
+
 /// Whether `apelora server` reconciles maintenance flags and entries in the background.
 ///
 /// In the default mode, `auto`, it does so if the database is shared with Ironic, except during a rolling
@@ -22,6 +25,17 @@ pub(crate) fn is_enabled(store: &Store, settings: &ServerSettings) -> bool {
         Reconcile::On => true,
         Reconcile::Off => false,
         Reconcile::Auto => store.is_adopted() && settings.pin_max_microversion.is_none(),
+    }
+}
+
+/// Records the deletions by Ironic whose end the plugin or the gateway could not report. Never returns.
+pub(crate) async fn complete_deletions(store: Store, host: String) {
+    let mut ticker = interval(DELETION_PERIOD);
+    loop {
+        ticker.tick().await;
+        if let Err(error) = store.complete_deletions(&mut || system::stamp(&host)).await {
+            tracing::debug!(%error, "cannot look for nodes that Ironic has deleted");
+        }
     }
 }
 

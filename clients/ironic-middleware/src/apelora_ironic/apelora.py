@@ -40,6 +40,8 @@ class Apelora:
     CONNECT_SECONDS = 2
     # Longer than Apelora waits for a node that a conductor has reserved, or for a slow Keystone.
     ANSWER_SECONDS = 20
+    # For a question whose answer is needed only if the node is in maintenance.
+    DECISION_SECONDS = 2
 
     def __init__(self, url: str, cafile: str | None):
         parsed = urllib3.util.parse_url(url)
@@ -54,8 +56,10 @@ class Apelora:
             **options,
         )
 
-    def ask(self, method: str, path: str, headers: Mapping[str, str], body: bytes = b"") -> webob.Response:
-        """Send one request, and return the answer.
+    def ask(
+        self, method: str, path: str, headers: Mapping[str, str], body: bytes = b"", *, seconds: float | None = None
+    ) -> webob.Response:
+        """Send one request, and return the answer. `seconds` limits the wait for it.
 
         Raises UnavailableError if there is none.
         """
@@ -68,6 +72,7 @@ class Apelora:
                 body=body or None,
                 headers=sent,
                 redirect=False,
+                timeout=urllib3.Timeout(total=seconds) if seconds else self.pool.timeout,
                 pool_timeout=self.FREE_CONNECTION_SECONDS,
                 decode_content=False,
             )

@@ -1,18 +1,19 @@
 """The WSGI middleware. Ironic's API loads it with `[api]middleware = apelora`."""
 
-import io
 import json
 import logging
 import re
-import urllib.parse
 from collections.abc import Callable, Iterable
 from typing import Any
 
 import webob
 from oslo_config import cfg
 
-from apelora_ironic.apelora import Apelora, UnavailableError, without_versions
-from apelora_ironic.routing import InvalidFlagError, Route, route, split
+from apelora_ironic import notifications
+from apelora_ironic.apelora import Apelora, UnavailableError
+from apelora_ironic.gate import Gate, RefusedError
+from apelora_ironic.messages import explain, failure, headers, read_body
+from apelora_ironic.routing import ABORT, MAINTENANCE, Destination, InvalidFlagError, Route, is_abort, route, split
 
 LOG = logging.getLogger(__name__)
 
@@ -39,7 +40,7 @@ Application = Callable[[Environment, Any], Iterable[bytes]]
 
 
 class Middleware:
-    """Sends the maintenance routes to Apelora, and everything else to Ironic."""
+    """Sends the maintenance routes to Apelora, and everything else that no hold forbids to Ironic."""
 
     def __init__(self, app: Application):
         cfg.CONF.register_opts(OPTIONS, "apelora")
@@ -53,6 +54,8 @@ class Middleware:
         request = webob.Request(environ)
         try:
             response = self.answer(request)
+        except RefusedError as refusal:
+            response = refusal.response
         except UnavailableError as error:
             LOG.warning("%s %s needs Apelora, which does not answer: %s", request.method, request.path, error)
             response = error.response or failure(503, AWAY)
@@ -63,36 +66,90 @@ class Middleware:
         """Return the answer, or None if Ironic gets the request as it is."""
         # WSGI keeps the bytes of the path as Latin-1.
         path = request.environ.get("PATH_INFO", "").encode("latin-1").decode("utf-8", "replace")
-        target, path = route(request.method, path)
-        if target is Route.UNKNOWN:
+        target = route(request.method, path)
+        if target.route is Route.UNKNOWN:
             return failure(404, "This path is not part of the API. Maintenance is at /v1/nodes/{node}/maintenance.")
-        if target is Route.IRONIC:
+        if target.route is Route.IRONIC:
             return None
-        if target is Route.NODE and request.method == "DELETE":
-            return self.delete(request)
+        if target.route is Route.GATE:
+            return self.gated(request, target)
+        if target.route is Route.NODE and request.method == "DELETE":
+            return self.delete(request, target.node)
         body = read_body(request)
         if body is None:
             return failure(413, "Request body is too large. Please contact the service administrator.")
-        if target is Route.NODE:
+        if target.route is Route.NODE:
             return self.patch(request, body)
-        return self.maintenance(request, path, body)
+        return self.maintenance(request, target, body)
 
-    def maintenance(self, request: webob.Request, path: str, body: bytes) -> webob.Response | None:
-        """Pass a request to Apelora. If it does not answer, Ironic can still take a node out of service."""
-        if request.query_string:
-            path += f"?{request.query_string}"
+    def gate(self, request: webob.Request) -> Gate:
+        """Return the checks for a request."""
+        return Gate(request, self.apelora, self.ironic)
+
+    def gated(self, request: webob.Request, target: Destination) -> webob.Response | None:
+        """Let Ironic have a request that can start or reset a server, unless an entry forbids it."""
         try:
-            return self.apelora.ask(request.method, path, headers(request), body)
+            self.gate(request).check(target.node, target.action)
+        except RefusedError as refusal:
+            # The body is read in any case, because some clients see no answer until they have sent all of it.
+            body = read_body(request)
+            if not (target.may_abort and body is not None and is_abort(request.query_string, body)):
+                return refusal.response
+            # Ironic gets the plugin's own body, so it cannot read another target in it.
+            request.query_string = ""
+            request.environ["CONTENT_TYPE"] = "application/json"
+            request.body = json.dumps(ABORT).encode()
+        return None
+
+    def maintenance(self, request: webob.Request, target: Destination, body: bytes) -> webob.Response | None:
+        """Pass a request to Apelora. If it cannot handle it, Ironic sets the flag, or clears one that is not set."""
+        path = f"{target.path}?{request.query_string}" if request.query_string else target.path
+        is_unset = request.method == "DELETE" and target.path.split("/")[4:] in [[name] for name in MAINTENANCE]
+        if request.method == "PUT":
+            return self.set_flag(request, target.node, path, body)
+        try:
+            answer = self.ask(request, request.method, target.node, path, body)
+        except UnavailableError:
+            if is_unset and self.is_in_service(request, target.node):
+                return None
+            raise
+        return None if answer.status_code == 401 and is_unset and self.is_in_service(request, target.node) else answer
+
+    def ask(self, request: webob.Request, method: str, node: str, path: str, body: bytes = b"") -> webob.Response:
+        """Send a request about maintenance to Apelora, and emit Ironic's notifications for a change."""
+        answer = self.apelora.ask(method, path, headers(request), body)
+        if node and method in ("PUT", "POST", "DELETE"):
+            notifications.maintenance_set(node, answer)
+        return answer
+
+    def set_flag(self, request: webob.Request, node: str, path: str, body: bytes) -> webob.Response | None:
+        """Ask Apelora to set the flag. None if Ironic has to: that can only take the node out of service."""
+        try:
+            answer = self.ask(request, "PUT", node, path, body)
         except UnavailableError as error:
-            if request.method != "PUT":
-                raise
             LOG.warning("Ironic sets maintenance itself, because Apelora does not answer: %s", error)
             return None
+        if answer.status_code == 401:
+            LOG.warning("Ironic gets a request to set maintenance, because Apelora refuses the credentials")
+            return None
+        return answer
 
-    def delete(self, request: webob.Request) -> webob.Response | None:
-        """Let Ironic delete a node if the caller may release all its entries."""
-        found = self.node(request)
-        return found if found.status_code != 200 else self.refusal(request, found.json["uuid"])
+    def is_in_service(self, request: webob.Request, node: str) -> bool:
+        """Whether Ironic shows that the node is not in maintenance."""
+        try:
+            return not self.gate(request).node(node)["maintenance"]
+        except RefusedError:
+            return False
+
+    def delete(self, request: webob.Request, node: str) -> webob.Response | None:
+        """Let Ironic delete a node, unless an entry forbids it."""
+        # Whether this suffix is part of the name depends on the client's version and on the other nodes.
+        if node.endswith(".json"):
+            found = self.node(request)
+            if found.status_code != 200:
+                return found
+            node = found.json["uuid"]
+        return self.gate(request).delete(node)
 
     def patch(self, request: webob.Request, body: bytes) -> webob.Response | None:
         """Change the maintenance flag through Apelora, and the other fields through Ironic."""
@@ -116,12 +173,8 @@ class Middleware:
 
     def set(self, request: webob.Request, uuid: str, others: list[Any]) -> webob.Response | None:
         """Take the node out of service, then change the other fields."""
-        try:
-            held = self.apelora.ask("PUT", maintenance_of(uuid), headers(request), b"{}")
-        except UnavailableError as error:
-            LOG.warning("Ironic sets maintenance itself, because Apelora does not answer: %s", error)
-            return None
-        if held.status_code >= 400:
+        held = self.set_flag(request, uuid, maintenance_of(uuid), b"{}")
+        if held is None or held.status_code >= 400:
             return held
         changed = self.change(request, others) if others else self.node(request)
         return explain(changed, "The node is in maintenance now, but nothing else was changed")
@@ -129,14 +182,12 @@ class Middleware:
     def release(self, request: webob.Request, uuid: str, others: list[Any]) -> webob.Response:
         """Change the other fields, then release the node. Ironic changes some fields only in maintenance."""
         if others:
-            refusal = self.refusal(request, uuid)
-            if refusal is not None:
-                return refusal
+            self.gate(request).check_release(uuid)
             changed = self.change(request, others)
             if changed.status_code >= 400:
                 return changed
         try:
-            released = self.apelora.ask("DELETE", maintenance_of(uuid), headers(request))
+            released = self.ask(request, "DELETE", uuid, maintenance_of(uuid))
         except UnavailableError as error:
             if not others:
                 raise
@@ -145,12 +196,6 @@ class Middleware:
             done = "The other fields were changed, but the release failed"
             return explain(released, done) if others else released
         return self.node(request)
-
-    def refusal(self, request: webob.Request, uuid: str) -> webob.Response | None:
-        """Ask Apelora whether the caller may release all entries of a node. None means yes."""
-        path = f"/apelora/v1/nodes/{uuid}/release-check"
-        answer = self.apelora.ask("GET", path, without_versions(headers(request)))
-        return None if answer.status_code == 204 else answer
 
     def node(self, request: webob.Request) -> webob.Response:
         """Read the node as Ironic shows it to the caller."""
@@ -165,54 +210,6 @@ class Middleware:
         return asked.get_response(self.ironic)
 
 
-def headers(request: webob.Request) -> dict[str, str]:
-    """Return the client's headers, and those from which Apelora builds its links."""
-    environ = request.environ
-    more = {"X-Forwarded-Proto": environ["wsgi.url_scheme"]}
-    if environ.get("SCRIPT_NAME"):
-        more["X-Forwarded-Prefix"] = urllib.parse.quote(environ["SCRIPT_NAME"], encoding="latin-1")
-    return {**more, **request.headers}
-
-
 def maintenance_of(uuid: str) -> str:
     """Return the path of a node's maintenance entries at Apelora."""
     return f"/v1/nodes/{uuid}/maintenance"
-
-
-def read_body(request: webob.Request) -> bytes | None:
-    """Read the body and leave it readable for Ironic. None if it is larger than Ironic permits."""
-    limit = 1024 * getattr(getattr(cfg.CONF, "api", None), "max_json_body_size", 1024)
-    length = request.content_length
-    if length is None and "HTTP_TRANSFER_ENCODING" not in request.environ:
-        return b""
-    # A web server may pass on a negative length, and then reads without end.
-    if length is not None and not 0 <= length <= limit:
-        return None
-    environ = request.environ
-    body: bytes = environ["wsgi.input"].read(limit + 1 if length is None else length)
-    if len(body) > limit:
-        return None
-    environ["wsgi.input"] = io.BytesIO(body)
-    environ["CONTENT_LENGTH"] = str(len(body))
-    environ.pop("HTTP_TRANSFER_ENCODING", None)
-    return body
-
-
-def failure(status: int, text: str) -> webob.Response:
-    """Return an error in Ironic's form."""
-    fault = {"faultcode": "Client" if status < 500 else "Server", "faultstring": text, "debuginfo": None}
-    return webob.Response(
-        status=status, content_type="application/json", body=json.dumps({"error_message": json.dumps(fault)}).encode()
-    )
-
-
-def explain(response: webob.Response, done: str) -> webob.Response:
-    """Add to an error which part of the request was carried out."""
-    if response.status_code < 400:
-        return response
-    try:
-        fault = json.loads(response.json["error_message"])
-        text = fault.get("faultstring") or fault.get("description") or response.status
-    except (ValueError, TypeError, KeyError, AttributeError):
-        text = response.status
-    return failure(response.status_code, f"{done}: {text}")

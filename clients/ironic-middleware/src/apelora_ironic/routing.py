@@ -7,11 +7,17 @@ tests/data/beside-ironic.
 import enum
 import json
 import urllib.parse
-from typing import Any
+from typing import Any, NamedTuple
 
 MAINTENANCE = ("maintenance", "maintenance.json")
 # The description of the typed API, and the entries of all nodes. Ironic's clients get nothing else of Apelora's API.
 ABOUT = (["apelora", "v1"], ["apelora", "v1", "maintenance"])
+# The path segments below which Ironic has requests that can start or reset a server.
+SWITCHING = ("states", "management", "vendor_passthru")
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
+# Ironic takes any other method as the name of a handler, such as `POWER`.
+METHODS = (*SAFE_METHODS, "POST", "PUT", "PATCH", "DELETE")
+ABORT = {"target": "abort"}
 TRUE = ("1", "t", "true", "on", "y", "yes")
 FALSE = ("0", "f", "false", "off", "n", "no")
 
@@ -23,35 +29,97 @@ class Route(enum.Enum):
     APELORA = enum.auto()
     NODE = enum.auto()
     """Ironic, after a check: a DELETE or PATCH of a node can end its maintenance."""
+    GATE = enum.auto()
+    """Ironic, if no power lock or legal hold forbids the request."""
     UNKNOWN = enum.auto()
     """None. Ironic could read the path as maintenance or as a node, but no client uses such paths."""
 
 
-def route(method: str, path: str) -> tuple[Route, str]:
-    """Return the route of a decoded path, and the encoded path at Apelora if it belongs there."""
+class Destination(NamedTuple):
+    """Where a request goes, and what it is about."""
+
+    route: Route
+    node: str = ""
+    """The node's name or UUID, if the request names one and is not just passed to Ironic."""
+    path: str = ""
+    """The encoded path at Apelora."""
+    action: str = ""
+    """What the gate is asked: `power` or `provision`."""
+    may_abort: bool = False
+    """Whether it is the request that aborts provisioning if its arguments say so."""
+
+
+def route(method: str, path: str) -> Destination:
+    """Return the destination of a request with this decoded path."""
     parts = path.split("/")[1:]
     if method != method.upper() or ".json" in parts:
-        return Route.UNKNOWN, ""
+        return Destination(Route.UNKNOWN)
     if len(parts) > 1 and not parts[-1]:
         parts.pop()
     if parts in ABOUT:
-        return Route.APELORA, "/" + "/".join(parts)
+        return Destination(Route.APELORA, path="/" + "/".join(parts))
     if parts[:1] == ["v1"]:
         parts.pop(0)
     match parts:
         case ["nodes", node, resource, *_] if resource in MAINTENANCE and node not in ("", *MAINTENANCE) and all(parts):
-            return Route.APELORA, "/v1/" + "/".join(urllib.parse.quote(part, safe="") for part in parts)
+            return Destination(Route.APELORA, node, "/v1/" + "/".join(map(encode, parts)))
     # Ironic skips empty parts in many places.
     named = [part for part in parts if part]
     if named[:1] == ["v1"]:
         named.pop(0)
     if named[:1] in (["nodes"], ["chassis"]) and "nodes" in named:
         behind = named[named.index("nodes") + 1 :]
-        if any(part in MAINTENANCE for part in behind[:2]):
-            return Route.UNKNOWN, ""
+        if any(part in MAINTENANCE for part in behind[:2]) or method not in METHODS:
+            return Destination(Route.UNKNOWN)
+        if behind:
+            behind[-1] = behind[-1].removesuffix(".json")
+        if any(part in SWITCHING for part in behind):
+            return _route_switching(method, behind, is_plain=all(parts) and parts[0] == "nodes")
+        # Ironic takes a boolean behind the node as the argument `reset_interfaces`.
+        if method == "PATCH" and len(behind) == 2 and behind[1].strip().lower() in TRUE + FALSE:
+            return Destination(Route.UNKNOWN)
     if method in ("DELETE", "PATCH") and (named == ["nodes.json"] or (named[:1] == ["nodes"] and len(named) <= 2)):
-        return (Route.NODE if len(parts) == 2 and all(parts) else Route.UNKNOWN), ""
-    return Route.IRONIC, ""
+        is_plain = len(parts) == 2 and parts[0] == "nodes" and all(parts)
+        return Destination(Route.NODE, parts[1]) if is_plain else Destination(Route.UNKNOWN)
+    return Destination(Route.IRONIC)
+
+
+def _route_switching(method: str, behind: list[str], *, is_plain: bool) -> Destination:
+    """Route a request below one of SWITCHING. Only those that are known to be harmless pass unchecked."""
+    position = next(index for index, part in enumerate(behind) if part in SWITCHING)
+    action, may_abort = "provision", False
+    match behind[position:]:
+        case ["vendor_passthru", "methods"] if method == "GET":
+            return Destination(Route.IRONIC)
+        case ["vendor_passthru", *_]:
+            # A vendor's method can do anything, also on a GET.
+            action = "power"
+        case _ if method in SAFE_METHODS:
+            return Destination(Route.IRONIC)
+        case ["states", "console" | "raid"] | ["management", "boot_device"] | ["management", "indicators", _]:
+            return Destination(Route.IRONIC)
+        case ["states", "power" | "boot_mode" | "secure_boot"] | ["management", *_]:
+            action = "power"
+        case ["states", "provision"]:
+            may_abort = method == "PUT"
+    # In another position, the node may come from another segment, from the query or from the body.
+    if position != 1 or not is_plain:
+        return Destination(Route.UNKNOWN)
+    return Destination(Route.GATE, behind[0], action=action, may_abort=may_abort)
+
+
+def is_abort(query: str, body: bytes) -> bool:
+    """Whether the only argument of a request is the target `abort`."""
+    try:
+        arguments = json.loads(body.decode() or "{}")
+    except (ValueError, RecursionError):
+        return False
+    return (query, arguments) in (("", ABORT), ("target=abort", {}))
+
+
+def encode(segment: str) -> str:
+    """Encode one segment of a path."""
+    return urllib.parse.quote(segment, safe="")
 
 
 class InvalidFlagError(ValueError):

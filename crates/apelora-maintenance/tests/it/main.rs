@@ -5,6 +5,7 @@
 
 mod denials;
 mod faults;
+mod gate;
 mod locks;
 mod properties;
 mod records;

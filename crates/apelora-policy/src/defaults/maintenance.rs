@@ -33,6 +33,9 @@ pub(super) const MAINTENANCE: &[BuiltInRule<'static>] = &[
             ("GET", "/nodes/{node_ident}/maintenance"),
             ("GET", "/nodes/{node_ident}/maintenance/{entry_uuid}"),
             ("GET", "/apelora/v1/nodes/{node_ident}/release-check"),
+            ("GET", "/apelora/v1/nodes/{node_ident}/gate-check"),
+            ("POST", "/apelora/v1/nodes/{node_ident}/deletion-begin"),
+            ("POST", "/apelora/v1/nodes/{node_ident}/deletion-end"),
         ],
     )
     .with_deprecated(DEPRECATED_READER),

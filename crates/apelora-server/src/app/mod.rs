@@ -3,6 +3,7 @@
 //! Its only HTTP-specific part is the errors that it returns.
 
 mod all_entries;
+mod gate;
 mod history;
 mod maintenance;
 mod member_nodes;

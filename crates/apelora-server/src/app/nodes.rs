@@ -1,12 +1,13 @@
 //! Reads, creates, updates and deletes nodes.
 
-use apelora_maintenance::{LockedNode, NodeFacts, Operation, Scope, plan};
+use apelora_maintenance::{LockedNode, NodeFacts, Operation, Outcome, Plan, Scope, Stamp, plan};
 use apelora_store::{
     ChangeError, LockedRow, NodeChange, NodeColumn, NodeFilter, NodeKey, NodePatch, NodeQuery, NodeRow,
 };
 
 use super::maintenance::plan_operation;
 use super::{App, RequestContext, change_error, store_error};
+use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::baremetal_route::Ident;
 use crate::error::ApiError;
@@ -163,8 +164,7 @@ impl App {
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
         self.change(cx, &ident.text, uuid, required, &stamp, |locked| {
-            state_rules::check_deletable(&locked.row)?;
-            let plan = plan_operation(cx.caller, &Operation::DeleteNode, &locked.node, cx.rule, &stamp)?;
+            let plan = plan_deletion(cx.caller, &locked.row, &locked.node, &stamp)?;
             Ok(NodeChange { fields: NodePatch::new(), remove_node: true, ..plan.into() })
         })
         .await
@@ -191,6 +191,20 @@ impl App {
             ))
         })
     }
+}
+
+/// Plans the end of a node's entries, if they and the node's state allow its deletion.
+pub(super) fn plan_deletion(
+    caller: &Caller,
+    row: &NodeRow,
+    current: &LockedNode,
+    stamp: &Stamp,
+) -> Result<Plan, ApiError> {
+    let plan = plan_operation(caller, &Operation::DeleteNode, current, authorise::NODE_DELETE, stamp)?;
+    // The plan also has the entry for a flag that Ironic has only just set.
+    let entries = if let Outcome::Released(entries) = plan.outcome() { entries.as_slice() } else { &[] };
+    state_rules::check_deletable(row, entries)?;
+    Ok(plan)
 }
 
 /// Checks whether the node's owner may be changed. A separate policy rule applies while the node's provision

@@ -4,13 +4,13 @@
 //! an identity are ignored. A service token gives the caller no additional roles or scope. Source:
 //! tests/data/policy/README.md section 3.
 
-use apelora_keystone::{AuthError, AuthRequest, Credentials, Identity, Token, Validator};
+use apelora_keystone::{AuthError, AuthRequest, Credentials, Identity, InvalidToken, Token, Validator};
 use http::header::HeaderName;
 use http::{HeaderMap, request};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
-use crate::baremetal_route;
+use super::access_rules;
 use crate::config::{KeystoneAuth, StartError};
 use crate::error::ApiError;
 
@@ -68,10 +68,11 @@ impl TokenAuth {
         ApiError::TokenRequired { uri: self.public_url.clone() }
     }
 
-    /// Returns the identity of the caller.
+    /// Returns the identity of the caller. `prefix` is that of [`access_rules::requests`].
     pub(crate) async fn authenticate(
         &self,
         parts: &request::Parts,
+        prefix: Option<&str>,
         now: OffsetDateTime,
     ) -> Result<Identity, (AuthFailure, ApiError)> {
         let unauthorized = || (AuthFailure::InvalidCredentials, self.token_required());
@@ -85,16 +86,15 @@ impl TokenAuth {
             let value = single_header(&parts.headers, &SERVICE_TOKEN).ok_or_else(unauthorized)?;
             Some(Token::parse(value).map_err(|_| unauthorized())?)
         };
-        // Use the path that the router sees. Otherwise percent-encoding could bypass the access rules of an
-        // application credential.
-        let path = baremetal_route::decode_path(parts.uri.path());
-        let auth_request = AuthRequest {
-            token: &token,
-            service_token: service_token.as_ref(),
-            method: parts.method.as_str(),
-            path: &path,
-        };
-        self.validator.validate(&auth_request, now, deadline()).await.map_err(|error| match &error {
+        let mut outcome = Err(AuthError::Invalid(InvalidToken::AccessRules));
+        for (method, path) in &access_rules::requests(parts, prefix) {
+            let request = AuthRequest { token: &token, service_token: service_token.as_ref(), method, path };
+            outcome = self.validator.validate(&request, now, deadline()).await;
+            if !matches!(outcome, Err(AuthError::Invalid(InvalidToken::AccessRules))) {
+                break;
+            }
+        }
+        outcome.map_err(|error| match &error {
             AuthError::Invalid(_) => unauthorized(),
             AuthError::Unavailable { .. } | AuthError::OwnCredentials { .. } => {
                 let seconds = error.retry_after().map_or(1, |after| after.as_secs().max(1));

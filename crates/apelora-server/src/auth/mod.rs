@@ -3,6 +3,7 @@
 //! The resulting [`Caller`] is derived only from the credentials. Headers that merely claim an identity are
 //! ignored.
 
+mod access_rules;
 mod basic;
 mod htpasswd;
 mod keystone;
@@ -20,6 +21,8 @@ use time::PrimitiveDateTime;
 use crate::config::{AuthStrategy, ClockAndIds, StartError};
 use crate::error::ApiError;
 use crate::policy::Policy;
+use crate::public_address::PublicAddress;
+pub(crate) use access_rules::CLIENT_REQUEST;
 pub(crate) use keystone::{AuthFailure, TOKEN, TokenAuth};
 pub(crate) use login_limit::LoginLimit;
 pub(crate) use origin::{check_origin, has_own_origin};
@@ -134,12 +137,15 @@ impl Authenticator {
 
     /// Authenticates the sender of a request and attaches the current policy rules. `now` is the time in UTC.
     ///
+    /// `address` has the path prefix that the access rules of application credentials may contain.
+    ///
     /// # Errors
     /// Returns 401 or 400 for missing or invalid credentials. Returns 429 after too many wrong passwords, and
     /// 503 if the credentials could not be validated.
     pub(crate) async fn authenticate(
         &self,
         parts: &request::Parts,
+        address: &PublicAddress,
         now: impl FnOnce() -> PrimitiveDateTime,
         policy: &Policy,
         limit: &LoginLimit,
@@ -157,7 +163,8 @@ impl Authenticator {
                 Ok(Caller::with_full_access(CallerKind::HttpBasic, &user, policy))
             }
             Self::Keystone(tokens) => {
-                let mut identity = tokens.authenticate(parts, now().assume_utc()).await?;
+                let prefix = address.trusted_prefix(&parts.headers);
+                let mut identity = tokens.authenticate(parts, prefix.as_deref(), now().assume_utc()).await?;
                 let name = std::mem::take(&mut identity.user_name);
                 let id = identity.user_id.as_str();
                 let too_long = |id: &str| id.chars().count() > ID_MAX;

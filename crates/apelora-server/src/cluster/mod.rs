@@ -1,7 +1,8 @@
 //! The cluster API under `/apelora/v1`: members, fencing, audit trail, settings and maintenance entries.
 //!
 //! The API server never contacts a BMC or Incus. These endpoints read from the database. Their only writes
-//! are operator confirmations, for example that a member is off, and the targets of messages.
+//! are operator confirmations, for example that a member is off, the targets of messages, and the audit rows for
+//! nodes that Ironic deletes.
 
 mod audit;
 mod audit_search;
@@ -10,6 +11,7 @@ mod confirmations;
 mod csv;
 mod extractors;
 mod fence_records;
+mod gate;
 mod maintenance;
 mod members;
 mod metrics;

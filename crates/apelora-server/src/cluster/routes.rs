@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::extractors::RouteAccess;
 use super::{
-    audit, confirmations, fence_records, maintenance, members, past_states, settings, status, targets,
+    audit, confirmations, fence_records, gate, maintenance, members, past_states, settings, status, targets,
 };
 use crate::app::App;
 use crate::auth::Caller;
@@ -50,6 +50,9 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
             routes!(maintenance::list),
         )
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(maintenance::check_release))
+        .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::check))
+        .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::begin_deletion))
+        .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::end_deletion))
         .0
 }
 

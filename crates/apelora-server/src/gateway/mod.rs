@@ -1,9 +1,10 @@
 //! A reverse proxy that adds typed maintenance to Ironic's API.
 //!
-//! Requests about maintenance go to Apelora, all others to Ironic. Before Ironic deletes a node or clears its
-//! flag, Apelora decides whether the caller may release the node's entries. Both services authenticate the
-//! caller themselves.
+//! Requests about maintenance go to Apelora, all others to Ironic. Before Ironic switches, provisions or deletes
+//! a node, Apelora decides whether the node's entries allow it. Both services authenticate the caller
+//! themselves.
 
+mod gate;
 mod node_changes;
 mod routing;
 mod upstream;
@@ -26,6 +27,7 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use crate::auth::CLIENT_REQUEST;
 use crate::config::{ServerLimits, StartError, TlsFiles};
 use crate::listener::Listener;
 use crate::metrics::{self, GatewayMetrics};
@@ -183,10 +185,18 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
     remove_identity_headers(request.headers_mut());
     request.headers_mut().entry(FORWARDED_PROTO).or_insert_with(|| services.scheme.clone());
     let destination = routing::route(&method, request.uri().path());
+    if destination != Destination::Ironic {
+        // Ironic would match access rules against this path, and Apelora must do the same.
+        let claim = format!("{method} {}{}", services.ironic.prefix, request.uri().path());
+        if let Ok(claim) = HeaderValue::try_from(claim) {
+            request.headers_mut().insert(CLIENT_REQUEST, claim);
+        }
+    }
     let route = match destination {
         Destination::Ironic => "ironic",
         Destination::Apelora(_) => "apelora",
-        Destination::Node => "node",
+        Destination::Node(_) => "node",
+        Destination::Gate(_) => "gate",
         Destination::Reject => "none",
     };
     let in_flight = services.metrics.http.track_request();
@@ -196,8 +206,26 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
             StatusCode::NOT_FOUND,
             "This path is not part of the API. Maintenance is at /v1/nodes/{node}/maintenance.",
         )),
-        Destination::Apelora(path) => Arc::clone(&services).handle_buffered(request, Some(path)).await,
-        Destination::Node => Arc::clone(&services).handle_buffered(request, None).await,
+        Destination::Gate(gated) => {
+            let (parts, body) = request.into_parts();
+            services.gated(parts, body, gated).await
+        }
+        Destination::Apelora(path) => {
+            let own = Arc::clone(&services);
+            services
+                .handle_buffered(request, |client| async move { own.maintenance(&client, &path).await })
+                .await
+        }
+        Destination::Node(node) => {
+            let own = Arc::clone(&services);
+            let handle = |client: BufferedRequest| async move {
+                match client.method {
+                    Method::DELETE => own.delete_node(&client, node).await,
+                    _ => own.patch_node(&client).await,
+                }
+            };
+            services.handle_buffered(request, handle).await
+        }
     };
     drop(in_flight);
     let response = response.unwrap_or_else(|refusal| *refusal);
@@ -215,11 +243,15 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
 }
 
 impl Services {
-    /// Reads the whole request body, then handles the request.
-    ///
-    /// If `path` is set, the request is forwarded to that path on Apelora. If `path` is `None`, the request
-    /// must be a DELETE or PATCH of a node.
-    async fn handle_buffered(self: Arc<Self>, request: Request<Body>, path: Option<String>) -> GatewayResult {
+    /// Reads the whole request body, then passes the request to `handle`.
+    async fn handle_buffered<F>(
+        &self,
+        request: Request<Body>,
+        handle: impl FnOnce(BufferedRequest) -> F,
+    ) -> GatewayResult
+    where
+        F: Future<Output = GatewayResult> + Send + 'static,
+    {
         let (parts, body) = request.into_parts();
         let deadline = Instant::now() + self.body_timeout;
         let request = BufferedRequest::read(parts, body, deadline)
@@ -227,14 +259,7 @@ impl Services {
             .map_err(|error| error_response(error.status(), error.text().unwrap_or_default()))?;
         // A separate task completes even if the client disconnects. Otherwise the change might be made in
         // only one of the two services.
-        let task = tokio::spawn(async move {
-            match path {
-                Some(path) => self.maintenance(&request, &path).await,
-                None if request.method == Method::DELETE => self.delete_node(&request).await,
-                None => self.patch_node(&request).await,
-            }
-        });
-        task.await.unwrap_or_else(|failed| {
+        tokio::spawn(handle(request)).await.unwrap_or_else(|failed| {
             error!(%failed, "the gateway failed to answer a request");
             Err(error_response(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -243,20 +268,48 @@ impl Services {
         })
     }
 
-    /// Forwards a maintenance request to Apelora. If Apelora is unavailable, a PUT falls back to Ironic.
+    /// Forwards a maintenance request to Apelora.
+    ///
+    /// If Apelora cannot handle it, Ironic gets a request that sets the flag, or clears one that is not set.
     async fn maintenance(&self, request: &BufferedRequest, path: &str) -> GatewayResult {
         let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-        match self.send_to_apelora(with_path(request, &format!("{path}{query}"))?).await {
-            Err(_) if request.method == Method::PUT => self.set_flag_in_ironic(request).await,
-            result => result,
+        let forwarded = with_path(request, &format!("{path}{query}"))?;
+        if request.method == Method::PUT {
+            return match self.change_flag(forwarded).await {
+                Err(_) => self.set_flag_in_ironic(request).await,
+                answer => answer,
+            };
         }
+        let Some(node) = routing::node_of_flag(path).filter(|_| request.method == Method::DELETE) else {
+            return self.send_to_apelora(forwarded).await;
+        };
+        let error = match self.change_flag(forwarded).await {
+            Err(error) => error,
+            answer => return answer,
+        };
+        if !self.read_node(request, &node).await.is_ok_and(|node| !node.maintenance) {
+            return Err(error);
+        }
+        self.send_to_ironic(with_path(request, &request.uri.to_string())?).await
+    }
+
+    /// Sends Apelora a request that Ironic could handle too.
+    ///
+    /// # Errors
+    /// Fails if Apelora is unavailable, or refuses the credentials, which Ironic may accept.
+    async fn change_flag(&self, request: Request<Body>) -> GatewayResult {
+        let response = self.send_to_apelora(request).await?;
+        if response.status() == StatusCode::UNAUTHORIZED { Err(Box::new(response)) } else { Ok(response) }
     }
 
     /// Fallback for when Apelora does not respond: asks Ironic to set the maintenance flag.
     ///
     /// This is safe, because setting the flag can only take the node out of service.
     async fn set_flag_in_ironic(&self, request: &BufferedRequest) -> GatewayResult {
-        warn!(path = request.uri.path(), "Ironic sets maintenance itself, because Apelora does not answer");
+        warn!(
+            path = request.uri.path(),
+            "Ironic sets maintenance itself, because Apelora does not answer or refuses the credentials"
+        );
         self.send_to_ironic(with_path(request, &request.uri.to_string())?).await
     }
 

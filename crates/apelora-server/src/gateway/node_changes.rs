@@ -1,4 +1,4 @@
-//! Handles the Ironic requests that can end a node's maintenance: deleting the node, and patching its flag.
+//! Handles a PATCH of a node, which can change its maintenance flag.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
 
+use super::gate::own_request;
 use super::routing::{SplitPatch, split};
-use super::{ErrorResponse, GatewayResult, Services, error_response, with_json, with_path};
-use crate::microversion::{LEGACY_HEADER, STANDARD_HEADER};
+use super::{ErrorResponse, GatewayResult, Services, error_response, with_json};
 use crate::request::BufferedRequest;
 
 /// Maximum size of a node's JSON in bytes.
@@ -20,26 +20,19 @@ const NODE_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node as Ironic shows it to the API caller.
-struct NodeResponse {
-    fields: NodeFields,
+pub(super) struct NodeResponse {
+    pub(super) fields: NodeFields,
     /// Ironic's answer.
     response: Response<Body>,
 }
 
 #[derive(Deserialize)]
-struct NodeFields {
-    uuid: String,
+pub(super) struct NodeFields {
+    pub(super) uuid: String,
     maintenance: bool,
 }
 
 impl Services {
-    /// Forwards a node deletion to Ironic, provided that the caller may release all of the node's entries.
-    pub(super) async fn delete_node(&self, request: &BufferedRequest) -> GatewayResult {
-        let node = self.fetch_node(request).await?;
-        self.check_release(request, &node.fields.uuid).await?;
-        self.send_to_ironic(with_path(request, &request.uri.to_string())?).await
-    }
-
     /// Changes the maintenance flag of a node through Apelora, and its other fields through Ironic.
     pub(super) async fn patch_node(&self, request: &BufferedRequest) -> GatewayResult {
         let patch = split(request.body()).map_err(|text| error_response(StatusCode::BAD_REQUEST, &text))?;
@@ -59,7 +52,7 @@ impl Services {
 
     /// Sets the node's maintenance flag, then applies the rest of the patch.
     async fn set_flag(&self, request: &BufferedRequest, uuid: &str, patch: &SplitPatch) -> GatewayResult {
-        match self.send_to_apelora(with_json(request, Method::PUT, &maintenance_path(uuid), "{}")?).await {
+        match self.change_flag(with_json(request, Method::PUT, &maintenance_path(uuid), "{}")?).await {
             Err(_) => return self.set_flag_in_ironic(request).await,
             Ok(response) if !response.status().is_success() => return Err(Box::new(response)),
             Ok(_) => {}
@@ -94,19 +87,18 @@ impl Services {
     }
 
     /// Asks Apelora whether the caller may release all entries of a node.
-    async fn check_release(&self, request: &BufferedRequest, uuid: &str) -> Result<(), ErrorResponse> {
+    pub(super) async fn check_release(
+        &self,
+        request: &BufferedRequest,
+        uuid: &str,
+    ) -> Result<(), ErrorResponse> {
         let path = format!("/apelora/v1/nodes/{uuid}/release-check");
-        let mut check = with_json(request, Method::GET, &path, "")?;
-        // Send no version, because Apelora would refuse the microversions of a newer Ironic.
-        for header in [LEGACY_HEADER, STANDARD_HEADER] {
-            check.headers_mut().remove(header);
-        }
-        let response = self.send_to_apelora(check).await?;
+        let response = self.send_to_apelora(own_request(request, Method::GET, &path)?).await?;
         if response.status() == StatusCode::NO_CONTENT { Ok(()) } else { Err(Box::new(response)) }
     }
 
     /// Reads the node from Ironic, which finds it by UUID or name.
-    async fn fetch_node(&self, request: &BufferedRequest) -> Result<NodeResponse, ErrorResponse> {
+    pub(super) async fn fetch_node(&self, request: &BufferedRequest) -> Result<NodeResponse, ErrorResponse> {
         let response = self.send_to_ironic(with_json(request, Method::GET, request.uri.path(), "")?).await?;
         if response.status() != StatusCode::OK {
             return Err(Box::new(response));
@@ -131,7 +123,7 @@ fn maintenance_path(uuid: &str) -> String {
 }
 
 /// Reads the whole body of an answer.
-async fn read_body(body: Body) -> Result<bytes::Bytes, ErrorResponse> {
+pub(super) async fn read_body(body: Body) -> Result<bytes::Bytes, ErrorResponse> {
     let broken =
         || error_response(StatusCode::BAD_GATEWAY, "The answer of a service behind the gateway broke off.");
     let collected =

@@ -6,23 +6,30 @@
 //! * The path is decoded once. One trailing slash and a leading `v1` are ignored.
 //! * Apelora gets `nodes/{node}/maintenance` and everything below it, `/apelora/v1` and
 //!   `/apelora/v1/maintenance`.
-//! * Any other spelling that Ironic might read as a change of maintenance, or as a DELETE or PATCH of a node,
-//!   gets a 404.
-//! * Before Ironic deletes a node, Apelora is asked whether the caller may release all its entries.
+//! * Before Ironic deletes a node, or gets a request that can start or reset a server, Apelora is asked whether
+//!   the entries allow it. An abort of provisioning passes in any case.
+//! * Any other spelling that Ironic might read as one of these requests, or as a PATCH of a node, gets a 404.
 //! * In a PATCH, the last operation on `/maintenance` counts. Apelora sets the flag before Ironic gets the
 //!   other operations, and clears it afterwards. If the flag already has the value, Apelora gets no request.
-//! * If Apelora does not answer, or answers with a 5xx, requests that set the flag go to Ironic. All others
-//!   that need Apelora fail.
+//! * If Apelora does not answer, or answers with a 5xx, requests that set the flag go to Ironic. So do
+//!   Ironic's other requests if the node and its relatives are not in maintenance. The rest fail.
 
+use apelora_maintenance::gate::Action;
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::parse_bool;
 use crate::baremetal_route::decode_path;
 
 /// The path segment of the maintenance resource, without and with the `.json` suffix that old clients append.
 const MAINTENANCE: [&str; 2] = ["maintenance", "maintenance.json"];
+/// The path segments below which Ironic has requests that can start or reset a server.
+const SWITCHING: [&str; 3] = ["states", "management", "vendor_passthru"];
+/// The methods of Ironic's API. Ironic takes any other as the name of a handler, such as `POWER`.
+const METHODS: [&str; 7] = ["GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE"];
+/// The body of a request that aborts provisioning.
+pub(super) const ABORT: &str = r#"{"target": "abort"}"#;
 /// The characters to encode: all except the unreserved ones of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -33,13 +40,25 @@ pub(super) enum Destination {
     Ironic,
     /// Forward the request to the given path on Apelora.
     Apelora(String),
-    /// A DELETE or PATCH of a node. It can end the node's maintenance, so the gateway checks it before
+    /// A DELETE or PATCH of this node. It can end the node's maintenance, so the gateway checks it before
     /// forwarding it to Ironic.
-    Node,
+    Node(String),
+    /// Forward the request to Ironic if no power lock or legal hold forbids it.
+    Gate(GatedRequest),
     /// Reject the request because no real client uses such a path or method.
     ///
     /// Forwarding it would be unsafe, because Ironic might treat it as a change to a node or its maintenance.
     Reject,
+}
+
+/// A request that can start or reset a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct GatedRequest {
+    /// The node's name or UUID.
+    pub(super) node: String,
+    pub(super) action: Action,
+    /// Whether it is the request that aborts provisioning if its arguments say so.
+    pub(super) may_abort: bool,
 }
 
 /// Finds the destination of a request. `path` is as the client wrote it.
@@ -70,7 +89,7 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
         && !MAINTENANCE.contains(&node)
         && has_no_empty_part
     {
-        let encoded = parts.iter().map(|part| format!("/{}", utf8_percent_encode(part, SEGMENT)));
+        let encoded = parts.iter().map(|part| format!("/{}", encode(part)));
         return Destination::Apelora(format!("/v1{}", encoded.collect::<String>()));
     }
     // Ironic often ignores empty path segments.
@@ -80,15 +99,81 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
     }
     if matches!(non_empty.first(), Some(&("nodes" | "chassis")))
         && let Some(nodes) = non_empty.iter().position(|part| *part == "nodes")
-        && non_empty.iter().skip(nodes + 1).take(2).any(|part| MAINTENANCE.contains(part))
     {
-        return Destination::Reject;
+        let behind = &non_empty[nodes + 1..];
+        if behind.iter().take(2).any(|part| MAINTENANCE.contains(part)) || !METHODS.contains(&method.as_str())
+        {
+            return Destination::Reject;
+        }
+        let is_plain = has_no_empty_part && parts.first() == Some(&"nodes");
+        if let Some(destination) = route_switching(method, behind, is_plain) {
+            return destination;
+        }
+        // Ironic takes a boolean behind the node as the argument `reset_interfaces`.
+        if method == Method::PATCH
+            && let [_, argument] = behind
+            && parse_bool(argument.strip_suffix(".json").unwrap_or(argument)).is_some()
+        {
+            return Destination::Reject;
+        }
     }
     let may_end_maintenance = [Method::DELETE, Method::PATCH].contains(method);
     if may_end_maintenance && matches!(non_empty[..], ["nodes" | "nodes.json"] | ["nodes", _]) {
-        return if parts.len() == 2 && has_no_empty_part { Destination::Node } else { Destination::Reject };
+        return match parts[..] {
+            ["nodes", node] if has_no_empty_part => Destination::Node(node.to_owned()),
+            _ => Destination::Reject,
+        };
     }
     Destination::Ironic
+}
+
+/// Finds the destination of a request whose path has a segment of [`SWITCHING`].
+///
+/// `behind` has the segments behind `nodes`. `is_plain` says that the path begins with `nodes` and has no empty
+/// segment. Below `states` and `management`, only the requests that are known to be harmless pass unchecked.
+fn route_switching(method: &Method, behind: &[&str], is_plain: bool) -> Option<Destination> {
+    let mut behind = behind.to_vec();
+    let last = behind.pop()?;
+    behind.push(last.strip_suffix(".json").unwrap_or(last));
+    let position = behind.iter().position(|part| SWITCHING.contains(part))?;
+    let (action, may_abort) = match behind[position..] {
+        ["vendor_passthru", "methods"] if method == Method::GET => return Some(Destination::Ironic),
+        // A vendor's method can do anything, also on a GET.
+        ["vendor_passthru", ..] => (Action::Power, false),
+        _ if method.is_safe() => return Some(Destination::Ironic),
+        ["states", "console" | "raid"] | ["management", "boot_device"] | ["management", "indicators", _] => {
+            return Some(Destination::Ironic);
+        }
+        ["states", "power" | "boot_mode" | "secure_boot"] | ["management", ..] => (Action::Power, false),
+        ["states", "provision"] => (Action::Provision, method == Method::PUT),
+        _ => (Action::Provision, false),
+    };
+    // In another position, the node may come from another segment, from the query or from the body.
+    Some(match position {
+        1 if is_plain => Destination::Gate(GatedRequest { node: behind[0].to_owned(), action, may_abort }),
+        _ => Destination::Reject,
+    })
+}
+
+/// Whether the only argument of a request is the target `abort`.
+pub(super) fn is_abort(query: Option<&str>, body: &[u8]) -> bool {
+    let arguments = if body.is_empty() { Some(json!({})) } else { serde_json::from_slice(body).ok() };
+    match query.unwrap_or_default() {
+        "" => arguments == Some(json!({"target": "abort"})),
+        "target=abort" => arguments == Some(json!({})),
+        _ => false,
+    }
+}
+
+/// Returns the node of a path from [`Destination::Apelora`], if the path is that of the node's flag.
+pub(super) fn node_of_flag(path: &str) -> Option<String> {
+    let (node, resource) = path.strip_prefix("/v1/nodes/")?.split_once('/')?;
+    MAINTENANCE.contains(&resource).then(|| decode_path(node).into_owned())
+}
+
+/// Encodes one segment of a path.
+pub(super) fn encode(segment: &str) -> String {
+    utf8_percent_encode(segment, SEGMENT).to_string()
 }
 
 /// A node PATCH, split into the maintenance flag and all other changes.
@@ -177,6 +262,14 @@ mod tests {
     }
 
     proptest::proptest! {
+        /// However a power request is written, it does not reach Ironic unchecked.
+        #[test]
+        fn no_path_to_the_power_reaches_ironic(
+            path in "/{1,2}(v1/{1,2})?(chassis/(c1/)?)?nodes/{1,2}(n1/{1,2})?(x/)?states/{1,2}(x/)?power(/n1)?(\\.json)?/{0,2}",
+        ) {
+            proptest::prop_assert_ne!(route(&Method::PUT, &path), Destination::Ironic, "{}", path);
+        }
+
         /// However a maintenance path is encoded, it must not reach Ironic. Ironic would clear the flag
         /// regardless of holds.
         #[test]

@@ -2,6 +2,7 @@
 //!
 //! Source: tests/data/ironic/README.md sections 3.6, 3.7.
 
+use apelora_maintenance::Entry;
 use apelora_store::{Cell, NodeColumn, NodePatch, NodeRow};
 
 use super::drivers::{self, Driver};
@@ -103,20 +104,37 @@ pub(crate) fn check_updatable(
     Ok(())
 }
 
-/// Checks whether a node can be deleted now. Its maintenance entries are checked elsewhere.
+/// Checks whether the state of a node with these `entries` allows its deletion.
+///
+/// Ironic deletes a node in any state if its flag is set. Here only a `legacy` or `fault` entry has that effect,
+/// because whoever places a hold does not mean to give up the instance.
 ///
 /// # Errors
 /// Returns 409 or 403 if the node's state forbids the deletion.
-pub(crate) fn check_deletable(row: &NodeRow) -> Result<(), ApiError> {
+pub(crate) fn check_deletable(row: &NodeRow, entries: &[Entry]) -> Result<(), ApiError> {
     let uuid = uuid(row);
     if row.bool(NodeColumn::Protected) == Some(true) {
         return Err(ApiError::forbidden(format!(
             "Node {uuid} is protected and cannot be undeployed, rebuilt or deleted"
         )));
     }
-    if in_maintenance(row) {
+    if entries.iter().any(Entry::is_reserved) {
         return Ok(());
     }
+    let Err(error) = check_unused(row) else { return Ok(()) };
+    if entries.is_empty() {
+        return Err(error);
+    }
+    Err(ApiError::conflict(format!(
+        "{}. A hold does not make the node deletable: undeploy it first, or run `maintenance set` to delete it as it \
+         is.",
+        error.text().unwrap_or_default().trim_end_matches('.')
+    )))
+}
+
+/// Checks that the node has no instance and is in a state in which it can be deleted.
+fn check_unused(row: &NodeRow) -> Result<(), ApiError> {
+    let uuid = uuid(row);
     if let Some(instance) = row.text(NodeColumn::InstanceUuid) {
         return Err(instance_conflict(uuid, instance));
     }

@@ -54,7 +54,8 @@ fn test_call(cloud: &Cloud, method: &str, operation: &str) -> TestCall {
         "SetMaintenance" => changes(json!({"reason": "r"}), &["maintenance.asserted"]),
         "AddEntry" => changes(json!({"type": "hardware_failure"}), &["maintenance.asserted"]),
         "ClearMaintenance" | "ReleaseEntry" => changes(Value::Null, &["maintenance.released"]),
-        "DeleteNode" => changes(Value::Null, &["node.deleted"]),
+        "BeginDeletion" => changes(Value::Null, &["node.deletion_requested"]),
+        "DeleteNode" | "EndDeletion" => changes(Value::Null, &["node.deleted"]),
         _ => panic!("{method} {operation} has no line in this test"),
     }
 }
@@ -113,6 +114,11 @@ async fn fill_template(cloud: &Cloud, operator: &str, template: &str, fence_reco
     let target = new_target(cloud);
     if template.contains("{target}") {
         cloud.call(operator, "POST", "/apelora/v1/targets", Some(target.clone())).await.expect(201);
+    }
+    if template.ends_with("/deletion-end") {
+        let path = format!("/apelora/v1/nodes/{node}/deletion-begin");
+        cloud.call(operator, "POST", &path, None).await.expect(200);
+        cloud.lab.delete_as_ironic(&node).await;
     }
     template
         .replace("{target}", target["name"].as_str().unwrap())

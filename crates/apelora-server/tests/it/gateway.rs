@@ -91,6 +91,76 @@ fn fault(status: StatusCode, text: &str) -> Response {
     (status, json!({"error_message": fault}).to_string()).into_response()
 }
 
+/// Returns what the Ironic of a shared case shows at `uri`.
+fn ironic_document(case: &Value, uri: &str) -> Value {
+    let parent = case.get("parent").map(|_| "p1");
+    let node = json!({"uuid": UUID, "maintenance": case["flag"] == true, "parent_node": parent});
+    match uri.split_once("?parent_node=").and_then(|(_, rest)| rest.split('&').next()) {
+        Some("p1") => json!({"nodes": [node]}),
+        Some(UUID) if case["child"].is_boolean() => {
+            json!({"nodes": [{"uuid": "c1", "maintenance": case["child"]}]})
+        }
+        Some(_) => json!({"nodes": []}),
+        None if uri.contains("/p1?") => json!({"uuid": "p1", "maintenance": case["parent"]}),
+        None => node,
+    }
+}
+
+/// Returns the answer of the Apelora of a shared case.
+fn apelora_answer(case: &Value, path: &str) -> Response {
+    let is_gate = path.contains("/gate-check") || path.contains("/deletion-");
+    let held = || fault(StatusCode::FORBIDDEN, "Held.");
+    match case["apelora"].as_str() {
+        Some("old" | "old, refuses") if is_gate => StatusCode::NOT_FOUND.into_response(),
+        Some("refuses") if is_gate => ([("apelora-gate", "refused")], held()).into_response(),
+        Some("refuses" | "forbids" | "old, refuses") => held(),
+        Some("rejects") => StatusCode::UNAUTHORIZED.into_response(),
+        Some("fails") => fault(StatusCode::INTERNAL_SERVER_ERROR, "A table is gone."),
+        Some("away") => fault(StatusCode::SERVICE_UNAVAILABLE, "The database is not available."),
+        _ if case["flag"] == true && path.ends_with("/deletion-begin") => {
+            json!({"node_uuid": UUID}).to_string().into_response()
+        }
+        _ => StatusCode::NO_CONTENT.into_response(),
+    }
+}
+
+/// Starts an Apelora that allows everything.
+async fn willing_apelora() -> SocketAddr {
+    serve(|_| async { StatusCode::NO_CONTENT.into_response() }).await
+}
+
+#[tokio::test]
+async fn an_apelora_that_hangs_stops_only_nodes_in_maintenance() {
+    let ironic = serve(|request: Request| async move {
+        let case = json!({"flag": request.uri().path().contains("held")});
+        ironic_document(&case, &request.uri().to_string()).to_string().into_response()
+    })
+    .await;
+    let hanging = serve(|_| std::future::pending()).await;
+    let gateway = start_gateway(service(ironic, ""), service(hanging, "")).await;
+    let ask = async |method: &str, path: &str| client::send(gateway.address, method, path, &[], None).await;
+    let (power, deletion, held) = tokio::join!(
+        ask("PUT", "/v1/nodes/n1/states/power"),
+        ask("DELETE", "/v1/nodes/n1"),
+        ask("PUT", "/v1/nodes/held/states/power"),
+    );
+    assert_eq!((power.status, deletion.status), (200, 200));
+    assert!(held.expect(503).fault().contains("Apelora, which manages node maintenance, does not answer"));
+}
+
+#[tokio::test]
+async fn a_question_names_the_request_of_the_client() {
+    let apelora = serve(|request: Request| async move {
+        let claim = request.headers()["apelora-client-request"].to_str().unwrap();
+        ([("apelora-gate", "refused")], fault(StatusCode::FORBIDDEN, claim)).into_response()
+    })
+    .await;
+    let gateway = start_gateway(service(unused_address().await, "/baremetal"), service(apelora, "")).await;
+    let forged = [("Apelora-Client-Request", "GET /v1/nodes/n1")];
+    let answer = client::send(gateway.address, "PUT", "/v1/nodes/n1/states/power", &forged, None).await;
+    assert_eq!(answer.expect(403).fault(), "PUT /baremetal/v1/nodes/n1/states/power");
+}
+
 #[tokio::test]
 async fn requests_go_where_the_shared_cases_say() {
     let cases = std::fs::read_to_string(root().join("tests/data/beside-ironic/routing.json")).unwrap();
@@ -103,11 +173,12 @@ async fn requests_go_where_the_shared_cases_say() {
         serve(move |request| {
             let (case, requests) = (case.lock().unwrap().clone(), Arc::clone(&requests));
             async move {
+                let uri = request.uri().to_string();
                 log_request(&requests, "ironic", request).await;
                 if case["ironic"] == "unknown" {
                     return fault(StatusCode::NOT_FOUND, "Node n1 could not be found.");
                 }
-                json!({"uuid": UUID, "maintenance": case["flag"] == true}).to_string().into_response()
+                ironic_document(&case, &uri).to_string().into_response()
             }
         })
         .await
@@ -117,13 +188,9 @@ async fn requests_go_where_the_shared_cases_say() {
         serve(move |request| {
             let (case, requests) = (case.lock().unwrap().clone(), Arc::clone(&requests));
             async move {
+                let path = request.uri().path().to_owned();
                 log_request(&requests, "apelora", request).await;
-                match case["apelora"].as_str() {
-                    Some("refuses") => fault(StatusCode::FORBIDDEN, "Held."),
-                    Some("fails") => fault(StatusCode::INTERNAL_SERVER_ERROR, "A table is gone."),
-                    Some("away") => fault(StatusCode::SERVICE_UNAVAILABLE, "The database is not available."),
-                    _ => StatusCode::NO_CONTENT.into_response(),
-                }
+                apelora_answer(&case, &path)
             }
         })
         .await
@@ -252,7 +319,7 @@ async fn bodies_are_streamed_and_may_be_large() {
         }
     })
     .await;
-    let gateway = start_gateway(service(ironic, ""), service(unused_address().await, "")).await;
+    let gateway = start_gateway(service(ironic, ""), service(willing_apelora().await, "")).await;
     let half = vec![b' '; 16 << 20];
     let mut stream = TcpStream::connect(gateway.address).await.unwrap();
     let head = format!(
@@ -276,8 +343,10 @@ async fn a_length_that_contradicts_the_chunks_is_not_passed_on() {
         request.into_body().collect().await.unwrap().to_bytes().into_response()
     })
     .await;
-    let gateway = start_gateway(service(echo, ""), service(echo, "")).await;
-    for path in ["/v1/nodes/n1/states/provision", "/v1/nodes/n1/maintenance"] {
+    for (path, apelora) in
+        [("/v1/nodes/n1/states/provision", willing_apelora().await), ("/v1/nodes/n1/maintenance", echo)]
+    {
+        let gateway = start_gateway(service(echo, ""), service(apelora, "")).await;
         let mut stream = TcpStream::connect(gateway.address).await.unwrap();
         let request = format!(
             "PUT {path} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Length: 3\r\nTransfer-Encoding: chunked\r\n\r\n\

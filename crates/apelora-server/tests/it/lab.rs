@@ -115,6 +115,13 @@ impl Lab {
         execute(&self.url, statement).await;
     }
 
+    /// Deletes a node and its history directly in the database.
+    pub(crate) async fn delete_as_ironic(&self, uuid: &str) {
+        let node = format!("FROM nodes WHERE uuid = '{uuid}'");
+        self.sql(&format!("DELETE FROM node_history WHERE node_id IN (SELECT id {node})")).await;
+        self.sql(&format!("DELETE {node}")).await;
+    }
+
     pub(crate) async fn start(
         listen: SocketAddr,
         store: Store,

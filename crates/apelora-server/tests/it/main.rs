@@ -15,6 +15,7 @@ mod confirmations;
 mod coverage;
 mod fake_worker;
 mod fields;
+mod gate;
 mod gateway;
 mod goldens;
 mod history;

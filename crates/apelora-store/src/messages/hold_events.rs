@@ -25,7 +25,11 @@ pub struct StoredHoldEvent {
 
 /// Stores the holds that `plan` places or releases, if some target wants to hear of them.
 pub(crate) async fn insert(conn: &mut Conn, plan: &Plan) -> Result<(), DbError> {
-    let events = plan.hold_events();
+    insert_events(conn, &plan.hold_events()).await
+}
+
+/// Stores `events`, if some target wants to hear of them.
+pub(crate) async fn insert_events(conn: &mut Conn, events: &[HoldEvent]) -> Result<(), DbError> {
     let listeners =
         Query::select().column("id").from(TARGETS).and_where(Expr::col("everything").eq(true)).take();
     if events.is_empty() || conn.fetch_texts(&listeners).await?.is_empty() {

@@ -58,6 +58,9 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
         }
     }
     let mut tasks = cleanup::start(&store, &config.server, system::now);
+    if store.is_adopted() {
+        tasks.spawn(repair::complete_deletions(store.clone(), host.clone()));
+    }
     if repair::is_enabled(&store, &config.server) {
         tracing::info!("looking every second for nodes whose maintenance another service changed");
         tasks.spawn(repair::run(store.clone(), host));

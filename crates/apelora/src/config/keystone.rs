@@ -14,8 +14,6 @@ use super::setting::{SettingSpec, settings};
 
 /// This service's type in Keystone's catalog.
 const SERVICE_TYPE: &str = "baremetal";
-/// The role that a service token needs.
-const SERVICE_ROLE: &str = "service";
 
 settings! {
     /// How the server uses Keystone.
@@ -43,6 +41,8 @@ settings! {
         /// Seconds for which a valid token is cached. A revoked token can remain usable for that long (0 to
         /// 3600; 0 disables the cache)
         keystone_cache_secs: u32 = Default("300"), "SECONDS", number(0..=3_600);
+        /// Comma-separated roles. A token in X-Service-Token must have one of them
+        keystone_service_token_roles: Vec<String> = Default("service"), "ROLE,…", RawValues::list;
     }
 }
 
@@ -88,7 +88,7 @@ impl KeystoneSettings {
                 project_domain_name: self.keystone_project_domain_name,
             },
             service_type: SERVICE_TYPE.to_owned(),
-            service_token_roles: vec![SERVICE_ROLE.to_owned()],
+            service_token_roles: self.keystone_service_token_roles,
             limits: ValidatorLimits {
                 cache: Duration::from_secs(self.keystone_cache_secs.into()),
                 ..ValidatorLimits::default()
