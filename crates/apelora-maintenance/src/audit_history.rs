@@ -165,7 +165,10 @@ impl<'a> Recorder<'a> {
     }
 
     pub(crate) fn amended(&mut self, actor: &Authority, before: &Entry, after: &Entry) {
-        self.history(actor, after, "Maintenance reason changed");
+        let times = |entry: &Entry| (entry.planned_start(), entry.planned_end());
+        let what =
+            if before.reason == after.reason && times(before) != times(after) { "times" } else { "reason" };
+        self.history(actor, after, &format!("Maintenance {what} changed"));
         let summary = format!("{} amended on node {}", describe(after), self.node_label());
         let evidence = json!({"entry": entry_json(after), "before": entry_json(before)});
         self.audit(actor, MaintenanceAction::Amended, summary, evidence);
@@ -317,7 +320,8 @@ impl<'a> Recorder<'a> {
 fn describe(entry: &Entry) -> String {
     let Entry { uuid, entry_type, scope, reference, .. } = entry;
     let reference = if entry.has_reference() { format!(", reference {reference}") } else { String::new() };
-    format!("maintenance entry {uuid} (type {entry_type}, scope {scope}{reference})")
+    let times = entry.window_times().map(|times| format!(", {times}")).unwrap_or_default();
+    format!("maintenance entry {uuid} (type {entry_type}, scope {scope}{reference}{times})")
 }
 
 fn entry_json(entry: &Entry) -> Value {

@@ -222,8 +222,8 @@ impl fmt::Display for Denial {
                 if existing.has_reference() {
                     write!(f, ", for {}", existing.reference)?;
                 }
-                if let Some((from, until)) = existing.planned_start().zip(existing.automatic_end()) {
-                    write!(f, ", from {} until {}", crate::json::format_iso(from), crate::json::format_iso(until))?;
+                if let Some(times) = existing.window_times() {
+                    write!(f, ", {times}")?;
                 }
                 Ok(())
             }

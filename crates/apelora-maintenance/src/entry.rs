@@ -102,6 +102,12 @@ impl Entry {
         self.is_window().then(|| self.planned_end())?
     }
 
+    /// Says when a window starts and ends. Returns `None` for other entries.
+    pub(crate) fn window_times(&self) -> Option<String> {
+        let (from, until) = self.planned_start().zip(self.automatic_end())?;
+        Some(format!("from {} until {}", json::format_iso(from), json::format_iso(until)))
+    }
+
     /// Whether the planned end has passed.
     pub fn is_overdue(&self, now: PrimitiveDateTime) -> bool {
         self.planned_end().is_some_and(|end| end < now)

@@ -66,6 +66,13 @@ pub enum FieldProblem {
         "The window {0} has started, so its from cannot change. Leave from out, or release the window first"
     )]
     WindowHasStarted(Uuid),
+    /// The request has only an end, and could mean the window planned for the given start, or a new one.
+    #[error(
+        "A window is already planned from {}, so give a from too: that time to change it, or the current time to start \
+         another one now",
+        format_iso(*.0)
+    )]
+    UnclearStart(PrimitiveDateTime),
     /// The request has another reason and other times than the given window, and no reference links the two.
     #[error(
         "These times overlap your window {0}, which has another reason. For other work, give a reference. To change that \

@@ -299,7 +299,7 @@ class AddMaintenance(ChangeMaintenance):
         parser.add_argument(
             "--until",
             metavar="<time>",
-            help="When a scheduled_window ends, or another hold becomes overdue: a time, or a duration from the start",
+            help="When a scheduled_window ends, or another hold becomes overdue: a time, or a duration from --from",
         )
         return parser
 

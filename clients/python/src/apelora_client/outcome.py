@@ -115,14 +115,16 @@ def predicted(
     :param shared_locks: Whether the service has one power lock for all operators, as before version 1.1.
     """
     start = max(wanted.starts_at or now, now)
-    rivals = [
+    same_key = [
         entry
         for entry in entries
         if (entry.type, entry.reference or None) == (wanted.type, wanted.reference)
         and caller.is_in_project(entry.asserted_by_project)
         and (entry.type != POWER_LOCK or shared_locks or not caller.user or caller.is_author(entry.asserted_by))
-        and (not wanted.is_window or _overlaps(entry, start, wanted.until))
     ]
+    rivals = [entry for entry in same_key if not wanted.is_window or _overlaps(entry, start, wanted.until)]
+    if wanted.until and not wanted.starts_at and same_key and all(entry.is_planned for entry in same_key):
+        return Outcome(REFUSED, details=f"A window is already planned from {same_key[0].starts_at}: give --from too")
     if not rivals:
         if wanted.is_window and not wanted.until:
             return Outcome(REFUSED, details="A new scheduled_window needs --until")

@@ -23,6 +23,13 @@ impl Draft<'_> {
         }
         let from = new.from.map_or(now, |from| from.max(now));
         let overlapped = self.overlapping(&requested, from, new.until).next().cloned();
+        let means_active = overlapped.as_ref().is_some_and(|window| self.entries.contains(window));
+        let next_start =
+            self.planned.iter().find(|other| other.has_key_of(&requested)).and_then(Entry::planned_start);
+        if let Some(start) = next_start.filter(|_| new.from.is_none() && new.until.is_some() && !means_active)
+        {
+            return Err(FieldProblem::UnclearStart(start).into());
+        }
         if let Some(existing) = overlapped {
             return self.amend_window(&existing, &requested, new);
         }

@@ -111,7 +111,14 @@ fn an_overlapping_request_amends_the_authors_window_and_is_refused_for_others() 
     node.change(&Operation::Add(with_reference), &colleague).unwrap();
     node.change(&window(8, 9), &operator()).unwrap();
 
-    node.change(&Operation::Add(request(None, Some(6))), &operator()).unwrap();
+    // An end alone could mean this window, or a new one that starts now.
+    for until in [1, 6] {
+        let denial = node.change(&Operation::Add(request(None, Some(until))), &operator()).unwrap_err();
+        assert_eq!(denial, FieldProblem::UnclearStart(hour(2)).into());
+    }
+    let plan = node.change(&Operation::Add(request(Some(2), Some(6))), &operator()).unwrap();
+    assert!(plan.history()[0].event.starts_with("Maintenance times changed: scheduled_window"), "{plan:?}");
+    assert!(plan.audit()[0].summary.contains("until 2026-06-10T06:00:00+00:00) amended"), "{plan:?}");
     let own = &node.locked.planned[0];
     assert_eq!((own.uuid, own.planned_start(), own.planned_end()), (uuid, Some(hour(2)), Some(hour(6))));
     assert_eq!(own.reason.as_deref(), Some("rack 12"));

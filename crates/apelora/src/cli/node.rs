@@ -202,7 +202,7 @@ pub(crate) struct MaintenanceAddArgs {
     /// local time [default: now]
     #[arg(long, value_name = "TIME")]
     pub(crate) from: Option<String>,
-    /// End of a scheduled_window, as a time or as a duration from its start. Other holds stay, and become overdue
+    /// End of a scheduled_window, as a time or as a duration from --from. Other holds stay, and become overdue
     #[arg(long, value_name = "TIME")]
     pub(crate) until: Option<String>,
     /// Additional data, as a JSON object or as KEY=VALUE (VALUE may be JSON). Can be repeated

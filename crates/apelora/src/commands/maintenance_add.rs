@@ -25,8 +25,8 @@ use crate::table::render_fields;
 
 /// What became of the request on one node.
 enum Added {
-    /// The node has the requested entry.
-    Done(NodeOutcome, Box<MaintenanceEntry>),
+    /// The node has the requested entry. The text names the other windows of the same reference, if any.
+    Done(NodeOutcome, Box<MaintenanceEntry>, Option<String>),
     /// Another entry is in the way. The text says which, and what to do.
     Conflict(String),
 }
@@ -115,7 +115,8 @@ async fn add(client: &Client, node: &str, request: &NewMaintenanceEntry) -> Resu
                 None if entry.is_planned() => NodeOutcome::Planned,
                 None => NodeOutcome::Held,
             };
-            return Ok(Added::Done(outcome, Box::new(entry)));
+            let others = other_windows(&entry, &before.unwrap_or_default());
+            return Ok(Added::Done(outcome, Box::new(entry), others));
         }
     };
     // Report the original refusal even if the entries cannot be read.
@@ -124,7 +125,7 @@ async fn add(client: &Client, node: &str, request: &NewMaintenanceEntry) -> Resu
         return Err(ClientError::Refused(refusal));
     };
     let Some(advice) = advice(client, request, &existing).await? else {
-        return Ok(Added::Done(NodeOutcome::Unchanged, Box::new(existing)));
+        return Ok(Added::Done(NodeOutcome::Unchanged, Box::new(existing), None));
     };
     refusal.message.push_str(&reason_suffix(&existing));
     Ok(Added::Conflict(format!("{refusal}. {advice}")))
@@ -198,7 +199,8 @@ async fn advice(
         Some(true) if existing.reason == request.reason && existing.extra == extra => return Ok(None),
         Some(true) if existing.scope != Scope::System => "Release that hold of yours first",
         Some(true) => {
-            "Your hold has no reference, so it cannot be amended: add one with --ref, then release this one"
+            "That hold of yours has no reference, so it cannot be amended. Add this one with --ref, and release the \
+             other if this one replaces it"
         }
         None => {
             "A token does not tell this command whether the hold is yours. With --ref, you get a hold of your own"
@@ -213,6 +215,17 @@ async fn advice(
     }))
 }
 
+/// Names the windows that stay beside `window`, for a user who meant to move one of them.
+fn other_windows(window: &MaintenanceEntry, entries: &[MaintenanceEntry]) -> Option<String> {
+    let others: Vec<_> = entries
+        .iter()
+        .filter(|other| window.entry_type == SCHEDULED_WINDOW && other.entry_type == SCHEDULED_WINDOW)
+        .filter(|other| other.uuid != window.uuid && other.reference() == window.reference())
+        .filter_map(|other| Some(format!("{} ({})", entry_text::times(other)?, other.uuid)))
+        .collect();
+    (!others.is_empty()).then(|| format!("also has a window {}", others.join(", and ")))
+}
+
 fn reason_suffix(entry: &MaintenanceEntry) -> String {
     entry_text::reason(entry).map(|reason| format!(": {reason}")).unwrap_or_default()
 }
@@ -220,24 +233,30 @@ fn reason_suffix(entry: &MaintenanceEntry) -> String {
 fn node_result(node: &str, added: Added) -> NodeResult {
     match added {
         Added::Conflict(message) => NodeResult::new(node, NodeOutcome::Refused, message),
-        Added::Done(outcome, entry) => {
+        Added::Done(outcome, entry, others) => {
             let details = match outcome {
                 NodeOutcome::Unchanged => {
                     format!("asserted at {} by {}", entry.asserted_at, entry_text::author(&entry))
                 }
                 _ => entry_text::times(&entry).unwrap_or_default(),
             };
+            let details = others.map_or_else(|| details.clone(), |others| format!("{details}; {others}"));
             NodeResult { entries: vec![entry.uuid], ..NodeResult::new(node, outcome, details) }
         }
     }
 }
 
 fn print_added(format: Format, added: Added) -> Result<(), CommandError> {
-    let (result, entry) = match added {
-        Added::Done(result, entry) => (result, entry),
+    let (result, entry, others) = match added {
+        Added::Done(result, entry, others) => (result, entry, others),
         Added::Conflict(message) => return Err(CommandError::escaped(message)),
     };
     print(format, &fields(&entry), &AddedEntry { entry: &entry, result })?;
+    if let Some(others) = others.filter(|_| format == Format::Text) {
+        print_message(&printable(&format!(
+            "The node {others}. `apelora node maintenance remove NODE UUID` ends it."
+        )));
+    }
     let message = match result {
         _ if format != Format::Text => return Ok(()),
         NodeOutcome::Unchanged => "The node had this entry already. Nothing was changed.".to_owned(),

@@ -28,6 +28,11 @@ pub(super) fn run(args: MaintenanceListArgs, environment: EnvVars) -> Result<(),
     let Some(node) = args.node else {
         let (rows, planned) = api_client::block_on(of_all_nodes(&client, &filter, now))?;
         let mut text = all_nodes_table(&rows, now, width);
+        if rows.is_empty() && planned == 0 && (filter.reference.is_some() || filter.author.is_some()) {
+            text.push_str(
+                "\n\nNothing matches. --ref and --author must be exact, letter case too; --text need not be.",
+            );
+        }
         match planned {
             0 => {}
             1 => text.push_str("\n\n1 window is planned; --planned lists it."),

@@ -166,6 +166,12 @@ fn windows_are_planned_listed_and_cancelled() {
         &["had no maintenance entry", "A window is planned by anna"],
     );
 
+    assert_says(&site.run("ben", "list --ref chg-9", 0).out, &["Nothing matches"]);
+    let next_day = "add n2 --type scheduled_window --ref CHG-9 --until 4h";
+    assert_says(&site.run("anna", next_day, 1).err, &["already planned from 2999-01-05T22:00"]);
+    let added = site.run("anna", &format!("{next_day} --from 2999-01-06~22:00~UTC"), 0);
+    assert_says(&added.err, &["also has a window from 2999-01-05 22:00 UTC"]);
+
     assert_eq!(site.results("anna", &format!("remove n1 {uuid} --dry-run"), 0), "cancelled");
     assert_says(&site.run("anna", &format!("remove n1 {uuid}"), 0).out, &["Cancelled the planned window"]);
     site.run("anna", "add n3 --type operator_hold --ref CHG-9", 0);
