@@ -129,12 +129,19 @@ def predicted(
         if wanted.is_window and not wanted.until:
             return Outcome(REFUSED, details="A new scheduled_window needs --until")
         return Outcome(PLANNED if start > now else HELD, details=_period(wanted.times()))
+    return _predicted_amendment(wanted, rivals, caller, starts_later=start > now)
+
+
+def _predicted_amendment(
+    wanted: Wanted, rivals: Sequence[NodeMaintenanceEntry], caller: Caller, *, starts_later: bool
+) -> Outcome:
+    """Tell what the service would do with a request that meets the entries ``rivals``."""
     there = rivals[0]
     if not wanted.is_amendable or not caller.is_author(there.asserted_by):
         return duplicate(there, wanted, caller, f"The node has {describe([there])}")
     if len(rivals) > 1 and wanted.until:
         return duplicate(rivals[1], wanted, caller, f"The node has {describe(rivals[1:])}")
-    if start > now and not there.is_planned:
+    if starts_later and not there.is_planned:
         return Outcome(REFUSED, [there.id], "The window has started: leave --from out, or remove it first")
     new_times = {name: time for name, time in wanted.times().items() if name != "from" or there.is_planned}
     extra = {name: value for name, value in {**there.extra, **wanted.extra, **new_times}.items() if value is not None}
