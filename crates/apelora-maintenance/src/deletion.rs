@@ -25,20 +25,28 @@ pub fn requested(plan: &Plan) -> Option<AuditEvent> {
 
 /// Returns the row `node.deleted` for a node that is gone. `trail` has the node's rows, newest first.
 ///
-/// Returns `None` if the deletion is recorded already, or if an entry has ended since the last request. Ironic
-/// had then refused that request, and its author is not the one who deleted the node.
+/// Returns `None` if the deletion is recorded already. It also does if an entry has ended since the last request,
+/// unless a door `has_reported` that request's success: Ironic may have refused it, and somebody else may have
+/// deleted the node.
 ///
 /// The row has the time of the request, and its id is derived from the request's, so that servers that find the
 /// node gone at the same moment cannot both store it.
-pub fn completed(trail: &[AuditEvent]) -> Option<AuditEvent> {
-    use MaintenanceAction::{Amended, Asserted, DeletionRequested, Missed, NodeDeleted, Planned};
-    let position =
-        trail.iter().position(|row| ![Asserted, Amended, Planned, Missed].contains(&row.action))?;
+pub fn completed(trail: &[AuditEvent], has_reported: bool) -> Option<AuditEvent> {
+    use MaintenanceAction::{Asserted, DeletionRequested, NodeDeleted, Reconciled, Released};
+    let position = trail.iter().position(|row| match row.action {
+        DeletionRequested | NodeDeleted => true,
+        Released | Reconciled => !has_reported,
+        _ => false,
+    })?;
     let request = trail.get(position).filter(|row| row.action == DeletionRequested)?;
     let mut evidence = request.evidence.clone();
     // Holds that were placed while Ironic worked on the request have ended too.
     let late = trail.iter().take(position).rev().filter(|row| row.action == Asserted);
-    evidence.get_mut("entries")?.as_array_mut()?.extend(late.map(|row| row.evidence["entry"].clone()));
+    let entries = evidence.get_mut("entries")?.as_array_mut()?;
+    entries.extend(late.map(|row| row.evidence["entry"].clone()));
+    for released in trail.iter().take(position).filter(|row| row.action == Released) {
+        entries.retain(|entry| entry["uuid"] != released.evidence["entry"]["uuid"]);
+    }
     Some(AuditEvent {
         uuid: Uuid::new_v5(&request.uuid, NodeDeleted.as_str().as_bytes()),
         action: NodeDeleted,

@@ -36,11 +36,13 @@ impl Store {
 
     /// Records the requested deletion of a node, unless that is done already.
     ///
-    /// Returns `false`, and writes nothing, if the node still exists.
+    /// `has_reported` says that a door has reported Ironic's success. Returns `false`, and writes nothing, if the
+    /// node still exists.
     pub fn complete_deletion<'a>(
         &'a self,
         stamp: &'a Stamp,
         node_uuid: &'a str,
+        has_reported: bool,
     ) -> BoxFuture<'a, Result<bool, StoreError>> {
         Box::pin(async move {
             // Reading outside the transaction spares a write lock while the node exists.
@@ -48,7 +50,8 @@ impl Store {
             if node::read(&mut self.reader().await?, &key, &[]).await?.is_some() {
                 return Ok(false);
             }
-            self.transact(&mut RecordDeletion { stamp, step: Step::Complete(node_uuid) }).await?;
+            self.transact(&mut RecordDeletion { stamp, step: Step::Complete { node_uuid, has_reported } })
+                .await?;
             Ok(true)
         })
     }
@@ -83,7 +86,7 @@ impl Store {
                 }
             }
             for uuid in open {
-                self.complete_deletion(&next_stamp(), &uuid).await?;
+                self.complete_deletion(&next_stamp(), &uuid, false).await?;
             }
             Ok(())
         })
@@ -99,7 +102,10 @@ struct RecordDeletion<'a> {
 enum Step<'a> {
     Request(&'a AuditEvent),
     /// The node with this UUID is gone.
-    Complete(&'a str),
+    Complete {
+        node_uuid: &'a str,
+        has_reported: bool,
+    },
 }
 
 impl RetryableWrite for RecordDeletion<'_> {
@@ -120,7 +126,9 @@ impl RetryableWrite for RecordDeletion<'_> {
     async fn write(&mut self, tx: &mut Conn, (): ()) -> Result<(), Abort<Infallible>> {
         let row = match self.step {
             Step::Request(row) => Some(row.clone()),
-            Step::Complete(node_uuid) => deletion::completed(&trail(tx, node_uuid).await?),
+            Step::Complete { node_uuid, has_reported } => {
+                deletion::completed(&trail(tx, node_uuid).await?, has_reported)
+            }
         };
         let Some(row) = row else { return Ok(()) };
         audit::insert(tx, std::slice::from_ref(&row)).await.map_err(|error| match error.class {

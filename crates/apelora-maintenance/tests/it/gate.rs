@@ -91,19 +91,22 @@ fn a_deletion_is_recorded_once_with_all_entries_that_ended() {
     let (mut node, request) = requested_deletion();
     assert_eq!((request.action, request.hold_events()), (MaintenanceAction::DeletionRequested, Vec::new()));
     let late = node.change(&add("operator_hold"), &operator()).unwrap().audit()[0].clone();
-    let deleted = deletion::completed(&[late, request.clone()]).unwrap();
+    let deleted = deletion::completed(&[late, request.clone()], false).unwrap();
     assert_eq!(deleted.action, MaintenanceAction::NodeDeleted);
     assert_ne!(deleted.uuid, request.uuid);
     let ended: Vec<_> =
         deleted.hold_events().into_iter().map(|e| (e.released, e.entry_type, e.user)).collect();
     let by_colleague = |entry_type: &str| (true, entry_type.to_owned(), "op-2".to_owned());
     assert_eq!(ended, [by_colleague("hardware_failure"), by_colleague("operator_hold")]);
-    assert_eq!(deletion::completed(&[deleted, request]), None);
+    assert_eq!(deletion::completed(&[deleted, request], true), None);
 }
 
 #[test]
 fn a_request_that_ironic_refused_is_not_blamed_for_a_later_deletion() {
     let (mut node, request) = requested_deletion();
     let released = node.change(&Operation::ReleaseAll, &operator()).unwrap().audit()[0].clone();
-    assert_eq!(deletion::completed(&[released, request]), None);
+    let trail = [released, request];
+    assert_eq!(deletion::completed(&trail, false), None);
+    // A deletion that the door has reported is recorded all the same, without the entry that ended before.
+    assert_eq!(deletion::completed(&trail, true).unwrap().evidence["entries"], serde_json::json!([]));
 }

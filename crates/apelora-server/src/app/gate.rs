@@ -71,7 +71,7 @@ impl App {
         let project = |key: &str| evidence[key].as_str().map(str::to_owned);
         let node = NodeFacts { owner: project("owner"), lessee: project("lessee"), ..NodeFacts::default() };
         check_access(cx, ident, cx.rule.into(), &node)?;
-        if self.store.complete_deletion(&self.stamp(), ident).await.map_err(store_error)? {
+        if self.store.complete_deletion(&self.stamp(), ident, true).await.map_err(store_error)? {
             return Ok(());
         }
         Err(ApiError::conflict(format!(
