@@ -6,7 +6,6 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use time::PrimitiveDateTime;
 
 use crate::metrics::register;
 
@@ -46,7 +45,7 @@ impl EntryGauges {
     }
 
     /// Replaces all series. Each registered type has its series also while it has no entry.
-    pub(crate) fn set(&self, counts: Vec<EntryCount>, now: PrimitiveDateTime) {
+    pub(crate) fn set(&self, counts: Vec<EntryCount>) {
         for family in [&self.entries, &self.oldest_seconds, &self.overdue] {
             family.clear();
             for entry_type in entry_types::TYPES {
@@ -57,10 +56,10 @@ impl EntryGauges {
                 }
             }
         }
-        for EntryCount { entry_type, scope, count, overdue, oldest } in counts {
+        for EntryCount { entry_type, scope, count, overdue, oldest_seconds } in counts {
             let labels = EntryLabels { r#type: entry_type, scope: scope.to_string() };
             self.entries.get_or_create(&labels).set(count);
-            self.oldest_seconds.get_or_create(&labels).set((now - oldest).whole_seconds().max(0));
+            self.oldest_seconds.get_or_create(&labels).set(oldest_seconds);
             self.overdue.get_or_create(&labels).set(overdue);
         }
     }

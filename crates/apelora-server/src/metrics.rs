@@ -16,7 +16,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
-use time::PrimitiveDateTime;
 use tokio::sync::Mutex;
 
 use crate::cluster::{ClusterGauges, ClusterSnapshot};
@@ -255,11 +254,10 @@ impl Metrics {
         &self,
         counts: Option<Vec<EntryCount>>,
         cluster: Option<ClusterSnapshot>,
-        now: PrimitiveDateTime,
     ) -> String {
         let _guard = self.scrape_lock.lock().await;
         if let Some(counts) = counts {
-            self.entries.set(counts, now);
+            self.entries.set(counts);
         }
         if let Some(cluster) = cluster {
             self.cluster.set(&cluster);

@@ -233,7 +233,7 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
         let _guard = api.probe_lock.lock().await;
         let store = api.app.store();
         let holds_without_flag = store.count_holds_without_flag().await.ok();
-        (store.entry_counts(api.app.now()).await, api.app.snapshot().await, holds_without_flag)
+        (store.entry_counts().await, api.app.snapshot().await, holds_without_flag)
     };
     let (counts, cluster) = match tokio::time::timeout(READY_TIMEOUT, query).await {
         Ok((counts, cluster, holds_without_flag)) => {
@@ -250,6 +250,5 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
         }
         Err(_) => (None, None),
     };
-    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], api.metrics.text(counts, cluster, api.app.now()).await)
-        .into_response()
+    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], api.metrics.text(counts, cluster).await).into_response()
 }

@@ -106,6 +106,6 @@ pub struct EntryCount {
     pub count: i64,
     /// How many of them are past their planned end.
     pub overdue: i64,
-    /// When the oldest of them was asserted.
-    pub oldest: PrimitiveDateTime,
+    /// The age of the oldest of them, in seconds.
+    pub oldest_seconds: i64,
 }

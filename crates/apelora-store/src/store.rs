@@ -8,10 +8,9 @@ use std::time::Duration;
 use apelora_fencing::write::RecordOutcome;
 use apelora_maintenance::{Authority, LockedNode, MaintenanceAction, Plan, Stamp};
 use futures_util::future::BoxFuture;
-use time::PrimitiveDateTime;
 
 use crate::backfill::UpdatePin;
-use crate::engine::clock::micros;
+use crate::engine::clock::{self, micros};
 use crate::engine::{Conn, DbError, Pools, Sql, open, open_for_upgrade};
 use crate::node_write::{ChangeNode, Decide, InsertNode};
 use crate::optional_columns::AbsentColumns;
@@ -361,9 +360,13 @@ impl Store {
         })
     }
 
-    /// Counts the active entries by type and scope. `now` decides which are overdue.
-    pub fn entry_counts(&self, now: PrimitiveDateTime) -> BoxFuture<'_, Result<Vec<EntryCount>, StoreError>> {
-        Box::pin(async move { Ok(fleet_entries::counts(&mut self.reader().await?, now).await?) })
+    /// Counts the active entries by type and scope. Ages are on the database's clock, so all servers agree.
+    pub fn entry_counts(&self) -> BoxFuture<'_, Result<Vec<EntryCount>, StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.reader().await?;
+            let now = clock::read(&mut conn, self.clock_offset()).await?.utc();
+            Ok(fleet_entries::counts(&mut conn, now).await?)
+        })
     }
 
     /// Reads a page of the audit trail.

@@ -117,7 +117,7 @@ async fn entries_flag_reason_history_and_audit_go_together() {
             Some("operator_hold: disk; operator_hold; legacy: verbatim")
         );
         assert_eq!(locked.entries[0], entry);
-        let counts: Vec<_> = store.entry_counts(START).await.unwrap();
+        let counts: Vec<_> = store.entry_counts().await.unwrap();
         let counts: Vec<_> =
             counts.iter().map(|c| (c.entry_type.as_str(), c.scope.as_str(), c.count)).collect();
         assert_eq!(
