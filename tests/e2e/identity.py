@@ -248,7 +248,9 @@ def scenarios_1_to_4():
         mate = Person(people.server, 'owner-a-member2')
         mate.apelora_refused(disk['uuid'], 'node', 'maintenance', 'add', NODE, '--type', 'hardware_failure')
         people.operator.apelora('node', 'maintenance', 'remove', NODE, power['uuid'])
-        equal(people.owner.entries(), [disk])
+        # The command asks for typed API 1.1 and adds its result; this list is at 1.0.
+        added = {'reference': '', 'planned': False, 'overdue': False, 'own': True, 'result': 'held'}
+        equal([{**entry, **added} for entry in people.owner.entries()], [disk])
         released = [one for one in json.loads(people.owner.openstack('node', 'history', 'list', NODE, '--long', '-f', 'json'))
                     if 'released' in one['event']]
         equal([(power['uuid'] in one['event'], one['user']) for one in released], [(True, None)])
