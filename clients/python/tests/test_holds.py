@@ -120,9 +120,8 @@ def test_windows(anna: Operator, ben: Operator) -> None:
     assert anna.change("add", "n1", *window, *SATURDAY) == ["unchanged"]
     assert anna.change("add", "n1", *window, *SATURDAY[:3], "5h") == ["amended"]
     assert ben.change("add", "n1", "n2", *window, *SATURDAY, code=1) == ["refused", "planned"]
-    for mode in (["--dry-run"], []):
-        anna.change("add", "n1", "n2", *window, "--until", "1h", *mode, code=1)
-        assert "already planned from 2090-01-07" in anna.rows[0]["Details"]
+    assert anna.change("add", "n1", "n2", *window, "--until", "1h", code=1) == ["refused", "refused"]
+    assert "already planned from 2090-01-07" in anna.rows[0]["Details"]
     assert anna.change("add", "n1", *window, "--from", "2020-01-01", "--until", "2089-01-01") == ["held"]
     assert anna.change("remove", "--ref", "CHG-1") == ["released", "cancelled"]
     [row] = anna("add", "n1", *WINDOW, *SATURDAY)

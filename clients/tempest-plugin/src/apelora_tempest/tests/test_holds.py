@@ -25,7 +25,7 @@ class HoldsTest(MaintenanceTest):
         amended = self.operator.amend_entry(self.node, type="operator_hold", reference="CHG-1", reason="Row C")
         self.assertEqual({**first, "reason": "Row C"}, amended)
         self.operator.remove_entry(self.node, first["uuid"])
-        self.assertEqual([second], self.operator.list_entries(self.node)["maintenance"])
+        self.assertEqual([second], self.colleague.list_entries(self.node)["maintenance"])
 
     @decorators.idempotent_id("031e13ba-1176-4f62-862d-ad394d4453f6")
     def test_each_operator_has_a_power_lock(self) -> None:
