@@ -42,8 +42,8 @@ every_figure_is_there() {
   local figure name missing=0
   while read -r figure; do
     name=${figure#apelora_} name=${name%_total} name=${name%_seconds}
-    grep -q "\"$name\"" ../../crates/apelora-worker/src/metrics.rs ../../crates/apelora-server/src/cluster/metrics.rs \
-      ../../crates/apelora-server/src/metrics.rs ||
+    grep -qE "\"$name(_seconds)?\"" ../../crates/apelora-worker/src/metrics.rs ../../crates/apelora-server/src/cluster/metrics.rs \
+      ../../crates/apelora-server/src/metrics.rs ../../crates/apelora-server/src/entry_gauges.rs ||
       { echo "nobody exports $figure"; missing=1; }
   done < <(sed -n '/expr:/,/labels:/p' ../../docs/alerts.yml | grep -oE 'apelora_[a-z_]+' | sort -u)
   return "$missing"
