@@ -89,7 +89,7 @@ pub(crate) async fn counts(conn: &mut Conn, now: PrimitiveDateTime) -> Result<Ve
             scope: key.1.into(),
             count: row.int()?,
             overdue,
-            oldest_seconds: (now - row.time()?).whole_seconds().max(0),
+            oldest_seconds: Ord::max((now - row.time()?).whole_seconds(), 0),
         })
     })
     .collect()
