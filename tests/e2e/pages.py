@@ -218,8 +218,11 @@ def many_holds():
         page.get_by_role('button', name='Release 207 holds').click()
         result = 'Released 207 holds. 206 nodes are back in service. 1 node is still held.'
         expect(page.locator('h1')).to_have_text(result)
-        with page.expect_response(lambda response: response.request.resource_type == 'fetch'):
-            demo.hold('rack1-n3')
+        expect(page.locator('#live')).to_have_text('live')
+        updates = "performance.getEntriesByType('resource').filter(one => one.initiatorType === 'fetch').length"
+        before = page.evaluate(updates)
+        demo.hold('rack1-n3')
+        eventually(lambda: page.evaluate(updates) > before, 120, 'an update of the page')
         looks_good(page, SHOTS / 'released')
         expect(page.locator('h1')).to_have_text(result)
         expect(page.locator('#chosen tr', has_text='still held by')).to_contain_text('new disk')
