@@ -76,7 +76,7 @@ def a_lessee():
         expect(page.get_by_role('alert')).to_contain_text('name your project')
         fill(page, 'lessee-a-admin', project='lessee-a')
         expect(page.locator('h1')).to_have_text('1 node is out of service.')
-        equal(page.locator('nav a').all_inner_texts(), ['Holds', 'Nodes'], 'the navigation')
+        equal(page.locator('nav[aria-label=Pages] a').all_inner_texts(), ['Holds', 'Nodes'], 'the navigation')
         page.goto(f'/ui/nodes/{NODE}')
         expect(page.locator('h1')).to_contain_text('You cannot release it.')
         equal(page.goto('/ui/audit').status, 403, 'the audit trail')
