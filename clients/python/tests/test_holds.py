@@ -129,6 +129,17 @@ def test_windows(anna: Operator, ben: Operator) -> None:
     assert anna.everything() == []
 
 
+def test_other_work_does_not_replace_an_overlapping_window(anna: Operator) -> None:
+    longer = (*SATURDAY[:3], "5h")
+    assert anna.change("add", "n1", *WINDOW, *SATURDAY, "--reason", "BIOS") == ["planned"]
+    before = anna.everything()
+    for mode in (("--dry-run",), ()):
+        assert "has another reason" in anna.text("add", "n1", *WINDOW, *longer, "--reason", "Cabling", *mode, code=1)
+    assert anna.everything() == before
+    assert anna.change("add", "n1", *WINDOW, *SATURDAY, "--reason", "Cabling") == ["amended"]
+    assert anna.change("add", "n1", *WINDOW, *longer, "--reason", "Cabling") == ["amended"]
+
+
 def test_a_legal_hold_needs_a_note(anna: Operator) -> None:
     assert anna.change("add", "n1", "--type", "legal_hold", "--ref", "CASE-7") == ["held"]
     assert anna.change("remove", "--ref", "CASE-7", code=1) == ["refused"]

@@ -27,7 +27,7 @@ pub enum Denial {
         /// What is wrong with the field's value.
         problem: TextProblem,
     },
-    /// An entry with the same unique key is active, or such a window is planned for the same time (409).
+    /// The node has an active entry with the same unique key, or a planned window with that key at the same time (409).
     Duplicate {
         /// The active entry. The fields that name its creator are blank if the caller may not see them.
         existing: Box<Entry>,

@@ -145,7 +145,16 @@ def _predicted_amendment(
         return Outcome(REFUSED, [there.id], "The window has started: leave --from out, or remove it first")
     new_times = {name: time for name, time in wanted.times().items() if name != "from" or there.is_planned}
     extra = {name: value for name, value in {**there.extra, **wanted.extra, **new_times}.items() if value is not None}
-    return _changed(there, wanted.reason or there.reason, extra)
+    reason = wanted.reason or there.reason
+    is_moved = any(extra.get(name) != there.extra.get(name) for name in new_times)
+    if wanted.is_window and not wanted.reference and is_moved and reason != there.reason:
+        return Outcome(
+            REFUSED,
+            [there.id],
+            "These times overlap your window, which has another reason. For other work, give --ref. "
+            "To change that window, change its reason and its times one after the other",
+        )
+    return _changed(there, reason, extra)
 
 
 def release_problem(

@@ -16,7 +16,7 @@ pub(super) const TABLE: &str = "apelora_window";
 #[derive(Debug)]
 pub(crate) struct PlannedWindow {
     pub(crate) node_id: i64,
-    /// The node's UUID, and the name that it had at the time.
+    /// The node's UUID, and the name that it had when the window was planned.
     pub(crate) node: NodeFacts,
     pub(crate) window: Entry,
 }
