@@ -6,16 +6,64 @@ use tracing_subscriber::EnvFilter;
 
 use crate::config::{LogFormat, LogSettings, Provenance};
 
+/// Log targets of earlier releases, and the modules that write their lines now.
+const FORMER_TARGETS: &[(&str, &str)] = &[
+    ("apelora::upkeep", "apelora::cleanup"),
+    ("apelora::verb", "apelora::commands"),
+    ("apelora::verb::server", "apelora::commands::server"),
+    ("apelora::verb::worker", "apelora::commands::worker"),
+    ("apelora_ipmi::dialogue", "apelora_ipmi::session_driver"),
+    ("apelora_ipmi::opening", "apelora_ipmi::handshake_driver"),
+    ("apelora_keystone::journal", "apelora_keystone::failure_log"),
+    ("apelora_server::api", "apelora_server::request_pipeline"),
+    ("apelora_server::cluster::words", "apelora_server::cluster::confirmations"),
+    ("apelora_server::watched", "apelora_server::reload"),
+    ("apelora_server::watched", "apelora_server::server"),
+    ("apelora_store::leader::work", "apelora_store::leader::run_under_lease"),
+    ("apelora_store::table::read", "apelora_store::table::row_reader"),
+    ("apelora_store::transact", "apelora_store::retry"),
+    ("apelora_worker::leadership::inventory", "apelora_worker::recovery"),
+    ("apelora_worker::recovery::context", "apelora_worker::recovery"),
+    ("apelora_worker::recovery::coordinator", "apelora_worker::recovery"),
+    ("apelora_worker::recovery::runner", "apelora_worker::recovery"),
+    ("apelora_worker::recovery::stock", "apelora_worker::recovery"),
+    ("apelora_worker::recovery::targets", "apelora_worker::recovery"),
+    ("apelora_worker::recovery::with", "apelora_worker::recovery"),
+    ("apelora_worker::shell", "apelora_worker::leadership"),
+    ("apelora_worker::shell::database", "apelora_worker::leadership::database"),
+    ("apelora_worker::shell::inventory", "apelora_worker::recovery"),
+    ("apelora_worker::shell::lead", "apelora_worker::leadership::leader_loop"),
+    ("apelora_worker::shell::life", "apelora_worker::leadership::election"),
+    ("apelora_worker::shell::publish", "apelora_worker::leadership::status_publisher"),
+    ("apelora_worker::shell::renewal", "apelora_worker::leadership::lease_renewal"),
+];
+
 /// Initializes logging. Call it only once per process.
 pub(crate) fn init(config: &LogSettings) {
+    // An empty filter logs errors.
+    let wanted = if config.log.is_empty() { "error" } else { &config.log };
+    // The PostgreSQL driver would log a malformed line of `.pgpass` with its password.
+    let filter = format!("{},sqlx_postgres::options::pgpass[{{line}}]=off", with_current_targets(wanted));
     let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(&config.log))
+        .with_env_filter(EnvFilter::new(filter))
         .with_writer(io::stderr)
         .with_ansi(io::stderr().is_terminal());
     match config.log_format {
         LogFormat::Text => subscriber.init(),
         LogFormat::Json => subscriber.json().flatten_event(true).init(),
     }
+}
+
+/// Repeats each directive of `filter` that names a former target for the current one.
+///
+/// The last directive for a target counts, so one that the user wrote for the current target wins.
+fn with_current_targets(filter: &str) -> String {
+    let translated = filter.split(',').flat_map(|directive| {
+        let (target, rest) = directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()));
+        let renames = FORMER_TARGETS.iter().filter(move |(former, _)| *former == target.trim());
+        renames.map(move |(_, current)| format!("{current}{rest}"))
+    });
+    translated.chain([filter.to_owned()]).collect::<Vec<_>>().join(",")
 }
 
 /// Logs all settings that the user has set, with their sources.
@@ -32,5 +80,48 @@ pub(crate) fn warn_about_secrets(provenance: &Provenance) {
             %secret,
             "this process does not need BMC passwords and ignores this one: set it only in the environment of `apelora worker`"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn former_targets_are_translated() {
+        for (filter, added) in [
+            ("info,apelora_store=debug,apelora_server::api_other=off", ""),
+            ("warn,apelora_server::api=info", "apelora_server::request_pipeline=info,"),
+            (
+                "apelora_server::api[request{id}]=debug",
+                "apelora_server::request_pipeline[request{id}]=debug,",
+            ),
+            ("apelora_worker::shell", "apelora_worker::leadership,"),
+        ] {
+            assert_eq!(with_current_targets(filter), format!("{added}{filter}"));
+        }
+    }
+
+    /// If this fails after a module was renamed, add its old name to `FORMER_TARGETS`.
+    #[test]
+    fn every_released_target_leads_to_a_module() {
+        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let is_module = |target: &str| {
+            let (package, module) = target.split_once("::").unwrap_or((target, ""));
+            let path = crates.join(package.replace('_', "-")).join("src").join(module.replace("::", "/"));
+            path.is_dir() || path.with_extension("rs").is_file()
+        };
+        let released = std::fs::read_to_string(crates.join("../tests/data/log-targets.txt")).unwrap();
+        for target in released.lines().filter(|line| !line.starts_with('#')) {
+            assert!(
+                is_module(target) || FORMER_TARGETS.iter().any(|(former, _)| *former == target),
+                "{target}"
+            );
+        }
+        for (former, current) in FORMER_TARGETS {
+            assert!(is_module(current), "{former} leads to {current}");
+        }
     }
 }

@@ -80,6 +80,23 @@ fn the_log_can_be_json_and_tells_where_settings_came_from() {
 }
 
 #[test]
+fn the_access_log_is_selected_by_its_former_and_its_current_target() {
+    for (filter, is_logged) in [
+        ("apelora_server::api=info", true),
+        ("apelora_server::request_pipeline=info", true),
+        ("apelora_server=info,apelora_server::api=off", false),
+        ("apelora_server::request_pipeline=off,apelora_server::api=info", false),
+    ] {
+        let (dir, filter) = (folder(), format!("warn,apelora::verb=info,{filter}"));
+        let arguments = ["server", "--listen", "127.0.0.1:0"];
+        let server = Running::start(&mut apelora(dir.path(), &[("APELORA_LOG", &filter)], &arguments));
+        assert_eq!(request(&address(&server.err("http://")), "GET", "/v1/nodes", "").0, 200);
+        let (_, _, log) = server.stop("-TERM");
+        assert_eq!(log.contains("answered"), is_logged, "{filter}: {log}");
+    }
+}
+
+#[test]
 fn a_bmc_password_in_its_environment_is_warned_of_and_never_shown() {
     let dir = folder();
     let environment = [("APELORA_BMC_SECRET_S1", "calvin")];
