@@ -3,7 +3,7 @@
 //! Source: Ironic's `[api]public_endpoint` and `[oslo_middleware]enable_proxy_headers_parsing`, with oslo.middleware's
 //! `HTTPProxyToWSGI`.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use http::header::{FORWARDED, HOST};
 use http::uri::{Authority, PathAndQuery};
@@ -25,6 +25,22 @@ impl PublicAddress {
     /// Returns the path prefix that a proxy has named, possibly empty. `None` if proxies are not trusted.
     pub(crate) fn trusted_prefix(&self, headers: &HeaderMap) -> Option<String> {
         self.proxy_headers.then(|| Forwarded::from_headers(headers).prefix.unwrap_or_default())
+    }
+
+    /// Whether the `Host` header is safe from DNS rebinding, in which another site makes its name resolve to this
+    /// server.
+    ///
+    /// True for `localhost`, IP addresses and the host of `public_endpoint`. Also true if the header is missing,
+    /// because such a request cannot come from a browser.
+    pub(crate) fn has_safe_host(&self, headers: &HeaderMap) -> bool {
+        let Some(host) = headers.get(HOST) else { return true };
+        let Ok(host) = Authority::try_from(host.as_bytes()) else { return false };
+        let name = host.host().to_ascii_lowercase();
+        let public = || self.public_endpoint.as_ref()?.parse::<Uri>().ok();
+        name == "localhost"
+            || name.ends_with(".localhost")
+            || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || public().is_some_and(|url| url.host().is_some_and(|own| own.eq_ignore_ascii_case(&name)))
     }
 
     /// Returns `scheme://host:port`, with the path prefix of a proxy if there is one.
@@ -100,6 +116,44 @@ mod tests {
         let headers =
             headers.iter().map(|(k, v)| (HeaderName::from_static(k), HeaderValue::from_str(v).unwrap()));
         address.base(&Uri::from_static("/v1/nodes"), &headers.collect())
+    }
+
+    #[test]
+    fn names_that_a_foreign_site_can_own_are_not_safe() {
+        let address = PublicAddress {
+            scheme: "http",
+            local: "127.0.0.1:6385".parse().unwrap(),
+            public_endpoint: Some("https://Cloud.example:8443/baremetal".to_owned()),
+            proxy_headers: false,
+        };
+        let is_safe = |host: &str| {
+            address.has_safe_host(&HeaderMap::from_iter([(HOST, HeaderValue::from_str(host).unwrap())]))
+        };
+        for host in [
+            "localhost",
+            "LOCALHOST:6385",
+            "127.0.0.1:6385",
+            "10.0.0.1",
+            "[::1]:6385",
+            "a.localhost:1",
+            "cloud.example",
+            "CLOUD.example:8443",
+        ] {
+            assert!(is_safe(host), "{host}");
+        }
+        for host in [
+            "",
+            "evil.example",
+            "localhost.evil.example",
+            "127.0.0.1.evil.example",
+            "intranet",
+            "a b",
+            "a.cloud.example",
+            "cloud.example.evil.example",
+        ] {
+            assert!(!is_safe(host), "{host}");
+        }
+        assert!(address.has_safe_host(&HeaderMap::new()));
     }
 
     #[test]

@@ -145,6 +145,14 @@ impl Api {
 
     /// Authenticates the sender of a request.
     pub(crate) async fn authenticate(&self, parts: &request::Parts) -> Result<Caller, ApiError> {
+        // Without credentials, a site whose name resolves to this server could read all responses.
+        if matches!(self.authenticator, Authenticator::NoAuth) && !self.address.has_safe_host(&parts.headers)
+        {
+            return Err(ApiError::forbidden(
+                "Without authentication, this server answers only at localhost or an IP address, for example \
+                 http://127.0.0.1:6385, and at the host of its setting public_endpoint",
+            ));
+        }
         let (now, limit) = (|| self.app.now(), &self.login_limit);
         let authenticated =
             self.authenticator.authenticate(parts, &self.address, now, &self.policy, limit).await;

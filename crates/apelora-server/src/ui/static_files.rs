@@ -15,7 +15,6 @@ use http::request::Parts;
 use tokio::time::timeout;
 
 use super::viewer::{self, OPTIONAL_TIMEOUT};
-use crate::auth::check_origin;
 use crate::request_pipeline::Api;
 
 pub(super) fn routes(api: &Arc<Api>) -> Router {
@@ -43,9 +42,7 @@ async fn document(State(api): State<Arc<Api>>, path: Option<Path<String>>, parts
 /// Returns the reader of a document. One who is not logged in gets no navigation and no verdict.
 async fn reader(api: &Api, parts: &Parts) -> Viewer {
     match timeout(OPTIONAL_TIMEOUT, api.authenticate(parts)).await {
-        Ok(Ok(caller)) if check_origin(&caller, parts).is_ok() => {
-            viewer::with_verdict(&api.app, viewer::for_caller(&api.app, &caller)).await
-        }
+        Ok(Ok(caller)) => viewer::with_verdict(&api.app, viewer::for_caller(&api.app, &caller)).await,
         _ => Viewer::new("", Vec::new(), api.app.now()),
     }
 }

@@ -202,6 +202,23 @@ async fn without_authentication_foreign_sites_can_neither_read_nor_change() {
 }
 
 #[tokio::test]
+async fn without_authentication_the_host_of_the_public_endpoint_is_served() {
+    let endpoint = "https://cloud.example/baremetal".to_owned();
+    let lab = Lab::configured(|config| config.public_endpoint = Some(endpoint)).await;
+    let send = async |line: &str, host: &str| {
+        let request =
+            format!("{line} HTTP/1.1\r\nHost: {host}\r\nOrigin: https://{host}\r\nConnection: close\r\n\r\n");
+        client::raw(lab.address, request.as_bytes()).await.unwrap().status
+    };
+    for line in ["GET /v1/nodes", "GET /apelora/v1/members", "GET /ui/", "POST /v1/nodes/detail"] {
+        let served = if line.starts_with("GET") { 200 } else { 405 };
+        assert_eq!(send(line, "cloud.example").await, served, "{line}");
+        assert_eq!(send(line, "site.example").await, 403, "{line}");
+    }
+    assert_eq!(send("GET /ui/changes", "site.example").await, 403);
+}
+
+#[tokio::test]
 async fn browsers_ask_for_the_password() {
     let folder = tempfile::tempdir().unwrap();
     let user_file = folder.path().join("users");
