@@ -85,10 +85,8 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
         [node] if all && only_named && !dry_run => {
             return release_all(&client, format, node, json!({"node": node, "released": "all"}));
         }
-        [_, last] if all && only_named && Uuid::parse_str(last).is_ok() => {
-            // Check that the UUID names a node. Otherwise the user meant a single entry, and releasing all
-            // entries would be wrong.
-            api_client::block_on(client.node(last))?;
+        [_, _, ..] if all => {
+            require_nodes(&client, &nodes)?;
             Wanted::All
         }
         _ if all => Wanted::All,
@@ -123,6 +121,28 @@ pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(
          before. A hold with a reference needs --ref"
             .to_owned(),
     ))
+}
+
+/// Fails unless each argument of `remove --all` is a node. Another word probably means a single entry, and
+/// releasing all entries would then be wrong.
+fn require_nodes(client: &Client, arguments: &[String]) -> Result<(), CommandError> {
+    let unknown = api_client::block_on(async {
+        for argument in arguments {
+            match client.node(argument).await {
+                Ok(_) => {}
+                Err(ClientError::Refused(refusal)) if matches!(refusal.status, 400 | 404 | 405) => {
+                    return Ok(Some(argument));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    })?;
+    let Some(argument) = unknown else { return Ok(()) };
+    Err(CommandError::usage(format_args!(
+        "nothing was released: {} is not a node, and --all takes only nodes. To release one entry, leave out --all",
+        printable(argument)
+    )))
 }
 
 /// Finds the nodes that have an entry or a planned window with `reference`.

@@ -123,13 +123,23 @@ fn many_nodes_are_held_and_released_by_one_command() {
 
     // With --all, every argument is a node. An entry's UUID names no node, so nothing is released.
     let uuid = "8d8d9a25-c1d0-4d4c-93a6-2a4a7e2bf7d8";
-    assert!(server.refused(&["node", "maintenance", "remove", "n1", uuid, "--all"]).contains(uuid));
+    for other in [uuid, "operator_hold", "8d8d9a25", "two words", "a/b", "maintenance"] {
+        for nodes in [&["n1", other][..], &["n1", other, "n3"]] {
+            let refused = with("remove", nodes, &["--all"]);
+            assert!(
+                refused.code == 2 && refused.err.contains(&format!("{other} is not a node")),
+                "{refused:?}"
+            );
+        }
+    }
     assert_eq!(held(), "name\nn1\nn3\n");
 
     let owned = with("remove", &["--owner", "p1", "--all"], &["--format", "json"]);
     assert_eq!((owned.code, results(&owned)), (0, vec!["n2 unchanged".into(), "n3 released".into()]));
     let none = with("remove", &["--owner", "p2", "--all"], &[]);
     assert!(none.code == 1 && none.err.contains("no node was found"), "{none:?}");
+    let named = with("remove", &["n1", "n2", "--all"], &["--format", "json"]);
+    assert_eq!((named.code, results(&named)), (0, vec!["n1 released".into(), "n2 unchanged".into()]));
 }
 
 #[test]
