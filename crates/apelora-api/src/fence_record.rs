@@ -85,6 +85,11 @@ pub struct FenceRecord {
     pub other_readings: u32,
     /// The observations and actions, in order. Null in responses that list records.
     pub evidence: Option<Vec<Evidence>>,
+    /// The input of the decision that opened the record, for `apelora fence replay`. Present only in the response
+    /// for a single record, and only if the input is kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub world: Option<Value>,
 }
 
 /// The input of the decision that opened a fence record.

@@ -5,6 +5,7 @@ use apelora_fencing::ids::RecordId;
 use apelora_maintenance::json::format_iso;
 use apelora_store::{EvidenceRow, FenceRecord as Row, RecordQuery};
 use axum::extract::Path;
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::extractors::{AllowedRequest, Json, member_name};
@@ -49,6 +50,7 @@ pub(super) fn to_response(row: Row, evidence: Option<Vec<EvidenceRow>>) -> Fence
         off_readings: row.readings.0,
         other_readings: row.readings.1,
         evidence: evidence.map(|rows| rows.into_iter().map(evidence_to_response).collect()),
+        world: None,
     }
 }
 
@@ -93,7 +95,7 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<FenceRecords>, Api
     Ok(Json(FenceRecords { records: rows.into_iter().map(|row| to_response(row, None)).collect(), next }))
 }
 
-/// Shows a fence record with its evidence.
+/// Shows a fence record with its evidence and the input of its decision.
 #[utoipa::path(
     get,
     path = "/apelora/v1/fence/records/{record}",
@@ -106,7 +108,8 @@ pub(super) async fn show(
 ) -> Result<Json<FenceRecord>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let (row, evidence) = find(&call.app, &id).await?;
-    Ok(Json(to_response(row, Some(evidence))))
+    let world = stored_world(&call.app, row.id).await?;
+    Ok(Json(FenceRecord { world, ..to_response(row, Some(evidence)) }))
 }
 
 /// Shows the input of the decision that opened a fence record.
@@ -122,12 +125,16 @@ pub(super) async fn world(
 ) -> Result<Json<RecordWorld>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let (row, _) = find(&call.app, &id).await?;
-    let text = call.app.store().fence_record_world(row.id).await.map_err(store_error)?;
-    let world = text.as_deref().map(serde_json::from_str).transpose().map_err(|error| {
-        tracing::error!(%error, record = %row.id.0, "the stored input of a decision is not JSON");
-        ApiError::internal()
-    })?;
+    let world = stored_world(&call.app, row.id).await?;
     Ok(Json(RecordWorld { record: row.id.0.to_string(), member: row.member.to_string(), world }))
+}
+
+async fn stored_world(app: &App, id: RecordId) -> Result<Option<Value>, ApiError> {
+    let text = app.store().fence_record_world(id).await.map_err(store_error)?;
+    text.as_deref().map(serde_json::from_str).transpose().map_err(|error| {
+        tracing::error!(%error, record = %id.0, "the stored input of a decision is not JSON");
+        ApiError::internal()
+    })
 }
 
 async fn find(app: &App, id: &str) -> Result<(Row, Vec<EvidenceRow>), ApiError> {

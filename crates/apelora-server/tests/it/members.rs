@@ -168,8 +168,11 @@ async fn a_member_is_shown_whole() {
             ReasonCode::BmcUnreachable.sentence(),
             "{shown}"
         );
-        // The same record can be read by id. The list shows it without evidence.
-        assert_eq!(lab.get(&format!("/apelora/v1/fence/records/{record}")).await, *shown, "{engine}");
+        // The same record can be read by id, with the input of its decision. The list shows it without evidence.
+        let mut single = lab.get(&format!("/apelora/v1/fence/records/{record}")).await;
+        let world = single.as_object_mut().unwrap().remove("world").unwrap();
+        assert_eq!(single, *shown, "{engine}");
+        assert_eq!(lab.get(&format!("/apelora/v1/fence/records/{record}/world")).await["world"], world);
         let listed = lab.get("/apelora/v1/fence/records?member=s2").await;
         assert_eq!(
             (&listed["records"][0]["id"], &listed["records"][0]["evidence"]),

@@ -533,6 +533,12 @@ fn a_past_decision_is_replayed_from_its_record() {
     assert_eq!(serde_json::from_str::<World>(&input).unwrap(), world);
     let replayed = run_with_input(fixture.server.dir.path(), &["fence", "replay"], &input);
     assert!(replayed.code == 0 && replayed.out.contains(r#""action":"intent""#), "{replayed:?}");
+    // The record itself has the input too.
+    let address = crate::running::address(&fixture.server.url);
+    let (_, answer) =
+        crate::running::request(&address, "GET", &format!("/apelora/v1/fence/records/{}", record.0), "");
+    let shown: Value = serde_json::from_str(&answer[answer.find('{').unwrap()..]).unwrap();
+    assert_eq!(serde_json::from_str::<World>(&shown["world"].to_string()).unwrap(), world);
 
     sql(&fixture.server, "DELETE FROM apelora_fence_world");
     let old = fixture.server.run(&print);
