@@ -179,7 +179,9 @@ def refusals(url):
             answer = api.must(403, method, where, body)
             equal('power_lock' in answer.fault, True, answer.fault)
         equal(api.must(200, 'GET', path).json['extra'], {}, 'a change that was refused as a whole')
-        for where in (f'{path}/maintenance//', '/v1/nodes/maintenance/hands-inside', '/v1/nodes?node_ident=hands-inside',
+        for where in (f'{path}/maintenance//', f'{path}%2Fmaintenance'):
+            api.must(400, 'DELETE', where)
+        for where in ('/v1/nodes/maintenance/hands-inside', '/v1/nodes?node_ident=hands-inside',
                       '/v1/chassis/nodes/hands-inside/maintenance'):
             api.must(404, 'DELETE', where)
         equal(flag_of(path), (True, 'power_lock: new disk', None))

@@ -10,7 +10,8 @@ import pytest
 import webob
 
 from apelora_ironic import apelora as client
-from apelora_ironic import notifications
+from apelora_ironic import messages, middleware, notifications
+from apelora_ironic.routing import Route, route
 
 MAINTENANCE = "/v1/nodes/n1/maintenance"
 POWER = "/v1/nodes/n1/states/power"
@@ -67,6 +68,12 @@ def test_links_follow_the_address_that_the_client_used(door, apelora):
     inside, behind_a_proxy = apelora.headers
     assert (inside["x-forwarded-proto"], inside["x-forwarded-prefix"]) == ("https", "/baremetal")
     assert behind_a_proxy["x-forwarded-proto"] == "https"
+
+
+def test_apelora_learns_the_address_of_the_client(door, apelora):
+    ask(door, "PUT", POWER, environ={"REMOTE_ADDR": "192.0.2.7"})
+    ask(door, "GET", MAINTENANCE, {"X-Forwarded-For": "192.0.2.8"}, environ={"REMOTE_ADDR": "192.0.2.7"})
+    assert [headers["x-forwarded-for"] for headers in apelora.headers] == ["192.0.2.7", "192.0.2.8"]
 
 
 @pytest.mark.parametrize("charset", ["utf-16", "utf-7", "utf-8-sig"])
@@ -218,3 +225,19 @@ def test_a_chunked_body_is_read(door, apelora):
 def test_apelora_says_itself_why_it_cannot_answer(door, apelora, ironic):
     apelora.mood, ironic.flag = "away", True
     assert fault(ask(door, "DELETE", MAINTENANCE)) == "Held."
+
+
+def test_names_of_earlier_releases_keep_working(door, apelora):
+    for name in ("headers", "read_body", "failure", "explain"):
+        assert getattr(middleware, name) is getattr(messages, name)
+    assert route("PUT", "/nodes/n1/maintenance/") == (Route.APELORA, MAINTENANCE)
+    assert route("GET", "/v1/nodes") == (Route.IRONIC, "")
+
+    assert door.maintenance(webob.Request.blank(MAINTENANCE, method="PUT"), MAINTENANCE, b"{}").status_code < 300
+    assert apelora.asked == [["apelora", "PUT", MAINTENANCE, {}]]
+    deletion = webob.Request.blank("/v1/nodes/n1", method="DELETE")
+    assert door.refusal(deletion, "n1") is None
+    assert door.delete(deletion) is None
+    assert apelora.asked[-1][2].endswith("/deletion-begin")
+    apelora.mood = "old, refuses"
+    assert door.refusal(deletion, "n1").status_code == 403

@@ -17,10 +17,10 @@ def test_case(case, door, apelora, ironic):
     ironic.parent, ironic.child = case.get("parent"), case.get("child")
     ironic.is_known = case.get("ironic") != "unknown"
     apelora.mood = case.get("apelora", "willing")
-    # Servers decode the path, so Ironic gets a decoded one.
+    # Ironic's web server decodes the path, except for encoded slashes.
     came = webob.Request.blank("/", method=case["method"])
     path, _, came.query_string = case["path"].partition("?")
-    came.path_info = urllib.parse.unquote(path)
+    came.path_info = "/".join(urllib.parse.unquote(part).replace("/", "%2F") for part in path.split("/"))
     if "body" in case:
         came.json = case["body"]
     asked = []

@@ -20,8 +20,10 @@ pub(crate) enum Route {
     Nodes,
     /// `/v1/nodes/detail`
     NodesDetail,
-    /// A path with an empty node name: `/v1/nodes//` or `/v1/nodes//...`.
+    /// A path with an empty node name: `/v1/nodes//`.
     MissingIdent,
+    /// `/v1/nodes/maintenance`, which Ironic reads as the maintenance flag without a node.
+    MaintenanceWithoutIdent,
     /// `/v1/nodes/{ident}`
     Node(Ident),
     /// `/v1/nodes/{ident}/maintenance`
@@ -66,6 +68,8 @@ pub(crate) enum NoRoute {
     Unknown,
     /// 400: the node name or UUID in the path is invalid.
     BadIdent(String),
+    /// 400: the path [is malformed](is_malformed) in another place.
+    Malformed,
     /// The path is `/v1/nodes/detail/`, with a trailing slash. It gets the 404 of a missing resource.
     NoResource,
 }
@@ -113,12 +117,38 @@ pub(crate) fn decode_path(path: &str) -> Cow<'_, str> {
     percent_decode_str(path).decode_utf8_lossy()
 }
 
+/// Percent-decodes a path as Ironic's own web server does: an encoded slash stays encoded.
+pub(crate) fn decode_segments(path: &str) -> String {
+    path.split('/').map(|segment| decode_path(segment).replace('/', "%2F")).collect::<Vec<_>>().join("/")
+}
+
+/// The message for a path that [is malformed](is_malformed).
+pub(crate) const MALFORMED: &str = "The path has an empty segment or an encoded slash.";
+
+/// Whether a path, as the client wrote it, has an encoded slash.
+pub(crate) fn has_encoded_slash(path: &str) -> bool {
+    path.contains("%2F") || path.contains("%2f")
+}
+
+/// Whether a path has an empty segment or an encoded slash. Web servers disagree about what such a path means.
+pub(crate) fn is_malformed(path: &str) -> bool {
+    path.contains("//") || has_encoded_slash(path)
+}
+
 /// Parses a path. If `strip_json` is true, a `.json` suffix is ignored, as in old API versions.
 pub(crate) fn parse(path: &str, strip_json: bool) -> Result<Route, NoRoute> {
-    let decoded = decode_path(path);
+    match parse_decoded(&decode_segments(path), strip_json) {
+        // Ironic has answers of its own for these.
+        outcome @ (Ok(Route::Root | Route::MissingIdent) | Err(NoRoute::BadIdent(_))) => outcome,
+        _ if is_malformed(path) => Err(NoRoute::Malformed),
+        outcome => outcome,
+    }
+}
+
+fn parse_decoded(decoded: &str, strip_json: bool) -> Result<Route, NoRoute> {
     let stripped = if strip_json { decoded.strip_suffix(".json") } else { None };
     let json_suffix = stripped.is_some();
-    let path = stripped.unwrap_or(&decoded);
+    let path = stripped.unwrap_or(decoded);
     let mut segments: Vec<&str> = path.strip_prefix('/').ok_or(NoRoute::Unknown)?.split('/').collect();
     if segments == [""] || segments == ["", ""] {
         return Ok(Route::Root);
@@ -150,7 +180,8 @@ fn parse_node_path(segments: &[&str], json_suffix: bool) -> Result<Route, NoRout
         ["detail"] => return Ok(Route::NodesDetail),
         ["detail", ""] => return Err(NoRoute::NoResource),
         ["validate"] | ["validate", ""] => return Ok(Route::Unsupported("nodes/validate")),
-        ["", ..] => return Ok(Route::MissingIdent),
+        ["", ""] => return Ok(Route::MissingIdent),
+        ["maintenance"] | ["maintenance", ""] => return Ok(Route::MaintenanceWithoutIdent),
         [part] | [part, ""] if is_subresource(part) => return Err(NoRoute::Unknown),
         [ident, rest @ ..] => (*ident, rest),
     };
@@ -184,7 +215,7 @@ const STATE_CHANGES: [&str; 8] =
 ///
 /// Not every reserved node name is a sub-resource.
 fn is_subresource(segment: &str) -> bool {
-    matches!(segment, "history" | "maintenance" | "states" | "volume") || NODE_SUBRESOURCES.contains(&segment)
+    matches!(segment, "history" | "states" | "volume") || NODE_SUBRESOURCES.contains(&segment)
 }
 
 #[cfg(test)]
@@ -231,7 +262,7 @@ mod tests {
             ("/v1/v1/nodes", NoRoute::Unknown),
             ("/v1.json", NoRoute::Unknown),
             ("/v1/nodes.json", NoRoute::Unknown),
-            ("///", NoRoute::Unknown),
+            ("///", NoRoute::Malformed),
             ("", NoRoute::Unknown),
             ("/v1/nodes/ports", NoRoute::Unknown),
             ("/v1/nodes/history", NoRoute::Unknown),

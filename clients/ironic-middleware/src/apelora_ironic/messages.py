@@ -15,6 +15,9 @@ def headers(request: webob.Request) -> dict[str, str]:
         urllib.parse.quote(environ.get(key, ""), encoding="latin-1") for key in ("SCRIPT_NAME", "PATH_INFO")
     )
     more = {"X-Forwarded-Proto": environ["wsgi.url_scheme"]}
+    # Apelora limits wrong passwords by the client's address.
+    if request.remote_addr:
+        more["X-Forwarded-For"] = request.remote_addr
     if prefix:
         more["X-Forwarded-Prefix"] = prefix
     return {**more, **request.headers, "Apelora-Client-Request": f"{request.method} {prefix}{path}"}

@@ -3,6 +3,7 @@
 import json
 import logging
 import re
+import urllib.parse
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -13,7 +14,17 @@ from apelora_ironic import notifications
 from apelora_ironic.apelora import Apelora, UnavailableError
 from apelora_ironic.gate import Gate, RefusedError
 from apelora_ironic.messages import explain, failure, headers, read_body
-from apelora_ironic.routing import ABORT, MAINTENANCE, Destination, InvalidFlagError, Route, is_abort, route, split
+from apelora_ironic.routing import (
+    ABORT,
+    MAINTENANCE,
+    Destination,
+    InvalidFlagError,
+    Route,
+    is_abort,
+    is_malformed,
+    route,
+    split,
+)
 
 LOG = logging.getLogger(__name__)
 
@@ -68,6 +79,8 @@ class Middleware:
         path = request.environ.get("PATH_INFO", "").encode("latin-1").decode("utf-8", "replace")
         target = route(request.method, path)
         if target.route is Route.UNKNOWN:
+            if is_malformed(path):
+                return failure(400, "The path has an empty segment or an encoded slash.")
             return failure(404, "This path is not part of the API. Maintenance is at /v1/nodes/{node}/maintenance.")
         if target.route is Route.IRONIC:
             return None
@@ -101,8 +114,13 @@ class Middleware:
             request.body = json.dumps(ABORT).encode()
         return None
 
-    def maintenance(self, request: webob.Request, target: Destination, body: bytes) -> webob.Response | None:
-        """Pass a request to Apelora. If it cannot handle it, Ironic sets the flag, or clears one that is not set."""
+    def maintenance(self, request: webob.Request, target: Destination | str, body: bytes) -> webob.Response | None:
+        """Pass a request to Apelora. If it cannot handle it, Ironic sets the flag, or clears one that is not set.
+
+        A string as `target` is the encoded path at Apelora.
+        """
+        if isinstance(target, str):
+            target = Destination(Route.APELORA, route(request.method, urllib.parse.unquote(target)).node, target)
         path = f"{target.path}?{request.query_string}" if request.query_string else target.path
         is_unset = request.method == "DELETE" and target.path.split("/")[4:] in [[name] for name in MAINTENANCE]
         if request.method == "PUT":
@@ -141,10 +159,10 @@ class Middleware:
         except RefusedError:
             return False
 
-    def delete(self, request: webob.Request, node: str) -> webob.Response | None:
-        """Let Ironic delete a node, unless an entry forbids it."""
+    def delete(self, request: webob.Request, node: str = "") -> webob.Response | None:
+        """Let Ironic delete a node, unless an entry forbids it. Without `node`, Ironic is asked which one it is."""
         # Whether this suffix is part of the name depends on the client's version and on the other nodes.
-        if node.endswith(".json"):
+        if not node or node.endswith(".json"):
             found = self.node(request)
             if found.status_code != 200:
                 return found
@@ -182,7 +200,9 @@ class Middleware:
     def release(self, request: webob.Request, uuid: str, others: list[Any]) -> webob.Response:
         """Change the other fields, then release the node. Ironic changes some fields only in maintenance."""
         if others:
-            self.gate(request).check_release(uuid)
+            refusal = self.refusal(request, uuid)
+            if refusal is not None:
+                return refusal
             changed = self.change(request, others)
             if changed.status_code >= 400:
                 return changed
@@ -196,6 +216,14 @@ class Middleware:
             done = "The other fields were changed, but the release failed"
             return explain(released, done) if others else released
         return self.node(request)
+
+    def refusal(self, request: webob.Request, uuid: str) -> webob.Response | None:
+        """Ask Apelora whether the caller may release all entries of a node. None means yes."""
+        try:
+            self.gate(request).check_release(uuid)
+        except RefusedError as refusal:
+            return refusal.response
+        return None
 
     def node(self, request: webob.Request) -> webob.Response:
         """Read the node as Ironic shows it to the caller."""

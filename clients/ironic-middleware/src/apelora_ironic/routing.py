@@ -7,7 +7,7 @@ tests/data/beside-ironic.
 import enum
 import json
 import urllib.parse
-from typing import Any, NamedTuple
+from typing import Any
 
 MAINTENANCE = ("maintenance", "maintenance.json")
 # The description of the typed API, and the entries of all nodes. Ironic's clients get nothing else of Apelora's API.
@@ -35,22 +35,46 @@ class Route(enum.Enum):
     """None. Ironic could read the path as maintenance or as a node, but no client uses such paths."""
 
 
-class Destination(NamedTuple):
-    """Where a request goes, and what it is about."""
+class Destination(tuple[Route, str]):
+    """Where a request goes, and what it is about. As a tuple, it is the pair of `route` and `path`."""
 
     route: Route
-    node: str = ""
+    node: str
     """The node's name or UUID, if the request names one and is not just passed to Ironic."""
-    path: str = ""
+    path: str
     """The encoded path at Apelora."""
-    action: str = ""
+    action: str
     """What the gate is asked: `power` or `provision`."""
-    may_abort: bool = False
+    may_abort: bool
     """Whether it is the request that aborts provisioning if its arguments say so."""
+
+    def __new__(
+        cls, route: Route, node: str = "", path: str = "", action: str = "", may_abort: bool = False
+    ) -> "Destination":
+        """Create a destination."""
+        self = super().__new__(cls, (route, path))
+        self.route, self.node, self.path, self.action, self.may_abort = route, node, path, action, may_abort
+        return self
+
+
+def is_malformed(path: str) -> bool:
+    """Whether a decoded path has an empty segment, or a slash that the web server left encoded."""
+    return "//" in path or "%2F" in path
 
 
 def route(method: str, path: str) -> Destination:
     """Return the destination of a request with this decoded path."""
+    # Apelora refuses this as Ironic does, with 405.
+    if method == "GET" and path.removeprefix("/v1").removesuffix("/") == "/nodes/maintenance":
+        return Destination(Route.APELORA, path="/v1/nodes/maintenance")
+    destination = _route(method, path)
+    # As in the gateway, both readings of an encoded slash must be harmless.
+    if "%2F" in path and {destination.route, _route(method, path.replace("%2F", "/")).route} != {Route.IRONIC}:
+        return Destination(Route.UNKNOWN)
+    return destination
+
+
+def _route(method: str, path: str) -> Destination:
     parts = path.split("/")[1:]
     if method != method.upper() or ".json" in parts:
         return Destination(Route.UNKNOWN)

@@ -198,7 +198,7 @@ pub(crate) fn template(route: &Route) -> &'static str {
         Route::Nodes | Route::MissingIdent => NODES,
         Route::NodesDetail => NODES_DETAIL,
         Route::Node(_) => NODE,
-        Route::Maintenance(_) => MAINTENANCE,
+        Route::Maintenance(_) | Route::MaintenanceWithoutIdent => MAINTENANCE,
         Route::MaintenanceEntry(..) => MAINTENANCE_ENTRY,
         Route::History(_) => HISTORY,
         Route::HistoryRecord(..) => HISTORY_RECORD,
@@ -257,22 +257,24 @@ pub(crate) fn find(
             _ if typed => Err(ApiError::method_not_allowed("DELETE, GET, POST, PUT")),
             _ => Err(ApiError::method_not_allowed("DELETE, PUT")),
         },
+        Route::MaintenanceWithoutIdent => match method_name {
+            "PUT" | "DELETE" => Ok(None),
+            _ => Err(ApiError::method_not_allowed("DELETE, PUT")),
+        },
         Route::MaintenanceEntry(..) => match found {
             Some(endpoint) if typed => Ok(Some(endpoint)),
             _ if !typed || method_name == "PUT" => Err(ApiError::resource_not_found()),
             _ => Err(ApiError::method_not_allowed("DELETE, GET")),
         },
         // In Ironic, one controller serves both the list and the node. It does not check which method fits which path.
-        Route::Nodes
-        | Route::MissingIdent
-        | Route::Node(_)
-        | Route::NodeSubresource(..)
-        | Route::UnknownSubresource(_) => match method_name {
-            "GET" | "POST" | "PATCH" | "DELETE" => Ok(found),
-            _ if matches!(route, Route::NodeSubresource(..)) => Ok(None),
-            _ => Err(ApiError::method_not_allowed("DELETE, GET, PATCH, POST")),
-        },
-        Route::TooDeep(_) | Route::Unsupported(_) => Ok(None),
+        Route::Nodes | Route::Node(_) | Route::NodeSubresource(..) | Route::UnknownSubresource(_) => {
+            match method_name {
+                "GET" | "POST" | "PATCH" | "DELETE" => Ok(found),
+                _ if matches!(route, Route::NodeSubresource(..)) => Ok(None),
+                _ => Err(ApiError::method_not_allowed("DELETE, GET, PATCH, POST")),
+            }
+        }
+        Route::MissingIdent | Route::TooDeep(_) | Route::Unsupported(_) => Ok(None),
     }
 }
 

@@ -41,6 +41,7 @@ pub(crate) async fn dispatch(
         Ok(route) => route,
         Err(NoRoute::Unknown) => return ApiError::route_not_found().into_response(),
         Err(NoRoute::NoResource) => return ApiError::resource_not_found().into_response(),
+        Err(NoRoute::Malformed) => return ApiError::bad_request(baremetal_route::MALFORMED).into_response(),
         Err(NoRoute::BadIdent(ident)) => {
             let description = format!("Expected UUID or name for node: {ident}");
             return ApiError::router(StatusCode::BAD_REQUEST, description).into_response();

@@ -96,7 +96,7 @@ fn state_change_rule(state: &str) -> Option<RuleName> {
 /// Handles an unsupported operation by returning an error, with Ironic's message if Ironic has one.
 pub(super) async fn refuse_unsupported(call: &RoutedRequest<'_>) -> Result<Success, ApiError> {
     match call.route {
-        Route::Nodes | Route::MissingIdent => {
+        Route::Nodes | Route::MissingIdent | Route::MaintenanceWithoutIdent => {
             Err(ApiError::bad_request("Missing mandatory parameter: node_ident"))
         }
         // For a POST to a node, Ironic mistakes the node's name or UUID for the request body.

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use crate::auth::CLIENT_REQUEST;
+use crate::baremetal_route;
 use crate::config::{ServerLimits, StartError, TlsFiles};
 use crate::listener::Listener;
 use crate::metrics::{self, GatewayMetrics};
@@ -48,6 +49,7 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 /// How long `/readyz` waits for Ironic.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The `Via` value that the gateway adds to forwarded requests, to detect loops.
 const VIA_VALUE: &str = "1.1 apelora-gateway";
@@ -184,6 +186,12 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
     request.headers_mut().append(VIA, HeaderValue::from_static(VIA_VALUE));
     remove_identity_headers(request.headers_mut());
     request.headers_mut().entry(FORWARDED_PROTO).or_insert_with(|| services.scheme.clone());
+    // Apelora limits wrong passwords by the client's address.
+    let peer =
+        request.extensions().get::<crate::listener::ConnectionInfo>().map(|connection| connection.peer);
+    if let Some(peer) = peer.and_then(|peer| HeaderValue::try_from(peer.to_string()).ok()) {
+        request.headers_mut().entry(FORWARDED_FOR).or_insert(peer);
+    }
     let destination = routing::route(&method, request.uri().path());
     if destination != Destination::Ironic {
         // Ironic would match access rules against this path, and Apelora must do the same.
@@ -202,6 +210,9 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
     let in_flight = services.metrics.http.track_request();
     let response = match destination {
         Destination::Ironic => services.send_to_ironic(request).await,
+        Destination::Reject if baremetal_route::is_malformed(request.uri().path()) => {
+            Err(error_response(StatusCode::BAD_REQUEST, baremetal_route::MALFORMED))
+        }
         Destination::Reject => Err(error_response(
             StatusCode::NOT_FOUND,
             "This path is not part of the API. Maintenance is at /v1/nodes/{node}/maintenance.",

@@ -8,7 +8,8 @@
 //!   `/apelora/v1/maintenance`.
 //! * Before Ironic deletes a node, or gets a request that can start or reset a server, Apelora is asked whether
 //!   the entries allow it. An abort of provisioning passes in any case.
-//! * Any other spelling that Ironic might read as one of these requests, or as a PATCH of a node, gets a 404.
+//! * Any other spelling that Ironic might read as one of these requests, or as a PATCH of a node, is refused:
+//!   with 400 if it has an empty segment or an encoded slash, and otherwise with 404.
 //! * In a PATCH, the last operation on `/maintenance` counts. Apelora sets the flag before Ironic gets the
 //!   other operations, and clears it afterwards. If the flag already has the value, Apelora gets no request.
 //! * If Apelora does not answer, or answers with a 5xx, requests that set the flag go to Ironic. So do
@@ -20,7 +21,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use crate::args::parse_bool;
-use crate::baremetal_route::decode_path;
+use crate::baremetal_route::{decode_path, decode_segments, has_encoded_slash};
 
 /// The path segment of the maintenance resource, without and with the `.json` suffix that old clients append.
 const MAINTENANCE: [&str; 2] = ["maintenance", "maintenance.json"];
@@ -63,11 +64,22 @@ pub(super) struct GatedRequest {
 
 /// Finds the destination of a request. `path` is as the client wrote it.
 pub(super) fn route(method: &Method, path: &str) -> Destination {
+    let destination = route_decoded(method, &decode_path(path));
+    if !has_encoded_slash(path) {
+        return destination;
+    }
+    // Whether Ironic reads it as a slash depends on its web server, so both readings must be harmless.
+    match (destination, route_decoded(method, &decode_segments(path))) {
+        (Destination::Ironic, Destination::Ironic) => Destination::Ironic,
+        _ => Destination::Reject,
+    }
+}
+
+fn route_decoded(method: &Method, decoded: &str) -> Destination {
     // Ironic might accept a method name that contains lower-case letters.
     if method.as_str().bytes().any(|letter| letter.is_ascii_lowercase()) {
         return Destination::Reject;
     }
-    let decoded = decode_path(path);
     let mut parts: Vec<&str> = decoded.split('/').skip(1).collect();
     if parts.len() > 1 && parts.last() == Some(&"") {
         parts.pop();
@@ -82,6 +94,10 @@ pub(super) fn route(method: &Method, path: &str) -> Destination {
     }
     if parts.first() == Some(&"v1") {
         parts.remove(0);
+    }
+    // Apelora refuses this as Ironic does, with 405.
+    if method == Method::GET && parts == ["nodes", "maintenance"] {
+        return Destination::Apelora("/v1/nodes/maintenance".to_owned());
     }
     let has_no_empty_part = parts.iter().all(|part| !part.is_empty());
     if let ["nodes", node, resource, ..] = parts[..]

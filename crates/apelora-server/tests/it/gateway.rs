@@ -251,6 +251,7 @@ async fn identities_of_clients_are_removed_and_credentials_are_not() {
             "openstack-api-version: baremetal 1.120\n",
             "x-openstack-ironic-api-version: 1.120\n",
             "x-forwarded-proto: http\n",
+            "x-forwarded-for: 127.0.0.1\n",
             &format!("host: {}\n", gateway.address),
         ] {
             assert!(received.contains(kept), "{path} {kept}: {received}");

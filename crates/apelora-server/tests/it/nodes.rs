@@ -199,3 +199,40 @@ async fn a_reservation_of_another_service_is_waited_for_a_little() {
     // Reads do not wait for the reservation.
     assert_eq!(lab.get("/v1/nodes/n1").await["reservation"], "other");
 }
+
+#[tokio::test]
+async fn odd_paths_reach_no_node() {
+    let lab = Lab::sqlite().await;
+    lab.node("a").await;
+    lab.entry("a", "operator_hold", "disk").await;
+    for (path, words) in [
+        ("/v1/nodes/a%2Fb", "Expected UUID or name for node: a%2Fb"),
+        ("/v1/nodes/a%2f", "Expected UUID or name for node: a%2F"),
+        ("/v1/nodes/a%2Fmaintenance", "Expected UUID or name for node: a%2Fmaintenance"),
+        ("/v1/nodes//", "Missing mandatory parameter: node_ident"),
+        ("/v1/nodes//a", "Expected UUID or name for node: "),
+        ("/v1/nodes//a/maintenance", "Expected UUID or name for node: "),
+        ("/v1/nodes/a/maintenance%2F", "encoded slash"),
+        ("/v1/nodes%2Fa", "encoded slash"),
+        ("/v1/nodes/a//", "empty segment"),
+        ("/v1/nodes/a//maintenance", "empty segment"),
+        ("/v1/nodes/a/maintenance//", "empty segment"),
+        ("/v1//nodes/a", "empty segment"),
+        ("//v1/nodes/a/maintenance", "empty segment"),
+    ] {
+        for method in ["GET", "PUT", "POST", "PATCH", "DELETE"] {
+            let answer = lab.call(method, path, None).await;
+            assert!(answer.status == 400 && answer.body.contains(words), "{method} {path}: {}", answer.body);
+        }
+    }
+    for path in ["/v1/nodes/maintenance", "/v1/nodes/maintenance/"] {
+        for method in ["GET", "POST", "PATCH"] {
+            assert_eq!(lab.call(method, path, None).await.expect(405).header("allow"), Some("DELETE, PUT"));
+        }
+        for method in ["PUT", "DELETE"] {
+            let fault = lab.call(method, path, None).await.expect(400).fault();
+            assert_eq!(fault, "Missing mandatory parameter: node_ident");
+        }
+    }
+    assert_eq!(lab.get("/v1/nodes/a").await["maintenance"], true);
+}

@@ -275,7 +275,7 @@ async fn access_rules_are_about_the_path_that_is_served() {
     for (method, path) in [
         ("GET", "/v1/nodes"),
         ("GET", "/v1/nodes/n1/maintenance"),
-        // The encoded slash is decoded, so this is the maintenance route too.
+        // For access rules, an encoded slash is a slash.
         ("GET", "/v1/nodes/n1%2Fmaintenance"),
         ("GET", "/nodes/n1"),
         ("DELETE", "/v1/nodes/n1"),
