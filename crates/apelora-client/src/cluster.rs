@@ -10,7 +10,7 @@ use apelora_http::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{ApiCall, segment};
+use crate::client::{ApiCall, decode, segment};
 use crate::{Client, ClientError};
 
 const MEMBERS: &str = "/apelora/v1/members";
@@ -47,12 +47,13 @@ impl Client {
 
     /// Reads a member with all details.
     pub async fn member(&self, name: &str) -> Result<MemberDetail, ClientError> {
-        self.get_json(member_path(name)?).await
+        self.get_json(member_path(name)?).await.map_err(|error| error.explain_older_server("cluster members"))
     }
 
     /// Reads the latest decision about a member and the data on which it is based.
     pub async fn explain(&self, member: &str) -> Result<Explanation, ClientError> {
-        self.get_json(format!("{}/explain", member_path(member)?)).await
+        let explanation = self.get_json(format!("{}/explain", member_path(member)?)).await;
+        explanation.map_err(|error| error.explain_older_server("explanations of decisions"))
     }
 
     /// Confirms that a member is off. The confirmation takes effect immediately, for the given incarnation
@@ -87,7 +88,8 @@ impl Client {
 
     /// Reads the input of the decision that opened a fence record.
     pub async fn record_world(&self, record: &str) -> Result<RecordWorld, ClientError> {
-        self.get_json(format!("/apelora/v1/fence/records/{}/world", segment("the record", record)?)).await
+        let path = format!("/apelora/v1/fence/records/{}/world", segment("the record", record)?);
+        self.get_json(path).await.map_err(|error| error.explain_older_server("the input of past decisions"))
     }
 
     /// Marks a member's distrusted BMC as trusted again.
@@ -112,11 +114,18 @@ impl Client {
     async fn post_action<T: DeserializeOwned>(
         &self,
         member: &str,
-        action: &str,
+        action: &'static str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
         let path = format!("{}/{action}", member_path(member)?);
-        self.call_json(&ApiCall::new(Method::Post, path).json(body)?).await
+        let answer = self.call(&ApiCall::new(Method::Post, path).json(body)?).await;
+        let answer = answer.map_err(|error| error.explain_older_server(action))?;
+        decode(&answer).map_err(|error| match error.explain_older_server(action) {
+            ClientError::OlderServer(lack) => {
+                ClientError::OlderServer(format!("the change was made, but {lack}"))
+            }
+            other => other,
+        })
     }
 }
 

@@ -107,7 +107,15 @@ impl Client {
             .json(entry)?
             .requires_typed_maintenance("a typed maintenance entry");
         self.require_support_for(entry).await?;
-        self.call_json(&call).await
+        self.call_json(&call).await.map_err(|error| match error {
+            // The first release has no power locks, and no version that would tell so.
+            ClientError::Refused(refusal)
+                if refusal.message.starts_with("Unknown maintenance type 'power_lock'") =>
+            {
+                ClientError::Unsupported { feature: "power locks" }
+            }
+            other => other,
+        })
     }
 
     /// Releases a maintenance entry, or cancels a planned window, by its uuid.
@@ -123,7 +131,10 @@ impl Client {
         let path = format!("{}/{}{}", maintenance_path(node)?, segment("the entry", entry)?, query.as_str());
         let call = ApiCall::new(Method::Delete, path)
             .requires_typed_maintenance("the release of one maintenance entry");
-        self.call(&call).await.map(drop)
+        self.call(&call)
+            .await
+            .map(drop)
+            .map_err(|error| error.explain_older_server("typed maintenance entries"))
     }
 
     /// Releases all maintenance entries of a node atomically. This call works with every API version and

@@ -91,12 +91,18 @@ pub enum ClientError {
     },
     /// The server does not offer this resource in any API version.
     #[error(
-        "this server does not have {feature}; upgrade it, or check that the endpoint is an Apelora server"
+        "this server does not have {feature}. If it is older than this command, upgrade it; otherwise check that the \
+         endpoint is an Apelora server"
     )]
     Unsupported {
         /// The name of the feature that the server lacks.
         feature: &'static str,
     },
+    /// The server has the resource, but in the form of an earlier release. The text says what it lacks.
+    #[error(
+        "the server is older than this command ({0}); upgrade the server, or use the `apelora` of its release"
+    )]
+    OlderServer(String),
     /// The answer does not match the Bare Metal API.
     #[error("the answer is not as expected ({0}); check that the endpoint is a Bare Metal API")]
     Answer(String),
@@ -112,10 +118,27 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Converts a 404 to [`Self::Unsupported`]. Other errors are returned unchanged.
+    /// Like [`explain_older_server`](Self::explain_older_server), for a resource that always exists. Every 404
+    /// then means that the server lacks `feature`.
     pub(crate) fn unsupported_if_404(self, feature: &'static str) -> Self {
         match self {
             Self::Refused(Refusal { status: 404, .. }) => Self::Unsupported { feature },
+            other => other.explain_older_server(feature),
+        }
+    }
+
+    /// Converts the errors by which an older server shows that it lacks `feature`, or a part of it. Other errors are
+    /// returned unchanged.
+    pub(crate) fn explain_older_server(self, feature: &'static str) -> Self {
+        match self {
+            Self::Refused(refusal) if refusal.is_unknown_route() => Self::Unsupported { feature },
+            Self::Refused(refusal) if refusal.is_unknown_argument() => Self::OlderServer(refusal.message),
+            Self::Answer(problem) => {
+                match problem.strip_prefix("missing field `").and_then(|rest| rest.split_once('`')) {
+                    Some((field, _)) => Self::OlderServer(format!("it answered without `{field}`")),
+                    None => Self::Answer(problem),
+                }
+            }
             other => other,
         }
     }
@@ -156,6 +179,17 @@ impl Refusal {
     #[must_use]
     pub fn is_node_locked(&self) -> bool {
         self.status == 409 && self.message.contains(" is locked by host ")
+    }
+
+    /// Whether the server knows no such path. A 404 for a missing member or record has a message that names it.
+    fn is_unknown_route(&self) -> bool {
+        self.status == 404 && ["Not Found", default_message(404)].contains(&self.message.as_str())
+    }
+
+    /// Whether the server does not know a query parameter or a field of the body.
+    fn is_unknown_argument(&self) -> bool {
+        let starts = ["Unexpected arguments", "Unexpected field in the body"];
+        self.status == 400 && starts.iter().any(|start| self.message.starts_with(start))
     }
 
     /// Whether a new node was refused because its owner is not the caller's project.

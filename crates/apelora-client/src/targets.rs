@@ -29,13 +29,15 @@ impl Client {
 
     /// Removes a target, with the messages that still wait for it.
     pub async fn remove_target(&self, name: &str) -> Result<RemovedTarget, ClientError> {
-        self.call_json(&ApiCall::new(Method::Delete, target_path(name)?)).await
+        let call = ApiCall::new(Method::Delete, target_path(name)?);
+        self.call_json(&call).await.map_err(|error| error.explain_older_server(FEATURE))
     }
 
     /// Has the server send a test message. A target that does not accept it is no error.
     pub async fn test_target(&self, name: &str) -> Result<TestedTarget, ClientError> {
         let path = format!("{}/test", target_path(name)?);
-        self.call_json(&ApiCall::new(Method::Post, path).json(&TestTarget {})?).await
+        let call = ApiCall::new(Method::Post, path).json(&TestTarget {})?;
+        self.call_json(&call).await.map_err(|error| error.explain_older_server(FEATURE))
     }
 }
 

@@ -8,6 +8,7 @@ mod entries;
 mod identity;
 mod lab;
 mod nodes;
+mod older_servers;
 mod real_keystone;
 mod retries;
 mod versions;
