@@ -1,5 +1,7 @@
 //! Binds the server's address and serves requests until shutdown.
 
+mod readiness;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::future::BoxFuture;
 use http::StatusCode;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, SERVER};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, SERVER};
 use tokio::sync::Mutex;
 use tracing::{error, info, warn};
 
@@ -31,9 +33,6 @@ use crate::public_address::PublicAddress;
 use crate::request_pipeline::{self, Api};
 use crate::ui::OpenPages;
 use crate::{baremetal, cluster, messages, openapi, reload, ui};
-
-/// Database timeout for `/readyz` and `/metrics`.
-const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The value of the `Server` header.
 const NAME: HeaderValue = HeaderValue::from_static("apelora");
@@ -127,6 +126,7 @@ impl Server {
             () = log_in_to_keystone(&api) => {}
             () = open_pages.watch(&api.app) => {}
             () = crate::windows::run(&api.app) => {}
+            () = readiness::follow_primary(api.app.store()) => {}
             () = messages::run(&api.app, config.public_endpoint.as_deref()) => {}
         }
         // A request may still be running after its client disconnected.
@@ -187,7 +187,7 @@ fn router(api: Arc<Api>, open_pages: Arc<OpenPages>) -> Router {
         .layer(from_fn(ui::redirect_browsers));
     Router::new()
         .route("/healthz", get(|| async { (StatusCode::OK, "ok\n") }))
-        .route("/readyz", get(ready))
+        .route("/readyz", get(readiness::ready))
         .route("/metrics", get(metrics_page))
         .route("/openapi.json", get(move || async move { json_response(document) }))
         .route("/apelora/v1", get(move || async move { json_response(service) }))
@@ -212,22 +212,6 @@ async fn add_headers(request: Request, next: Next) -> Response {
     response
 }
 
-/// Handles `/readyz`, which reports whether the service can handle requests now.
-async fn ready(State(api): State<Arc<Api>>) -> Response {
-    let query = async {
-        // This page needs no authentication, so it is limited to one query at a time.
-        let _guard = api.probe_lock.lock().await;
-        api.app.store().ping().await
-    };
-    match tokio::time::timeout(READY_TIMEOUT, query).await {
-        Ok(Ok(())) => (StatusCode::OK, "ok\n").into_response(),
-        Ok(Err(_)) | Err(_) => {
-            (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "2")], "the database does not answer\n")
-                .into_response()
-        }
-    }
-}
-
 async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
     let query = async {
         let _guard = api.probe_lock.lock().await;
@@ -235,7 +219,7 @@ async fn metrics_page(State(api): State<Arc<Api>>) -> Response {
         let holds_without_flag = store.count_holds_without_flag().await.ok();
         (store.entry_counts().await, api.app.snapshot().await, holds_without_flag)
     };
-    let (counts, cluster) = match tokio::time::timeout(READY_TIMEOUT, query).await {
+    let (counts, cluster) = match tokio::time::timeout(readiness::READY_TIMEOUT, query).await {
         Ok((counts, cluster, holds_without_flag)) => {
             if let Some(nodes) = holds_without_flag {
                 api.metrics.holds_without_flag.set(i64::try_from(nodes).unwrap_or(i64::MAX));

@@ -9,19 +9,92 @@ use crate::NodeColumn;
 ///
 /// It may contain SQL statements and values, so the store's errors expose it through `source()` and never in
 /// their `Display` text.
-#[derive(thiserror::Error)]
-#[error(transparent)]
-pub struct DatabaseMessage(Box<dyn Error + Send + Sync>);
+pub struct DatabaseMessage {
+    error: Box<dyn Error + Send + Sync>,
+    outage: Option<Outage>,
+}
 
 impl DatabaseMessage {
     pub(crate) fn new(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Self(error.into())
+        Self { error: error.into(), outage: None }
+    }
+
+    pub(crate) fn with_outage(self, outage: Option<Outage>) -> Self {
+        Self { outage, ..self }
+    }
+
+    /// Why the database takes no writes, if the error shows that. Unlike the message, anyone may see it.
+    pub fn outage(&self) -> Option<Outage> {
+        self.outage
+    }
+
+    /// Tells a client that the database is unavailable, with the [`Outage`] if there is one.
+    pub fn unavailable_text(&self) -> String {
+        let cause = self.outage.map(|outage| format!(": {outage}")).unwrap_or_default();
+        format!("The database is not available at the moment{cause}. Please retry")
     }
 }
 
 impl fmt::Debug for DatabaseMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
+        fmt::Debug::fmt(&self.error, f)
+    }
+}
+
+impl fmt::Display for DatabaseMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.error, f)
+    }
+}
+
+impl Error for DatabaseMessage {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.error.source()
+    }
+}
+
+/// Why a database that answers takes no writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Outage {
+    /// A standby, a server with `read_only`, or an SQLite file that may not be written.
+    #[error("it is read-only")]
+    ReadOnly,
+    /// A Galera node that has lost quorum, is joining, or rejects queries.
+    #[error("its Galera node is not ready")]
+    NotInCluster,
+    /// PostgreSQL cannot finish a commit.
+    #[error("it waits for its synchronous standby")]
+    NoStandby,
+    /// There is no room for more data.
+    #[error("its disk is full")]
+    DiskFull,
+    /// An I/O error. SQLite also reports an exceeded quota this way.
+    #[error("its disk is full or faulty")]
+    DiskError,
+    /// The path of the SQLite file no longer leads to the open file.
+    #[error("its file was removed or replaced")]
+    FileGone,
+}
+
+impl Outage {
+    /// What an operator can do about it.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::ReadOnly => {
+                "point the URL or the proxy at the primary; with SQLite, make the file and its -wal and -shm \
+                 files writable"
+            }
+            Self::NotInCluster => "bring the node back into its cluster, or point the proxy at another one",
+            Self::NoStandby => "start the standby, or point the URL or the proxy at the new primary",
+            Self::DiskFull => "free some space",
+            Self::DiskError => "check the free space, the quota and the kernel's log",
+            Self::FileGone => "put the file back and restart this process",
+        }
+    }
+
+    /// Whether small writes may succeed while larger ones fail.
+    pub(crate) fn is_of_disk(self) -> bool {
+        matches!(self, Self::DiskFull | Self::DiskError)
     }
 }
 
@@ -29,7 +102,7 @@ impl fmt::Debug for DatabaseMessage {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The database cannot be reached or is overloaded. Retrying later may succeed.
-    #[error("The database is not available at the moment. Please retry")]
+    #[error("{}", .0.unavailable_text())]
     Unavailable(#[source] DatabaseMessage),
     /// The database refused a statement or contains invalid data. Retrying does not help.
     #[error("The database could not answer. The service's log has the cause")]
@@ -61,7 +134,7 @@ pub enum ChangeError<E> {
     #[error(transparent)]
     Unstorable(Unstorable),
     /// The database is unavailable, and nothing was changed. Retrying later may succeed.
-    #[error("The database is not available at the moment. Please retry")]
+    #[error("{}", .0.unavailable_text())]
     Unavailable(#[source] DatabaseMessage),
     /// The change failed, and nothing was stored. Retrying does not help.
     #[error("The database could not make the change. The service's log has the cause")]

@@ -27,11 +27,14 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use crate::engine::{Conn, DbError, ErrorClass, Pools};
+use crate::error::Outage;
 use crate::table::change_feed;
 use crate::{DatabaseMessage, Retries, StoreError, deadline, random};
 
 /// Maximum number of attempts; [`RetryLimits::total`] may stop the retries earlier.
 const MAX_ATTEMPTS: u32 = 6;
+/// Maximum number of attempts that a database server may refuse. Each of them costs a new connection.
+pub(crate) const MAX_REFUSALS: u32 = 3;
 /// The part of a request's time limit that is reserved for the COMMIT.
 const COMMIT_TIME: Duration = Duration::from_secs(1);
 
@@ -157,6 +160,7 @@ impl RetryCounters {
             ErrorClass::LockWait | ErrorClass::Timeout => &self.lock_wait,
             ErrorClass::Unique(_) => &self.duplicate,
             ErrorClass::Connection
+            | ErrorClass::Refusing
             | ErrorClass::Unavailable
             | ErrorClass::Charset
             | ErrorClass::Forbidden
@@ -182,6 +186,7 @@ struct UnansweredCommit<T> {
     commits: u32,
     /// The error that the last COMMIT returned.
     error: String,
+    outage: Option<Outage>,
 }
 
 /// Runs a transaction, with retries, until it is committed or has failed.
@@ -195,7 +200,7 @@ pub(crate) async fn transact<W: RetryableWrite>(
     let prepare_deadline = request_deadline.and_then(|at| at.checked_sub(COMMIT_TIME));
     let deadline = prepare_deadline.into_iter().fold(Instant::now() + limits.total, Instant::min);
     let mut unanswered: Option<UnansweredCommit<W::Output>> = None;
-    let (mut retries, mut lookups) = (0, 0);
+    let (mut retries, mut lookups, mut refusals) = (0, 0, 0);
     loop {
         let attempt = attempt(pools, limits, deadline, counters, write, &mut unanswered);
         let (error, may_retry) = match attempt.await {
@@ -210,6 +215,7 @@ pub(crate) async fn transact<W: RetryableWrite>(
             }
             Err(Abort::Stale(error)) => (error, true),
             Err(Abort::Database(error)) => {
+                refusals += u32::from(error.class == ErrorClass::Refusing);
                 let may_retry = error.is_transient();
                 (error, may_retry)
             }
@@ -225,7 +231,9 @@ pub(crate) async fn transact<W: RetryableWrite>(
                 }
                 lookups += 1;
             }
-            _ if may_retry && retries + 1 < MAX_ATTEMPTS && now < deadline => retries += 1,
+            _ if may_retry && retries + 1 < MAX_ATTEMPTS && refusals < MAX_REFUSALS && now < deadline => {
+                retries += 1;
+            }
             _ => return Err(write_error(error, may_retry)),
         }
         counters.count_retry(&error.class);
@@ -295,8 +303,9 @@ async fn attempt<W: RetryableWrite>(
                 _ => Instant::now() + limits.commit_budget,
             };
             let commits = unanswered.as_ref().map_or(0, |commit| commit.commits) + 1;
-            let text = error.to_string();
-            *unanswered = Some(UnansweredCommit { output, give_up_at, failed: false, commits, error: text });
+            let (text, outage) = (error.to_string(), error.outage);
+            *unanswered =
+                Some(UnansweredCommit { output, give_up_at, failed: false, commits, error: text, outage });
             Err(error.into())
         }
     }
@@ -339,7 +348,8 @@ async fn prepare<W: RetryableWrite>(
         // Without this limit, a disk that refuses every commit would cause endless retries.
         if commit.failed && commit.commits >= MAX_ATTEMPTS {
             tx.rollback().await;
-            return Err(DbError::new(ErrorClass::Unavailable, commit.error.clone()).into());
+            let error = DbError::new(ErrorClass::Unavailable, commit.error.clone());
+            return Err(error.with_outage(commit.outage).into());
         }
     }
     match write.write(&mut tx, locked).await {

@@ -1,5 +1,7 @@
 //! [`Store`]: opens the database, and reads and changes nodes, entries, history and audit trail.
 
+mod write_probe;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -63,6 +65,7 @@ impl Store {
     /// Fails if the database cannot be used. The error names the command or setting that fixes the problem.
     pub fn connect(config: &StoreConfig) -> BoxFuture<'_, Result<Self, ConnectError>> {
         Box::pin(async move {
+            schema::warn_if_emptied(&config.url);
             let pools = open(config).await?;
             let database = config.url.to_string();
             if pools.engine() == Engine::Sqlite {
@@ -135,6 +138,7 @@ impl Store {
         version: Option<u32>,
     ) -> BoxFuture<'_, Result<SchemaStatus, ConnectError>> {
         Box::pin(async move {
+            schema::warn_if_emptied(&config.url);
             let pools = open_for_upgrade(config).await?;
             let result = schema::upgrade(&pools, version, &config.url.to_string()).await;
             let status = async { schema::status(&mut pools.reader(None).await?).await };

@@ -224,7 +224,7 @@ fn change_error<E>(failure: ChangeError<E>, uuid: &str) -> ApiError {
         ChangeError::Unstorable(problem) => ApiError::bad_request(capitalised(&problem.to_string())),
         ChangeError::Unavailable(cause) => {
             error!(?cause, "the database is not available");
-            ApiError::unavailable("The database is not available at the moment. Please retry", RETRY_AFTER)
+            ApiError::unavailable(cause.unavailable_text(), RETRY_AFTER)
         }
         ChangeError::Unknown(cause) => {
             error!(?cause, node = uuid, "the database did not confirm a change");

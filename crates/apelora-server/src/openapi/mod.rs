@@ -92,7 +92,10 @@ const OPERATIONAL_ENDPOINTS: &[(&str, &str, &[ResponseSpec])] = &[
     (
         "/readyz",
         "Whether requests can be answered",
-        &[without_body("200", "Done"), without_body("503", "The database does not answer")],
+        &[
+            without_body("200", "Done"),
+            without_body("503", "The database does not answer or takes no writes"),
+        ],
     ),
     ("/metrics", "Metrics in the OpenMetrics text format", &[without_body("200", "Done")]),
     ("/openapi.json", "This document", &[without_body("200", "Done")]),

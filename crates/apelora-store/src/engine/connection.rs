@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, Executor, MySql, Postgres, Sqlite};
 
-use super::{DbError, ErrorClass, IntoSql, Sql, values};
+use super::{DbError, ErrorClass, IntoSql, Sql, WriteWatch, values};
 use crate::optional_columns::ColumnCache;
 use crate::{Cell, CellKind, Engine, deadline};
 
@@ -26,7 +26,10 @@ pub(crate) struct Conn {
     /// Timeout of one statement; `None` for schema changes.
     timeout: Option<Duration>,
     is_idle: bool,
+    /// Whether a statement has changed a row. A server that refuses writes still commits other transactions.
+    has_written: bool,
     columns: Arc<ColumnCache>,
+    watch: Arc<WriteWatch>,
 }
 
 macro_rules! with_driver {
@@ -56,8 +59,13 @@ macro_rules! with_driver {
 }
 
 impl Conn {
-    pub(super) fn new(driver_conn: DriverConn, timeout: Option<Duration>, columns: Arc<ColumnCache>) -> Self {
-        Self { driver_conn, timeout, is_idle: true, columns }
+    pub(super) fn new(
+        driver_conn: DriverConn,
+        timeout: Option<Duration>,
+        columns: Arc<ColumnCache>,
+        watch: Arc<WriteWatch>,
+    ) -> Self {
+        Self { driver_conn, timeout, is_idle: true, has_written: false, columns, watch }
     }
 
     pub(crate) fn column_cache(&self) -> &ColumnCache {
@@ -86,6 +94,7 @@ impl Conn {
             })
         })
         .await;
+        self.has_written |= matches!(result, Ok(1..));
         self.restore_idle(was_idle, result)
     }
 
@@ -159,6 +168,9 @@ impl Conn {
     pub(crate) async fn commit(mut self) -> Result<(), DbError> {
         self.run("COMMIT").await?;
         self.is_idle = true;
+        if self.has_written {
+            self.watch.committed();
+        }
         Ok(())
     }
 
@@ -169,9 +181,9 @@ impl Conn {
         }
     }
 
-    /// Rolls back after `error`. A broken connection is closed without sending a rollback.
+    /// Rolls back after `error`. A broken or refusing connection is closed without sending a rollback.
     pub(crate) async fn abandon(self, error: &DbError) {
-        if error.class != ErrorClass::Connection {
+        if !error.ends_connection() {
             self.rollback().await;
         }
     }
@@ -183,10 +195,12 @@ impl Conn {
 
     /// Undoes [`Self::mark_busy`] after a statement.
     ///
-    /// A broken connection stays marked as busy, so that it is closed when dropped.
+    /// A broken or refusing connection stays marked as busy, so that it is closed when dropped.
     fn restore_idle<T>(&mut self, was_idle: bool, result: Result<T, DbError>) -> Result<T, DbError> {
-        let answered = !matches!(&result, Err(error) if error.class == ErrorClass::Connection);
-        self.is_idle = was_idle && answered;
+        if let Err(error) = &result {
+            self.watch.failed(error);
+        }
+        self.is_idle = was_idle && !result.as_ref().is_err_and(DbError::ends_connection);
         result
     }
 }

@@ -4,6 +4,7 @@ use sqlx::mysql::MySqlDatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use sqlx::sqlite::SqliteError;
 
+use crate::error::Outage;
 use crate::{ConnectError, DatabaseMessage, StoreError};
 
 /// The class of a database error.
@@ -25,7 +26,9 @@ pub(crate) enum ErrorClass {
     Charset,
     /// The connection broke or the database server is gone. Uncommitted changes are lost.
     Connection,
-    /// No connection was free, or the database accepts no writes at the moment.
+    /// This database server takes no writes, and nothing was stored. A new connection may reach another one.
+    Refusing,
+    /// No connection was free, or the database has no room.
     Unavailable,
     /// The account lacks a privilege.
     Forbidden,
@@ -38,12 +41,18 @@ pub(crate) enum ErrorClass {
 #[error("{class:?}: {error}")]
 pub(crate) struct DbError {
     pub(crate) class: ErrorClass,
+    /// Why the database takes no writes, if the error shows that.
+    pub(crate) outage: Option<Outage>,
     error: Box<dyn std::error::Error + Send + Sync>,
 }
 
 impl DbError {
     pub(crate) fn new(class: ErrorClass, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
-        Self { class, error: error.into() }
+        Self { class, outage: None, error: error.into() }
+    }
+
+    pub(crate) fn with_outage(self, outage: Option<Outage>) -> Self {
+        Self { outage, ..self }
     }
 
     /// Creates an error for invalid data in the database.
@@ -57,12 +66,17 @@ impl DbError {
     }
 
     pub(crate) fn into_cause(self) -> DatabaseMessage {
-        DatabaseMessage::new(self.error)
+        DatabaseMessage::new(self.error).with_outage(self.outage)
     }
 
     /// Whether the same transaction may succeed if it runs again.
     pub(crate) fn is_transient(&self) -> bool {
-        self.is_conflict() || matches!(self.class, ErrorClass::Timeout | ErrorClass::Connection)
+        self.is_conflict() || self.class == ErrorClass::Timeout || self.ends_connection()
+    }
+
+    /// Whether the connection is of no further use.
+    pub(crate) fn ends_connection(&self) -> bool {
+        matches!(self.class, ErrorClass::Connection | ErrorClass::Refusing)
     }
 
     /// Whether a concurrent transaction caused the error.
@@ -72,13 +86,14 @@ impl DbError {
 
     /// Whether this error, as the answer to a COMMIT, proves that nothing was stored.
     pub(crate) fn proves_rollback(&self) -> bool {
-        self.is_conflict() || self.class == ErrorClass::Unavailable
+        self.is_conflict() || matches!(self.class, ErrorClass::Refusing | ErrorClass::Unavailable)
     }
 }
 
 impl From<sqlx::Error> for DbError {
     fn from(error: sqlx::Error) -> Self {
-        Self { class: classify(&error), error: error.into() }
+        let (class, outage) = classify(&error);
+        Self { class, outage, error: error.into() }
     }
 }
 
@@ -99,6 +114,7 @@ impl From<DbError> for StoreError {
             | ErrorClass::LockWait
             | ErrorClass::Timeout
             | ErrorClass::Connection
+            | ErrorClass::Refusing
             | ErrorClass::Unavailable => Self::Unavailable(error.into_cause()),
         }
     }
@@ -107,6 +123,9 @@ impl From<DbError> for StoreError {
 /// Converts an error from opening, upgrading or removing the schema, adding advice on how to fix it.
 impl From<DbError> for ConnectError {
     fn from(error: DbError) -> Self {
+        if let Some(outage) = error.outage {
+            return Self::Schema(format!("the database takes no writes: {outage}; {}", outage.remedy()));
+        }
         match error.class {
             ErrorClass::LockWait => Self::Schema(
                 "another transaction used a table for too long, perhaps a backup; run this again".to_owned(),
@@ -120,27 +139,54 @@ impl From<DbError> for ConnectError {
     }
 }
 
-fn classify(error: &sqlx::Error) -> ErrorClass {
+fn classify(error: &sqlx::Error) -> (ErrorClass, Option<Outage>) {
     match error {
         sqlx::Error::Database(error) => {
             if let Some(error) = error.try_downcast_ref::<MySqlDatabaseError>() {
-                classify_mariadb(error.number(), error.message())
+                (classify_mariadb(error.number(), error.message()), mariadb_outage(error.number()))
             } else if let Some(error) = error.try_downcast_ref::<PgDatabaseError>() {
-                classify_postgres(error.code(), error.constraint())
+                (classify_postgres(error.code(), error.constraint()), postgres_outage(error.code()))
             } else if let Some(error) = error.try_downcast_ref::<SqliteError>() {
                 use sqlx::error::DatabaseError;
                 let code = error.code().and_then(|code| code.parse().ok()).unwrap_or_default();
-                classify_sqlite(code, error.message())
+                (classify_sqlite(code, error.message()), sqlite_outage(code))
             } else {
-                ErrorClass::Other
+                (ErrorClass::Other, None)
             }
         }
         // After a protocol error, the connection is unusable.
         sqlx::Error::Io(_) | sqlx::Error::Tls(_) | sqlx::Error::Protocol(_) | sqlx::Error::WorkerCrashed => {
-            ErrorClass::Connection
+            (ErrorClass::Connection, None)
         }
-        sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed => ErrorClass::Unavailable,
-        _ => ErrorClass::Other,
+        sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed => (ErrorClass::Unavailable, None),
+        _ => (ErrorClass::Other, None),
+    }
+}
+
+fn mariadb_outage(number: u16) -> Option<Outage> {
+    match number {
+        1047 => Some(Outage::NotInCluster),
+        1036 | 1290 | 1836 => Some(Outage::ReadOnly),
+        // InnoDB reports a full disk as "The table is full".
+        1114 => Some(Outage::DiskFull),
+        _ => None,
+    }
+}
+
+fn postgres_outage(code: &str) -> Option<Outage> {
+    match code {
+        "25006" => Some(Outage::ReadOnly),
+        "53100" => Some(Outage::DiskFull),
+        _ => None,
+    }
+}
+
+fn sqlite_outage(code: i32) -> Option<Outage> {
+    match code & 0xff {
+        8 => Some(Outage::ReadOnly),
+        10 => Some(Outage::DiskError),
+        13 => Some(Outage::DiskFull),
+        _ => None,
     }
 }
 
@@ -157,8 +203,10 @@ fn classify_mariadb(number: u16, message: &str) -> ErrorClass {
         1044 | 1142 | 1143 | 1227 | 1419 => ErrorClass::Forbidden,
         // Shutting down, killed, idle for too long in a transaction, aborted.
         1053 | 1077 | 1152 | 1184 | 1317 | 1927 | 4031 => ErrorClass::Connection,
-        // Too many connections, Galera node not ready, read-only server, table full.
-        1040 | 1203 | 1047 | 1290 | 1836 | 1114 | 1226 => ErrorClass::Unavailable,
+        // Galera node not ready; read-only table, server or storage engine.
+        1047 | 1036 | 1290 | 1836 => ErrorClass::Refusing,
+        // Too many connections, table full.
+        1040 | 1203 | 1114 | 1226 => ErrorClass::Unavailable,
         _ => ErrorClass::Other,
     }
 }
@@ -179,8 +227,10 @@ fn classify_postgres(code: &str, constraint: Option<&str>) -> ErrorClass {
         "23505" => ErrorClass::Unique(constraint.unwrap_or_default().to_owned()),
         // The database's encoding lacks a character.
         "22P05" => ErrorClass::Charset,
-        // Too many connections, disk full, a standby.
-        "53300" | "53100" | "53200" | "25006" => ErrorClass::Unavailable,
+        // A standby, or `default_transaction_read_only`.
+        "25006" => ErrorClass::Refusing,
+        // Too many connections, disk full, out of memory.
+        "53300" | "53100" | "53200" => ErrorClass::Unavailable,
         // Idle too long in a transaction, shutting down or starting up, connection exceptions.
         "25P03" | "57P01" | "57P02" | "57P03" | "57P05" => ErrorClass::Connection,
         _ if code.starts_with("08") => ErrorClass::Connection,
@@ -195,8 +245,10 @@ fn classify_sqlite(code: i32, message: &str) -> ErrorClass {
         (_, 2067 | 1555) => ErrorClass::Unique(
             message.rsplit_once("UNIQUE constraint failed: ").map_or("", |(_, columns)| columns).to_owned(),
         ),
-        // Read-only, disk full, cannot open.
-        (8 | 13 | 14, _) => ErrorClass::Unavailable,
+        // Read-only. The connection stays so, even after the file has become writable.
+        (8, _) => ErrorClass::Refusing,
+        // Disk full, cannot open.
+        (13 | 14, _) => ErrorClass::Unavailable,
         // An I/O error, perhaps during a commit.
         (10, _) => ErrorClass::Connection,
         _ => ErrorClass::Other,
@@ -223,8 +275,31 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_refuses_is_left_and_has_stored_nothing() {
+        let mariadb = [1036, 1047, 1290, 1836].map(|code| (classify_mariadb(code, ""), mariadb_outage(code)));
+        let sqlite = [8, 1032].map(|code| (classify_sqlite(code, ""), sqlite_outage(code)));
+        let postgres = [(classify_postgres("25006", None), postgres_outage("25006"))];
+        for (class, outage) in mariadb.into_iter().chain(sqlite).chain(postgres) {
+            let error = DbError::new(class, "").with_outage(outage);
+            assert!(error.ends_connection() && error.is_transient() && error.proves_rollback(), "{error:?}");
+            assert!(outage.is_some_and(|outage| !outage.is_of_disk()), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_learns_of_a_full_disk_but_not_the_databases_words() {
+        for outage in [mariadb_outage(1114), postgres_outage("53100"), sqlite_outage(13)] {
+            let error = DbError::new(ErrorClass::Unavailable, "base/16384").with_outage(outage);
+            assert_eq!(
+                StoreError::from(error).to_string(),
+                "The database is not available at the moment: its disk is full. Please retry"
+            );
+        }
+    }
+
+    #[test]
     fn a_disk_that_takes_no_writes_is_trouble_that_passes() {
-        for refused in [8, 13, 14, 1032] {
+        for refused in [13, 14] {
             let error = DbError::new(classify_sqlite(refused, ""), "");
             assert_eq!(error.class, ErrorClass::Unavailable, "{refused}");
             assert!(error.proves_rollback(), "{refused}: nothing was kept");

@@ -6,6 +6,7 @@ mod db_error;
 mod dialect;
 mod pools;
 mod values;
+mod write_watch;
 
 pub(crate) use clock::DbTime;
 pub(crate) use connection::Conn;
@@ -13,6 +14,7 @@ pub(crate) use db_error::{DbError, ErrorClass};
 pub(crate) use dialect::after_marker;
 pub(crate) use pools::{Pools, open, open_for_upgrade};
 pub(crate) use values::value;
+pub(crate) use write_watch::{WriteState, WriteWatch};
 
 use sea_query::{MysqlQueryBuilder, PostgresQueryBuilder, QueryStatementWriter, SqliteQueryBuilder, Value};
 

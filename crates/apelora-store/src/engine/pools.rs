@@ -13,10 +13,14 @@ use sqlx::mysql::MySqlConnectOptions;
 use sqlx::pool::PoolOptions;
 use sqlx::postgres::PgConnectOptions;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Database, Executor, MySqlPool, PgPool, SqlitePool};
+use sqlx::{
+    AssertSqlSafe, ConnectOptions, Connection, Database, Executor, MySqlConnection, MySqlPool, PgPool,
+    SqlitePool,
+};
 
 use super::connection::DriverConn;
-use super::{Conn, DbError, ErrorClass};
+use super::{Conn, DbError, ErrorClass, WriteWatch};
+use crate::error::Outage;
 use crate::optional_columns::ColumnCache;
 use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 
@@ -26,6 +30,8 @@ use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 const LOCK_WAIT_SECS: u64 = 5;
 /// Seconds after which the database server ends an idle transaction and frees its locks.
 const IDLE_IN_TRANSACTION_SECS: u64 = 10;
+/// How long an idle connection may take to show that it still works.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const SQLITE_READERS: u32 = 4;
 /// Maximum number of connections for stale reads from a Galera node that has lost quorum.
 const LAST_KNOWN_CONNECTIONS: u32 = 2;
@@ -37,6 +43,7 @@ const SQLITE_ROWS_AHEAD: usize = 1_000;
 pub(crate) struct Pools {
     drivers: Drivers,
     columns: Arc<ColumnCache>,
+    watch: Arc<WriteWatch>,
 }
 
 #[derive(Debug, Clone)]
@@ -80,14 +87,22 @@ impl SqliteFile {
             "{} was removed, replaced or made unreachable while it was open: put it right and restart this process",
             self.path.display()
         );
-        Err(DbError::new(ErrorClass::Unavailable, message))
+        Err(DbError::new(ErrorClass::Unavailable, message).with_outage(Some(Outage::FileGone)))
     }
 }
 
 impl Pools {
     /// Returns other pools for the same database.
     fn with_drivers(&self, drivers: Drivers) -> Self {
-        Self { drivers, columns: Arc::clone(&self.columns) }
+        Self { drivers, columns: Arc::clone(&self.columns), watch: Arc::clone(&self.watch) }
+    }
+
+    fn conn(&self, driver_conn: DriverConn, timeout: Option<Duration>) -> Conn {
+        Conn::new(driver_conn, timeout, Arc::clone(&self.columns), Arc::clone(&self.watch))
+    }
+
+    pub(crate) fn watch(&self) -> &WriteWatch {
+        &self.watch
     }
 
     pub(crate) fn engine(&self) -> Engine {
@@ -112,7 +127,7 @@ impl Pools {
             Drivers::Postgres(pool) => DriverConn::Postgres(pool.acquire().await?),
             Drivers::MariaDb(pool) => DriverConn::MariaDb(pool.acquire().await?),
         };
-        Ok(Conn::new(driver_conn, timeout, Arc::clone(&self.columns)))
+        Ok(self.conn(driver_conn, timeout))
     }
 
     /// Takes a connection for writes.
@@ -123,7 +138,7 @@ impl Pools {
                     let conn = acquire_before_deadline(async { Ok(writer.acquire().await?) }).await?;
                     // Checked after the wait for the writer, which may be long.
                     file.check()?;
-                    Ok(Conn::new(DriverConn::Sqlite(conn), timeout, Arc::clone(&self.columns)))
+                    Ok(self.conn(DriverConn::Sqlite(conn), timeout))
                 }
                 Drivers::Postgres(_) | Drivers::MariaDb(_) => self.reader(timeout).await,
             }
@@ -184,6 +199,20 @@ impl Pools {
         (open, u32::try_from(idle).unwrap_or(u32::MAX))
     }
 
+    /// Closes the idle connections to an SQLite file.
+    ///
+    /// The connections of a process share one mapping of the `-shm` file. If that is read-only, it stays so
+    /// until the last of them is closed.
+    pub(crate) async fn release_file(&self) {
+        let Drivers::Sqlite { writer, readers, .. } = &self.drivers else { return };
+        for pool in [writer, readers] {
+            for conn in std::iter::from_fn(|| pool.try_acquire()).collect::<Vec<_>>() {
+                // The connection is gone in any case.
+                let _ = conn.close().await;
+            }
+        }
+    }
+
     /// Awaits `work`, then closes all connections, even if `work` failed.
     pub(crate) async fn close_after<T>(&self, work: impl Future<Output = T>) -> T {
         let output = work.await;
@@ -229,25 +258,68 @@ pub(crate) async fn open_for_upgrade(config: &StoreConfig) -> Result<Pools, Conn
 
 async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, ConnectError> {
     let url = config.url.expose();
+    config.url.warn_of_ignored_parameters();
+    let watch = Arc::default();
     let drivers = match config.url.engine() {
         Engine::Sqlite => open_sqlite(config).await?,
         Engine::Postgres => {
             let options = PgConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid postgresql:// URL".to_owned()))?
                 .application_name("apelora")
+                // PgBouncer refuses this start-up parameter. It only affects floats in text form.
+                .extra_float_digits(None)
                 .disable_statement_logging();
             let session = SessionSettings::new(statement).postgres();
-            Drivers::Postgres(open_server::<sqlx::Postgres>(config, options, session).await?)
+            try_server(config, async {
+                let mut conn = options.connect().await?;
+                conn.execute(sqlx::raw_sql(AssertSqlSafe(session.clone()))).await?;
+                conn.close().await
+            })
+            .await?;
+            let pool = server_pool::<sqlx::Postgres>(config, &watch, |conn| Box::pin(conn.ping()));
+            Drivers::Postgres(with_session(pool, session).connect_lazy_with(options))
         }
         Engine::MariaDb => {
             let options = MySqlConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid mysql:// URL".to_owned()))?
                 .disable_statement_logging();
             let session = SessionSettings::new(statement).mariadb();
-            Drivers::MariaDb(open_server::<sqlx::MySql>(config, options, session).await?)
+            if let Some(finding) = try_server(config, detect_mysql(&options, session.clone())).await? {
+                return Err(ConnectError::Schema(format!(
+                    "the database {} {finding}. MySQL is not supported: use MariaDB, PostgreSQL or SQLite",
+                    config.url
+                )));
+            }
+            // A Galera node that is not ready still answers a ping, but refuses this statement.
+            let pool = server_pool::<sqlx::MySql>(config, &watch, |conn| {
+                Box::pin(async { conn.execute(sqlx::raw_sql("DO 1")).await.map(drop) })
+            });
+            Drivers::MariaDb(with_session(pool, session).connect_lazy_with(options))
         }
     };
-    Ok(Pools { drivers, columns: Arc::default() })
+    Ok(Pools { drivers, columns: Arc::default(), watch })
+}
+
+/// Says what shows that the server is no MariaDB. If nothing does, tries `session`, which MySQL cannot run.
+async fn detect_mysql(options: &MySqlConnectOptions, session: String) -> sqlx::Result<Option<String>> {
+    let mut conn: MySqlConnection = match options.connect().await {
+        // MySQL's default login needs RSA on a connection without TLS. The driver has no code for this error.
+        Err(sqlx::Error::Configuration(cause)) if cause.to_string().contains("RSA") => {
+            return Ok(Some(
+                "asks for a login with RSA, as MySQL does (on MariaDB, give the account mysql_native_password)"
+                    .to_owned(),
+            ));
+        }
+        result => result?,
+    };
+    let row = conn.fetch_one(sqlx::raw_sql("SELECT @@version")).await?;
+    let version: String = sqlx::Row::try_get_unchecked(&row, 0)?;
+    let is_mariadb = version.contains("MariaDB");
+    if is_mariadb {
+        conn.execute(sqlx::raw_sql(AssertSqlSafe(session))).await?;
+    }
+    conn.close().await?;
+    Ok((!is_mariadb).then(|| format!("is served by MySQL {}", version.escape_debug())))
 }
 
 /// Settings that are sent to the database server for each new connection.
@@ -317,23 +389,42 @@ fn persistent_pool<DB: Database>(connections: u32, acquire_timeout: Duration) ->
         .max_lifetime(None)
 }
 
-/// Creates the pool for a database server, after a test connection outside the pool.
+/// Returns the options of the main pool for a database server. It hands out no connection that is retired or
+/// fails `ping`.
+fn server_pool<DB: Database>(
+    config: &StoreConfig,
+    watch: &Arc<WriteWatch>,
+    ping: fn(&mut DB::Connection) -> BoxFuture<'_, sqlx::Result<()>>,
+) -> PoolOptions<DB> {
+    let watch = Arc::clone(watch);
+    PoolOptions::<DB>::new()
+        .max_connections(config.connections)
+        .acquire_timeout(config.acquire_timeout)
+        .test_before_acquire(false)
+        .before_acquire(move |conn, meta| {
+            let watch = Arc::clone(&watch);
+            Box::pin(async move {
+                if watch.is_retired(meta.age) {
+                    return Ok(false);
+                }
+                match tokio::time::timeout(PING_TIMEOUT, ping(conn)).await {
+                    Ok(Ok(())) => return Ok(true),
+                    Ok(Err(error)) => watch.failed(&error.into()),
+                    // A host that lost power closes no connection, so each of the others would be as silent.
+                    Err(_) => watch.retire_connections(),
+                }
+                Ok(false)
+            })
+        })
+}
+
+/// Runs `attempt`, which makes a test connection outside the pool.
 ///
 /// A failed test connection gives the real error, whereas a pool would only report a timeout.
-async fn open_server<DB>(
+async fn try_server<T>(
     config: &StoreConfig,
-    options: <DB::Connection as Connection>::Options,
-    session: String,
-) -> Result<sqlx::Pool<DB>, ConnectError>
-where
-    DB: Database,
-    for<'c> &'c mut DB::Connection: Executor<'c, Database = DB>,
-{
-    let attempt = async {
-        let mut conn = options.connect().await?;
-        conn.execute(sqlx::raw_sql(AssertSqlSafe(session.clone()))).await?;
-        conn.close().await
-    };
+    attempt: impl Future<Output = sqlx::Result<T>>,
+) -> Result<T, ConnectError> {
     let hint = || {
         format!(
             "check that {} is running there and that user, password and database are right",
@@ -345,9 +436,7 @@ where
         .map_err(|_| {
             unreachable_error(config, hint(), format!("no answer within {:?}", config.acquire_timeout))
         })?
-        .map_err(|error| unreachable_error(config, hint(), error))?;
-    let pool = PoolOptions::new().max_connections(config.connections).acquire_timeout(config.acquire_timeout);
-    Ok(with_session(pool, session).connect_lazy_with(options))
+        .map_err(|error| unreachable_error(config, hint(), error))
 }
 
 fn unreachable_error(

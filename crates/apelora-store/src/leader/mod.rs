@@ -54,7 +54,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use crate::engine::{Conn, DbError, ErrorClass, Pools};
+use crate::engine::{Conn, DbError, Pools};
 use crate::{Store, StoreError};
 
 pub use config::LeaderConfig;
@@ -154,7 +154,7 @@ impl LeaderHandle {
     /// Renews the leader lease and returns the new local deadline. An expired lease cannot be renewed.
     ///
     /// The renewal uses its own connection, so it does not wait for other statements. It must finish within
-    /// `Limits::lease_statement`, and is retried only if the connection was already broken.
+    /// `Limits::lease_statement`, and is retried only if the connection is broken or its server refuses.
     ///
     /// # Errors
     /// Returns `Deposed` if the lease is lost. After `Unavailable` or `Unknown`, the deadline is unchanged.
@@ -194,11 +194,16 @@ impl LeaderHandle {
     /// Extends the leader lease and returns the still uncommitted transaction. Returns `None` if the lease is
     /// lost.
     async fn prepare_renewal(&self) -> Result<Option<Conn>, DbError> {
-        let mut conn = match self.begin_renewal().await {
-            // The server closed the idle connection. The pool opens a new one.
-            Err(error) if error.class == ErrorClass::Connection => self.begin_renewal().await?,
-            result => result?,
-        };
+        match self.try_renewal().await {
+            // The pool opens a new connection.
+            Err(error) if error.ends_connection() => self.try_renewal().await,
+            result => result,
+        }
+    }
+
+    async fn try_renewal(&self) -> Result<Option<Conn>, DbError> {
+        let mut conn = self.renewal_pool.writer(Some(self.config.limits.lease_statement)).await?;
+        conn.begin().await?;
         let clock_offset = self.store.clock_offset();
         let extended = async {
             let Some(lease) = lock_lease(&mut conn, self.author(), clock_offset).await? else {
@@ -218,12 +223,6 @@ impl LeaderHandle {
                 Err(error)
             }
         }
-    }
-
-    async fn begin_renewal(&self) -> Result<Conn, DbError> {
-        let mut conn = self.renewal_pool.writer(Some(self.config.limits.lease_statement)).await?;
-        conn.begin().await?;
-        Ok(conn)
     }
 
     /// Publishes the status document, then retries pending changes of `fault` entries.

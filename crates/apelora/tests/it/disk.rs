@@ -34,7 +34,9 @@ fn a_disk_that_takes_no_more_is_told_at_once_and_nothing_that_was_acknowledged_i
     };
     let (status, body) = (0..1_000).map(&mut set).find(|(status, _)| *status != 202).unwrap();
     assert_eq!(status, 503, "{body}");
-    assert!(body.contains("not available at the moment"), "{body}");
+    assert!(body.contains("not available at the moment: its disk is full"), "{body}");
+    let (status, body) = request(&at, "GET", "/readyz", "");
+    assert_eq!((status, body.as_str()), (503, "the database takes no writes: its disk is full or faulty\n"));
     // Every request must return instead of blocking until disk space is free.
     for i in 1_000..1_003 {
         assert_eq!(set(i).0, 503);
