@@ -1,11 +1,14 @@
 //! Database URL, connection limits and timeouts.
 
+mod server_url;
+
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use secrecy::{ExposeSecret, SecretString};
 
+use self::server_url::ServerUrl;
 use crate::ConnectError;
 
 /// The supported database engines.
@@ -35,6 +38,8 @@ pub struct DatabaseUrl {
     engine: Engine,
     url: SecretString,
     redacted: String,
+    /// The positions of the parameters that the driver does not know.
+    ignored: Vec<usize>,
 }
 
 impl DatabaseUrl {
@@ -53,11 +58,13 @@ impl DatabaseUrl {
             "sqlite" => Engine::Sqlite,
             "postgresql" | "postgres" => Engine::Postgres,
             "mysql" | "mariadb" => Engine::MariaDb,
-            other => {
+            other if other.chars().all(|c| c.is_ascii_alphanumeric() || c == '+') => {
                 return Err(invalid_url(&format!(
                     "scheme '{other}' is not one of sqlite, postgresql and mysql"
                 )));
             }
+            // This is no scheme, and may contain the password.
+            _ => return Err(invalid_url("it does not begin with sqlite://, postgresql:// or mysql://")),
         };
         if rest.is_empty() {
             return Err(invalid_url("nothing follows the scheme"));
@@ -65,23 +72,24 @@ impl DatabaseUrl {
         if engine == Engine::Sqlite && (rest.contains('?') || rest == ":memory:") {
             return Err(invalid_url("sqlite:// must be followed by a file path only"));
         }
-        let redacted = match engine {
-            Engine::Sqlite => format!("sqlite://{rest}"),
-            _ => {
-                let rest = rest.split(['?', '#']).next().unwrap_or_default();
-                let (user, host) = rest.rsplit_once('@').unwrap_or(("", rest));
-                let user = user.split(':').next().unwrap_or_default();
-                let at = if user.is_empty() { "" } else { "@" };
-                format!("{scheme}://{user}{at}{host}")
-            }
-        };
+        if engine == Engine::Sqlite {
+            return Ok(Self { engine, url: rest.into(), redacted: url.to_owned(), ignored: Vec::new() });
+        }
+        let ServerUrl { for_driver, redacted, ignored } =
+            ServerUrl::parse(engine, rest).map_err(invalid_url)?;
         // The driver accepts only one URL scheme for each engine.
-        let url = match engine {
-            Engine::Sqlite => rest.to_owned(),
-            Engine::Postgres => format!("postgresql://{rest}"),
-            Engine::MariaDb => format!("mysql://{rest}"),
-        };
-        Ok(Self { engine, url: url.into(), redacted })
+        let driver_scheme = if engine == Engine::Postgres { "postgresql" } else { "mysql" };
+        let url = format!("{driver_scheme}://{for_driver}").into();
+        Ok(Self { engine, url, redacted: format!("{scheme}://{redacted}"), ignored })
+    }
+
+    /// Logs a warning for each parameter that has no effect.
+    pub(crate) fn warn_of_ignored_parameters(&self) {
+        for position in &self.ignored {
+            tracing::warn!(
+                "parameter {position} of the database URL is unknown and has no effect; check its spelling"
+            );
+        }
     }
 
     /// The engine that the scheme selects.

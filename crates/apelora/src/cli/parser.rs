@@ -53,7 +53,10 @@ fn with_conventions(mut command: Command, path: &str) -> Command {
 /// # Errors
 /// Fails on wrong usage, and if the arguments ask for help or for the version.
 pub(crate) fn try_parse(arguments: impl Iterator<Item = OsString>) -> Result<Cli, clap::Error> {
-    let matches = command().try_get_matches_from(attach_texts(arguments)).map_err(suggest_only_for_typos)?;
+    let matches = command()
+        .try_get_matches_from(attach_texts(arguments))
+        .map_err(suggest_only_for_typos)
+        .map_err(hide_logins)?;
     Cli::from_arg_matches(&matches)
 }
 
@@ -96,6 +99,20 @@ fn suggest_only_for_typos(mut error: clap::Error) -> clap::Error {
         names.retain(|name| strsim::normalized_damerau_levenshtein(&typed, name) > TYPO_SIMILARITY);
         if !names.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+        }
+    }
+    error
+}
+
+/// Shortens a misplaced URL to its scheme if it may contain a password. A service's errors end up in the journal.
+fn hide_logins(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
+        if let Some(ContextValue::String(typed)) = error.get(kind)
+            && let Some((scheme, rest)) = typed.split_once("://")
+            && rest.contains(['@', '='])
+        {
+            let hidden = format!("{scheme}://…");
+            error.insert(kind, ContextValue::String(hidden));
         }
     }
     error

@@ -107,3 +107,44 @@ fn every_wrong_setting_stops_the_start_with_one_line() {
     let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(left.len(), 2, "a start that was stopped left {left:?}");
 }
+
+#[test]
+fn no_part_of_a_database_password_is_printed() {
+    let dir = folder();
+    // A server that closes each connection at once.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let host = listener.local_addr().unwrap();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    let printed = |environment: &[(&str, &str)], arguments: &[&str]| {
+        let output = run(dir.path(), &[environment, &[("APELORA_LOG", "trace")]].concat(), arguments);
+        assert_ne!(output.code, 0, "{output:?}");
+        assert!(!format!("{output:?}").to_lowercase().contains("canary"), "{output:?}");
+        output.err
+    };
+    let server = ["server", "--listen", "127.0.0.1:0"];
+    for scheme in ["postgresql", "mysql"] {
+        for (rest, expected) in [
+            (format!("a:Canary#Canary@{host}/a"), "# as %23"),
+            (format!("a:Canary?Canary@{host}/a"), "? as %3F"),
+            (format!("a:Canary/Canary@{host}/a"), "/ as %2F"),
+            (format!("a:Canary@Canary@{host}/a"), "cannot open the database"),
+            (format!("a@{host}/a?passwd=Canary"), "parameter 1 of the database URL is unknown"),
+            (format!("a@{host}/a?password=Canary&Canary"), "parameter 2 of the database URL is unknown"),
+            (format!("a@{host}/a&password=Canary"), "parameters follow a ?"),
+            ("a:Canary/a".to_owned(), "the @ after the password is missing"),
+        ] {
+            let url = format!("{scheme}://{rest}");
+            let said = printed(&[("APELORA_DATABASE_URL", &url)], &server);
+            assert!(said.contains(expected), "{url}: {said}");
+        }
+    }
+    let said = printed(&[], &["server", &format!("postgresql://a:Canary@{host}/a")]);
+    assert!(said.contains("unexpected argument 'postgresql://…'"), "{said}");
+
+    // The driver reads this file if the URL has no password. The line lacks the database and the user.
+    let file = dir.path().join("pgpass");
+    fs::write(&file, "*:*:Canary\n").unwrap();
+    fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    let url = format!("postgresql://a@{host}/a");
+    printed(&[("APELORA_DATABASE_URL", &url), ("PGPASSFILE", file.to_str().unwrap())], &server);
+}

@@ -1,0 +1,148 @@
+//! Splits the URL of a database server so that no part of its password can be printed.
+//!
+//! An unencoded `/`, `?` or `#` ends the password early. Its pieces are then taken for the host, the database
+//! or a parameter, which the driver and the server repeat in their messages. Such a URL is refused here.
+
+use crate::Engine;
+
+/// The parameters that the driver reads for both engines.
+const SHARED_PARAMETERS: &[&str] = &[
+    "sslmode",
+    "ssl-mode",
+    "ssl-ca",
+    "sslcert",
+    "ssl-cert",
+    "sslkey",
+    "ssl-key",
+    "statement-cache-capacity",
+];
+const POSTGRES_PARAMETERS: &[&str] = &[
+    "sslrootcert",
+    "ssl-root-cert",
+    "host",
+    "hostaddr",
+    "port",
+    "dbname",
+    "user",
+    "password",
+    "application_name",
+    "options",
+];
+const MARIADB_PARAMETERS: &[&str] = &["sslca", "charset", "collation", "socket", "timezone", "time-zone"];
+
+const UNENCODED: &str = "it has an @ after the host; in a user, password or database name, write / as %2F, \
+                         ? as %3F, # as %23 and @ as %40";
+
+/// The part of a URL after `://`.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ServerUrl {
+    /// With the password, but without unknown parameters, which the driver would log with their values.
+    pub(crate) for_driver: String,
+    /// User, host, port and database.
+    pub(crate) redacted: String,
+    /// The positions of the unknown parameters, counted from 1. Even a name may be a piece of a password.
+    pub(crate) ignored: Vec<usize>,
+}
+
+impl ServerUrl {
+    /// Parses `text`. An error repeats no part of it.
+    pub(crate) fn parse(engine: Engine, text: &str) -> Result<Self, &'static str> {
+        let (text, fragment) = text.split_once('#').unwrap_or((text, ""));
+        let (base, query) = text.split_once('?').unwrap_or((text, ""));
+        let (authority, path) = base.split_at(base.find('/').unwrap_or(base.len()));
+        let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (mut known, mut ignored) = (Vec::new(), Vec::new());
+        for (position, parameter) in (1..).zip(query.split('&').filter(|parameter| !parameter.is_empty())) {
+            if parameter.split_once('=').is_some_and(|(name, _)| is_known(engine, name)) {
+                known.push(parameter);
+            } else if parameter.contains('@') {
+                return Err(UNENCODED);
+            } else {
+                ignored.push(position);
+            }
+        }
+        if path.contains('@') || fragment.contains('@') {
+            return Err(UNENCODED);
+        }
+        if host.contains('=') || path.contains('=') {
+            return Err("it has an = in the host or the database name; parameters follow a ?");
+        }
+        let after_ipv6 =
+            host.strip_prefix('[').and_then(|host| host.split_once(']')).map_or(host, |(_, rest)| rest);
+        if after_ipv6
+            .split_once(':')
+            .is_some_and(|(_, port)| !port.is_empty() && port.parse::<u16>().is_err())
+        {
+            return Err("its port is not a number up to 65535, or the @ after the password is missing");
+        }
+        let user = login.split(':').next().unwrap_or_default();
+        let at = if user.is_empty() { "" } else { "@" };
+        let mark = if known.is_empty() { "" } else { "?" };
+        Ok(Self {
+            for_driver: format!("{base}{mark}{}", known.join("&")),
+            redacted: format!("{user}{at}{host}{path}"),
+            ignored,
+        })
+    }
+}
+
+fn is_known(engine: Engine, name: &str) -> bool {
+    SHARED_PARAMETERS.contains(&name)
+        || if engine == Engine::Postgres {
+            POSTGRES_PARAMETERS.contains(&name)
+                || ["options[", "options%5B", "options%5b"].iter().any(|start| name.starts_with(start))
+        } else {
+            MARIADB_PARAMETERS.contains(&name)
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_valid_url_reaches_the_driver_unchanged() {
+        for (engine, text, redacted) in [
+            (Engine::Postgres, "me:a%2Fb@[::1]:5432/x?sslmode=require&options[a]=b", "me@[::1]:5432/x"),
+            (Engine::Postgres, "db/x?user=me@site&password=a@b/c?d", "db/x"),
+            (Engine::Postgres, "/x?host=/run/postgresql", "/x"),
+            (Engine::Postgres, "me:a@b:c=d@db:/x", "me@db:/x"),
+            (Engine::MariaDb, "me@localhost/x?socket=/run/mysqld/mysqld.sock", "me@localhost/x"),
+        ] {
+            let expected = ServerUrl { for_driver: text.into(), redacted: redacted.into(), ignored: vec![] };
+            assert_eq!(ServerUrl::parse(engine, text), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn unknown_parameters_do_not_reach_the_driver() {
+        let url =
+            ServerUrl::parse(Engine::Postgres, "me@db/x?passwd=a&password=b&c&sslmode=require").unwrap();
+        assert_eq!(
+            (url.for_driver.as_str(), url.ignored),
+            ("me@db/x?password=b&sslmode=require", vec![1, 3])
+        );
+    }
+
+    #[test]
+    fn no_signs_in_a_password_bring_a_piece_of_it_to_light() {
+        let signs = ["", "/", "?", "#", "@", ":", "&", "=", "[", "]", "%", " ", "\\"];
+        for engine in [Engine::Postgres, Engine::MariaDb] {
+            for (first, second) in signs.iter().flat_map(|first| signs.map(|second| (first, second))) {
+                let password = format!("77{first}77{second}77");
+                for text in [
+                    format!("me:{password}@db/x"),
+                    format!("me:{password}@db:1/x?sslmode=require"),
+                    format!("me@db/x?password={password}"),
+                    format!("me@db/x?passwd={password}"),
+                    format!("me@db/x&password={password}"),
+                ] {
+                    if let Ok(url) = ServerUrl::parse(engine, &text) {
+                        assert!(["me@db/x", "me@db:1/x"].contains(&url.redacted.as_str()), "{text}: {url:?}");
+                    }
+                }
+            }
+        }
+        assert!(ServerUrl::parse(Engine::Postgres, "me:secret/x").is_err());
+    }
+}
