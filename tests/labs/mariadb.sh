@@ -5,6 +5,8 @@
 #   mariadb.sh url DIR      prints the admin URL
 #   mariadb.sh stop DIR     stops it, by its process id; DIR may be deleted then
 #
+# DIR/options.cnf, if there is one, has further options of the server.
+#
 # It does not wait for the disk: what a killed process leaves is complete all the same, and tests are quicker. Do not
 # measure against it. The server does not run as root: then it runs as the user `mysql` (the package makes it).
 set -eu
@@ -70,7 +72,9 @@ SQL
     fi
     port=$(port)
     certificate
-    as_server mariadbd --no-defaults --datadir="$dir/data" --bind-address=127.0.0.1 --port="$port" \
+    options=--no-defaults
+    [ ! -f "$dir/options.cnf" ] || options=--defaults-file=$dir/options.cnf
+    as_server mariadbd "$options" --datadir="$dir/data" --bind-address=127.0.0.1 --port="$port" \
         --socket="$dir/server.sock" --pid-file="$dir/server.pid" --max-connections=300 --ssl-cert="$dir/server.crt" --ssl-key="$dir/server.key" --skip-name-resolve \
         --innodb-buffer-pool-size=64M --innodb-flush-log-at-trx-commit=2 --innodb-flush-method=nosync \
         --innodb-doublewrite=0 >"$dir/server.log" 2>&1 &
