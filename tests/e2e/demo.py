@@ -2,6 +2,7 @@
 import re
 import signal
 import subprocess
+import threading
 
 from harness import APELORA, Api, clean_environment
 
@@ -15,12 +16,13 @@ class Demo:
                                         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         self.url = re.search(r'http://[0-9.:]+', next(self.process.stdout))[0]
         self.port = self.url.rsplit(':', 1)[1]
+        threading.Thread(target=self.process.stdout.read, daemon=True).start()
         return self
 
     def __exit__(self, *_failure):
         self.process.send_signal(signal.SIGINT)
         try:
-            self.process.communicate(timeout=60)
+            self.process.wait(timeout=60)
         finally:
             self.process.kill()
 

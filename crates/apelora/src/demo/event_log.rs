@@ -8,6 +8,7 @@ use apelora_store::{AuditQuery, AuditRecord, Store};
 use time::PrimitiveDateTime;
 use time::macros::format_description;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::spawn_blocking;
 
 use crate::cleanup::interval;
 use crate::printable::printable;
@@ -64,17 +65,16 @@ pub(crate) async fn print_events<S: ToString>(
 ) {
     let mut ticker = interval(POLL_INTERVAL);
     loop {
-        tokio::select! {
+        let sentences = tokio::select! {
             sentence = notices.recv() => match sentence {
-                Some(sentence) => print(&timestamped(now(), &sentence.to_string())),
+                Some(sentence) => vec![sentence.to_string()],
                 None => return,
             },
-            Some(sentence) = failures.recv() => print(&timestamped(now(), &sentence)),
-            _ = ticker.tick() => {
-                for audit_line in audit_lines(&trail.new_rows().await) {
-                    print(&timestamped(now(), &audit_line));
-                }
-            }
+            Some(sentence) = failures.recv() => vec![sentence],
+            _ = ticker.tick() => audit_lines(&trail.new_rows().await),
+        };
+        for sentence in sentences {
+            print(timestamped(now(), &sentence)).await;
         }
     }
 }
@@ -105,9 +105,11 @@ fn audit_line(row: &AuditRecord) -> String {
     format!("  audit: {} of {subject}, {}{reason}{summary}", row.action, row.outcome)
 }
 
-fn print(line: &str) {
+/// Prints on a thread of its own. A paused terminal or a full pipe blocks the write, and the async threads also
+/// run the demo's server and worker.
+async fn print(line: String) {
     // If standard output is closed, the line is lost.
-    let _ = writeln!(io::stdout().lock(), "{line}");
+    let _ = spawn_blocking(move || writeln!(io::stdout().lock(), "{line}")).await;
 }
 
 #[cfg(test)]

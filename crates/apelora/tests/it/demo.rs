@@ -1,6 +1,8 @@
 //! Tests `apelora demo`: it runs on loopback and leaves no files behind.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
+use std::time::Duration;
 
 use crate::command::{apelora, folder};
 use crate::running::{Running, address, request};
@@ -74,4 +76,28 @@ fn without_an_address_it_finds_a_free_port() {
         assert!(at.starts_with("127.0.0.1:"), "{at}");
         assert_eq!(request(&at, "GET", "/v1/nodes", "").0, 200);
     }
+}
+
+#[test]
+fn output_that_nobody_reads_stops_neither_the_api_nor_the_exit() {
+    let dir = folder();
+    // With one async thread, a write that blocks it stops everything.
+    let environment = [("TMPDIR", dir.path().to_str().unwrap()), ("TOKIO_WORKER_THREADS", "1")];
+    let (output, mut pipe) = std::io::pipe().unwrap();
+    let mut command = apelora(dir.path(), &environment, &["demo", "--listen", "127.0.0.1:0"]);
+    let demo = Running::start(command.stdout(pipe.try_clone().unwrap()));
+    let mut lines = BufReader::new(&output).lines().map(Result::unwrap);
+    let at = address(&lines.next().unwrap());
+    lines.find(|line| line.contains("Ctrl-C")).unwrap();
+    // This thread fills the pipe, and ends when the pipe is closed.
+    std::thread::spawn(move || while pipe.write_all(b".").is_ok() {});
+
+    // The demo reads the audit trail once a second, and has a line to print each time.
+    for number in 0..8 {
+        let node = format!(r#"{{"driver": "fake-hardware", "name": "n{number}"}}"#);
+        assert_eq!(request(&at, "POST", "/v1/nodes", &node).0, 201);
+        assert_eq!(request(&at, "PUT", &format!("/v1/nodes/n{number}/maintenance"), "{}").0, 202);
+        std::thread::sleep(Duration::from_millis(400));
+    }
+    assert_eq!(demo.stop("-TERM").0, Some(0));
 }

@@ -19,7 +19,7 @@ pub(crate) struct Running {
 impl Running {
     pub(crate) fn start(command: &mut Command) -> Self {
         let mut child = command.spawn().unwrap();
-        let out = lines(child.stdout.take().unwrap());
+        let out = child.stdout.take().map_or_else(|| channel().1, lines);
         let err = lines(child.stderr.take().unwrap());
         Self { child, out, err }
     }
