@@ -172,7 +172,7 @@ impl Plan {
 /// `may_release` says whether policy allows `actor` to release an entry. It is called for each entry to be
 /// released, with two exceptions:
 ///
-/// * Operations that release all entries do not call it for `legacy` and `fault` entries.
+/// * Operations that release all entries do not call it for the `legacy` entry.
 /// * [`Operation::ReleaseFault`] and [`Operation::AdvanceWindows`] never call it.
 ///
 /// This function is pure, so it can be called again when a transaction is retried.
@@ -423,7 +423,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Checks that the caller may release all entries at once. Skips `legacy` and `fault` entries.
+    /// Checks that the caller may release all entries at once. Skips the `legacy` entry.
     ///
     /// Always fails if the node has a power lock or a hold with a reference. These must be released by their
     /// ids, because a user who clears the flag or deletes the node might not know of the work behind them.
@@ -431,7 +431,7 @@ impl<'a> Draft<'a> {
         let blockers: Vec<_> = self
             .entries
             .iter()
-            .filter(|e| !e.is_reserved())
+            .filter(|e| !e.has_type(LEGACY))
             .filter_map(|e| {
                 find_blocker(self.actor, e, None, may_release).or_else(|| Blocker::deliberate(e, self.actor))
             })

@@ -9,11 +9,15 @@ pub(crate) use apelora_policy::rule_names::*;
 use apelora_policy::{EntryTarget, PolicyTarget, Rank};
 use tracing::debug;
 
-use crate::auth::{Caller, CallerKind};
+use crate::auth::{Caller, CallerKind, Role};
 use crate::error::ApiError;
 
 /// The name of a policy rule.
 pub(crate) type RuleName = &'static str;
+
+/// The rules for overriding a safeguard of fencing. Each needs a person who has looked at the server, so no
+/// policy file can grant them to a machine account.
+const FOR_PEOPLE_ONLY: [RuleName; 3] = [MEMBER_CONFIRM_OFF, MEMBER_TRUST, MEMBER_END_BOOT];
 
 /// The policy rules that a request about a node needs.
 #[derive(Debug, Clone, Copy)]
@@ -56,15 +60,29 @@ pub(crate) fn authorise(caller: &Caller, rule: RuleName, node: Option<&NodeFacts
     if is_allowed(caller, rule, node, None) {
         return Ok(());
     }
-    Err(ApiError::forbidden(format!("Access was denied to the following resource: {rule}")))
+    let name = &caller.name;
+    let why = match caller.role {
+        _ if needs_a_person(caller, rule) => {
+            format!(". The user {name} is in machine_accounts, and only a person may do this")
+        }
+        Some(Role::Administrator) => ". The server's policy file forbids it".to_owned(),
+        Some(role) => format!(". The account {name} has the role {role}; ask an administrator"),
+        None => String::new(),
+    };
+    Err(ApiError::forbidden(format!("Access was denied to the following resource: {rule}{why}")))
+}
+
+fn needs_a_person(caller: &Caller, rule: RuleName) -> bool {
+    FOR_PEOPLE_ONLY.contains(&rule) && caller.is_machine()
 }
 
 fn is_allowed(caller: &Caller, rule: RuleName, node: Option<&NodeFacts>, entry: Option<&Entry>) -> bool {
     match caller.kind {
-        // As in Ironic, policy does not apply with `noauth` and `http_basic`.
-        CallerKind::NoAuth | CallerKind::HttpBasic => true,
+        _ if needs_a_person(caller, rule) => false,
+        // As in Ironic, policy does not apply with `noauth`.
+        CallerKind::NoAuth => true,
         CallerKind::Public => false,
-        CallerKind::Keystone => {
+        CallerKind::HttpBasic | CallerKind::Keystone => {
             let owner_and_lessee = node.map(|node| (node.owner.as_deref(), node.lessee.as_deref()));
             evaluate(caller, rule, owner_and_lessee, entry)
         }
@@ -112,17 +130,11 @@ fn evaluate(
 
 /// Whether policy lets the caller release `entry`.
 ///
-/// `entry_rule` can allow the release of any entry. For the reserved types `legacy` and `fault`, passing
-/// `reserved_rule` is also enough.
-pub(crate) fn may_release(
-    caller: &Caller,
-    node: &NodeFacts,
-    entry: &Entry,
-    entry_rule: RuleName,
-    reserved_rule: RuleName,
-) -> bool {
-    is_allowed(caller, entry_rule, Some(node), Some(entry))
-        || (entry.is_reserved() && is_allowed(caller, reserved_rule, Some(node), None))
+/// The rule for clearing the flag is enough for the reserved types `legacy` and `fault`. The rule of another
+/// endpoint, such as editing the node, is not.
+pub(crate) fn may_release(caller: &Caller, node: &NodeFacts, entry: &Entry) -> bool {
+    is_allowed(caller, ENTRY_REMOVE, Some(node), Some(entry))
+        || (entry.is_reserved() && is_allowed(caller, MAINTENANCE_CLEAR, Some(node), None))
 }
 
 /// Returns the caller's authority over `node`.
@@ -183,7 +195,8 @@ pub(crate) fn visible_nodes(
 ///
 /// * If the caller has no system scope and passes `NODE_CREATE_OWN`, the owner is the caller's project, if
 ///   any.
-/// * Any other caller must pass `rule`, and may choose any owner.
+/// * Any other caller must pass `rule`, and may choose any owner. As in Ironic, an `http_basic` account may
+///   choose none.
 ///
 /// Source: tests/data/ironic/README.md section 3.1; tests/data/policy/rbac-matrix.json, rows of `POST /v1/nodes`.
 ///
@@ -197,7 +210,9 @@ pub(crate) fn new_node_owner(
     if caller.creds.get_str("system_scope") == Some("all") || !is_allowed(caller, NODE_CREATE_OWN, None, None)
     {
         authorise(caller, rule, None)?;
-        return Ok(requested);
+        if caller.kind != CallerKind::HttpBasic {
+            return Ok(requested);
+        }
     }
     let own = Some(caller.project.clone()).filter(|project| !project.is_empty());
     if requested.is_some() && requested != own {
@@ -220,7 +235,7 @@ pub(crate) struct FieldVisibility<'a> {
 impl<'a> FieldVisibility<'a> {
     /// Determines which fields `caller` may see on a node with the given `owner` and `lessee`.
     pub(crate) fn new(caller: &'a Caller, owner: Option<&'a str>, lessee: Option<&'a str>) -> Self {
-        let unfiltered = caller.kind != CallerKind::Keystone
+        let unfiltered = caller.kind == CallerKind::NoAuth
             || evaluate(caller, NODE_GET_UNFILTERED, Some((owner, lessee)), None);
         Self { caller, owner, lessee, unfiltered }
     }

@@ -43,6 +43,7 @@ mod tls;
 mod ui;
 mod windows;
 
+pub use auth::{Role, user_file};
 pub use config::{AuthStrategy, ClockAndIds, KeystoneAuth, ServerConfig, ServerLimits, StartError, TlsFiles};
 pub use gateway::{Gateway, GatewayConfig, ServiceAddress};
 pub use microversion::{BadVersion, Microversion};

@@ -40,7 +40,7 @@ pub(crate) fn check(caller: &Caller, locked: &LockedNode, plan: &Plan) -> Result
 
 /// Whether this setting lets the caller release the entry. Policy and floor apply too.
 pub(crate) fn may_release(caller: &Caller, entry: &Entry) -> bool {
-    !caller.authority_settings.machine_accounts.contains(&caller.user)
+    !caller.is_machine()
         || entry.entry_type == entry_types::LEGACY
         || (!entry.is_reserved() && entry.asserted_by == caller.user)
 }

@@ -140,7 +140,7 @@ impl Policy {
         if self.has_files() && self.authority.one_trust_domain {
             warnings.push(
                 "only the rules show_password and show_instance_secrets apply: every caller is an operator \
-                 unless auth_strategy is keystone"
+                 while auth_strategy is noauth"
                     .into(),
             );
         }
@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_file_without_keystone_gets_a_warning() {
+    fn a_policy_file_without_authentication_gets_a_warning() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("policy.yaml");
         std::fs::write(&path, "baremetal:node:delete: '!'").unwrap();

@@ -84,6 +84,16 @@ fn whoever_passes_policy_releases_a_fault() {
 }
 
 #[test]
+fn clearing_the_flag_asks_the_policy_about_a_fault_but_not_about_the_legacy_entry() {
+    let mut node = Node::new();
+    node.change(&Operation::SetFlag, &operator()).unwrap();
+    node.change_with_policy(&Operation::ReleaseAll, &operator(), &mut |_| false).unwrap();
+    node.change(&fault(FaultKind::PowerFailure, "r1"), &conductor()).unwrap();
+    node.change_with_policy(&Operation::ReleaseAll, &operator(), &mut |_| false).unwrap_err();
+    assert!(node.locked.node.maintenance);
+}
+
+#[test]
 fn a_fault_that_an_older_service_cleared_or_changed_is_taken_over() {
     let mut node = Node::new();
     node.change(&fault(FaultKind::PowerFailure, "r1"), &conductor()).unwrap();

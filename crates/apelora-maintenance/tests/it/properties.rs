@@ -244,6 +244,11 @@ fn assert_valid_denial(before: &LockedNode, denial: &Denial, actor: &Authority, 
         Denial::Blocked(blockers) => {
             assert!(!blockers.is_empty());
             for blocker in blockers {
+                // A fault that another service has just set has no stored entry yet.
+                if blocker.entry_type == entry_types::FAULT && before.node.fault.is_some() {
+                    assert!(blocker.reason == BlockerReason::Policy && !policy);
+                    continue;
+                }
                 let entry =
                     before.entries.iter().chain(&before.planned).find(|e| e.uuid == blocker.uuid).unwrap();
                 match &blocker.reason {

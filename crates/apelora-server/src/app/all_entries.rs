@@ -136,13 +136,7 @@ fn redact_if_visible(
     let authority = authorise::authority(caller, &facts);
     let releasable = authority.check_floor(&entry).is_ok()
         && machine_accounts::may_release(caller, &entry)
-        && authorise::may_release(
-            caller,
-            &facts,
-            &entry,
-            authorise::ENTRY_REMOVE,
-            authorise::MAINTENANCE_CLEAR,
-        );
+        && authorise::may_release(caller, &facts, &entry);
     let redacted = redact_entry(entry, planned, &authority, now);
     Some(VisibleEntry { node, redacted, stale, releasable })
 }

@@ -61,7 +61,7 @@ impl App {
         let may_release = |entry: &Entry| {
             // Pass a dummy note, because some releases require one.
             let operation = Operation::Release { entry: entry.uuid, note: Some("preview".to_owned()) };
-            plan_operation(caller, &operation, &current, authorise::ENTRY_REMOVE, &stamp).is_ok()
+            plan_operation(caller, &operation, &current, &stamp).is_ok()
         };
         Ok(PermittedChanges {
             add: entry_types::assertable()
@@ -141,7 +141,7 @@ impl App {
     /// Returns the error that [`Self::clear_maintenance`] would return.
     pub(crate) async fn check_release(&self, cx: RequestContext<'_>, ident: &Ident) -> Result<(), ApiError> {
         let current = self.node_with_entries(cx, ident).await?;
-        plan_operation(cx.caller, &Operation::ReleaseAll, &current, cx.rule, &self.stamp()).map(drop)
+        plan_operation(cx.caller, &Operation::ReleaseAll, &current, &self.stamp()).map(drop)
     }
 
     /// Lists a node's active entries, followed by its planned windows (GET …/maintenance).
@@ -199,9 +199,9 @@ impl App {
         }
         let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
         let stamp = self.stamp();
-        let plan = |current: &LockedNode| plan_operation(cx.caller, operation, current, cx.rule, &stamp);
+        let plan = |current: &LockedNode| plan_operation(cx.caller, operation, current, &stamp);
         // Callers who may not release the current entries never take the lock.
-        if cx.caller.kind == CallerKind::Keystone
+        if cx.caller.kind != CallerKind::NoAuth
             && may_be_blocked(operation)
             && let Some(current) = self.read_entries(uuid).await?
         {
@@ -218,17 +218,10 @@ pub(super) fn plan_operation(
     caller: &Caller,
     operation: &Operation,
     current: &LockedNode,
-    endpoint_rule: RuleName,
     stamp: &Stamp,
 ) -> Result<Plan, ApiError> {
     let authority = authorise::authority(caller, &current.node);
-    let (entry_rule, reserved_rule) = match operation {
-        Operation::Release { .. } => (endpoint_rule, authorise::MAINTENANCE_CLEAR),
-        // The rule of another endpoint, such as deleting a node, is enough only for the reserved types.
-        _ => (authorise::ENTRY_REMOVE, endpoint_rule),
-    };
-    let mut may_release =
-        |entry: &Entry| authorise::may_release(caller, &current.node, entry, entry_rule, reserved_rule);
+    let mut may_release = |entry: &Entry| authorise::may_release(caller, &current.node, entry);
     let plan = plan(operation, current, &authority, &mut may_release, stamp)?;
     machine_accounts::check(caller, current, &plan)?;
     Ok(plan)

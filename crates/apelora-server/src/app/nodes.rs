@@ -105,7 +105,7 @@ impl App {
             if !may_replace(&locked.row) {
                 return Err(None);
             }
-            let set_flag = || plan_operation(cx.caller, &Operation::SetFlag, &locked.node, cx.rule, &stamp);
+            let set_flag = || plan_operation(cx.caller, &Operation::SetFlag, &locked.node, &stamp);
             let plan = maintenance.then(set_flag).transpose().map_err(Some)?;
             Ok(NodeChange { fields: fields.clone(), plan, remove_node: false })
         };
@@ -146,7 +146,7 @@ impl App {
                 let mut change = match changes.maintenance {
                     Some(flag) => {
                         let operation = if flag { Operation::SetFlag } else { Operation::ReleaseAll };
-                        plan_operation(cx.caller, &operation, &locked.node, cx.rule, &stamp)?.into()
+                        plan_operation(cx.caller, &operation, &locked.node, &stamp)?.into()
                     }
                     None => NodeChange::default(),
                 };
@@ -200,7 +200,7 @@ pub(super) fn plan_deletion(
     current: &LockedNode,
     stamp: &Stamp,
 ) -> Result<Plan, ApiError> {
-    let plan = plan_operation(caller, &Operation::DeleteNode, current, authorise::NODE_DELETE, stamp)?;
+    let plan = plan_operation(caller, &Operation::DeleteNode, current, stamp)?;
     // The plan also has the entry for a flag that Ironic has only just set.
     let entries = if let Outcome::Released(entries) = plan.outcome() { entries.as_slice() } else { &[] };
     state_rules::check_deletable(row, entries)?;

@@ -3,7 +3,7 @@
 //! Checking a bcrypt hash takes tens of milliseconds of CPU time. The checks run outside the async threads, a few at a
 //! time. A correct password is cached for a minute as a keyed digest. Source: tests/data/ironic/README.md section 1.8.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,16 +16,15 @@ use http::{HeaderMap, StatusCode, request};
 use ring::hmac;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+use tracing::warn;
 use zeroize::Zeroizing;
 
-use super::LoginLimit;
-use super::htpasswd::{self, Users};
+use super::login_limit::WRONG_PASSWORD;
+use super::user_file::{self, Accounts, PASSWORD_MAX};
+use super::{LoginLimit, Role};
 use crate::config::ClockAndIds;
-use crate::config_files;
 use crate::error::ApiError;
 
-/// Maximum length of a password in bytes. bcrypt ignores the rest, so longer ones are refused.
-const PASSWORD_MAX: usize = 72;
 /// Maximum number of concurrent password checks.
 const CONCURRENT_CHECKS: usize = 4;
 /// How long a password check may wait while [`CONCURRENT_CHECKS`] other checks are running.
@@ -38,10 +37,10 @@ const CACHE_MAX: usize = 1_024;
 /// Authenticates the users of an htpasswd file.
 pub(crate) struct BasicAuth {
     path: PathBuf,
-    users: RwLock<Arc<Users>>,
+    users: RwLock<Arc<Accounts>>,
     key: hmac::Key,
     cached: RwLock<HashMap<[u8; 32], Instant>>,
-    check_slots: Semaphore,
+    check_slots: Arc<Semaphore>,
 }
 
 /// The credentials in an `Authorization` header.
@@ -53,13 +52,14 @@ struct BasicCredentials {
 impl BasicAuth {
     pub(crate) fn open(path: &Path, clock_and_ids: &ClockAndIds) -> Result<Self, String> {
         let key: Vec<u8> = (0..4).flat_map(|_| clock_and_ids.new_id().into_bytes()).collect();
-        Ok(Self {
-            users: RwLock::new(Arc::new(read_users(path)?)),
+        let this = Self {
+            users: RwLock::default(),
             path: path.to_owned(),
             key: hmac::Key::new(hmac::HMAC_SHA256, &key),
             cached: RwLock::default(),
-            check_slots: Semaphore::new(CONCURRENT_CHECKS),
-        })
+            check_slots: Arc::new(Semaphore::new(CONCURRENT_CHECKS)),
+        };
+        this.reload().map(|()| this)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -68,50 +68,65 @@ impl BasicAuth {
 
     pub(crate) fn reload(&self) -> Result<(), String> {
         let users = Arc::new(read_users(&self.path)?);
-        *self.users.write().unwrap_or_else(PoisonError::into_inner) = users;
+        let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
+        let earlier = std::mem::replace(&mut *current, Arc::clone(&users));
+        drop(current);
+        let accounts: Vec<_> = without_role(&users).difference(&without_role(&earlier)).copied().collect();
+        if !accounts.is_empty() {
+            warn!(
+                ?accounts,
+                "these accounts have no role, so they are administrators and can confirm a server off; give each a \
+                 role with `apelora user role NAME ROLE`"
+            );
+        }
         Ok(())
     }
 
-    /// Returns the user who sent the request.
+    /// Returns the user who sent the request, and their role.
     pub(crate) async fn authenticate(
         &self,
         parts: &request::Parts,
         limit: &LoginLimit,
-    ) -> Result<String, ApiError> {
+    ) -> Result<(String, Role), ApiError> {
         let BasicCredentials { user, password } = parse_credentials(&parts.headers)?;
-        let users = Arc::clone(&self.users.read().unwrap_or_else(PoisonError::into_inner));
-        // For an unknown user, check another user's hash. Then the response time does not reveal who exists.
-        let user_hash = users.get(&user);
-        let Some(hash) = user_hash.or_else(|| users.values().next()).cloned() else {
-            return Err(wrong_credentials());
-        };
-        if password.len() > PASSWORD_MAX || password.contains(&0) {
-            return Err(wrong_credentials());
-        }
-        let digest = self.digest(&user, &hash, &password);
-        if user_hash.is_some() && self.is_cached(&digest) {
-            return Ok(user);
-        }
-        let client = limit.client_address(parts);
-        limit.check(client, &user).map_err(|wait| {
+        // The limit comes before the cache, which would tell the right password from wrong ones at full speed.
+        let mut attempt = limit.attempt(parts, &user).await.map_err(|wait| {
             let text = "Too many wrong passwords for this user. Please retry later";
             let seconds = u16::try_from(wait.as_secs() + 1).unwrap_or(u16::MAX);
             ApiError::retry_later(StatusCode::TOO_MANY_REQUESTS, text, seconds)
         })?;
-        let busy = || ApiError::unavailable("Too many password checks are pending. Please retry", 2);
-        let permit = tokio::time::timeout(CHECK_QUEUE_TIMEOUT, self.check_slots.acquire())
-            .await
-            .map_err(|_| busy())?;
-        let _permit = permit.map_err(|_| busy())?;
-        let matches =
-            tokio::task::spawn_blocking(move || bcrypt::verify(password.as_slice(), &hash).unwrap_or(false))
-                .await;
-        if user_hash.is_none() || !matches.unwrap_or(false) {
-            limit.record_failure(client, &user);
+        if password.len() > PASSWORD_MAX || password.contains(&0) {
+            attempt.log_refusal("no account can have this password");
             return Err(wrong_credentials());
         }
+        let users = Arc::clone(&self.users.read().unwrap_or_else(PoisonError::into_inner));
+        let account = users.get(&user);
+        // For an unknown user, check another user's hash. Then the response time does not reveal who exists.
+        let hash = account.or_else(|| users.values().next()).ok_or_else(wrong_credentials)?.hash.clone();
+        let digest = self.digest(&user, hash.as_str(), &password);
+        if let Some(account) = account
+            && self.is_cached(&digest)
+        {
+            return Ok((user, account.role()));
+        }
+        // Counted before the check: a client that hangs up early has learnt that this is not the cached password.
+        attempt.count();
+        let slot = tokio::time::timeout(CHECK_QUEUE_TIMEOUT, Arc::clone(&self.check_slots).acquire_owned());
+        let Ok(Ok(slot)) = slot.await else {
+            return Err(ApiError::unavailable("Too many password checks are pending. Please retry", 2));
+        };
+        let matches = tokio::task::spawn_blocking(move || {
+            let _slot = slot;
+            bcrypt::verify(password.as_slice(), hash.as_str()).unwrap_or(false)
+        });
+        let matches = matches.await.unwrap_or(false);
+        let Some(account) = account.filter(|_| matches) else {
+            attempt.log_refusal(WRONG_PASSWORD);
+            return Err(wrong_credentials());
+        };
         self.cache(digest);
-        Ok(user)
+        attempt.take_back();
+        Ok((user, account.role()))
     }
 
     /// Computes the cache key. It includes the stored password hash, so that a password change invalidates
@@ -150,10 +165,16 @@ impl fmt::Debug for BasicAuth {
     }
 }
 
-fn read_users(path: &Path) -> Result<Users, String> {
-    let text = String::from_utf8(config_files::read(path)?)
-        .map_err(|_| format!("{}: it is not UTF-8 text", path.display()))?;
-    htpasswd::parse(&text).map_err(|e| format!("{}: {e}", path.display()))
+fn read_users(path: &Path) -> Result<Accounts, String> {
+    let users = user_file::read(path)?;
+    if users.is_empty() {
+        return Err(format!("{}: the file has no users: add one with `apelora user add`", path.display()));
+    }
+    Ok(users)
+}
+
+fn without_role(users: &Accounts) -> BTreeSet<&String> {
+    users.iter().filter(|(_, account)| account.stated_role.is_none()).map(|(name, _)| name).collect()
 }
 
 fn parse_credentials(headers: &HeaderMap) -> Result<BasicCredentials, ApiError> {

@@ -1,46 +1,61 @@
-//! Slows down the guessing of passwords.
+//! Slows down the guessing of passwords, and logs refused logins.
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use http::request::Parts;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
+use tracing::warn;
 
+use super::user_file::USER_MAX;
 use crate::listener::ConnectionInfo;
 
 /// Number of wrong passwords that a client may send for one user before it is throttled.
 const BURST: u32 = 10;
 /// How long a throttled client must wait between login attempts.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(6);
-/// Number of wrong-password counters. Clients whose hashes collide share a counter and are throttled sooner.
-const COUNTERS: usize = 4_096;
+/// The header in which a proxy passes on the client's address.
+const FORWARDED_FOR: &str = "x-forwarded-for";
+
+/// The cause in the log line of a wrong password.
+pub(super) const WRONG_PASSWORD: &str = "wrong user name or password";
+
+/// A count of wrong passwords. It decreases over time, so it is stored as the time when it reaches zero.
+type Counter = Arc<tokio::sync::Mutex<Instant>>;
 
 /// Counts wrong passwords for each pair of user name and client address.
 ///
-/// Counting per address keeps an attacker on another host from locking a user out. Memory use is constant.
+/// No two pairs share a counter, so nobody at another address can lock a user out. Memory is bounded, because
+/// each wrong password keeps its counter for only [`ATTEMPT_INTERVAL`].
 #[derive(Debug)]
 pub(crate) struct LoginLimit {
     /// Whether to take the client's address from the `X-Forwarded-For` header set by a proxy.
     proxy_headers: bool,
-    hasher: RandomState,
-    /// The wrong-password counters. They decrease over time, so each is stored as the time when it reaches
-    /// zero.
-    expires_at: Mutex<Vec<Option<Instant>>>,
+    counters: Mutex<HashMap<(Option<IpAddr>, String), Counter>>,
 }
 
-/// The header in which a proxy passes on the client's address.
-const FORWARDED_FOR: &str = "x-forwarded-for";
+/// The right to have one password judged.
+///
+/// The attempts of a pair take turns. Otherwise, guesses that are sent at once would all be judged before the
+/// first one is counted.
+#[derive(Debug)]
+pub(crate) struct Attempt {
+    user: String,
+    client: Option<IpAddr>,
+    zero_at: OwnedMutexGuard<Instant>,
+}
 
 impl LoginLimit {
     /// Creates a rate limiter with all counters at zero.
     pub(crate) fn new(proxy_headers: bool) -> Self {
-        Self { proxy_headers, hasher: RandomState::new(), expires_at: Mutex::new(vec![None; COUNTERS]) }
+        Self { proxy_headers, counters: Mutex::default() }
     }
 
     /// Returns the address of the client that sent a request.
-    pub(crate) fn client_address(&self, parts: &Parts) -> Option<IpAddr> {
+    fn client_address(&self, parts: &Parts) -> Option<IpAddr> {
         let peer = || parts.extensions.get::<ConnectionInfo>().map(|connection| connection.peer);
         if !self.proxy_headers {
             return peer();
@@ -51,34 +66,59 @@ impl LoginLimit {
         last.or_else(peer)
     }
 
-    /// Checks whether a password may be tried now.
+    /// Waits for the turn of this request to try a password for `user`.
     ///
     /// # Errors
     /// If the client is throttled, returns how long it must wait.
-    pub(crate) fn check(&self, client: Option<IpAddr>, user: &str) -> Result<(), Duration> {
-        let now = Instant::now();
-        let remaining = self.with_counter(client, user, |at| at.map_or(Duration::ZERO, |at| at - now));
-        match remaining.checked_sub(ATTEMPT_INTERVAL * (BURST - 1)) {
-            Some(wait) if !wait.is_zero() => Err(wait),
-            _ => Ok(()),
+    pub(crate) async fn attempt(&self, parts: &Parts, user: &str) -> Result<Attempt, Duration> {
+        let client = self.client_address(parts);
+        let user: String = user.chars().take(USER_MAX).collect();
+        let zero_at = self.counter(client, &user).lock_owned().await;
+        let wait = (*zero_at - Instant::now()).saturating_sub(ATTEMPT_INTERVAL * (BURST - 1));
+        let attempt = Attempt { user, client, zero_at };
+        if wait.is_zero() {
+            return Ok(attempt);
         }
+        attempt.log_refusal("too many wrong passwords");
+        Err(wait)
     }
 
-    /// Counts a wrong password.
-    pub(crate) fn record_failure(&self, client: Option<IpAddr>, user: &str) {
+    fn counter(&self, client: Option<IpAddr>, user: &str) -> Counter {
         let now = Instant::now();
-        self.with_counter(client, user, |at| *at = Some(at.map_or(now, |at| at.max(now)) + ATTEMPT_INTERVAL));
+        let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        if counters.len() == counters.capacity() {
+            let is_in_use = |counter: &Counter| Arc::strong_count(counter) > 1;
+            counters.retain(|_, counter| is_in_use(counter) || counter.try_lock().is_ok_and(|at| now < *at));
+            // Leave as much room as is used, so that the next sweep is far away.
+            let used = counters.len();
+            counters.reserve(used);
+        }
+        // Keystone's database usually ignores case and trailing spaces in a name.
+        let key = (client, user.trim().to_lowercase());
+        Arc::clone(counters.entry(key).or_insert_with(|| Arc::new(now.into())))
+    }
+}
+
+impl Attempt {
+    /// Counts and logs a wrong password.
+    pub(crate) fn failed(mut self) {
+        self.count();
+        self.log_refusal(WRONG_PASSWORD);
     }
 
-    fn with_counter<T>(
-        &self,
-        client: Option<IpAddr>,
-        user: &str,
-        action: impl FnOnce(&mut Option<Instant>) -> T,
-    ) -> T {
-        let hash = usize::try_from(self.hasher.hash_one((client, user)) % COUNTERS as u64).unwrap_or(0);
-        let mut counters = self.expires_at.lock().unwrap_or_else(PoisonError::into_inner);
-        action(&mut counters[hash])
+    /// Counts the password as wrong.
+    pub(super) fn count(&mut self) {
+        *self.zero_at = Instant::now().max(*self.zero_at) + ATTEMPT_INTERVAL;
+    }
+
+    /// Takes back [`Self::count`], because the password is right.
+    pub(super) fn take_back(mut self) {
+        *self.zero_at -= ATTEMPT_INTERVAL;
+    }
+
+    /// Logs a refusal without counting it.
+    pub(super) fn log_refusal(&self, why: &'static str) {
+        warn!(user = ?self.user, address = self.client.map(tracing::field::display), why, "login refused");
     }
 }
 
@@ -86,34 +126,57 @@ impl LoginLimit {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use tokio::time::advance;
+    use tokio::time::{advance, timeout};
 
     use super::*;
 
+    fn from(address: &str) -> Parts {
+        http::Request::builder().header(FORWARDED_FOR, address).body(()).unwrap().into_parts().0
+    }
+
     #[tokio::test(start_paused = true)]
     async fn ten_quick_attempts_then_one_in_six_seconds() {
-        let limit = LoginLimit::new(false);
-        let client = Some(IpAddr::V4(Ipv4Addr::LOCALHOST));
+        let limit = LoginLimit::new(true);
+        let client = from("10.0.0.1");
         for _ in 0..BURST {
-            limit.check(client, "ada").unwrap();
-            limit.record_failure(client, "ada");
+            limit.attempt(&client, "ada").await.unwrap().failed();
         }
-        assert_eq!(limit.check(client, "ada"), Err(ATTEMPT_INTERVAL));
-        assert_eq!(
-            limit.check(Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1))), "ada"),
-            Ok(()),
-            "from elsewhere"
-        );
+        assert_eq!(limit.attempt(&client, "ada").await.unwrap_err(), ATTEMPT_INTERVAL);
+        assert_eq!(limit.attempt(&client, "Ada ").await.unwrap_err(), ATTEMPT_INTERVAL);
+        limit.attempt(&from("10.0.0.2"), "ada").await.unwrap();
         advance(ATTEMPT_INTERVAL).await;
-        limit.check(client, "ada").unwrap();
-        limit.record_failure(client, "ada");
-        assert_eq!(limit.check(client, "ada"), Err(ATTEMPT_INTERVAL));
+        limit.attempt(&client, "ada").await.unwrap().failed();
+        assert_eq!(limit.attempt(&client, "ada").await.unwrap_err(), ATTEMPT_INTERVAL);
         advance(ATTEMPT_INTERVAL * BURST).await;
         for _ in 0..BURST {
-            limit.check(client, "ada").unwrap();
-            limit.record_failure(client, "ada");
+            limit.attempt(&client, "ada").await.unwrap().failed();
         }
-        limit.check(client, "ada").unwrap_err();
+        limit.attempt(&client, "ada").await.unwrap_err();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_attempts_of_the_same_pair_wait_for_each_other() {
+        let limit = LoginLimit::new(true);
+        let _first = limit.attempt(&from("10.0.0.1"), "ada").await.unwrap();
+        timeout(ATTEMPT_INTERVAL, limit.attempt(&from("10.0.0.1"), "ada")).await.unwrap_err();
+        timeout(ATTEMPT_INTERVAL, limit.attempt(&from("10.0.0.2"), "ada")).await.unwrap().unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_other_names_neither_lock_a_user_out_nor_free_a_guesser_nor_stay() {
+        let limit = LoginLimit::new(true);
+        let stranger = from("10.0.0.1");
+        for round in 0..10 {
+            for number in 0..500 {
+                for _ in 0..BURST {
+                    limit.attempt(&stranger, &format!("{round}-{number}")).await.unwrap().failed();
+                }
+                limit.attempt(&from("10.0.0.2"), "ada").await.unwrap();
+            }
+            limit.attempt(&stranger, &format!("{round}-0")).await.unwrap_err();
+            advance(ATTEMPT_INTERVAL * BURST).await;
+        }
+        assert!(limit.counters.lock().unwrap().len() < 2_500);
     }
 
     #[test]

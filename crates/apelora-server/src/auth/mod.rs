@@ -5,10 +5,11 @@
 
 mod access_rules;
 mod basic;
-mod htpasswd;
 mod keystone;
 mod login_limit;
 mod origin;
+mod role;
+pub mod user_file;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(crate) use access_rules::CLIENT_REQUEST;
 pub(crate) use keystone::{AuthFailure, TOKEN, TokenAuth};
 pub(crate) use login_limit::LoginLimit;
 pub(crate) use origin::{check_origin, has_own_origin};
+pub use role::Role;
 
 /// An authenticated caller, with the policy rules that applied when the request arrived.
 #[derive(Debug, Clone)]
@@ -38,6 +40,8 @@ pub(crate) struct Caller {
     pub(crate) project: String,
     /// How the caller was authenticated.
     pub(crate) kind: CallerKind,
+    /// The role of an `http_basic` account.
+    pub(crate) role: Option<Role>,
     /// The credentials that policy rules evaluate.
     pub(crate) creds: Creds,
     pub(crate) rules: Arc<Rules>,
@@ -50,7 +54,7 @@ pub(crate) struct Caller {
 pub(crate) enum CallerKind {
     /// Not authenticated (`noauth`): everybody has system authority.
     NoAuth,
-    /// The caller sent a user name and password. Every such caller has system authority.
+    /// The caller sent a user name and password. Every such caller has system authority. Policy rules apply.
     HttpBasic,
     /// The caller sent a Keystone token. Policy rules apply.
     Keystone,
@@ -66,22 +70,27 @@ impl Caller {
             name: identity.user_id.clone().unwrap_or_default(),
             project: identity.project_id.clone().unwrap_or_default(),
             kind,
+            role: None,
             creds: Creds::from_identity(identity, authority_settings.elevated_service_project.as_deref()),
             rules: policy.rules(),
             authority_settings,
         }
     }
 
-    /// Creates a caller with full access, for authentication modes that give all users the same rights.
-    fn with_full_access(kind: CallerKind, user: &str, policy: &Policy) -> Self {
-        Self::new(kind, &Identity { user_id: Some(user.to_owned()), ..Identity::default() }, policy)
+    fn no_auth(policy: &Policy) -> Self {
+        let identity = Identity { user_id: Some(NOAUTH_USER.to_owned()), ..Identity::default() };
+        Self::new(CallerKind::NoAuth, &identity, policy)
     }
 
     /// Creates a caller who may do everything.
     #[cfg(test)]
     pub(crate) fn operator() -> Self {
-        let policy = Policy::load(crate::PolicyFiles::default(), true).unwrap();
-        Self::with_full_access(CallerKind::NoAuth, NOAUTH_USER, &policy)
+        Self::no_auth(&Policy::load(crate::PolicyFiles::default(), true).unwrap())
+    }
+
+    /// Whether the setting `machine_accounts` names the caller.
+    pub(crate) fn is_machine(&self) -> bool {
+        self.authority_settings.machine_accounts.contains(&self.user)
     }
 
     fn public(policy: &Policy) -> Self {
@@ -124,7 +133,7 @@ impl Authenticator {
 
     /// Whether this authentication mode gives every caller full access.
     pub(crate) fn is_one_trust_domain(&self) -> bool {
-        matches!(self, Self::NoAuth | Self::HttpBasic(_))
+        matches!(self, Self::NoAuth)
     }
 
     /// Returns the validator of Keystone tokens, if they are used.
@@ -151,16 +160,19 @@ impl Authenticator {
         limit: &LoginLimit,
     ) -> Result<Caller, (AuthFailure, ApiError)> {
         match self {
-            Self::NoAuth => Ok(Caller::with_full_access(CallerKind::NoAuth, NOAUTH_USER, policy)),
+            Self::NoAuth => Ok(Caller::no_auth(policy)),
             Self::HttpBasic(_) | Self::Keystone(_) if is_public(parts.uri.path()) => {
                 Ok(Caller::public(policy))
             }
             Self::HttpBasic(basic) => {
-                let user = basic
+                let (user, role) = basic
                     .authenticate(parts, limit)
                     .await
                     .map_err(|error| (AuthFailure::InvalidCredentials, error))?;
-                Ok(Caller::with_full_access(CallerKind::HttpBasic, &user, policy))
+                Ok(Caller {
+                    role: Some(role),
+                    ..Caller::new(CallerKind::HttpBasic, &role.identity(user), policy)
+                })
             }
             Self::Keystone(tokens) => {
                 let prefix = address.trusted_prefix(&parts.headers);

@@ -68,7 +68,10 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
     let Some(tokens) = api.authenticator.keystone() else { return see_other(START_PAGE) };
     let (parts, body) = request.into_parts();
     let body = timeout(api.body_timeout, to_bytes(body, FORM_MAX)).await;
-    let Ok(Ok(body)) = body else { return StatusCode::BAD_REQUEST.into_response() };
+    let Ok(Ok(body)) = body else {
+        let problem = format!("The form did not arrive whole, or is larger than {} KiB.", FORM_MAX >> 10);
+        return page(&api, StatusCode::BAD_REQUEST, &problem, START_PAGE, &Form::default());
+    };
     let form = Form::parse(&body);
     let next = Some(form.get("next")).filter(|next| next.starts_with(START_PAGE)).unwrap_or(START_PAGE);
     let refuse = |status, problem: &str| page(&api, status, problem, next, &form);
@@ -81,13 +84,15 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
         project_name: form.get("project").to_owned(),
         project_domain_name: domain.to_owned(),
     };
-    let client = api.login_limit.client_address(&parts);
-    if let Err(wait) = api.login_limit.check(client, &account.username) {
-        let problem = format!("Too many wrong passwords. Try again in {} s.", whole_secs(wait));
-        let mut response = refuse(StatusCode::TOO_MANY_REQUESTS, &problem);
-        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(whole_secs(wait)));
-        return response;
-    }
+    let attempt = match api.login_limit.attempt(&parts, &account.username).await {
+        Ok(attempt) => attempt,
+        Err(wait) => {
+            let problem = format!("Too many wrong passwords. Try again in {} s.", whole_secs(wait));
+            let mut response = refuse(StatusCode::TOO_MANY_REQUESTS, &problem);
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(whole_secs(wait)));
+            return response;
+        }
+    };
     match tokens.log_in_as(&account).await {
         Ok(Some(token)) if token.header().len() > COOKIE_MAX => refuse(
             StatusCode::BAD_REQUEST,
@@ -102,7 +107,7 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request) -> Response {
             with_cookie(see_other(next), &cookie)
         }
         Ok(None) => {
-            api.login_limit.record_failure(client, &account.username);
+            attempt.failed();
             let problem = if account.project_name.is_empty() {
                 "Keystone refused it. Check user name and password. If you have no role on the whole system, name your \
                  project."

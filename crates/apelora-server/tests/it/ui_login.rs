@@ -113,7 +113,7 @@ async fn nobody_can_try_passwords_quickly() {
     let limited = log_in(&cloud, " s3cret&+", "", &[]).await.expect(429);
     assert!(limited.header("retry-after").is_some() && limited.body.contains("Too many wrong passwords."));
 
-    // With Basic authentication, a user whose correct password is cached is not throttled.
+    // With Basic authentication, the limit holds also while the right password is cached.
     let folder = tempfile::tempdir().unwrap();
     let user_file = folder.path().join("users");
     std::fs::write(&user_file, [user_line("ada", "p"), user_line("bob", "q")].concat()).unwrap();
@@ -129,7 +129,7 @@ async fn nobody_can_try_passwords_quickly() {
         get("bob:wrong").await.expect(401);
     }
     assert!(get("ada:guess").await.expect(429).fault().contains("Too many wrong passwords"));
-    get("ada:p").await.expect(200);
+    get("ada:p").await.expect(429);
     get("bob:q").await.expect(429);
 }
 

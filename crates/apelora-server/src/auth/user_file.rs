@@ -1,0 +1,296 @@
+//! The user file of `http_basic`: an htpasswd file with bcrypt hashes, and the roles of its accounts.
+//!
+//! ```text
+//! ada:$2y$10$…
+//! #apelora-role operator ada
+//! ```
+//!
+//! A role is a comment, so that Ironic, `htpasswd` and older servers can use the same file. If a user has
+//! several lines with a hash, the first one counts, as in Ironic. Source: tests/data/policy/README.md section 4.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use ring::rand::{SecureRandom as _, SystemRandom};
+
+use super::{RESERVED_USERS, Role};
+use crate::config_files;
+
+/// The first word of a comment that gives an account its role.
+const ROLE_MARK: &str = "apelora-role";
+/// Maximum length of a user name in characters. It must fit into `asserted_by`.
+pub(super) const USER_MAX: usize = 255;
+/// Maximum length of a password in bytes. bcrypt ignores the rest, so longer ones are refused.
+pub(super) const PASSWORD_MAX: usize = 72;
+/// The bcrypt cost of new hashes.
+const COST: u32 = 10;
+/// The highest cost that `htpasswd` writes. One check then takes seconds, and each step doubles that.
+const COST_MAX: u32 = 17;
+
+/// The bcrypt hash of a password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PasswordHash(String);
+
+impl PasswordHash {
+    /// Hashes a new password.
+    ///
+    /// # Errors
+    /// Fails if bcrypt would ignore a part of the password.
+    pub fn new(password: &str) -> Result<Self, String> {
+        if password.len() > PASSWORD_MAX || password.contains('\0') {
+            return Err(format!("a password has at most {PASSWORD_MAX} bytes and no U+0000: choose another"));
+        }
+        let mut salt = [0; 16];
+        SystemRandom::new().fill(&mut salt).map_err(|_| "the system gives no random numbers")?;
+        let parts = bcrypt::hash_with_salt(password, COST, salt).map_err(|error| error.to_string())?;
+        Ok(Self(parts.format_for_version(bcrypt::Version::TwoY)))
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let has_prefix = ["$2y$", "$2a$", "$2b$"].iter().any(|prefix| text.starts_with(prefix));
+        match text.parse::<bcrypt::HashParts>().ok().filter(|_| has_prefix) {
+            None => Err("is not bcrypt ($2y$, $2a$ or $2b$)".to_owned()),
+            Some(parts) if parts.get_cost() > COST_MAX => {
+                Err(format!("has the cost {}, and the limit is {COST_MAX}", parts.get_cost()))
+            }
+            Some(_) => Ok(Self(text.to_owned())),
+        }
+    }
+
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for PasswordHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PasswordHash(***)")
+    }
+}
+
+/// An account of the user file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Account {
+    /// The hash of its password.
+    pub hash: PasswordHash,
+    /// The role that the file gives it, if any.
+    pub stated_role: Option<Role>,
+}
+
+impl Account {
+    /// Returns the role in force. Files without roles gave every account all rights, and still do.
+    pub fn role(&self) -> Role {
+        self.stated_role.unwrap_or(Role::Administrator)
+    }
+}
+
+/// The accounts of a user file, by name.
+pub type Accounts = BTreeMap<String, Account>;
+
+/// A line of the file, with its fields unchecked.
+enum Line<'a> {
+    Password { user: &'a str, hash: &'a str },
+    Role { user: &'a str, role: &'a str },
+    Comment,
+    Malformed,
+}
+
+impl<'a> Line<'a> {
+    fn new(line: &'a str) -> Self {
+        let first_word = |text: &'a str| {
+            let text = text.trim_start();
+            text.split_once(char::is_whitespace).unwrap_or((text, ""))
+        };
+        let line = line.trim();
+        match line.strip_prefix('#').map(first_word) {
+            Some((ROLE_MARK, rest)) => {
+                let (role, user) = first_word(rest);
+                Self::Role { user: user.trim_start(), role }
+            }
+            Some(_) => Self::Comment,
+            None if line.is_empty() => Self::Comment,
+            None => {
+                line.split_once(':').map_or(Self::Malformed, |(user, hash)| Self::Password { user, hash })
+            }
+        }
+    }
+
+    fn is_about(&self, name: &str) -> bool {
+        matches!(self, Self::Password { user, .. } | Self::Role { user, .. } if *user == name)
+    }
+}
+
+/// Reads a user file.
+///
+/// # Errors
+/// Fails if the file is unreadable or invalid. The message names it.
+pub fn read(path: &Path) -> Result<Accounts, String> {
+    let text = String::from_utf8(config_files::read(path)?)
+        .map_err(|_| format!("{}: it is not UTF-8 text", path.display()))?;
+    parse(&text).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+/// Parses the contents of a user file. A role without an account is ignored, since `htpasswd -D` leaves it.
+///
+/// # Errors
+/// Fails on an invalid line. The message gives the line number, the problem and a remedy, but never a
+/// password hash.
+pub fn parse(text: &str) -> Result<Accounts, String> {
+    let mut hashes = BTreeMap::new();
+    let mut roles = BTreeMap::new();
+    for (number, line) in (1..).zip(text.lines()) {
+        let at_line = |problem: String| format!("line {number}: {problem}");
+        match Line::new(line) {
+            Line::Comment => {}
+            Line::Malformed => return Err(format!("line {number} has no colon: write user:hash")),
+            Line::Password { user, hash } => {
+                check_name(user).map_err(at_line)?;
+                let hash = PasswordHash::parse(hash).map_err(|problem| {
+                    at_line(format!(
+                        "the hash of user '{}' {problem}: delete the line, and use `apelora user add` or htpasswd -B",
+                        user.escape_debug()
+                    ))
+                })?;
+                hashes.entry(user).or_insert(hash);
+            }
+            Line::Role { user, role } => {
+                let role = role.parse::<Role>().ok().filter(|_| !user.is_empty()).ok_or_else(|| {
+                    at_line(format!(
+                        "write #{ROLE_MARK} ROLE USER, with the role reader, operator or administrator"
+                    ))
+                })?;
+                if roles.insert(user, role).is_some_and(|earlier| earlier != role) {
+                    let user = user.escape_debug();
+                    return Err(at_line(format!(
+                        "user '{user}' has another role above: delete one of the lines"
+                    )));
+                }
+            }
+        }
+    }
+    let account =
+        |(user, hash): (&str, _)| (user.to_owned(), Account { hash, stated_role: roles.get(user).copied() });
+    Ok(hashes.into_iter().map(account).collect())
+}
+
+/// Returns `text` with the account `name` replaced, added or, if `account` is `None`, removed. All other lines
+/// stay as they are.
+pub fn with_account(text: &str, name: &str, account: Option<&Account>) -> String {
+    let mut new_lines = account.map(|account| {
+        let role = account.stated_role.map(|role| format!("#{ROLE_MARK} {role} {name}\n"));
+        format!("{name}:{}\n{}", account.hash.as_str(), role.unwrap_or_default())
+    });
+    let mut changed = String::new();
+    for line in text.split_inclusive('\n') {
+        if Line::new(line).is_about(name) {
+            changed.extend(new_lines.take());
+        } else {
+            changed.push_str(line);
+        }
+    }
+    if !changed.is_empty() && !changed.ends_with('\n') {
+        changed.push('\n');
+    }
+    changed.extend(new_lines);
+    changed
+}
+
+/// Checks that a new account can have this name, and that the file will give it back unchanged.
+///
+/// # Errors
+/// Says what is wrong with the name.
+pub fn check_new_name(user: &str) -> Result<(), String> {
+    check_name(user)?;
+    if user.contains(':') || user.starts_with('#') || user.trim() != user {
+        return Err("a user name has no colon, no # at its start, and no space at its ends".to_owned());
+    }
+    Ok(())
+}
+
+fn check_name(user: &str) -> Result<(), String> {
+    if user.is_empty() || user.chars().count() > USER_MAX || user.chars().any(char::is_control) {
+        return Err(format!("a user name has 1 to {USER_MAX} printable characters"));
+    }
+    if RESERVED_USERS.iter().any(|reserved| reserved.eq_ignore_ascii_case(user)) {
+        return Err(format!("the service itself acts as '{user}', choose another name"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HASH: &str = "$2y$04$kdKYI7VGFOlGTbqeMzwvVuRGNQ/k8RDmOX.zR5ISvNVn7X.Xn8tta";
+
+    #[test]
+    fn users() {
+        let users =
+            parse(&format!("# people\n\nadmin:{HASH}\n b:{HASH} \nadmin:{}\n", HASH.replace("$2y$", "$2b$")))
+                .unwrap();
+        assert_eq!(users.len(), 2);
+        assert_eq!(users["admin"].hash.as_str(), HASH);
+    }
+
+    #[test]
+    fn an_account_without_a_role_is_an_administrator() {
+        let text = format!(
+            "#apelora-role reader bob\r\nada:{HASH}\nbob:{HASH}\nAl B:{HASH}\n# apelora-role  Operator  Al B \n\
+             #apelora-role reader gone\n# role: reader ada\n"
+        );
+        let accounts = parse(&text).unwrap();
+        let roles: Vec<_> = accounts.iter().map(|(name, account)| (name.as_str(), account.role())).collect();
+        assert_eq!(roles, [("Al B", Role::Operator), ("ada", Role::Administrator), ("bob", Role::Reader)]);
+    }
+
+    #[test]
+    fn a_change_touches_only_the_lines_of_its_account() {
+        let text =
+            format!("# ops\r\nbob:{HASH}\nbobby:{HASH}\n#apelora-role operator bob\nbob:{HASH}\n# end");
+        let reader = Account { hash: PasswordHash::parse(HASH).unwrap(), stated_role: Some(Role::Reader) };
+        assert_eq!(with_account(&text, "bob", None), format!("# ops\r\nbobby:{HASH}\n# end\n"));
+        assert_eq!(
+            with_account(&text, "bob", Some(&reader)),
+            format!("# ops\r\nbob:{HASH}\n#apelora-role reader bob\nbobby:{HASH}\n# end\n")
+        );
+        assert_eq!(
+            with_account(&text, "eve", Some(&reader)),
+            format!("{text}\neve:{HASH}\n#apelora-role reader eve\n")
+        );
+    }
+
+    #[test]
+    fn a_new_name_cannot_become_another_line() {
+        for name in ["", "a:b", "#a", " a", "a ", "a\nb", "noauth"] {
+            check_new_name(name).unwrap_err();
+        }
+        check_new_name("Zoë K.#1@example.org").unwrap();
+    }
+
+    #[test]
+    fn errors_name_the_line_and_no_hash() {
+        for (text, part) in [
+            (format!("a:{HASH}\nb"), "line 2 has no colon"),
+            (format!("a:{HASH}\n\nb:{{SHA}}secret"), "line 3: the hash of user 'b' is not bcrypt"),
+            ("a:$2y$04$short".to_owned(), "line 1: the hash"),
+            (format!("a:{}", HASH.replace("$2y$", "$2x$")), "line 1: the hash"),
+            (format!("conductor:{HASH}"), "the service itself acts as 'conductor'"),
+            (format!("Migration:{HASH}"), "the service itself acts as"),
+            (format!("noauth:{HASH}"), "the service itself acts as"),
+            (format!(":{HASH}"), "line 1: a user name"),
+            (format!("{}:{HASH}", "a".repeat(256)), "line 1: a user name"),
+            (format!("a:{}", HASH.replace("$04$", "$18$")), "the cost 18, and the limit is 17"),
+            (format!("a:{HASH}\n#apelora-role raeder a"), "line 2: write #apelora-role ROLE USER"),
+            ("#apelora-role reader".to_owned(), "line 1: write #apelora-role ROLE USER"),
+            (
+                "#apelora-role reader a\n#apelora-role operator a".to_owned(),
+                "line 2: user 'a' has another role",
+            ),
+        ] {
+            let error = parse(&text).unwrap_err();
+            assert!(error.contains(part), "{error}");
+            assert!(!error.contains("kdKYI7") && !error.contains("secret"), "{error}");
+        }
+    }
+}
