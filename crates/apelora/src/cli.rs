@@ -11,6 +11,7 @@ mod notify;
 mod parser;
 mod policy;
 mod status;
+mod user;
 mod worker;
 
 use std::path::PathBuf;
@@ -35,6 +36,7 @@ pub(crate) use notify::{NotifyAddArgs, NotifyCommand};
 pub(crate) use parser::{public_command, try_parse};
 pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
 pub(crate) use status::{InstanceCommand, StatusArgs};
+pub(crate) use user::{LoginArgs, UserCommand, UserFileArgs};
 pub(crate) use worker::{
     BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, LeaseCommand, MapProvider, WorkerArgs,
 };
@@ -84,6 +86,16 @@ pub(crate) enum Command {
     /// Show the history of a node.
     #[command(subcommand)]
     History(HistoryCommand),
+    /// Keep the accounts of a site without Keystone.
+    #[command(subcommand)]
+    User(Box<UserCommand>),
+    /// Store the server's address and your account for the other commands.
+    Login(Box<LoginArgs>),
+    /// Delete what `apelora login` has stored.
+    Logout {
+        #[command(flatten)]
+        output: OutputArgs,
+    },
     /// Check policy files, and explain who may do what.
     #[command(subcommand)]
     Policy(PolicyCommand),

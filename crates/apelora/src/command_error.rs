@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use apelora_client::ClientError;
+use apelora_client::{ClientError, Refusal};
 use apelora_server::StartError;
 use apelora_store::{ConnectError, StoreError};
 
@@ -75,6 +75,9 @@ impl From<ClientError> for CommandError {
         match error {
             ClientError::Setting(_) | ClientError::Input(_) => Self::usage(error),
             // Text from the server is untrusted.
+            ClientError::Refused(Refusal { status: 401, .. }) => Self::escaped(format_args!(
+                "{error}; run `apelora login`, or check the OS_* variables if you use them"
+            )),
             _ => Self::escaped(error_chain(&error)),
         }
     }

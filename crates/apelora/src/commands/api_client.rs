@@ -5,16 +5,16 @@ use serde::Serialize;
 
 use crate::cli::ClientArgs;
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, openstack_env};
+use crate::config::{ClientUser, EnvVars};
 use crate::output::{Format, print};
 use crate::printable::printable;
 use crate::system::single_thread_runtime;
 
 /// Creates the client for a command. Also returns the output format.
 pub(super) fn create(common: ClientArgs, environment: EnvVars) -> Result<(Client, Format), CommandError> {
-    let variables = openstack_env(&environment)?;
+    let user = ClientUser::read(&environment)?;
     let (settings, _) = common.config.load(environment)?;
-    Ok((Client::new(settings.into_config(variables))?, common.output.format))
+    Ok((Client::new(user.config(settings))?, common.output.format))
 }
 
 /// Runs client requests to completion, blocking the current thread.

@@ -17,6 +17,7 @@ mod gateway;
 mod history;
 mod lease;
 mod lease_hosts;
+mod login;
 mod maintenance;
 mod maintenance_add;
 mod maintenance_bulk;
@@ -36,6 +37,7 @@ mod policy;
 mod server;
 mod settings;
 mod status;
+mod user;
 mod version;
 mod worker;
 
@@ -61,6 +63,9 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         )),
         Command::Node(command) => node::run(*command, environment),
         Command::History(command) => history::run(command, environment),
+        Command::User(command) => user::run(*command, environment),
+        Command::Login(args) => login::log_in(*args, environment),
+        Command::Logout { output } => login::log_out(output.format, &environment),
         Command::Policy(command) => policy::run(command, environment),
         Command::Member(command) => member::run(*command, environment),
         Command::Notify(command) => notify::run(*command, environment),

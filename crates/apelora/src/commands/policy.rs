@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::api_client;
 use crate::cli::{CallerArgs, PolicyCheckArgs, PolicyCommand};
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, UsageError, openstack_env};
+use crate::config::{ClientUser, EnvVars, UsageError};
 use crate::output::print;
 use crate::printable::printable;
 
@@ -29,7 +29,7 @@ pub(super) fn run(command: PolicyCommand, environment: EnvVars) -> Result<(), Co
 }
 
 fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), CommandError> {
-    let variables = openstack_env(&environment);
+    let user = ClientUser::read(&environment);
     let (config, _) = args.common.config.load(environment)?;
     let rules = compile(&config.policy)?;
     if let Some(unknown) = args.rules.iter().find(|name| rules.rule(name).is_none()) {
@@ -38,7 +38,7 @@ fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), CommandError
     let (owner, lessee) = match &args.node {
         None => (args.owner, args.lessee),
         Some(node) => {
-            let client = Client::new(config.client.into_config(variables?))?;
+            let client = Client::new(user?.config(config.client))?;
             let node = api_client::block_on(client.node(node))?;
             let text = |name| node.text(name).map(str::to_owned);
             (text("owner"), text("lessee"))

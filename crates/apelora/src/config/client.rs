@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apelora_client::{ClientConfig, OpenStackEnv, Trust, parse_openstack_env};
+use apelora_client::{Auth, ClientConfig, OpenStackEnv, Trust, parse_openstack_env};
 
 use super::error::UsageError;
+use super::login::SavedLogin;
 use super::parse::number;
 use super::resolve::RawValues;
 use super::setting::settings;
@@ -15,7 +16,7 @@ settings! {
     /// The client's settings, without credentials.
     struct ClientSettings {
         /// Address of the API (default: OS_ENDPOINT, else the address in Keystone's catalog; without Keystone
-        /// http://127.0.0.1:6385)
+        /// the address of `apelora login`, else http://127.0.0.1:6385)
         endpoint: Option<String> = Example("https://apelora.example.org:6385"), "URL", RawValues::optional;
         /// PEM file with the only certificates to trust. Applies to the API, Keystone and the services behind
         /// the gateway (default: the system's certificates; client commands use OS_CACERT if it is set)
@@ -25,6 +26,34 @@ settings! {
         plain_http: bool = Default("0"), "0|1", RawValues::flag;
         /// Timeout of a request in seconds (1 to 3600)
         request_timeout_secs: u32 = Default("60"), "SECONDS", number(1..=3_600);
+    }
+}
+
+/// Who the user of a client command is: the `OS_*` variables or, if these name no way to authenticate, what
+/// `apelora login` has stored.
+pub(crate) struct ClientUser {
+    variables: OpenStackEnv,
+    login: Option<SavedLogin>,
+}
+
+impl ClientUser {
+    /// # Errors
+    /// Fails if the variables or the stored login are invalid.
+    pub(crate) fn read(environment: &[(OsString, OsString)]) -> Result<Self, UsageError> {
+        let variables = openstack_env(environment)?;
+        let has_auth_type =
+            environment.iter().any(|(name, value)| name == "OS_AUTH_TYPE" && !value.is_empty());
+        let has_own_way = has_auth_type || !matches!(variables.auth, Auth::None);
+        Ok(Self { variables, login: if has_own_way { None } else { SavedLogin::read(environment)? } })
+    }
+
+    /// Returns the configuration of this user's client.
+    pub(crate) fn config(self, settings: ClientSettings) -> ClientConfig {
+        let config = settings.into_config(self.variables);
+        match self.login {
+            Some(login) => login.complete(config),
+            None => config,
+        }
     }
 }
 

@@ -13,12 +13,14 @@ mod error;
 mod flags;
 mod gateway;
 mod keystone;
+mod login;
 mod parse;
 mod policy;
 mod resolve;
 mod sample;
 mod server;
 mod setting;
+mod user;
 mod worker;
 
 use std::ffi::OsString;
@@ -29,16 +31,18 @@ use apelora_worker::IncusConfig;
 
 use resolve::RawValues;
 
-pub(crate) use client::{ClientSettings, openstack_env};
+pub(crate) use client::{ClientSettings, ClientUser, openstack_env};
 pub(crate) use database::{DatabaseOptions, DatabaseSettings, LogFormat, LogSettings};
 pub(crate) use error::UsageError;
 pub(crate) use flags::Flags;
 pub(crate) use gateway::GatewayOptions;
+pub(crate) use login::{SavedAccount, SavedLogin};
 pub(crate) use policy::PolicyOptions;
 pub(crate) use resolve::{Configuration, Provenance};
 pub(crate) use sample::sample;
 pub(crate) use server::{Reconcile, ServerOptions, ServerSettings};
-pub(crate) use setting::{BMC_SECRET_PREFIX, SettingSpec};
+pub(crate) use setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, SettingSpec};
+pub(crate) use user::UserOptions;
 pub(crate) use worker::{BmcCheckOptions, BmcSettings, LeaseCheckOptions, LeaseHostsOptions, WorkerOptions};
 
 /// Environment variables: names and values.
@@ -58,7 +62,7 @@ pub(crate) struct Sources<C> {
 type Reader = (&'static str, fn() -> Vec<&'static SettingSpec>);
 
 /// All commands that read settings.
-static READERS: [Reader; 10] = [
+static READERS: [Reader; 11] = [
     ("server", ServerOptions::settings),
     ("gateway", GatewayOptions::settings),
     ("worker", WorkerOptions::settings),
@@ -69,6 +73,7 @@ static READERS: [Reader; 10] = [
     ("db, adopt", DatabaseOptions::settings),
     ("node, history, member, bmc trust, fence explain, audit, settings", ClientSettings::settings),
     ("policy", PolicyOptions::settings),
+    ("user", UserOptions::settings),
 ];
 
 /// All settings, in the order in which the documentation lists them.

@@ -27,7 +27,7 @@ settings! {
         /// Name of the Keystone service project. Used only if service_role_elevated is 1
         service_project: String = Default("service"), "NAME", RawValues::text;
         /// Comma-separated accounts used by programs: user names with http_basic, user ids with keystone.
-        /// These accounts can release only legacy entries, not holds created by people
+        /// These accounts release no holds of others, and never confirm a server off, trust a BMC or end a boot
         machine_accounts: Vec<String> = Example("metal3"), "USER,…", RawValues::list;
     }
 }

@@ -22,13 +22,14 @@ settings! {
         auth_strategy: Strategy = Default("noauth"), "STRATEGY", choice(&[
             ("noauth", Strategy::NoAuth), ("http_basic", Strategy::HttpBasic), ("keystone", Strategy::Keystone),
         ]);
-        /// Users for http_basic: an htpasswd file with bcrypt hashes, one USER:HASH per line
+        /// Users for http_basic: an htpasswd file with bcrypt hashes. `apelora user` keeps it, and sets the roles
         http_basic_user_file: Option<PathBuf> = Example("/etc/apelora/users.htpasswd"), "FILE", RawValues::readable_file;
         /// Address of the API for links in responses, with the path prefix if a proxy adds one (default: the address that the
         /// client used)
         public_endpoint: Option<String> = Example("https://cloud.example.org/baremetal"), "URL", public_endpoint;
         /// If 1, links in responses are built from the headers Forwarded or X-Forwarded-Proto, -Host and
-        /// -Prefix. Enable it only behind a proxy that sets these headers itself
+        /// -Prefix, and the login limit takes the client's address from X-Forwarded-For. Enable it only behind
+        /// a proxy that sets these headers itself
         proxy_headers: bool = Default("0"), "0|1", RawValues::flag;
         /// Highest API version to serve while older services use the same database, 1.1 to 1.115. After this
         /// setting is removed, the next start runs the backfill again

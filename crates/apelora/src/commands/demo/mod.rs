@@ -22,8 +22,8 @@ use super::{server, worker};
 use crate::cli::DemoArgs;
 use crate::command_error::CommandError;
 use crate::config::{
-    Configuration, EnvVars, Flags, LogFormat, LogSettings, Provenance, ServerOptions, Sources, WorkerOptions,
-    load,
+    Configuration, EnvVars, Flags, LogFormat, LogSettings, Provenance, SavedLogin, ServerOptions, Sources,
+    WorkerOptions, load,
 };
 use crate::demo::control::{ControlSocket, socket_folder};
 use crate::demo::{DemoCluster, event_log, populate};
@@ -43,12 +43,21 @@ pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Resul
     logging::init(&LogSettings { log: LOG.to_owned(), log_format: LogFormat::Text });
     let folder = tempfile::Builder::new().prefix("apelora-demo-").tempdir()?;
     let socket_dir = socket_folder(environment, &std::env::temp_dir());
-    let result = tokio::runtime::Runtime::new()?.block_on(serve(folder.path(), args.listen, &socket_dir));
+    let runtime = tokio::runtime::Runtime::new()?;
+    let has_login = SavedLogin::path(environment).is_some_and(|path| path.exists());
+    let result = runtime.block_on(serve(folder.path(), args.listen, &socket_dir, has_login));
+    // A line that nobody reads must not prevent the exit.
+    runtime.shutdown_timeout(Duration::from_secs(5));
     folder.close()?;
     result
 }
 
-async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> Result<(), CommandError> {
+async fn serve(
+    folder: &Path,
+    listen: Option<SocketAddr>,
+    socket_dir: &Path,
+    has_login: bool,
+) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
     let url = format!("sqlite://{}", folder.join("demo.db").display());
     let database = DatabaseUrl::parse(&url).map_err(|e| CommandError::from_error(&e))?;
@@ -70,7 +79,8 @@ async fn serve(folder: &Path, listen: Option<SocketAddr>, socket_dir: &Path) -> 
     let port = url.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(DEFAULT_PORT);
     let control = ControlSocket::open(socket_dir, port).map_err(|e| CommandError::from_error(&e))?;
     let env_file = cluster.write_environment(folder)?;
-    introduction::print(&url, port != DEFAULT_PORT, &env_file, &cluster.bmc_map())?;
+    // After `apelora login`, a command without an endpoint goes to a real cluster.
+    introduction::print(&url, has_login || port != DEFAULT_PORT, &env_file, &cluster.bmc_map())?;
     let trail = event_log::AuditReader::from_now(store.clone()).await;
     let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
 

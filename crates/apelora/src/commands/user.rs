@@ -1,0 +1,204 @@
+//! `apelora user`: keeps the user file of `http_basic`.
+
+use std::fs::{self, OpenOptions, Permissions};
+use std::io::{self, IsTerminal as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use apelora_server::Role;
+use apelora_server::user_file::{self, Account, Accounts, PasswordHash};
+use apelora_worker::bmc_map::edit::update_file;
+use serde::Serialize;
+use serde_json::json;
+
+use super::api_client::print_result;
+use crate::cli::{UserCommand, UserFileArgs};
+use crate::command_error::CommandError;
+use crate::config::{CONFIG_FILE_ENV, EnvVars, UserOptions};
+use crate::output::{Format, print, print_message, terminal_width};
+use crate::prompt;
+use crate::table::{Fit, Table};
+
+/// The permissions of a new user file. The server reads it as a member of its group.
+const MODE: u32 = 0o640;
+
+pub(super) fn run(command: UserCommand, environment: EnvVars) -> Result<(), CommandError> {
+    match command {
+        UserCommand::Add { name, role, file } => UserFile::new(file, environment)?.add(&name, role),
+        UserCommand::List(file) => UserFile::new(file, environment)?.list(),
+        UserCommand::Role { name, role, file } => UserFile::new(file, environment)?.set_role(&name, role),
+        UserCommand::Passwd { name, file } => UserFile::new(file, environment)?.set_password(&name),
+        UserCommand::Remove { name, file } => UserFile::new(file, environment)?.remove(&name),
+    }
+}
+
+/// The user file that a command works on.
+struct UserFile {
+    options: UserOptions,
+    /// The configuration file, if there is one. The server can read it, so a new user file gets its group.
+    config: Option<PathBuf>,
+    format: Format,
+}
+
+/// A row of `user list`.
+#[derive(Serialize)]
+struct Listed<'a> {
+    name: &'a str,
+    role: &'static str,
+    /// False for an account that is an administrator because the file gives it no role.
+    role_is_stated: bool,
+    machine: bool,
+}
+
+impl UserFile {
+    fn new(args: UserFileArgs, environment: EnvVars) -> Result<Self, CommandError> {
+        let from_variable = environment.iter().find(|(name, _)| name == CONFIG_FILE_ENV);
+        let config = args.config.config.clone().or_else(|| from_variable.map(|(_, path)| path.into()));
+        let (options, _) = args.config.load(environment)?;
+        Ok(Self { options, config, format: args.output.format })
+    }
+
+    fn path(&self) -> &Path {
+        &self.options.file
+    }
+
+    fn add(&self, name: &str, role: Role) -> Result<(), CommandError> {
+        user_file::check_new_name(name).map_err(CommandError::usage)?;
+        let check_free = |accounts: &Accounts| {
+            if accounts.contains_key(name) {
+                return Err(self.error(format_args!(
+                    "{name} exists already; `apelora user passwd` and `apelora user role` change an account"
+                )));
+            }
+            Ok(())
+        };
+        let is_new = !self.path().exists();
+        if !is_new {
+            check_free(&self.read()?)?;
+        }
+        let account = Account { hash: new_password()?, stated_role: Some(role) };
+        if is_new {
+            self.create().map_err(|error| self.error(format_args!("it cannot be created: {error}")))?;
+        }
+        self.change(name, |accounts| check_free(accounts).map(|()| Some(account)))?;
+        let sentence = format!("Added {name} with the role {role}.");
+        print_result(self.format, &sentence, &json!({"name": name, "role": role.as_str()}))
+    }
+
+    fn set_role(&self, name: &str, role: Role) -> Result<(), CommandError> {
+        self.change(name, |accounts| {
+            Ok(Some(Account { stated_role: Some(role), ..self.find(accounts, name)? }))
+        })?;
+        let sentence = format!("{name} has the role {role}.");
+        print_result(self.format, &sentence, &json!({"name": name, "role": role.as_str()}))
+    }
+
+    fn set_password(&self, name: &str) -> Result<(), CommandError> {
+        self.find(&self.read()?, name)?;
+        let hash = new_password()?;
+        self.change(name, |accounts| Ok(Some(Account { hash, ..self.find(accounts, name)? })))?;
+        print_result(self.format, &format!("Changed the password of {name}."), &json!({"name": name}))
+    }
+
+    fn remove(&self, name: &str) -> Result<(), CommandError> {
+        self.change(name, |accounts| {
+            self.find(accounts, name)?;
+            // A running server refuses a file without accounts, and would go on accepting this one.
+            if accounts.len() == 1 {
+                return Err(self.error(format_args!("{name} is the last account; add another one first")));
+            }
+            Ok(None)
+        })?;
+        print_result(self.format, &format!("Removed {name}."), &json!({"name": name}))
+    }
+
+    fn list(&self) -> Result<(), CommandError> {
+        let accounts = self.read()?;
+        let users: Vec<_> = accounts
+            .iter()
+            .map(|(name, account)| Listed {
+                name,
+                role: account.role().as_str(),
+                role_is_stated: account.stated_role.is_some(),
+                machine: self.options.machine_accounts.contains(name),
+            })
+            .collect();
+        let note = |user: &Listed<'_>| {
+            let notes = [(!user.role_is_stated, "no role in the file"), (user.machine, "machine account")];
+            notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| *note).collect::<Vec<_>>().join(", ")
+        };
+        let table = Table::new(&users)
+            .column("Name", Fit::Full, |user| user.name)
+            .column("Role", Fit::Full, |user| user.role)
+            .column("Note", Fit::Wrap, note);
+        print(self.format, &table.render(terminal_width()), &json!({"users": users}))
+    }
+
+    fn find(&self, accounts: &Accounts, name: &str) -> Result<Account, CommandError> {
+        let missing = || self.error(format_args!("there is no account {name}; see `apelora user list`"));
+        accounts.get(name).cloned().ok_or_else(missing)
+    }
+
+    fn read(&self) -> Result<Accounts, CommandError> {
+        user_file::read(self.path()).map_err(CommandError::escaped)
+    }
+
+    /// Replaces the account `name` by what `decide` returns, under the file's lock.
+    fn change(
+        &self,
+        name: &str,
+        decide: impl FnOnce(&Accounts) -> Result<Option<Account>, CommandError>,
+    ) -> Result<(), CommandError> {
+        // This refuses a missing, huge or special file with the server's words.
+        self.read()?;
+        update_file(self.path(), |before| {
+            let text = str::from_utf8(before).map_err(|error| self.error(error))?;
+            let accounts = user_file::parse(text).map_err(|problem| self.error(problem))?;
+            Ok::<_, CommandError>(
+                user_file::with_account(text, name, decide(&accounts)?.as_ref()).into_bytes(),
+            )
+        })?;
+        let may_confirm = |(name, account): (&String, &Account)| {
+            account.role() == Role::Administrator && !self.options.machine_accounts.contains(name)
+        };
+        if !self.read()?.iter().any(may_confirm) {
+            print_message(
+                "No person is an administrator, so nobody can confirm that a server is off. \
+                 `apelora user role NAME administrator` makes one.",
+            );
+        }
+        Ok(())
+    }
+
+    /// Creates the empty file.
+    fn create(&self) -> io::Result<()> {
+        let file = match OpenOptions::new().write(true).create_new(true).mode(MODE).open(self.path()) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
+            file => file?,
+        };
+        file.set_permissions(Permissions::from_mode(MODE))?;
+        let group =
+            self.config.as_ref().and_then(|config| fs::metadata(config).ok()).map(|config| config.gid());
+        if group.is_none() || fchown(&file, None, group).is_err() {
+            let path = self.path().display();
+            print_message(&format!(
+                "If the server runs as the user apelora, let it read the file: chgrp apelora {path}"
+            ));
+        }
+        Ok(())
+    }
+
+    fn error(&self, problem: impl std::fmt::Display) -> CommandError {
+        CommandError::escaped(format_args!("{}: {problem}", self.path().display()))
+    }
+}
+
+/// Reads a new password. A person types it twice.
+fn new_password() -> Result<PasswordHash, CommandError> {
+    let password = prompt::secret("Password")?;
+    let hash = PasswordHash::new(&password).map_err(CommandError::usage)?;
+    if io::stdin().is_terminal() && prompt::secret("Password again")? != password {
+        return Err(CommandError::Failed("the passwords differ, and nothing was changed".to_owned()));
+    }
+    Ok(hash)
+}

@@ -1,0 +1,107 @@
+//! The file in which `apelora login` keeps a server's address and an account.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use apelora_client::{Auth, ClientConfig, Trust};
+use apelora_worker::bmc_map::edit::update_file;
+use serde::{Deserialize, Serialize};
+
+use super::error::UsageError;
+use crate::input;
+
+/// Maximum size of the file in bytes.
+const FILE_MAX: u64 = 64 << 10;
+/// The file's permissions: for its user alone.
+const PRIVATE: u32 = 0o600;
+
+/// What `apelora login` stores. It has no `Debug`, because it holds a password.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedLogin {
+    pub(crate) endpoint: String,
+    /// `None` for a server without authentication.
+    pub(crate) account: Option<SavedAccount>,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) plain_http: bool,
+}
+
+/// An `http_basic` account.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedAccount {
+    pub(crate) user: String,
+    pub(crate) password: String,
+}
+
+impl SavedAccount {
+    pub(crate) fn auth(&self) -> Auth {
+        Auth::HttpBasic { user: self.user.clone(), password: self.password.as_str().into() }
+    }
+}
+
+impl SavedLogin {
+    /// Returns the file's path, or `None` for a process without a home directory.
+    pub(crate) fn path(environment: &[(OsString, OsString)]) -> Option<PathBuf> {
+        let folder = |name: &str| {
+            let (_, value) = environment.iter().find(|(key, _)| key == name)?;
+            Some(PathBuf::from(value)).filter(|path| path.is_absolute())
+        };
+        let base = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")))?;
+        Some(base.join("apelora/login.json"))
+    }
+
+    /// Reads the login of this user, if there is one.
+    ///
+    /// # Errors
+    /// Fails if the file is damaged, or if others can read or change it.
+    pub(crate) fn read(environment: &[(OsString, OsString)]) -> Result<Option<Self>, UsageError> {
+        // A service may have a home directory that it cannot enter.
+        let Some(path) = Self::path(environment).filter(|path| path.is_file()) else { return Ok(None) };
+        Self::read_file(&path).map(Some).map_err(|problem| {
+            UsageError::new(format_args!("{}: {problem}; run `apelora login` again", path.display()))
+        })
+    }
+
+    fn read_file(path: &Path) -> io::Result<Self> {
+        if fs::metadata(path)?.permissions().mode() & 0o077 != 0 {
+            return Err(io::Error::other("other users have access to it, so consider a new password"));
+        }
+        // The parser's message could quote the password.
+        serde_json::from_str(&input::read_file(path, FILE_MAX)?)
+            .map_err(|_| io::Error::other("it is damaged"))
+    }
+
+    /// Replaces the file at `path`.
+    pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
+        if let Some(folder) = path.parent() {
+            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        }
+        OpenOptions::new().append(true).create(true).mode(PRIVATE).open(path)?;
+        fs::set_permissions(path, Permissions::from_mode(PRIVATE))?;
+        update_file(path, |_| Ok(serde_json::to_vec_pretty(self)?))
+    }
+
+    /// Completes `config` with this login, unless `config` names another server: that must not get the password.
+    pub(crate) fn complete(self, config: ClientConfig) -> ClientConfig {
+        let root = |url: &str| {
+            let url = url.trim().trim_end_matches('/');
+            ["/v1", "/ui"].iter().find_map(|end| url.strip_suffix(end)).unwrap_or(url).to_owned()
+        };
+        if config.endpoint.as_deref().is_some_and(|endpoint| root(endpoint) != root(&self.endpoint)) {
+            return config;
+        }
+        let trust = match (config.trust, self.ca_file) {
+            (Trust::SystemRoots, Some(file)) => Trust::CaFile(file),
+            (trust, _) => trust,
+        };
+        ClientConfig {
+            endpoint: Some(self.endpoint),
+            auth: self.account.as_ref().map_or(Auth::None, SavedAccount::auth),
+            trust,
+            plain_http: config.plain_http || self.plain_http,
+            ..config
+        }
+    }
+}

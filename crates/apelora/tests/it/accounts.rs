@@ -1,0 +1,155 @@
+//! Tests `apelora user`, `apelora login` and what a server logs about accounts.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::command::{CommandOutput, apelora, folder, run};
+use crate::running::{Running, address, until};
+
+/// A line that `htpasswd -B` could have written.
+const OLD_ACCOUNT: &str = "old:$2y$04$kdKYI7VGFOlGTbqeMzwvVuRGNQ/k8RDmOX.zR5ISvNVn7X.Xn8tta\n";
+const PASSWORD: &str = " pä ss:\"#\\word ";
+
+/// A host with a configuration file for `http_basic`. Its folder is also the user's home.
+struct Host(tempfile::TempDir);
+
+impl Host {
+    fn new() -> Self {
+        let dir = folder();
+        let config = "auth_strategy = 'http_basic'\nhttp_basic_user_file = 'users'\nlisten = '127.0.0.1:0'\n";
+        fs::write(dir.path().join("apelora.toml"), config).unwrap();
+        Self(dir)
+    }
+
+    fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn environment(&self) -> Vec<(&str, &str)> {
+        vec![("HOME", self.path().to_str().unwrap()), ("APELORA_CONFIG", "apelora.toml")]
+    }
+
+    fn run(&self, line: &str) -> CommandOutput {
+        self.run_with(&[], line)
+    }
+
+    fn run_with(&self, variables: &[(&str, &str)], line: &str) -> CommandOutput {
+        run(self.path(), &[&self.environment(), variables].concat(), &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn with_password(&self, line: &str, password: &str) -> CommandOutput {
+        let input = self.path().join("input");
+        fs::write(&input, format!("{password}\r\n")).unwrap();
+        let mut command = apelora(self.path(), &self.environment(), &line.split(' ').collect::<Vec<_>>());
+        let output = command.stdin(fs::File::open(input).unwrap()).output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        CommandOutput {
+            code: output.status.code().unwrap(),
+            out: text(output.stdout),
+            err: text(output.stderr),
+        }
+    }
+
+    fn serve(&self) -> Running {
+        Running::start(&mut apelora(self.path(), &self.environment(), &["server"]))
+    }
+
+    fn mode(&self, file: &str) -> u32 {
+        fs::metadata(self.path().join(file)).unwrap().permissions().mode() & 0o777
+    }
+}
+
+#[track_caller]
+fn expect(output: &CommandOutput, code: i32, words: &str) {
+    assert!(output.code == code && format!("{}{}", output.out, output.err).contains(words), "{output:?}");
+}
+
+#[test]
+fn the_commands_keep_the_file_and_lose_nothing() {
+    let host = Host::new();
+    let file = host.path().join("users");
+    expect(&host.with_password("user add a:b", "p"), 2, "no colon");
+    expect(&host.with_password("user add ada", &"p".repeat(73)), 2, "at most 72 bytes");
+    expect(&host.with_password("user add ada", ""), 2, "no line with the password");
+    expect(&host.run("user add ada --role boss"), 2, "reader, operator and administrator");
+    assert!(!file.exists());
+
+    expect(&host.with_password("user add ada", "p"), 0, "nobody can confirm");
+    assert_eq!(host.mode("users"), 0o640);
+    expect(&host.with_password("user add ada", "q"), 1, "exists already");
+    expect(&host.run("user remove ada"), 1, "the last account");
+    for line in ["user remove eve", "user role eve reader", "user passwd eve"] {
+        expect(&host.with_password(line, "p"), 1, "there is no account eve");
+    }
+
+    let by_hand = format!("# the night shift\n{OLD_ACCOUNT}");
+    fs::write(&file, by_hand.clone() + &fs::read_to_string(&file).unwrap()).unwrap();
+    fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+    expect(&host.run("user role ada operator"), 0, "ada has the role operator");
+    expect(&host.with_password("user passwd ada", "q"), 0, "Changed");
+    assert_eq!(
+        host.run("user list --machine-accounts ada -f json").json(),
+        json!({"users": [
+            {"name": "ada", "role": "operator", "role_is_stated": true, "machine": true},
+            {"name": "old", "role": "administrator", "role_is_stated": false, "machine": false},
+        ]})
+    );
+    expect(&host.run("user remove ada"), 0, "Removed ada");
+    assert_eq!((fs::read_to_string(&file).unwrap(), host.mode("users")), (by_hand, 0o600));
+}
+
+#[test]
+fn a_login_is_private_and_serves_the_commands_of_its_server_alone() {
+    let host = Host::new();
+    expect(&host.with_password("user add bob", PASSWORD), 0, "with the role reader");
+    let servers = [host.serve(), host.serve()];
+    let [url, other] = servers.each_ref().map(|server| format!("http://{}", address(&server.err("http://"))));
+    let file = ".config/apelora/login.json";
+
+    expect(&host.run(&format!("node list --endpoint {url}")), 1, "run `apelora login`");
+    expect(&host.with_password(&format!("login {url} --user bob"), "wrong"), 1, "nothing was stored");
+    assert!(!host.path().join(file).exists());
+    expect(&host.with_password(&format!("login {url} --user bob"), PASSWORD), 0, "as bob");
+    assert_eq!((host.mode(file), host.mode(".config/apelora")), (0o600, 0o700));
+
+    let create = "node create --driver fake-hardware --name n1";
+    expect(&host.run("node list"), 0, "");
+    expect(&host.run(&format!("node list --endpoint {url}/v1/")), 0, "");
+    expect(&host.run(create), 1, "has the role reader");
+    expect(&host.run(&format!("node list --endpoint {other}")), 1, "Authorization required");
+    let without = [("OS_AUTH_TYPE", "none"), ("OS_ENDPOINT", url.as_str())];
+    expect(&host.run_with(&without, "node list"), 1, "Authorization required");
+
+    expect(&host.run("user role bob administrator"), 0, "");
+    until(|| host.run(create).code == 0);
+
+    fs::set_permissions(host.path().join(file), Permissions::from_mode(0o644)).unwrap();
+    expect(&host.run("node list"), 2, "other users have access");
+    expect(&host.with_password(&format!("login {url} --user bob"), PASSWORD), 0, "as bob");
+    expect(&host.with_password("login --user bob", PASSWORD), 0, &url);
+    expect(&host.run("logout"), 0, "Logged out");
+    expect(&host.run("logout"), 0, "not logged in");
+    expect(&host.run(&format!("node list --endpoint {url}")), 1, "Authorization required");
+}
+
+#[test]
+fn the_log_names_accounts_without_a_role_once_and_each_refused_login() {
+    let host = Host::new();
+    fs::write(host.path().join("users"), OLD_ACCOUNT).unwrap();
+    let server = host.serve();
+    assert!(server.err("have no role").contains(r#"["old"]"#));
+    let url = format!("http://{}", address(&server.err("http://")));
+    expect(&host.with_password("user add bob", PASSWORD), 0, "");
+    until(|| host.with_password(&format!("login {url} --user bob"), PASSWORD).code == 0);
+    expect(&host.with_password(&format!("login {url} --user old"), "canary"), 1, "does not accept");
+
+    let (_, _, log) = server.stop("-TERM");
+    let is_refusal = |line: &str| {
+        ["login refused", r#"user="old""#, "address=127.0.0.1"].iter().all(|part| line.contains(part))
+    };
+    assert!(log.lines().any(is_refusal), "{log}");
+    assert!(!log.contains("have no role") && !log.contains("canary"), "{log}");
+}
