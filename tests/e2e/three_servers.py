@@ -48,9 +48,10 @@ def no_stranger():
 
 
 def backup():
-    """The command of the daily timer succeeds, and writes a complete dump."""
+    """The command of the daily timer succeeds, and writes a complete and private dump."""
     LAB.on(2, 'apelora-galera', 'backup')
     [file] = (LAB.files(2) / 'backups/apelora').iterdir()
+    assert [path.stat().st_mode & 0o777 for path in (file.parent, file)] == [0o700, 0o600]
     dump = gzip.decompress(file.read_bytes()).decode()
     assert 'CREATE TABLE `apelora_audit`' in dump and 'Dump completed' in dump, dump[-500:]
 

@@ -20,8 +20,12 @@ pub struct MemberDetail {
     pub leader: Leader,
     /// The member, as in the list of all members.
     pub member: Member,
-    /// The UUID of the member's node. Same as `member.node_uuid`.
+    /// The UUID of the member's node. Same as `member.node_uuid`, or `former_node_uuid` while that is null.
     pub node_uuid: Option<String>,
+    /// The node that an older version bound the member to by name. Present only if the upgrade could not keep that
+    /// binding. Its `system` entries still count for the member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_node_uuid: Option<String>,
     /// The hardware UUID that the member last reported.
     ///
     /// Apelora uses it to find the member's node. Only a node without an owner can be matched this way.

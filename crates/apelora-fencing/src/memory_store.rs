@@ -333,9 +333,9 @@ impl MemoryStore {
         for Observation { member, state } in observations {
             let row = self.members.entry(member.clone()).or_default();
             // The new incarnation invalidates a valid proof.
-            let mut start = |row: &mut StoredMember| {
+            let mut start = |row: &mut StoredMember, action| {
                 if row.valid_proof().is_some() {
-                    audit_rows.push(audit(AuditAction::Returned, member, None));
+                    audit_rows.push(audit(action, member, None));
                 }
                 row.start_incarnation(now);
             };
@@ -347,7 +347,7 @@ impl MemoryStore {
                 ObservedMember::WasBack(heartbeat) => {
                     let StoredMember { last_online, boot, .. } = *row;
                     let known = heartbeat.filter(|_| row.heartbeat.is_some());
-                    start(row);
+                    start(row, AuditAction::Returned);
                     match known {
                         Some(last) => {
                             let age = last.age + self.heartbeat_round;
@@ -364,9 +364,16 @@ impl MemoryStore {
                     row.online = false;
                     row.heartbeat = heartbeat.map(|last| last.at);
                 }
+                ObservedMember::Unwatched(heartbeat) => {
+                    let StoredMember { last_online, boot, .. } = *row;
+                    start(row, AuditAction::ProofLapsed);
+                    (row.last_online, row.boot) = (last_online, boot);
+                    row.online = false;
+                    row.heartbeat = *heartbeat;
+                }
                 ObservedMember::Online(details) => {
                     if !row.online || details.hardware.replaces(row.hardware) {
-                        start(row);
+                        start(row, AuditAction::Returned);
                         row.online = true;
                     }
                     let hardware = details.hardware.or_stored(row.hardware);

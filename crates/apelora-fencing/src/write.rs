@@ -37,6 +37,8 @@ pub enum Write {
     ///   new heartbeat time are known, the member has certainly been Online. Only in that case are its boot
     ///   state and the time when it came Online updated. That time is estimated as the last heartbeat minus
     ///   `Limits::heartbeat_round`.
+    /// * `Unwatched`: starts a new incarnation without counting that as a return. A proof lapses (audit action
+    ///   `cluster.member.proof_lapsed`), and the node's `fault` entry stays.
     /// * `Away`: stores the member as not Online.
     Observed(Vec<Observation>),
     /// Stores signs that members may be booting. The write skips members that the database marks as Online.
@@ -194,19 +196,21 @@ pub enum ObservedMember {
     Online(OnlineDetails),
     /// The member is not Online. The value is the time of its last heartbeat, if known.
     Away(Option<HeartbeatTime>),
-    /// The member is not Online, but may have been up since a leader last observed it.
+    /// The member is not Online, but has been up since a leader last observed it.
     ///
-    /// There are two cases:
-    ///
-    /// * Its last heartbeat differs from the stored one.
-    /// * Its last heartbeat is unknown, and no leader observed it for a while.
+    /// Its last heartbeat differs from the stored one, or it is evacuated and has answered.
     WasBack(Option<LastHeartbeat>),
+    /// The member is not Online, and nothing shows whether it has been up since it was proven off.
+    ///
+    /// This leader has not watched it all the time, and the stored or the current heartbeat is unknown. The value
+    /// is the current one.
+    Unwatched(Option<HeartbeatTime>),
 }
 
 impl ObservedMember {
     /// Whether this observation invalidates the member's proof by showing that it may have come back.
     pub const fn invalidates_proof(&self) -> bool {
-        matches!(self, Self::Online(_) | Self::WasBack(_))
+        matches!(self, Self::Online(_) | Self::WasBack(_) | Self::Unwatched(_))
     }
 }
 
@@ -463,6 +467,8 @@ pub enum AuditAction {
     Returned,
     /// A contradicted proof was withdrawn (`cluster.member.proof_withdrawn`).
     ProofWithdrawn,
+    /// A proof ended because the member may have run unnoticed (`cluster.member.proof_lapsed`).
+    ProofLapsed,
     /// The periodic check of a BMC has a new result (`cluster.bmc.checked`).
     BmcChecked,
     /// A BMC is no longer trusted (`cluster.bmc.distrusted`).
@@ -482,6 +488,7 @@ impl AuditAction {
             Self::ConfirmedOff => "cluster.member.confirmed_off",
             Self::Returned => "cluster.member.returned",
             Self::ProofWithdrawn => "cluster.member.proof_withdrawn",
+            Self::ProofLapsed => "cluster.member.proof_lapsed",
             Self::BmcChecked => "cluster.bmc.checked",
             Self::BmcDistrusted => "cluster.bmc.distrusted",
             Self::TakeoverPermitted => "cluster.member.lock_takeover_permitted",

@@ -41,7 +41,7 @@ pub use adopt::{IronicDatabase, Removal};
 pub use backfill::{BackfillProgress, BackfillReport};
 pub use config::{DatabaseUrl, Engine, StoreConfig};
 pub use deadline::with_deadline;
-pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, StoreError, Unstorable};
+pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, Outage, StoreError, Unstorable};
 pub use leader::{
     ConfirmedOff, CreatedNode, DatabaseSite, EvidenceRow, FenceRecord, LeaderConfig, LeaderHandle,
     LeaseState, MemberDetails, MemberNode, OffConfirmation, OperatorWriteError, PastState, ProofDetails,

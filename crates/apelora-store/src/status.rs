@@ -13,6 +13,8 @@ pub struct SchemaStatus {
     pub adopted: bool,
     /// Whether a backfill is due.
     pub backfill_due: bool,
+    /// The first migration whose checksum in the database differs from this program's.
+    pub altered: Option<u32>,
 }
 
 /// The nodes whose maintenance flag contradicts their entries.

@@ -25,6 +25,7 @@ pub(crate) fn about_cluster(
         .filter_map(health)
         .chain(others.filter(is_mapped).map(|server| unknown_map_entry(server, facts)));
     notes
+        .chain(facts.members().filter_map(former_node))
         .chain(unbound(facts))
         .chain(unknown_database(leading))
         .chain(storage_leases(leading))
@@ -100,9 +101,23 @@ fn storage_leases(leading: &CurrentPass<'_>) -> Option<Draft> {
     })
 }
 
+fn former_node(server: &Server<'_>) -> Option<Draft> {
+    let (name, node) = (server.name, server.former_node?);
+    let sentence = format!(
+        "{name} was bound to node {node} by name, and the upgrade could not keep that. Holds and power locks on that node \
+         still count, but it gets no fault entry. If it is this server, add \"node\": \"{node}\" to the entry of {name} in \
+         the BMC map."
+    );
+    let note = finding("former_node", Level::Protected, sentence).about(&Names::from_iter([name]));
+    Some(note.with_command(format!("apelora member show {name}")))
+}
+
 fn unbound(facts: &Facts<'_>) -> Option<Draft> {
-    let names: Names =
-        facts.members().filter(|server| server.node.is_none()).map(|server| server.name).collect();
+    let names: Names = facts
+        .members()
+        .filter(|server| server.node.is_none() && server.former_node.is_none())
+        .map(|server| server.name)
+        .collect();
     (!names.is_empty()).then(|| {
         let sentence = format!(
             "{names} {} bound to no node, so no hold or power lock applies to {}. The worker creates missing nodes, except in \

@@ -13,6 +13,7 @@ struct Member {
     listed: Option<&'static str>,
     is_locked: bool,
     has_node: bool,
+    former_node: Option<&'static str>,
 }
 
 /// Four healthy servers, with one worker and its database outside the cluster.
@@ -62,7 +63,7 @@ fn member(name: &str) -> Member {
         instances: Vec::new(),
         forecast: Some(Forecast::default()),
     };
-    Member { status, listed: Some("Online"), is_locked: false, has_node: true }
+    Member { status, listed: Some("Online"), is_locked: false, has_node: true, former_node: None }
 }
 
 /// An instance that runs on `location`, and would go to s1.
@@ -143,6 +144,7 @@ impl Cluster {
             is_locked: member.is_locked,
             is_overdue: false,
             node: member.has_node.then(|| member.status.member.as_str()),
+            former_node: member.former_node,
             is_in_maintenance: false,
         });
         judge(&Facts {
@@ -437,4 +439,15 @@ fn a_takeover_that_would_not_work_is_a_note() {
         (status.level(), status.findings[0].sentence.as_str()),
         (Level::Protected, "sanlock is too old.")
     );
+}
+
+#[test]
+fn a_binding_that_the_upgrade_lost_is_named_with_its_remedy() {
+    let mut cluster = Cluster::new();
+    cluster.member("s1").former_node = Some("1111");
+    cluster.member("s2").former_node = Some("2222");
+    cluster.member("s2").has_node = false;
+    assert_eq!(cluster.findings(), ["former_node s1", "former_node s2"]);
+    let sentence = &cluster.verdict().findings[1].sentence;
+    assert!(sentence.contains(r#"add "node": "2222" to the entry of s2"#), "{sentence}");
 }

@@ -99,6 +99,8 @@ pub enum Notice {
     },
     /// A member that was proven off is Online again.
     Returned { member: MemberName },
+    /// A proof has ended, because nothing shows that its member has stayed off.
+    ProofLapsed { member: MemberName },
     /// The leader withdrew the proof that a member is off.
     ///
     /// Either the member's BMC reads On, or another member fell silent right after the power-off.
@@ -257,6 +259,7 @@ impl Notice {
             Self::PowerOffEnded { outcome: RecordOutcome::Failed, .. } => ("ended", Level::ERROR),
             Self::PowerOffEnded { outcome, .. } => ("ended", warn_if(*outcome == RecordOutcome::Refused)),
             Self::Returned { .. } => ("returned", Level::INFO),
+            Self::ProofLapsed { .. } => ("lapsed", Level::WARN),
             Self::ProofWithdrawn { .. } => ("withdrawn", Level::ERROR),
             Self::MapInvalid { .. } => ("map_invalid", Level::ERROR),
             Self::MapValid { .. } => ("map_valid", Level::INFO),

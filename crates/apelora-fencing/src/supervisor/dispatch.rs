@@ -146,6 +146,7 @@ impl Supervisor {
                         row.hardware = details.hardware.or_stored(row.hardware);
                     }
                     ObservedMember::Away(heartbeat) => row.heartbeat = heartbeat.or(row.heartbeat),
+                    ObservedMember::Unwatched(heartbeat) => (row.heartbeat, row.proof) = (*heartbeat, None),
                     ObservedMember::WasBack(heartbeat) => {
                         row.heartbeat = heartbeat.map(|last| last.at);
                         row.proof = None;

@@ -147,7 +147,7 @@ impl Supervisor {
             _ if listed.status == ListedStatus::Offline
                 && !self.is_away_since_proof(read_at, &listed.name, row) =>
             {
-                Some(ObservedMember::WasBack(listed.heartbeat))
+                Some(ObservedMember::Unwatched(heartbeat))
             }
             (None, Some(_)) => Some(ObservedMember::Away(heartbeat)),
             (_, None) => None,
@@ -244,8 +244,10 @@ impl Supervisor {
         let Ok(view) = &pass.view else {
             // Without a view, the age of the last heartbeat is no longer known.
             for state in self.writes.pending.observed.values_mut() {
-                if let ObservedMember::WasBack(heartbeat) = state {
-                    *heartbeat = None;
+                match state {
+                    ObservedMember::WasBack(heartbeat) => *heartbeat = None,
+                    ObservedMember::Unwatched(heartbeat) => *heartbeat = None,
+                    ObservedMember::Online(_) | ObservedMember::Away(_) => {}
                 }
             }
             return;
@@ -439,12 +441,16 @@ impl Supervisor {
     }
 }
 
-/// Whether `state` is `WasBack` and `row` already reflects it.
+/// Whether `state` is `WasBack` or `Unwatched`, and `row` already reflects it.
 ///
 /// This happens if an earlier write was committed, but the database's reply was lost.
 fn is_stored(state: &ObservedMember, row: &MemberRow) -> bool {
-    let ObservedMember::WasBack(heartbeat) = state else { return false };
-    !row.online && !row.is_proven_off() && row.heartbeat == heartbeat.map(|last| last.at)
+    let heartbeat = match state {
+        ObservedMember::WasBack(heartbeat) => heartbeat.map(|last| last.at),
+        ObservedMember::Unwatched(heartbeat) => *heartbeat,
+        ObservedMember::Online(_) | ObservedMember::Away(_) => return false,
+    };
+    !row.online && !row.is_proven_off() && row.heartbeat == heartbeat
 }
 
 fn guard_values(world: &World, offline_for: Option<Duration>) -> GuardValues {

@@ -253,10 +253,12 @@ async fn member_detail(
         Some(_) => None,
         None => Some(binding_remedy(store, name, &own).await?),
     };
+    let former_node_uuid = own.former_node.map(|node| node.uuid);
     Ok(MemberDetail {
         leader: snapshot.leader(),
         member: member(snapshot, name),
-        node_uuid: node_uuid(snapshot, name),
+        node_uuid: node_uuid(snapshot, name).or_else(|| former_node_uuid.clone()),
+        former_node_uuid,
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),
         named_node_uuid: snapshot.node(name).and_then(|node| node.mapped_uuid.clone()),
         node_remedy,

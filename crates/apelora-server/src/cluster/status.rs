@@ -97,6 +97,7 @@ impl ClusterSnapshot {
             // A tenant can choose a node's name, and commands in findings are not escaped.
             node: bound
                 .map(|node| node.name.as_deref().filter(|own| *own == name.as_str()).unwrap_or(&node.uuid)),
+            former_node: node.and_then(|node| node.former_node.as_ref()).map(|node| node.uuid.as_str()),
             is_in_maintenance: node.is_some_and(|node| node.in_maintenance),
         }
     }

@@ -288,6 +288,9 @@ fn summary(event: &AuditRow) -> String {
         (AuditAction::Returned, _) => {
             format!("{member} is Online again; the proof that it was off has ended.")
         }
+        (AuditAction::ProofLapsed, _) => {
+            format!("{member} must be proven off again: no heartbeat shows whether it ran since its proof.")
+        }
         (AuditAction::ProofWithdrawn, Some(ReasonCode::AnotherFellSilent)) => format!(
             "The proof that {member} is off does not count any more. {}",
             ReasonCode::AnotherFellSilent.sentence()

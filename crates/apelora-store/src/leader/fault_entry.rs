@@ -136,6 +136,16 @@ impl PlannedFaultEntry {
         task: &FaultEntryTask,
         stamp: Stamp,
     ) -> Result<Self, DbError> {
+        // An entry outlives a proof that lapsed or was restored. It then stands for the new proof too: a second one,
+        // on a node that was bound meanwhile, would leave the first without anybody to release it.
+        if let FaultEntryTask::Assert { incarnation, .. } = task
+            && let FaultProgress { state: Some(FaultState::Asserted), reference: Some(standing), .. } =
+                &before.fault
+            && entry::find_node_by_fault(tx.conn(), standing).await?.is_some()
+        {
+            let progress = FaultProgress { incarnation: Some(*incarnation), ..before.fault.clone() };
+            return Ok(Self { progress, warning: None, change: None });
+        }
         let (change, warning, state) = match plan_task(tx, member, before, task, stamp).await? {
             TaskPlan::Update(update) => (Some(update), None, Some(FaultState::Asserted)),
             TaskPlan::Unchanged => (None, None, Some(FaultState::Asserted)),

@@ -20,7 +20,7 @@ use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
-const COLUMNS: [(&str, CellKind); 16] = [
+const COLUMNS: [(&str, CellKind); 17] = [
     ("member", CellKind::Text),
     ("incarnation", CellKind::Int),
     ("online", CellKind::Bool),
@@ -37,6 +37,7 @@ const COLUMNS: [(&str, CellKind); 16] = [
     ("fault_ref", CellKind::Text),
     ("fault_state", CellKind::Text),
     ("kept_node_uuid", CellKind::Text),
+    ("former_node_uuid", CellKind::Text),
 ];
 
 /// Members by name.
@@ -53,6 +54,8 @@ pub(super) struct MemberWithProof {
     pub(super) fault: FaultProgress,
     /// The `uuid` of the node that the leader created or found for the member, as the node's row spells it.
     pub(super) kept_node: Option<String>,
+    /// The `uuid` of the node that a program before schema version 6 found by the member's name.
+    pub(super) former_node: Option<String>,
 }
 
 /// The stored state of the `fault` entry on a member's node.
@@ -113,7 +116,16 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             reference: row.opt_text(),
             state: row.opt_text().and_then(|text| text.parse().ok()),
         };
-        Ok((name, MemberWithProof { model, proof: None, fault, kept_node: row.opt_text() }))
+        Ok((
+            name,
+            MemberWithProof {
+                model,
+                proof: None,
+                fault,
+                kept_node: row.opt_text(),
+                former_node: row.opt_text(),
+            },
+        ))
     })
     .collect()
 }

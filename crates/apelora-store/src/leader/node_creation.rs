@@ -88,7 +88,7 @@ impl NodePatch {
 /// How a member gets a node of its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NodeTask {
-    /// Keep the node with this `uuid`, which the member is bound to by its hardware UUID.
+    /// Keep the node with this `uuid`, which the member is bound to by its hardware UUID, or was by its name.
     Keep(String),
     /// Create a node with the member's hardware UUID, or with a new UUID.
     Create(Option<SystemUuid>),
@@ -108,6 +108,9 @@ fn plan_task(
         || nodes.iter().any(|node| links.keeps(&node.node) && node.has_power_lock());
     if links.mapped.is_some() || has_kept_node {
         return None;
+    }
+    if let Some(former) = bound.filter(|bound| links.is_former(&bound.node)) {
+        return Some(NodeTask::Keep(former.node.columns.uuid.clone()));
     }
     let Some(hardware) = links.hardware else { return Some(NodeTask::Create(None)) };
     let others = || members.iter().filter(|(other, _)| *other != name);

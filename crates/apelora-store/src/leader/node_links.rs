@@ -34,6 +34,10 @@ impl LinkedNode {
         self.columns.owner.is_some()
     }
 
+    const fn has_no_project(&self) -> bool {
+        self.columns.owner.is_none() && self.columns.lessee.is_none()
+    }
+
     /// Whether the node has `uuid`, in any spelling and byte order.
     pub(super) fn has_uuid(&self, uuid: SystemUuid) -> bool {
         self.value.is_some_and(|value| value.could_be(uuid))
@@ -56,12 +60,15 @@ pub(super) struct NodeLinks<'a> {
     /// See [`MemberWithProof::kept_node`].
     pub(super) kept: Option<&'a str>,
     pub(super) hardware: Option<SystemUuid>,
+    /// See [`MemberWithProof::former_node`]. `None` once the BMC map names a node, which settles the matter.
+    former: Option<&'a str>,
 }
 
 impl<'a> NodeLinks<'a> {
     pub(super) fn new(member: &'a MemberName, row: &'a MemberWithProof) -> Self {
         let mapped = row.model.node.map(|uuid| SystemUuid::from_bytes(uuid.into_bytes()));
-        Self { member, mapped, kept: row.kept_node.as_deref(), hardware: row.model.hardware }
+        let former = row.former_node.as_deref().filter(|_| mapped.is_none());
+        Self { member, mapped, kept: row.kept_node.as_deref(), hardware: row.model.hardware, former }
     }
 
     /// Returns the texts to look for in `nodes.uuid`.
@@ -72,13 +79,16 @@ impl<'a> NodeLinks<'a> {
         let orders = uuids.flat_map(|uuid| ByteOrder::ALL.map(|order| Uuid::from_bytes(uuid.encoded(order))));
         let forms = orders
             .flat_map(|uuid| [uuid.to_string(), uuid.simple().to_string(), format!("{{{}}}", uuid.simple())]);
-        forms.flat_map(|form| [form.to_uppercase(), form]).chain(self.kept.map(str::to_owned))
+        forms
+            .flat_map(|form| [form.to_uppercase(), form])
+            .chain(self.kept.into_iter().chain(self.former).map(str::to_owned))
     }
 
     /// Chooses the member's own node among `nodes`.
     ///
     /// If the BMC map names a node, only that node counts. Otherwise it is the kept node, or else the node
-    /// with the member's hardware UUID. These two count only while no project owns them.
+    /// with the member's hardware UUID. These two count only while no project owns them. The last
+    /// choice is the former node, while it has no owner and no lessee.
     pub(super) fn bound_node<'n>(
         self,
         nodes: impl Iterator<Item = &'n LinkedNode> + Clone,
@@ -90,11 +100,20 @@ impl<'a> NodeLinks<'a> {
             };
             return nodes.filter(is_mapped).min_by_key(|node| node.rank(mapped));
         }
-        let unowned = nodes.filter(|node| !node.is_owned());
-        unowned.clone().find(|node| self.keeps(node)).or_else(|| {
+        let unowned = || nodes.clone().filter(|node| !node.is_owned());
+        let by_hardware = || {
             let hardware = self.hardware?;
-            unowned.filter(|node| node.has_uuid(hardware)).min_by_key(|node| node.rank(hardware))
-        })
+            unowned().filter(|node| node.has_uuid(hardware)).min_by_key(|node| node.rank(hardware))
+        };
+        let former = || unowned().find(|node| self.is_former(node) && node.has_no_project());
+        unowned().find(|node| self.keeps(node)).or_else(by_hardware).or_else(former)
+    }
+
+    /// Whether the member was once bound to `node` by name.
+    ///
+    /// Operators may rely on their holds and power locks there, so these count even if the binding is lost.
+    pub(super) fn is_former(self, node: &LinkedNode) -> bool {
+        self.former == Some(node.columns.uuid.as_str())
     }
 
     pub(super) fn keeps(self, node: &LinkedNode) -> bool {
@@ -112,9 +131,7 @@ impl<'a> NodeLinks<'a> {
     /// owner must not disable a power lock. The API refuses a lock on a node that only has the member's name,
     /// but such a lock can be older than the member's row. It counts if no project can rename the node.
     pub(super) fn is_locked_by(self, node: &LinkedNode) -> bool {
-        let EntryNode { name, owner, lessee, .. } = &node.columns;
-        let is_namesake =
-            name.as_deref() == Some(self.member.as_str()) && owner.is_none() && lessee.is_none();
-        is_namesake || self.shares_uuid_with(node)
+        let is_namesake = node.columns.name.as_deref() == Some(self.member.as_str()) && node.has_no_project();
+        is_namesake || self.is_former(node) || self.shares_uuid_with(node)
     }
 }

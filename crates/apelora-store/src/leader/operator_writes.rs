@@ -9,6 +9,7 @@
 //! that member.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use apelora_fencing::Limits;
 use apelora_fencing::ids::{Incarnation, MemberName};
@@ -32,6 +33,9 @@ use crate::retry::{Abort, RetryableWrite, WriteError};
 use crate::table::audit::{self, NewAuditRow};
 use crate::table::change_feed;
 use crate::{DatabaseMessage, Store, StoreError};
+
+/// The author of a restore's audit row. The command works on the database, so it has no authenticated user.
+const RESTORE_USER: &str = "system:restore";
 
 /// An operator's confirmation that a member is off.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +68,7 @@ pub enum OperatorWriteError {
     #[error("{}", .0.sentence())]
     Refused(ReasonCode),
     /// Nothing was stored. Retrying later may succeed.
-    #[error("The database is not available at the moment. Please retry")]
+    #[error("{}", .0.unavailable_text())]
     Unavailable(#[source] DatabaseMessage),
     /// Nothing was stored, and retrying does not help.
     #[error("The database could not make the change. The service's log has the cause")]
@@ -170,11 +174,14 @@ impl Store {
     /// [`Self::record_history_gap`] does, this method therefore:
     ///
     /// * increments every member's incarnation, which invalidates all proofs;
-    /// * starts a new epoch with no leader, so that a running worker can no longer write.
-    pub fn record_restore(&self) -> BoxFuture<'_, Result<u64, StoreError>> {
-        Box::pin(
-            async move { Ok(self.transact(&mut RecordRestore { clock_offset: self.clock_offset() }).await?) },
-        )
+    /// * starts a new epoch with no leader, so that a running worker can no longer write;
+    /// * writes an audit row, which marks where the trail has a gap.
+    ///
+    /// Do not reuse `stamp` for another change.
+    pub fn record_restore<'a>(&'a self, stamp: &'a Stamp) -> BoxFuture<'a, Result<u64, StoreError>> {
+        Box::pin(async move {
+            Ok(self.transact(&mut RecordRestore { stamp, clock_offset: self.clock_offset() }).await?)
+        })
     }
 }
 
@@ -413,14 +420,19 @@ impl RetryableWrite for ClearBlock<'_> {
 }
 
 /// The transaction that invalidates the leader lease and all proofs after a backup was restored.
-struct RecordRestore {
+struct RecordRestore<'a> {
+    stamp: &'a Stamp,
     clock_offset: i64,
 }
 
-impl RetryableWrite for RecordRestore {
+impl RetryableWrite for RecordRestore<'_> {
     type Locked = ();
     type Output = u64;
     type Refusal = std::convert::Infallible;
+
+    fn change_id(&self) -> Uuid {
+        self.stamp.change
+    }
 
     /// Revokes the leader lease. Its row must be locked before any member row, so this step comes first.
     async fn lock(&mut self, conn: &mut Conn) -> Result<(), DbError> {
@@ -428,8 +440,25 @@ impl RetryableWrite for RecordRestore {
     }
 
     async fn write(&mut self, conn: &mut Conn, (): ()) -> Result<u64, Abort<Self::Refusal>> {
+        const ACTION: &str = "database.restored";
+        let Stamp { change, at, host, .. } = self.stamp;
+        let before = member::read_all(conn).await?;
+        let proven = before.iter().filter(|(_, member)| member.model.row(Duration::ZERO).is_proven_off());
+        let proven: Vec<&str> = proven.map(|(name, _)| name.as_str()).collect();
         let members = member::end_incarnations(conn).await?;
         status_tables::set_history_gap(conn, self.clock_offset).await?;
+        let mut summary =
+            "The database was restored: what happened after its backup is missing here.".to_owned();
+        if !proven.is_empty() {
+            summary.push_str(&format!(" No longer proven off: {}.", proven.join(", ")));
+        }
+        let row = NewAuditRow {
+            summary,
+            evidence: json!({ "host": host, "members": members, "proofs_ended": proven }).to_string(),
+            ..NewAuditRow::new(row_id(self.stamp, ACTION), *at, &Authority::service(RESTORE_USER), ACTION)
+        };
+        audit::insert_rows(conn, vec![row]).await?;
+        change_feed::insert(conn, *change, change_feed::RESTORE, "", *at).await?;
         Ok(members)
     }
 }

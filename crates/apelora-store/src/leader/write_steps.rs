@@ -9,7 +9,9 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
 use apelora_fencing::stored_rows::ProofKind;
-use apelora_fencing::write::{AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, Write};
+use apelora_fencing::write::{
+    AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, ObservedMember, Write,
+};
 use apelora_maintenance::{Authority, CONDUCTOR};
 use serde_json::{Value, json};
 
@@ -228,7 +230,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                 }
                 (None, None) => {}
             }
-            if new.incarnation > old.model.incarnation {
+            if new.incarnation > old.model.incarnation && !self.is_unwatched(name) {
                 match (fault.state, &fault.reference) {
                     (Some(FaultState::Asserted | FaultState::ReleaseDue), Some(reference)) => {
                         let task = FaultEntryTask::Release { reference: reference.clone() };
@@ -243,6 +245,12 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             }
         }
         Ok(())
+    }
+
+    /// Whether this write ends the member's incarnation without any sign that it was back.
+    fn is_unwatched(&self, member: &MemberName) -> bool {
+        let Write::Observed(observations) = self.write else { return false };
+        observations.iter().any(|o| o.member == *member && matches!(o.state, ObservedMember::Unwatched(_)))
     }
 
     /// Updates the `fault` entries, and appends to the audit trail and the change feed.
@@ -316,7 +324,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
 
     /// Returns the audit details for a proof that is no longer valid.
     ///
-    /// Either the member came back, or the proof was contradicted.
+    /// The member came back, or the proof lapsed or was contradicted.
     pub(super) fn ended_proof_details(
         &self,
         event: &AuditRow,

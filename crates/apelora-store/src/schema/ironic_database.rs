@@ -2,7 +2,7 @@
 
 use sea_query::{Expr, ExprTrait, Query};
 
-use super::{core_tables, migrations};
+use super::{compatibility, core_tables, migrations};
 use crate::engine::{Conn, DbError, Sql};
 use crate::{ConnectError, Engine, optional_columns};
 
@@ -148,7 +148,7 @@ pub(crate) async fn has_ironics_entry_table(conn: &mut Conn) -> Result<bool, DbE
         !conn.fetch_texts(Sql::plain(query)).await?.is_empty()
     } else {
         let versions = migrations::ENTRIES_SINCE..migrations::REPAIRS_SINCE;
-        migrations::current(conn).await?.is_some_and(|(version, _)| versions.contains(&version))
+        versions.contains(&compatibility::current(conn).await?)
     };
     Ok(!is_early_form
         && !columns(conn, "node_maintenance").await?.iter().any(|column| column == "flag_cleared"))

@@ -1,19 +1,35 @@
-//! The list of migrations, and the schema version of a database.
+//! The list of migrations, and how a database records them.
 
-use sea_query::{Expr, ExprTrait, Query};
+use sha2::{Digest as _, Sha256};
 
 use super::table_sql::create_tables;
-use super::{core_tables, fencing_tables, hold_tables, ironic_database, message_tables};
-use crate::engine::{Conn, DbError, Sql};
-use crate::{Cell, CellKind, ConnectError, Engine, SchemaStatus};
+use super::{compatibility, core_tables, fencing_tables, former_nodes, hold_tables, message_tables};
+use crate::Engine;
+use crate::engine::Sql;
 
 /// One migration. Its statements are idempotent, so an interrupted migration is simply repeated.
 pub(super) struct Migration {
     pub(super) version: u32,
     pub(super) name: &'static str,
-    /// Whether older versions of Apelora can still use the schema after this migration.
-    pub(super) additive: bool,
+    /// The oldest program that may start after this migration, by the schema version that it was built for.
+    ///
+    /// If no older program may, this is `version`. Programs before version 13 never skip more than one version.
+    pub(super) usable_from: u32,
     pub(super) statements: fn(Engine) -> Vec<String>,
+}
+
+impl Migration {
+    /// Returns the SHA-256 of the statements for all engines, so it stays valid if data moves to another engine.
+    pub(super) fn checksum(&self) -> String {
+        let mut hash = Sha256::new();
+        for statement in
+            [Engine::Sqlite, Engine::Postgres, Engine::MariaDb].into_iter().flat_map(self.statements)
+        {
+            hash.update(statement);
+            hash.update([0]);
+        }
+        hash.finalize().iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"))
+    }
 }
 
 /// All migrations in order. A released migration is never changed; new ones are added at the end.
@@ -21,19 +37,19 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     Migration {
         version: 1,
         name: "nodes and their history",
-        additive: true,
+        usable_from: 0,
         statements: |engine| create_tables(engine, &[core_tables::nodes(), core_tables::node_history()]),
     },
     Migration {
         version: 2,
         name: "maintenance entries",
-        additive: true,
+        usable_from: 1,
         statements: |engine| core_tables::node_maintenance().create_statements(engine),
     },
     Migration {
         version: 3,
         name: "audit, history authors, changes and the pin",
-        additive: true,
+        usable_from: 2,
         statements: |engine| {
             let tables = [
                 core_tables::history_author(),
@@ -54,49 +70,49 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     Migration {
         version: 4,
         name: "the leader lease, members, fence records and proofs",
-        additive: true,
+        usable_from: 3,
         statements: fencing_tables::create,
     },
     Migration {
         version: 5,
         name: "indexes behind the filters of the audit trail",
-        additive: true,
+        usable_from: 4,
         statements: core_tables::audit_filters,
     },
     Migration {
         version: 6,
         name: "which hardware a member is, its last heartbeat, its boot, its node, and the cluster itself",
-        additive: true,
+        usable_from: 5,
         statements: fencing_tables::add_identities,
     },
     Migration {
         version: 7,
         name: "repairs next to a running Ironic",
-        additive: true,
+        usable_from: 6,
         statements: core_tables::repairs,
     },
     Migration {
         version: 8,
         name: "the states that members had",
-        additive: true,
+        usable_from: 7,
         statements: |engine| fencing_tables::member_state().create_statements(engine),
     },
     Migration {
         version: 9,
         name: "when and where a restart moved its instance",
-        additive: true,
+        usable_from: 8,
         statements: fencing_tables::add_restart_moves,
     },
     Migration {
         version: 10,
         name: "shutdown locks, and the input of the decision behind each fence record",
-        additive: true,
+        usable_from: 9,
         statements: fencing_tables::add_shutdown_locks_and_worlds,
     },
     Migration {
         version: 11,
         name: "the workers, and messages to people",
-        additive: true,
+        usable_from: 10,
         statements: |engine| {
             let mut statements = create_tables(engine, &[fencing_tables::worker()]);
             statements.push(fencing_tables::add_kept_node(engine));
@@ -107,8 +123,14 @@ pub(super) const MIGRATIONS: &[Migration] = &[
     Migration {
         version: 12,
         name: "references of holds, a power lock for each person, and scheduled windows",
-        additive: true,
+        usable_from: 11,
         statements: hold_tables::add_references_and_windows,
+    },
+    Migration {
+        version: 13,
+        name: "checksums of migrations, and the nodes that members were bound to by name",
+        usable_from: 12,
+        statements: |engine| [compatibility::add_columns(engine), former_nodes::carry_over(engine)].concat(),
     },
 ];
 
@@ -118,73 +140,11 @@ pub(super) const ENTRIES_SINCE: u32 = 2;
 /// The first schema version that supports sharing the database with a running Ironic.
 pub(crate) const REPAIRS_SINCE: u32 = 7;
 
+/// The first schema version that stores the checksum and `usable_from` of each migration.
+pub(super) const CHECKSUMS_SINCE: u32 = 13;
+
 /// The newest schema version that this program knows.
 pub(super) const LATEST: u32 = MIGRATIONS.len() as u32;
-
-/// Reads the schema version and whether its migration is additive. Returns `None` if there is no migration
-/// table.
-pub(super) async fn current(conn: &mut Conn) -> Result<Option<(u32, bool)>, DbError> {
-    if !ironic_database::has_table(conn, "apelora_migration").await? {
-        return Ok(None);
-    }
-    let mut last = Query::select();
-    last.columns(["version", "additive"])
-        .from("apelora_migration")
-        .order_by("version", sea_query::Order::Desc);
-    let rows = conn.fetch(&last.limit(1).take(), &[CellKind::Int, CellKind::Bool]).await?;
-    Ok(Some(match rows.first().map(Vec::as_slice) {
-        Some([Cell::Int(version), additive]) => {
-            (u32::try_from(*version).unwrap_or(u32::MAX), *additive == Cell::Bool(true))
-        }
-        _ => (0, true),
-    }))
-}
-
-/// Compares the database's schema version with this program's.
-pub(crate) async fn status(conn: &mut Conn) -> Result<SchemaStatus, DbError> {
-    let (found, additive) = current(conn).await?.unwrap_or((0, true));
-    let usable = found == LATEST || (found == LATEST + 1 && additive);
-    let backfill_due = usable && backfill_due(conn).await?;
-    let adopted = ironic_database::revision(conn).await?.is_some();
-    Ok(SchemaStatus { current: found, required: LATEST, usable, adopted, backfill_due })
-}
-
-async fn backfill_due(conn: &mut Conn) -> Result<bool, DbError> {
-    let mut due = Query::select();
-    due.expr(Expr::col("id").count()).from("apelora_pin");
-    due.and_where(Expr::col("backfills_done").lt(Expr::col("backfills_wanted")));
-    Ok(conn.fetch_ints("apelora_pin", &due).await? == [1])
-}
-
-impl SchemaStatus {
-    /// The status of a database that does not exist yet.
-    pub(crate) const fn empty() -> Self {
-        Self { current: 0, required: LATEST, usable: false, adopted: false, backfill_due: false }
-    }
-
-    /// Fails if this program cannot use the schema. The error tells the operator what to do.
-    pub(crate) fn check(&self, database: &str) -> Result<(), ConnectError> {
-        let Self { current: found, required: wanted, usable, adopted, .. } = self;
-        if *usable {
-            return Ok(());
-        }
-        Err(ConnectError::Schema(match found {
-            0 if *adopted => format!(
-                "the database {database} of an Ironic has no tables of Apelora. If that Ironic keeps running, run: apelora \
-                 adopt. If Apelora replaces it, run: apelora db upgrade"
-            ),
-            0 => format!("the database {database} has no schema yet. Run: apelora db upgrade"),
-            older if older < wanted => format!(
-                "the database {database} has schema version {found}, this program needs {wanted}. \
-                 Run: apelora db upgrade"
-            ),
-            _ => format!(
-                "the database {database} has schema version {found}, newer than the {wanted} of this program. \
-                 Run a newer apelora"
-            ),
-        }))
-    }
-}
 
 /// Returns an SQL expression for the database's current time in UTC. `plus_secs` is added to it.
 pub(super) fn database_time(engine: Engine, plus_secs: u32) -> String {
@@ -199,19 +159,36 @@ pub(super) fn database_time(engine: Engine, plus_secs: u32) -> String {
     }
 }
 
-/// Returns the idempotent statement that records `migration` as applied.
-pub(super) fn record(engine: Engine, migration: &Migration) -> Sql {
-    let Migration { version, name, additive, .. } = migration;
-    let additive = match (engine, additive) {
+/// Returns the idempotent statements that record `migration` as applied. The last one adds its row.
+pub(super) fn record(engine: Engine, migration: &Migration) -> Vec<Sql> {
+    let Migration { version, name, usable_from, .. } = migration;
+    // Programs before version 13 read only this column.
+    let additive = match (engine, usable_from < version) {
         (Engine::Postgres, value) => value.to_string(),
-        (_, value) => u8::from(*value).to_string(),
+        (_, value) => u8::from(value).to_string(),
     };
-    Sql::plain(format!(
-        "INSERT INTO apelora_migration (version, name, additive, applied_at) \
-         SELECT {version}, '{name}', {additive}, {} \
+    let mut statements = Vec::new();
+    if *version == CHECKSUMS_SINCE {
+        statements.extend(MIGRATIONS.iter().filter(|earlier| earlier.version < *version).map(|earlier| {
+            format!(
+                "UPDATE apelora_migration SET usable_from = {}, checksum = '{}' WHERE version = {}",
+                earlier.usable_from,
+                earlier.checksum(),
+                earlier.version
+            )
+        }));
+    }
+    let (columns, values) = match *version >= CHECKSUMS_SINCE {
+        true => (", usable_from, checksum", format!(", {usable_from}, '{}'", migration.checksum())),
+        false => ("", String::new()),
+    };
+    statements.push(format!(
+        "INSERT INTO apelora_migration (version, name, additive, applied_at{columns}) \
+         SELECT {version}, '{name}', {additive}, {}{values} \
          WHERE NOT EXISTS (SELECT 1 FROM apelora_migration WHERE version = {version})",
         database_time(engine, 0),
-    ))
+    ));
+    statements.into_iter().map(Sql::plain).collect()
 }
 
 const _: () = {
@@ -219,6 +196,35 @@ const _: () = {
     let mut i = 0;
     while i < MIGRATIONS.len() {
         assert!(MIGRATIONS[i].version as usize == i + 1);
+        assert!(MIGRATIONS[i].usable_from <= MIGRATIONS[i].version);
         i += 1;
     }
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Databases store these checksums and refuse a program that has others. Only ever add to the list.
+    #[test]
+    fn no_migration_has_changed() {
+        let released = [
+            "8e88758a410f",
+            "e71cf67ccae9",
+            "c3ab379748e5",
+            "b3cf71f0dfb9",
+            "eb7c29ca0e35",
+            "0947fef4d50d",
+            "75db5f1b4da3",
+            "2f6c597d7ef4",
+            "0c0d3bbd5aec",
+            "d039ac8c7d7e",
+            "fb874081be13",
+            "9a786b77b82b",
+            "cf62ce3cf78b",
+        ];
+        let present: Vec<_> =
+            MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();
+        assert_eq!(present, released);
+    }
+}

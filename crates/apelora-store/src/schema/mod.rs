@@ -1,7 +1,10 @@
 //! Database schema: table definitions, migrations, and the upgrade that applies them.
 
+mod compatibility;
 mod core_tables;
+mod emptied_file;
 mod fencing_tables;
+mod former_nodes;
 mod hold_tables;
 mod ironic_database;
 mod message_tables;
@@ -9,9 +12,11 @@ mod migrations;
 mod table_sql;
 mod upgrade;
 
+pub(crate) use compatibility::status;
 pub(crate) use core_tables::MAINTENANCE_INDEX;
+pub(crate) use emptied_file::warn_if_emptied;
 pub(crate) use fencing_tables::LEASE_NAME;
-pub(crate) use migrations::{REPAIRS_SINCE, status};
+pub(crate) use migrations::REPAIRS_SINCE;
 pub(crate) use upgrade::{check_server, own_tables, upgrade};
 
 pub(crate) use ironic_database::{

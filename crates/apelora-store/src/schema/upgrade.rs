@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::migrations::{self, MIGRATIONS, Migration};
 use super::table_sql::{create_tables, created_table};
-use super::{core_tables, ironic_database};
+use super::{compatibility, core_tables, ironic_database};
 use crate::engine::{Conn, DbError, ErrorClass, Pools, Sql};
 use crate::{ConnectError, Engine, random};
 
@@ -29,6 +29,7 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
     }
     check_server(&mut conn, database).await?;
     ironic_database::check_tables(&mut conn, database).await?;
+    compatibility::status(&mut conn).await?.check_checksums(database)?;
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
@@ -59,6 +60,7 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
 /// Upgrades an SQLite file in one transaction, which also locks out other processes.
 async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<(), ConnectError> {
     ironic_database::check_tables(&mut conn, database).await?;
+    compatibility::status(&mut conn).await?.check_checksums(database)?;
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
@@ -66,7 +68,7 @@ async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<()
     for statement in core_tables::migration().create_statements(Engine::Sqlite) {
         conn.run(statement).await?;
     }
-    let current = migrations::current(&mut conn).await?.map_or(0, |(version, _)| version);
+    let current = compatibility::current(&mut conn).await?;
     for migration in pending(current, up_to) {
         apply(&mut conn, migration).await?;
     }
@@ -75,7 +77,7 @@ async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<()
 
 /// Applies migrations under the upgrade lock. Returns `false` if another process took the lock over.
 async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32) -> Result<bool, DbError> {
-    let current = migrations::current(lock).await?.map_or(0, |(version, _)| version);
+    let current = compatibility::current(lock).await?;
     let is_ironics = ironic_database::revision(lock).await?.is_some();
     for migration in pending(current, up_to) {
         let mut conn = pools.writer(None).await?;
@@ -98,7 +100,7 @@ async fn upgrade_server(pools: &Pools, lock: &mut Conn, holder: &str, up_to: u32
                     }
                     conn.run(statement).await?;
                 }
-                conn.execute(migrations::record(engine, migration)).await?;
+                record(&mut conn, migration).await?;
             }
         }
         if is_ironics {
@@ -136,7 +138,14 @@ async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
             result => result?,
         }
     }
-    conn.execute(migrations::record(conn.engine(), migration)).await.map(drop)
+    record(conn, migration).await
+}
+
+async fn record(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {
+    for statement in migrations::record(conn.engine(), migration) {
+        conn.execute(statement).await?;
+    }
+    Ok(())
 }
 
 fn pending(current: u32, up_to: u32) -> impl Iterator<Item = &'static Migration> {
@@ -144,7 +153,7 @@ fn pending(current: u32, up_to: u32) -> impl Iterator<Item = &'static Migration>
 }
 
 async fn is_at_version(conn: &mut Conn, up_to: u32) -> Result<bool, DbError> {
-    Ok(migrations::current(conn).await?.is_some_and(|(current, _)| current >= up_to))
+    Ok(compatibility::current(conn).await? >= up_to)
 }
 
 /// Creates the migration table and the migration lock table.
@@ -198,26 +207,19 @@ fn release_lock(holder: &str) -> Sql {
     Sql::plain(format!("UPDATE apelora_migration_lock SET holder = '' WHERE id = 1 AND holder = '{holder}'"))
 }
 
-/// Rejects a PostgreSQL database that is not encoded in UTF-8, and a MySQL server that is not MariaDB.
+/// Rejects a PostgreSQL database that is not encoded in UTF-8.
 pub(crate) async fn check_server(conn: &mut Conn, database: &str) -> Result<(), ConnectError> {
-    let (sql, expected, problem) = match conn.engine() {
-        Engine::Postgres => (
-            "SELECT pg_encoding_to_char(encoding)::text FROM pg_database WHERE datname = current_database()",
-            "UTF8",
-            "is not encoded in UTF8. Create it with ENCODING 'UTF8'",
-        ),
-        Engine::MariaDb => {
-            ("SELECT VERSION()", "MariaDB", "is not served by MariaDB. Use MariaDB, PostgreSQL or SQLite")
-        }
-        Engine::Sqlite => return Ok(()),
-    };
-    let is_supported =
-        conn.fetch_texts(Sql::plain(sql)).await?.first().is_some_and(|text| text.contains(expected));
-    if is_supported {
-        Ok(())
-    } else {
-        Err(ConnectError::Schema(format!("the database {database} {problem}")))
+    if conn.engine() != Engine::Postgres {
+        return Ok(());
     }
+    let sql =
+        "SELECT pg_encoding_to_char(encoding)::text FROM pg_database WHERE datname = current_database()";
+    if conn.fetch_texts(Sql::plain(sql)).await? == ["UTF8"] {
+        return Ok(());
+    }
+    Err(ConnectError::Schema(format!(
+        "the database {database} is not encoded in UTF8. Create it with ENCODING 'UTF8'"
+    )))
 }
 
 #[cfg(test)]

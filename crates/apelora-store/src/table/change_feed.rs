@@ -24,6 +24,9 @@ pub(crate) const MEMBER: &str = "member";
 /// Kind of feed row: a target of messages was added, removed or tested. The row's subject is its name.
 pub(crate) const TARGET: &str = "target";
 
+/// Kind of feed row: the database was restored from a backup. The row's subject is empty.
+pub(crate) const RESTORE: &str = "restore";
+
 /// Inserts a row into the change feed.
 pub(crate) async fn insert(
     conn: &mut Conn,

@@ -220,7 +220,7 @@ async fn an_undo_needs_to_know_apeloras_schema_but_not_ironics() {
         ironic_at(&lab, "0123456789ab").await;
         lab.store().await.close().await;
         lab.sql("ALTER TABLE nodes DROP COLUMN maintenance_reason").await;
-        lab.sql("INSERT INTO apelora_migration VALUES (999, 'later', 1, '2026-11-30 04:00:00')").await;
+        lab.sql("INSERT INTO apelora_migration VALUES (999, 'later', 1, '2026-11-30 04:00:00', 1, '')").await;
         let refused = Store::remove_from_ironic(&lab.config).await.unwrap_err().to_string();
         assert!(refused.contains("Run this with a newer apelora"), "{refused}");
 

@@ -103,7 +103,7 @@ async fn upgrades_at_once_make_the_schema_once() {
             assert!(result.unwrap().usable);
         }
         assert_eq!(catalogue(&lab).await, catalogue(&fresh).await);
-        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration").await, 12);
+        assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_migration WHERE checksum IS NOT NULL").await, 13);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_pin").await, 1);
         fresh.remove().await;
     })
@@ -160,24 +160,32 @@ async fn an_unknown_schema_is_refused_with_what_to_do() {
             assert_refused(&lab.config, "has no schema yet. Run: apelora db upgrade").await;
         }
         lab.store().await.close().await;
-        let add = |version: u32, additive: bool| {
-            let additive = match lab.engine {
-                Engine::Postgres => additive.to_string(),
-                _ => u8::from(additive).to_string(),
-            };
+        let latest = Store::status(&lab.config).await.unwrap().required;
+        let add = |ahead: u32, additive: &str, usable_from: &str| {
             format!(
-                "INSERT INTO apelora_migration (version, name, additive, applied_at) \
-                 VALUES ({version}, 'later', {additive}, '2026-11-30 04:00:00')"
+                "INSERT INTO apelora_migration (version, name, additive, usable_from, applied_at) \
+                 VALUES ({}, 'later', {additive}, {usable_from}, '2026-11-30 04:00:00')",
+                latest + ahead
             )
         };
-        // One unknown additive migration is accepted. More than one is not, and neither is one that is not additive.
-        lab.sql(&add(13, true)).await;
+        // Any number of later migrations is accepted, as long as each allows this program.
+        lab.sql(&add(1, "TRUE", &latest.to_string())).await;
+        lab.sql(&add(2, "TRUE", "NULL")).await;
+        lab.sql(&add(4, "TRUE", "1")).await;
         Store::connect(&lab.config).await.unwrap().close().await;
-        lab.sql(&add(14, true)).await;
-        assert_refused(&lab.config, "schema version 14, newer than the 12 of this program").await;
-        lab.sql("DELETE FROM apelora_migration WHERE version > 12").await;
-        lab.sql(&add(13, false)).await;
-        assert_refused(&lab.config, "Run a newer apelora").await;
+        for forbidding in [add(3, "TRUE", &(latest + 1).to_string()), add(3, "FALSE", "NULL")] {
+            lab.sql(&forbidding).await;
+            let newer = format!("schema version {}, newer than the {latest} of this program", latest + 4);
+            assert_refused(&lab.config, &newer).await;
+            assert_refused(&lab.config, "Run a newer apelora").await;
+            lab.sql(&format!("DELETE FROM apelora_migration WHERE version = {}", latest + 3)).await;
+        }
+
+        lab.sql("UPDATE apelora_migration SET checksum = 'another' WHERE version = 4").await;
+        assert_refused(&lab.config, "migration 4 of the database").await;
+        assert!(Store::upgrade(&lab.config).await.unwrap_err().to_string().contains("has another checksum"));
+        let status = Store::status(&lab.config).await.unwrap();
+        assert_eq!((status.usable, status.altered), (false, Some(4)));
 
         let foreign = lab.sibling().await;
         foreign.sql("CREATE TABLE nodes (id INTEGER PRIMARY KEY, hostname VARCHAR(9))").await;

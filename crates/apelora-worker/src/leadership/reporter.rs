@@ -267,6 +267,7 @@ impl Reporter {
             }
             AuditAction::Fenced => Notice::Fenced { member, kind },
             AuditAction::Returned => Notice::Returned { member },
+            AuditAction::ProofLapsed => Notice::ProofLapsed { member },
             AuditAction::ProofWithdrawn => Notice::ProofWithdrawn { member, reason: row.reason },
             AuditAction::BmcDistrusted => {
                 // Correct the gauge: the reading that led to the distrust was first recorded as good.

@@ -125,6 +125,10 @@ impl fmt::Display for Notice {
                 reason.remedy()
             ),
             Self::Returned { member } => write!(f, "{member} is back: it no longer counts as proven off."),
+            Self::ProofLapsed { member } => write!(
+                f,
+                "{member} must be proven off again: no heartbeat shows whether it ran before this worker led. Its node stays out of service."
+            ),
             Self::ProofWithdrawn { member, reason: Some(reason @ ReasonCode::AnotherFellSilent) } => write!(
                 f,
                 "DANGER: no instance of {member} is restarted. {} {}",

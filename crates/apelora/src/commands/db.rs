@@ -2,8 +2,10 @@
 
 use std::cmp::Ordering;
 
-use apelora_fencing::Limits;
-use apelora_store::{BackfillProgress, BackfillReport, Contradictions, NodeSample, SchemaStatus, Store};
+use apelora_fencing::{Limits, MemberName};
+use apelora_store::{
+    BackfillProgress, BackfillReport, Contradictions, EntryNode, NodeSample, SchemaStatus, Store, StoreError,
+};
 use serde_json::{Value, json};
 
 use super::server;
@@ -56,10 +58,13 @@ async fn upgrade(config: &DatabaseOptions, format: Format) -> Result<(), Command
         text.push('\n');
         text.push_str(&report_text(report));
     }
+    let former = if after.usable { Store::former_nodes(&store_config).await? } else { Vec::new() };
+    text.push_str(&former_nodes_text(&former));
     let json = json!({
         "schema_before": before.current,
         "schema": status_json(&after),
         "backfill": report.as_ref().map(report_json),
+        "former_nodes": former_nodes_json(&former),
     });
     print(format, &text, &json)
 }
@@ -80,8 +85,24 @@ async fn status(config: &DatabaseOptions, format: Format) -> Result<(), CommandE
         ] {
             json[key] = json!({"nodes": count, "first": first});
         }
+        let problem = Store::try_write(&store_config).await?.err().map(|error| write_problem(&error));
+        let writes = problem.as_ref().map_or("succeed".to_owned(), |problem| format!("fail: {problem}"));
+        text.push_str(&format!("\nwrites          {writes}"));
+        json["write_problem"] = problem.into();
+        let former = Store::former_nodes(&store_config).await?;
+        text.push_str(&former_nodes_text(&former));
+        json["former_nodes"] = former_nodes_json(&former);
     }
     print(format, &text, &json)
+}
+
+fn write_problem(error: &StoreError) -> String {
+    match error {
+        StoreError::Unavailable(cause) | StoreError::Failed(cause) => cause
+            .outage()
+            .map_or_else(|| cause.to_string(), |outage| format!("{outage}; {}", outage.remedy())),
+        other => other.to_string(),
+    }
 }
 
 async fn backfill(config: &DatabaseOptions, format: Format) -> Result<(), CommandError> {
@@ -102,7 +123,8 @@ async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Comman
         )));
     }
     let store = Store::connect(&store_config).await?;
-    let members = store.record_restore().await?;
+    let host = config.database.host.clone().unwrap_or_else(system::host_name);
+    let members = store.record_restore(&system::stamp(&host)).await?;
     server::close_store(&store).await;
     let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
     let text = format!(
@@ -153,7 +175,7 @@ impl ProgressThrottle {
 }
 
 fn status_text(status: &SchemaStatus, database: &str) -> String {
-    let SchemaStatus { current: found, required: wanted, usable, adopted, backfill_due } = *status;
+    let SchemaStatus { current: found, required: wanted, usable, adopted, backfill_due, altered } = *status;
     let state = match found.cmp(&wanted) {
         Ordering::Equal => "up to date",
         Ordering::Less if found == 0 => "none yet; run `apelora db upgrade`",
@@ -162,6 +184,12 @@ fn status_text(status: &SchemaStatus, database: &str) -> String {
         Ordering::Greater if usable => "newer than this program, which can still work with it",
         Ordering::Greater => "newer than this program; use the version of Apelora that made it",
     };
+    let state = altered.map_or_else(
+        || state.to_owned(),
+        |version| {
+            format!("migration {version} has another checksum; use the build of Apelora that applied it")
+        },
+    );
     let nodes = match (adopted, found) {
         (true, _) => "a table of the Bare Metal service, adopted",
         (false, 0) => "none yet",
@@ -197,6 +225,30 @@ fn contradictions_text(found: &Contradictions) -> String {
     format!("\nflags           {summary}{text}")
 }
 
+/// Lists the members whose binding by name the upgrade could not keep, with the remedy. Empty if there is none.
+fn former_nodes_text(former: &[(MemberName, EntryNode)]) -> String {
+    if former.is_empty() {
+        return String::new();
+    }
+    let mut text =
+        "\n\nThese members are no longer bound to the nodes that an older version found by name:".to_owned();
+    for (member, node) in former {
+        let cause = match (&node.owner, &node.lessee) {
+            (Some(_), _) => "the node has an owner",
+            (None, Some(_)) => "the node has a lessee",
+            (None, None) => "the member has another node by now",
+        };
+        text.push_str(&format!("\n  {member}  \"node\": \"{}\"  ({cause})", node.uuid));
+    }
+    text + "\nHolds and power locks on these nodes still count, but a failure gives them no fault entry.\n\
+            If a node is that server, add its \"node\" to the member's entry in the BMC map."
+}
+
+fn former_nodes_json(former: &[(MemberName, EntryNode)]) -> Value {
+    let row = |(member, node): &(MemberName, EntryNode)| json!({"member": member.as_str(), "node_uuid": node.uuid, "owner": node.owner, "lessee": node.lessee});
+    former.iter().map(row).collect()
+}
+
 fn status_json(status: &SchemaStatus) -> Value {
     json!({
         "found": status.current,
@@ -204,6 +256,7 @@ fn status_json(status: &SchemaStatus) -> Value {
         "usable": status.usable,
         "adopted": status.adopted,
         "backfill_due": status.backfill_due,
+        "altered_migration": status.altered,
     })
 }
 
@@ -297,6 +350,7 @@ mod tests {
             usable,
             adopted: false,
             backfill_due: false,
+            altered: None,
         };
         let text = |found, usable| status_text(&status(found, usable), "sqlite://a.db");
         assert!(text(3, true).contains("3 of 3: up to date"));

@@ -162,6 +162,7 @@ fn details_text(detail: &MemberDetail, health: Option<&impl ToString>) -> String
             "node",
             member.node_uuid.clone().or_else(|| Some(format!("none. {}", detail.node_remedy.as_ref()?))),
         ),
+        ("former node", detail.former_node_uuid.clone()),
     ])
 }
 

@@ -1,6 +1,9 @@
 //! Tests `apelora db upgrade|status|backfill` on SQLite.
 
+use apelora_store::Engine;
+
 use crate::command::{folder, run};
+use crate::failures::database::Database;
 
 #[test]
 fn a_schema_is_made_once_and_status_follows() {
@@ -79,4 +82,41 @@ fn a_restore_is_noted_and_a_database_that_is_none_is_not_made() {
     assert!(text.out.starts_with("Recorded. The proofs in the backup no longer count"), "{text:?}");
     let json = run(dir.path(), &[], &["db", "restored", "--format", "json"]).json();
     assert_eq!((&json["members"], &json["no_power_off_minutes"]), (&0.into(), &10.into()));
+}
+
+#[test]
+fn an_emptied_file_is_not_taken_for_a_new_installation_silently() {
+    let dir = folder();
+    let warns = |verb| {
+        let output = run(dir.path(), &[], &["db", verb]);
+        assert_eq!(output.code, 0, "{output:?}");
+        output.err.contains("WARN") && output.err.contains("sqlite://apelora.db exists but is empty")
+    };
+    assert!(!warns("upgrade"), "there was no file");
+    assert!(!warns("backfill"));
+    // `backfill` opens the database as a server does. `status` leaves a file that is no longer of 0 bytes.
+    for verbs in [&["upgrade"][..], &["backfill"], &["status", "backfill"]] {
+        std::fs::write(dir.path().join("apelora.db"), "").unwrap();
+        assert!(verbs.iter().any(|verb| warns(verb)), "{verbs:?}");
+    }
+}
+
+#[tokio::test]
+async fn upgrade_and_status_name_the_members_whose_binding_is_lost() {
+    let dir = folder();
+    let database = Database::new(Engine::Sqlite, dir.path()).await;
+    database.execute(include_str!("../../../../tests/released/f7d42e4b/database.sql")).await;
+    database.execute("UPDATE nodes SET owner = NULL WHERE name IN ('s1', 's2', 's3')").await;
+    let uuid = "d87b2466-43f4-4bac-8cc6-26f79f5a7b26";
+    for verb in ["upgrade", "status"] {
+        let text = run(dir.path(), &[], &["db", verb]).out;
+        assert!(
+            text.contains(&format!("by name:\n  s4  \"node\": \"{uuid}\"  (the node has an owner)\nHolds")),
+            "{text}"
+        );
+        let json = run(dir.path(), &[], &["db", verb, "--format", "json"]).json();
+        let lost =
+            serde_json::json!([{"member": "s4", "node_uuid": uuid, "owner": "platform", "lessee": null}]);
+        assert_eq!(json["former_nodes"], lost);
+    }
 }

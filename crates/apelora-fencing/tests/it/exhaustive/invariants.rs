@@ -43,7 +43,11 @@ impl Exploration {
         }
         let record_of = |s: &State, id: RecordId| s.store.records.iter().find(|r| r.id == id).cloned();
         match write {
-            Write::Observed(seen) if seen.iter().any(|o| matches!(o.state, ObservedMember::WasBack(_))) => {
+            Write::Observed(seen)
+                if seen.iter().any(|o| {
+                    matches!(o.state, ObservedMember::WasBack(_) | ObservedMember::Unwatched(_))
+                }) =>
+            {
                 s.reached |= goal_bit("was back unseen");
             }
             Write::Intent(intent) => {

@@ -317,7 +317,10 @@ impl Invariants {
                 self.check_proof(now, member, proof, site);
             }
             Write::Observed(seen) => {
-                let was_back = seen.iter().filter(|o| matches!(o.state, ObservedMember::WasBack(_))).count();
+                let was_back = seen
+                    .iter()
+                    .filter(|o| matches!(o.state, ObservedMember::WasBack(_) | ObservedMember::Unwatched(_)))
+                    .count();
                 (0..was_back).for_each(|_| self.count("was back unseen"));
             }
             _ => {}
@@ -333,6 +336,7 @@ impl Invariants {
                 AuditAction::Fenced => drop(self.proven.entry(row.member.clone()).or_insert(now)),
                 AuditAction::ProofWithdrawn => self.count(row.reason.map_or("no reason", ReasonCode::as_str)),
                 AuditAction::Returned => self.count("returned"),
+                AuditAction::ProofLapsed => self.count("lapsed"),
                 AuditAction::ConfirmedOff => self.count("confirmed"),
                 AuditAction::BmcDistrusted => self.count("distrusted"),
                 AuditAction::LocksTakenOver => self.count("a takeover was audited"),

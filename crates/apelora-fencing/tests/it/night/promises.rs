@@ -88,6 +88,7 @@ impl Watched {
                 is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
                 is_overdue: false,
                 node: Some("node"),
+                former_node: None,
                 is_in_maintenance: false,
             });
         let map = MapStatus {

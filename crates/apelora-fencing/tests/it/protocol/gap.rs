@@ -3,6 +3,7 @@
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
+use apelora_fencing::write::AuditAction;
 
 use super::rig::{Rig, START, power};
 
@@ -83,6 +84,23 @@ fn without_a_readable_heartbeat_only_the_leader_that_watched_relies_on_the_proof
     // Off readings a minute apart prove it off.
     assert_eq!(rig.call_times("send").len(), 1);
     assert!((90_000..100_000).contains(&(from - elected)), "{from}");
+}
+
+#[test]
+fn a_proof_without_a_stored_heartbeat_lapses_and_is_made_anew() {
+    let mut rig = fenced(|_| false);
+    let name = rig.names[0].clone();
+    rig.store.members.get_mut(&name).unwrap().heartbeat = None;
+    run_without_leader(&mut rig);
+    let (elected, audited) = (rig.now, rig.audit.len());
+    let from = may_recover_from(&mut rig, elected + 200_000).unwrap();
+    assert!(from - elected >= 60_000, "only after two Off readings a minute apart: {from}");
+    let actions = rig.audit[audited..].iter().map(|(_, row)| row.action);
+    let about_proofs: Vec<_> =
+        actions.filter(|action| ![AuditAction::BmcChecked, AuditAction::PowerOff].contains(action)).collect();
+    assert_eq!(about_proofs, [AuditAction::ProofLapsed, AuditAction::Fenced]);
+    assert_eq!(rig.call_times("send").len(), 1);
+    assert!(rig.store.members[&name].heartbeat.is_some(), "the next leader keeps this proof");
 }
 
 #[test]

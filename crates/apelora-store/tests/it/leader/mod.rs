@@ -16,4 +16,5 @@ mod shutdown;
 mod states;
 mod storm;
 mod takeover;
+mod upgraded;
 mod workers;

@@ -450,8 +450,10 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         assert!(is_fenced().await);
         let epoch = store.lease().await.unwrap().epoch;
 
-        assert_eq!(store.record_restore().await.unwrap(), 3);
+        assert_eq!(store.record_restore(&stamp()).await.unwrap(), 3);
         assert!(!is_fenced().await, "it may have come back since the backup");
+        let audited = lab.texts("SELECT summary FROM apelora_audit WHERE action = 'database.restored'").await;
+        assert!(matches!(&audited[..], [one] if one.ends_with("No longer proven off: dead.")), "{audited:?}");
         let deposed = leader.commit(watched("sent", 2)).await.result;
         assert_eq!(deposed, Err(CommitError::Deposed), "the worker was not stopped");
         let lease = store.lease().await.unwrap();
@@ -473,7 +475,7 @@ async fn after_a_restore_no_older_proof_counts_and_no_older_worker_leads() {
         let mut well = intent("well", 3, record_id());
         well.uuid = Some(uuid(5));
         commit(&next, Write::Intent(well)).await;
-        assert_eq!(store.record_restore().await.unwrap(), 3);
+        assert_eq!(store.record_restore(&stamp()).await.unwrap(), 3);
     })
     .await;
 }

@@ -95,6 +95,23 @@ impl Database {
         Store::connect(&config).await.unwrap()
     }
 
+    /// Runs one or more statements.
+    pub(crate) async fn execute(&self, statements: &str) {
+        match self.engine {
+            Engine::Sqlite => {
+                let mut conn = SqliteConnection::connect(&format!("{}?mode=rwc", self.url)).await.unwrap();
+                execute(&mut conn, statements).await;
+                conn.close().await.unwrap();
+            }
+            Engine::Postgres => {
+                execute(&mut PgConnection::connect(&self.url).await.unwrap(), statements).await;
+            }
+            Engine::MariaDb => {
+                execute(&mut MySqlConnection::connect(&self.url).await.unwrap(), statements).await;
+            }
+        }
+    }
+
     /// Locks the row of the power-off in progress, so that the worker cannot commit its next step. With
     /// SQLite, takes the write lock instead.
     pub(crate) async fn lock_open_record(&self) -> DatabaseLock {

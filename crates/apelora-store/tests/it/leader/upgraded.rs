@@ -1,0 +1,144 @@
+//! Tests what becomes of the bindings and `fault` entries of programs that found a member's node by name.
+
+use apelora_fencing::Write;
+use apelora_fencing::ids::MemberName;
+use apelora_fencing::write::{Observation, ObservedMember};
+use apelora_store::{Engine, Store};
+
+use super::rig::{commit, config, fail_member, lead, online, uuid, watched};
+use crate::lab::{Lab, add, on_engine, on_every_engine, operate, stamp, system};
+use crate::schema::ironic_schema;
+
+fn node(number: u8) -> String {
+    uuid(number).to_string()
+}
+
+/// Stores a node and an Online member of the same name. `projects` are the node's owner and lessee, in SQL.
+async fn namesakes(lab: &Lab, number: u8, name: &str, projects: &str) {
+    lab.sql(&format!(
+        "INSERT INTO nodes (uuid, name, owner, lessee, maintenance, conductor_group, created_at) \
+         VALUES ('{}', '{name}', {projects}, FALSE, '', '2026-01-02 00:00:00.000000'); \
+         INSERT INTO apelora_member (member, incarnation, online, distrusted, touched) VALUES ('{name}', 1, TRUE, FALSE, 1)",
+        node(number)
+    ))
+    .await;
+}
+
+async fn bindings(store: &Store) -> Vec<(String, String)> {
+    let nodes = store.member_nodes().await.unwrap().into_iter();
+    nodes.filter_map(|(member, own)| Some((member.to_string(), own.node?.uuid))).collect()
+}
+
+async fn reported(lab: &Lab) -> Vec<String> {
+    Store::former_nodes(&lab.config).await.unwrap().iter().map(|(member, _)| member.to_string()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting() {
+    on_every_engine(|lab| async move {
+        Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
+        namesakes(&lab, 1, "free", "NULL, NULL").await;
+        namesakes(&lab, 2, "leased", "NULL, 'shop'").await;
+        namesakes(&lab, 3, "owned", "'shop', NULL").await;
+        let store = lab.store().await;
+        assert_eq!(bindings(&store).await, [("free".to_owned(), node(1))]);
+        assert_eq!(reported(&lab).await, ["leased", "owned"]);
+
+        let leader = lead(&store).await;
+        let members = ["free", "leased", "owned"].map(MemberName::from).into();
+        let created = leader.ensure_nodes(&members).await.unwrap();
+        let names: Vec<_> = created.iter().filter_map(|node| node.name.as_deref()).collect();
+        assert_eq!(names, ["member-leased", "member-owned"]);
+        assert_eq!(reported(&lab).await, ["leased", "owned"]);
+        for number in 1..=3 {
+            operate(&store, &node(number), &add("power_lock", None), &system(), &stamp()).await.unwrap();
+        }
+        assert_eq!(store.members_in_maintenance(&members).await.unwrap(), members);
+        assert!(store.persisted(&config()).await.unwrap().members.values().all(|row| row.power_locked));
+
+        commit(&leader, Write::NodeBindings(vec![("owned".into(), Some(uuid(3).to_uuid()))])).await;
+        assert!(bindings(&store).await.contains(&("owned".to_owned(), node(3))));
+        assert_eq!(reported(&lab).await, ["leased"]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_binding_that_an_earlier_upgrade_lost_comes_back_unless_there_is_a_newer_one() {
+    for was_used_by_name in [true, false] {
+        on_every_engine(move |lab| async move {
+            Store::upgrade_to(&lab.config, Some(12)).await.unwrap();
+            for (number, name) in (1..).zip(["lost", "moved", "newer", "taken", "mapped"]) {
+                namesakes(&lab, number, name, "NULL, NULL").await;
+            }
+            let created = if was_used_by_name { "2026-01-01 00:00:00" } else { "2026-02-01 00:00:00" };
+            lab.sql(&format!(
+                "UPDATE apelora_migration SET applied_at = '{created}.000000' WHERE version < 6; \
+                 UPDATE apelora_migration SET applied_at = '2026-02-01 00:00:01.000000' WHERE version = 6; \
+                 UPDATE apelora_leader_lease SET cluster = 'c'; \
+                 UPDATE nodes SET created_at = '2026-03-01 00:00:00.000000' WHERE name = 'newer'; \
+                 UPDATE apelora_member SET hardware_uuid = '{}' WHERE member = 'lost'; \
+                 UPDATE apelora_member SET hardware_uuid = '{}' WHERE member = 'moved'; \
+                 UPDATE apelora_member SET node_uuid = '{}' WHERE member = 'mapped'",
+                node(9),
+                node(5),
+                node(4),
+            ))
+            .await;
+            let store = lab.store().await;
+            let mut expected = vec![("mapped".to_owned(), node(4)), ("moved".to_owned(), node(5))];
+            if was_used_by_name {
+                expected.insert(0, ("lost".to_owned(), node(1)));
+                assert_eq!(lead(&store).await.ensure_nodes(&["lost".into()].into()).await.unwrap(), []);
+            }
+            assert_eq!(bindings(&store).await, expected);
+            assert_eq!(reported(&lab).await, if was_used_by_name { vec!["moved"] } else { vec![] });
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_name_in_ironics_table_must_match_exactly() {
+    on_engine(Engine::MariaDb, |lab| async move {
+        lab.sql("ALTER DATABASE CHARACTER SET utf8mb3 COLLATE utf8mb3_general_ci").await;
+        lab.sql(&ironic_schema(lab.engine)).await;
+        lab.sql("INSERT INTO alembic_version VALUES ('9fb44677ef15')").await;
+        Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
+        namesakes(&lab, 1, "a", "NULL, NULL").await;
+        namesakes(&lab, 2, "b", "NULL, NULL").await;
+        lab.sql("UPDATE nodes SET name = 'B' WHERE name = 'b'").await;
+        assert_eq!(bindings(&lab.store().await).await, [("a".to_owned(), node(1))]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_fault_entry_outlives_a_lapsed_proof_and_ends_with_the_return() {
+    on_every_engine(|lab| async move {
+        Store::upgrade_to(&lab.config, Some(5)).await.unwrap();
+        namesakes(&lab, 1, "a", "NULL, NULL").await;
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        fail_member(&leader, "a").await;
+        commit(&leader, watched("a", 1)).await;
+        let faulty = async || lab.texts("SELECT name FROM nodes WHERE fault IS NOT NULL").await;
+
+        let unwatched = Observation { member: "a".into(), state: ObservedMember::Unwatched(None) };
+        commit(&leader, Write::Observed(vec![unwatched])).await;
+        assert!(!store.stored_members().await.unwrap()[0].row.is_proven_off());
+        assert_eq!(faulty().await, ["a"]);
+        let actions =
+            lab.texts("SELECT action FROM apelora_audit WHERE action LIKE 'cluster.%' ORDER BY seq").await;
+        assert_eq!(actions, ["cluster.member.fenced", "cluster.member.proof_lapsed"]);
+
+        // The member gets another node before it is proven off again.
+        lab.sql("UPDATE nodes SET owner = 'shop'").await;
+        assert_eq!(leader.ensure_nodes(&["a".into()].into()).await.unwrap().len(), 1);
+        commit(&leader, watched("a", 2)).await;
+        assert_eq!(faulty().await, ["a"]);
+        commit(&leader, online("a")).await;
+        assert_eq!(faulty().await, [""; 0]);
+    })
+    .await;
+}
