@@ -229,37 +229,45 @@ impl Client {
     }
 
     /// Reads all pages of a list.
-    ///
-    /// The client builds each page's URL from `query` instead of following the server's `next` link.
     pub(crate) async fn pages<P: Page>(
         &self,
         path: &str,
         query: &Query,
     ) -> Result<Vec<P::Item>, ClientError> {
-        let maintenance = if P::HAS_ENTRIES { self.maintenance_version().await? } else { None };
-        let mut items: Vec<P::Item> = Vec::new();
-        loop {
-            let mut query = query.clone();
-            query.push("limit", &PAGE_SIZE.to_string());
-            if let Some(last) = items.last() {
-                let marker =
-                    P::marker(last).ok_or_else(|| ClientError::Answer("an item without uuid".to_owned()))?;
-                query.push("marker", marker);
-            }
-            let call = ApiCall::new(Method::Get, format!("{path}{}", query.as_str()));
-            let (page, has_next) = decode::<P>(&self.send(&call, maintenance).await?)?.into_parts();
-            // Stops if the server ignores the marker. Otherwise the loop would never end.
-            if let (Some(previous), Some(current)) = (items.last(), page.last())
-                && P::marker(previous) == P::marker(current)
-            {
-                return Err(ClientError::Answer("the same page twice".to_owned()));
-            }
-            let done = page.is_empty() || !has_next;
+        let (mut items, mut marker) = self.page::<P>(path, query, None).await?;
+        while let Some(last) = marker {
+            let (page, next) = self.page::<P>(path, query, Some(&last)).await?;
             items.extend(page);
-            if done {
-                return Ok(items);
-            }
+            marker = next;
         }
+        Ok(items)
+    }
+
+    /// Reads the page of a list that follows `marker`. Also returns the next marker, if there may be more items.
+    ///
+    /// The client builds each page's URL from `query` instead of following the server's `next` link.
+    pub(crate) async fn page<P: Page>(
+        &self,
+        path: &str,
+        query: &Query,
+        marker: Option<&str>,
+    ) -> Result<(Vec<P::Item>, Option<String>), ClientError> {
+        let maintenance = if P::HAS_ENTRIES { self.maintenance_version().await? } else { None };
+        let mut query = query.clone();
+        query.push("limit", &PAGE_SIZE.to_string());
+        if let Some(marker) = marker {
+            query.push("marker", marker);
+        }
+        let call = ApiCall::new(Method::Get, format!("{path}{}", query.as_str()));
+        let (items, has_next) = decode::<P>(&self.send(&call, maintenance).await?)?.into_parts();
+        let Some(last) = items.last().map(P::marker) else { return Ok((items, None)) };
+        // A server that ignores the marker would make the list endless.
+        if marker.is_some() && last == marker {
+            return Err(ClientError::Answer("the same page twice".to_owned()));
+        }
+        let without_uuid = || ClientError::Answer("an item without uuid".to_owned());
+        let next = has_next.then(|| last.map(str::to_owned).ok_or_else(without_uuid)).transpose()?;
+        Ok((items, next))
     }
 
     /// Sends a GET request and parses the JSON answer.

@@ -49,6 +49,25 @@ pub struct NodeSearch {
     pub fields: Vec<String>,
 }
 
+impl NodeSearch {
+    fn query(&self) -> Query {
+        let mut fields = self.fields.clone();
+        let all_fields = fields.is_empty();
+        // The uuid is the marker for the next page.
+        if !fields.iter().any(|name| name == "uuid") {
+            fields.insert(0, "uuid".to_owned());
+        }
+        let fields = fields.join(",");
+        Query::new([
+            if all_fields { ("detail", Some("True")) } else { ("fields", Some(fields.as_str())) },
+            ("maintenance", self.maintenance.map(|flag| if flag { "True" } else { "False" })),
+            ("owner", self.owner.as_deref()),
+            ("lessee", self.lessee.as_deref()),
+            ("fault", self.fault.as_deref()),
+        ])
+    }
+}
+
 /// An operation of a JSON patch (RFC 6902) on a node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "op", rename_all = "lowercase")]
@@ -88,21 +107,17 @@ impl Page for NodesPage {
 impl Client {
     /// Reads the nodes that the caller may see.
     pub async fn nodes(&self, search: &NodeSearch) -> Result<Vec<Node>, ClientError> {
-        let mut fields = search.fields.clone();
-        let all_fields = fields.is_empty();
-        // The uuid is the marker for the next page.
-        if !fields.iter().any(|name| name == "uuid") {
-            fields.insert(0, "uuid".to_owned());
-        }
-        let fields = fields.join(",");
-        let query = Query::new([
-            if all_fields { ("detail", Some("True")) } else { ("fields", Some(fields.as_str())) },
-            ("maintenance", search.maintenance.map(|flag| if flag { "True" } else { "False" })),
-            ("owner", search.owner.as_deref()),
-            ("lessee", search.lessee.as_deref()),
-            ("fault", search.fault.as_deref()),
-        ]);
-        self.pages::<NodesPage>("/v1/nodes", &query).await
+        self.pages::<NodesPage>("/v1/nodes", &search.query()).await
+    }
+
+    /// Reads the page of [`nodes`](Self::nodes) that follows `marker`. Also returns the next marker, if there may be
+    /// more nodes.
+    pub async fn node_page(
+        &self,
+        search: &NodeSearch,
+        marker: Option<&str>,
+    ) -> Result<(Vec<Node>, Option<String>), ClientError> {
+        self.page::<NodesPage>("/v1/nodes", &search.query(), marker).await
     }
 
     /// Reads a node by its name or uuid.

@@ -8,7 +8,7 @@
 //!
 //! The output is one line of JSON per decision.
 
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, Read as _, Write};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ use crate::limits::Limits;
 use crate::reason::ReasonCode;
 use crate::stored_rows::ProofKind;
 
-/// The maximum size of a multi-line JSON document in the input, in bytes.
+/// The maximum size of a JSON document in the input, in bytes.
 const MAX_BYTES: usize = 4 << 20;
 
 /// Why a replay stopped.
@@ -50,7 +50,9 @@ pub enum ReplayError {
         problem: String,
     },
     /// A document is too large.
-    #[error("line {line}: the document is larger than {MAX_BYTES} bytes; give one snapshot a line")]
+    #[error(
+        "line {line}: the document is larger than the limit of {MAX_BYTES} bytes; give one snapshot a line"
+    )]
     TooLarge {
         /// The line on which the document starts.
         line: usize,
@@ -251,35 +253,62 @@ impl<'a> MemberLine<'a> {
 /// # Errors
 /// Fails at the first document that is neither a [`World`] nor a test case. The error names the line and the
 /// field. The results for earlier documents have already been written by then.
-pub fn replay(input: impl BufRead, output: impl Write) -> Result<ReplaySummary, ReplayError> {
+pub fn replay(mut input: impl BufRead, output: impl Write) -> Result<ReplaySummary, ReplayError> {
     let mut replay = Replayer { output, summary: ReplaySummary::default() };
-    let mut document = String::new();
-    let mut first_line = 1;
-    for (i, text) in input.lines().enumerate() {
-        let line = i + 1;
-        let text = text.map_err(|source| ReplayError::Io { line, source })?;
-        if document.is_empty() {
-            first_line = line;
+    let mut document = Vec::new();
+    let (mut line, mut first_line, mut open_brackets, mut parsed_len) = (0, 1, 0, 0);
+    loop {
+        line += 1;
+        let start = document.len();
+        if start == 0 {
+            (first_line, open_brackets, parsed_len) = (line, 0, 0);
         }
-        document.push_str(&text);
-        document.push('\n');
-        if document.trim().is_empty() {
+        let mut room = input.by_ref().take((MAX_BYTES + 1 - start) as u64);
+        let is_end =
+            room.read_until(b'\n', &mut document).map_err(|source| ReplayError::Io { line, source })? == 0;
+        if document.len() > MAX_BYTES {
+            return Err(ReplayError::TooLarge { line: first_line });
+        }
+        if document.iter().all(u8::is_ascii_whitespace) {
+            if is_end {
+                return Ok(replay.summary);
+            }
             document.clear();
             continue;
         }
-        match serde_json::from_str::<&RawValue>(&document) {
+        // Parsing after every line would take quadratic time. While brackets are open, it only serves to find a
+        // syntax error early.
+        open_brackets += bracket_balance(&document[start..]);
+        if open_brackets > 0 && document.len() < 2 * parsed_len && !is_end {
+            continue;
+        }
+        parsed_len = document.len();
+        match serde_json::from_slice::<&RawValue>(&document) {
             Ok(raw) => replay.replay_document(first_line, raw)?,
-            Err(e) if e.is_eof() && document.len() <= MAX_BYTES => continue,
-            Err(e) if e.is_eof() => return Err(ReplayError::TooLarge { line: first_line }),
-            Err(e) => return Err(document_error(first_line, &".", &e)),
+            Err(e) if !e.is_eof() => return Err(document_error(first_line, &".", &e)),
+            Err(_) if is_end => {
+                return Err(document_error(first_line, &".", &"the document is not complete"));
+            }
+            Err(_) => continue,
         }
         document.clear();
     }
-    if document.is_empty() {
-        Ok(replay.summary)
-    } else {
-        Err(document_error(first_line, &".", &"the document is not complete"))
+}
+
+/// Returns how many more brackets a line of JSON opens than it closes. No JSON string spans lines.
+fn bracket_balance(line: &[u8]) -> isize {
+    let (mut balance, mut in_string, mut escaped) = (0, false, false);
+    for byte in line {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => in_string = !in_string,
+            b'[' | b'{' if !in_string => balance += 1,
+            b']' | b'}' if !in_string => balance -= 1,
+            _ => {}
+        }
     }
+    balance
 }
 
 fn document_error(line: usize, field: &impl ToString, problem: &impl ToString) -> ReplayError {

@@ -5,6 +5,10 @@ use std::io::{self, IsTerminal as _, Write as _};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::command_error::CommandError;
+use crate::input;
+
+/// Maximum size of an answer or a secret in bytes.
+pub(crate) const ANSWER_MAX: u64 = 64 << 10;
 
 /// Returns the `--reason` argument, or prompts the user with `question` if it is missing.
 pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String, CommandError> {
@@ -25,25 +29,27 @@ pub(crate) fn ask(question: &str) -> Result<String, CommandError> {
     let mut out = io::stderr().lock();
     write!(out, "{question} ")?;
     out.flush()?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
+    Ok(read_line()?.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+fn read_line() -> Result<String, CommandError> {
+    input::read_line(io::stdin().lock(), ANSWER_MAX)
+        .map_err(|error| CommandError::usage(format_args!("standard input: {error}")))
 }
 
 /// Reads one line with a secret from standard input. A terminal shows `label`, and does not echo the answer.
 pub(crate) fn secret(label: &str) -> Result<String, CommandError> {
     let stdin = io::stdin();
-    let mut line = String::new();
-    if let Ok(normal) = tcgetattr(&stdin) {
+    let line = if let Ok(normal) = tcgetattr(&stdin) {
         let mut silent = normal.clone();
         silent.local_modes = (normal.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
         tcsetattr(&stdin, OptionalActions::Now, &silent).map_err(io::Error::from)?;
         let answer = ask(&format!("{label} (not shown):"));
         tcsetattr(&stdin, OptionalActions::Now, &normal).map_err(io::Error::from)?;
-        line = answer?;
+        answer?
     } else {
-        stdin.read_line(&mut line)?;
-    }
+        read_line()?
+    };
     match line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
         "" => {
             Err(CommandError::usage(format!("standard input has no line with the {}", label.to_lowercase())))

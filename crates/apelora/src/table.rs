@@ -23,20 +23,29 @@ pub(crate) enum Fit {
 /// A table with one row per item. All cells are escaped, so they may contain untrusted text.
 #[derive(Debug, Clone)]
 pub(crate) struct Table<'a, T> {
-    header: Row,
+    headings: Vec<String>,
     fits: Vec<Fit>,
     rows: Vec<(&'a T, Vec<String>)>,
+}
+
+/// What the pages of one table share, if they are formatted one after the other.
+#[derive(Debug, Default)]
+pub(crate) struct LongTable {
+    /// If true, a column that is empty on this page may have values on another, and must not be left out.
+    pub(crate) has_several_pages: bool,
+    /// The width of each column's widest cell so far. Empty before the first page.
+    widths: Vec<u16>,
 }
 
 impl<'a, T> Table<'a, T> {
     pub(crate) fn new(items: &'a [T]) -> Self {
         let rows = items.iter().map(|item| (item, Vec::new())).collect();
-        Self { header: Row::new(), fits: Vec::new(), rows }
+        Self { headings: Vec::new(), fits: Vec::new(), rows }
     }
 
     /// Adds a column. `value` returns the cell of an item. An empty cell is shown as a dash.
     pub(crate) fn column<V: ToString>(mut self, heading: &str, fit: Fit, value: impl Fn(&'a T) -> V) -> Self {
-        self.header.add_cell(heading.into());
+        self.headings.push(heading.to_owned());
         self.fits.push(fit);
         for (item, cells) in &mut self.rows {
             cells.push(cell(&value(item).to_string()));
@@ -75,11 +84,27 @@ impl<'a, T> Table<'a, T> {
     }
 
     /// Formats the table. `max_width` is the width of the terminal, if there is one.
-    pub(crate) fn render(mut self, max_width: Option<usize>) -> String {
-        self.header.max_height(1);
+    pub(crate) fn render(self, max_width: Option<usize>) -> String {
+        self.render_page(&mut LongTable::default(), max_width)
+    }
+
+    /// Formats the next page of a table. Only the first has the headings. Columns widen, and never narrow again.
+    pub(crate) fn render_page(mut self, pages: &mut LongTable, max_width: Option<usize>) -> String {
+        let is_first = pages.widths.is_empty();
+        // On later pages, the header only keeps the columns wide, and is cut off afterwards.
+        for (heading, width) in self.headings.iter_mut().zip(&pages.widths) {
+            *heading = "-".repeat(usize::from(*width));
+        }
+        let mut header = Row::from(self.headings);
+        header.max_height(1);
         let mut table = comfy_table::Table::new();
-        table.set_header(self.header).add_rows(self.rows.into_iter().map(|(_, cells)| cells));
-        layout(table, &self.fits, GAP, max_width)
+        table.set_header(header).add_rows(self.rows.into_iter().map(|(_, cells)| cells));
+        pages.widths = table.column_max_content_widths();
+        let mut text = layout(table, &self.fits, GAP, max_width);
+        if !is_first {
+            text.drain(..text.find('\n').map_or(text.len(), |end| end + 1));
+        }
+        text
     }
 }
 
@@ -192,5 +217,22 @@ mod tests {
             render_fields([("because", value), ("id", "1".to_owned())], Some(24)),
             "because  The member is\n         proven off.\nid       1"
         );
+    }
+
+    #[test]
+    fn later_pages_keep_the_columns_and_have_no_headings() {
+        for max_width in [None, Some(20)] {
+            let mut pages = LongTable::default();
+            let texts = ["rack1-n1", "n2", "rack10-n300", "n4"].map(|name| {
+                Table::new(&[name])
+                    .column("Name", Fit::Full, |name| name)
+                    .column("State", Fit::Truncate, |_| "on")
+                    .render_page(&mut pages, max_width)
+            });
+            assert_eq!(
+                texts,
+                ["Name      State\nrack1-n1  on", "n2        on", "rack10-n300  on", "n4           on"]
+            );
+        }
     }
 }

@@ -70,3 +70,27 @@ fn errors_name_line_and_field() {
     );
     assert!(run(&vectors).0.unwrap_err().to_string().contains("`input.offline_for_s`"));
 }
+
+#[test]
+fn an_endless_document_is_refused_with_and_without_line_breaks() {
+    use std::io::{self, Read as _};
+    for filler in [b' ', b'\n', b'1'] {
+        let input = io::BufReader::new(b"\n[".chain(io::repeat(filler)));
+        let error = replay(input, io::sink()).unwrap_err().to_string();
+        assert!(
+            error.starts_with("line 2: the document is larger than the limit of 4194304 bytes"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn brackets_in_a_string_do_not_join_documents() {
+    let file: serde_json::Value =
+        serde_json::from_str(&crate::data::text("fencing/guard-vectors.json")).unwrap();
+    let mut case = file["cases"][0].clone();
+    case["name"] = r#"a "{[ \"#.into();
+    let (result, out) = run(&format!("{case:#}\n{case}\n{case:#}"));
+    assert_eq!(result.unwrap().worlds, 3);
+    assert_eq!(out[2]["name"], case["name"]);
+}

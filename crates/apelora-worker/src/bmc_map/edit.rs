@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
@@ -60,9 +60,19 @@ pub fn update_file<E: From<io::Error>>(
     // Resolve symlinks, so that the target is replaced and not the link.
     let target = path.canonicalize().map_err(with_path)?;
     let old = open_locked(&target).map_err(with_path)?;
-    let before = fs::read(&target).map_err(with_path)?;
+    let before = read(&target).map_err(with_path)?;
     let after = change(&before)?;
     Ok(replace(&target, &old, &before, &after).map_err(with_path)?)
+}
+
+/// Reads a file that is not larger than a BMC map may be.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(super::MAX_READ_BYTES).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 == super::MAX_READ_BYTES {
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 4 MiB"));
+    }
+    Ok(bytes)
 }
 
 /// Replaces the file's content with `after`. Fails if the content no longer equals `before`.
@@ -73,7 +83,7 @@ fn replace(path: &Path, old: &File, before: &[u8], after: &[u8]) -> io::Result<(
     let new = path.with_file_name(format!(".{name}.new"));
     let written = write_new(&new, &old.metadata()?, after).and_then(|()| {
         // Text editors ignore the lock, so check that the file is unchanged.
-        if fs::read(path)? != before {
+        if read(path)? != before {
             return Err(io::Error::other("somebody changed it just now; try again"));
         }
         fs::rename(&new, path)
@@ -202,5 +212,14 @@ mod tests {
             }
         });
         assert_eq!(fs::read(&path).unwrap().len(), 40);
+    }
+
+    #[test]
+    fn a_file_beyond_the_limit_is_left_alone() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(5 << 20).unwrap();
+        let refused = update_file::<io::Error>(file.path(), |old| Ok(old.to_vec())).unwrap_err();
+        assert!(refused.to_string().ends_with("it is larger than 4 MiB"), "{refused}");
+        assert_eq!(fs::metadata(file.path()).unwrap().len(), 5 << 20);
     }
 }

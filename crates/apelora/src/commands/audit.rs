@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 
 use apelora_client::api::AuditRow;
-use apelora_client::{AuditCursor, AuditSearch, AuditTextFormat, Client, ClientError};
+use apelora_client::{AuditCursor, AuditSearch, AuditTextFormat, Client};
 use apelora_fencing::write::{AuditAction, RecordOutcome};
 
 use super::{api_client, entry_text};
 use crate::cli::{AuditCommand, AuditListArgs, AuditOutputFormat, ClientArgs, OutputArgs};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
-use crate::output::{Format, print, print_raw, terminal_width};
+use crate::long_list;
+use crate::output::{Format, print_raw, terminal_width};
 use crate::printable::{printable, whole_seconds};
 use crate::system::single_thread_runtime;
-use crate::table::{Fit, Table};
+use crate::table::{Fit, LongTable, Table};
 
 /// On a narrower terminal, the table omits the codes of action and reason to make room for the summary.
 const WIDE_TERMINAL: usize = 160;
@@ -50,35 +51,27 @@ pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Com
     let (client, _) =
         api_client::create(ClientArgs { config, output: OutputArgs { format: Format::Text } }, environment)?;
     match format {
-        AuditOutputFormat::Text => {
-            print(Format::Text, &table(&fetch_rows(&client, &filter, limit)?, terminal_width()), &())
-        }
-        AuditOutputFormat::Json => print(Format::Json, "", &fetch_rows(&client, &filter, limit)?),
+        AuditOutputFormat::Text => print_rows(&client, &filter, Format::Text, limit),
+        AuditOutputFormat::Json => print_rows(&client, &filter, Format::Json, limit),
         AuditOutputFormat::Jsonl => stream(&client, &filter, AuditTextFormat::Lines, limit),
         AuditOutputFormat::Csv => stream(&client, &filter, AuditTextFormat::Csv, limit),
     }
 }
 
-/// Reads all rows, page by page.
-fn fetch_rows(
+/// Prints the rows as a table or as a JSON array.
+fn print_rows(
     client: &Client,
     filter: &AuditSearch,
+    format: Format,
     limit: Option<u32>,
-) -> Result<Vec<AuditRow>, CommandError> {
-    api_client::block_on(async {
-        let mut rows: Vec<AuditRow> = Vec::new();
-        let mut remaining = limit;
-        let mut cursor = AuditCursor::default();
-        loop {
-            let page = client.audit(filter, &cursor, remaining).await?;
-            remaining = remaining.map(|remaining| remaining.saturating_sub(saturating_u32(page.rows.len())));
-            rows.extend(page.rows);
-            match page.next {
-                Some(next) if remaining != Some(0) => cursor = next,
-                _ => return Ok::<_, ClientError>(rows),
-            }
-        }
-    })
+) -> Result<(), CommandError> {
+    let mut remaining = limit;
+    let fetch = async |cursor: Option<AuditCursor>| {
+        let page = client.audit(filter, &cursor.unwrap_or_default(), remaining).await?;
+        remaining = remaining.map(|remaining| remaining.saturating_sub(saturating_u32(page.rows.len())));
+        Ok((page.rows, page.next.filter(|_| remaining != Some(0))))
+    };
+    long_list::print(format, fetch, |rows, pages| table(rows, pages, terminal_width()))
 }
 
 /// Prints each page of audit rows as soon as it arrives. The CSV headings are printed once.
@@ -90,11 +83,12 @@ fn stream(
 ) -> Result<(), CommandError> {
     let mut remaining = limit;
     let mut cursor = AuditCursor::default();
-    let mut first = true;
+    let (mut first, mut printed) = (true, 0);
     // All pages share a runtime, because a connection cannot outlive the runtime that created it.
     let runtime = single_thread_runtime()?;
     loop {
-        let page = runtime.block_on(client.audit_text(filter, format, &cursor, remaining))?;
+        let page = runtime.block_on(client.audit_text(filter, format, &cursor, remaining));
+        let page = page.map_err(|error| long_list::incomplete(printed, error))?;
         let (headings, body) = match format {
             AuditTextFormat::Lines => ("", page.rows.as_str()),
             AuditTextFormat::Csv => {
@@ -103,7 +97,9 @@ fn stream(
         };
         print_raw(&escape_for_terminal(if first { page.rows.as_str() } else { body }))?;
         first = false;
-        remaining = remaining.map(|remaining| remaining.saturating_sub(count_rows(format, headings, body)));
+        let count = count_rows(format, headings, body);
+        printed += count as usize;
+        remaining = remaining.map(|remaining| remaining.saturating_sub(count));
         match page.next {
             Some(next) if remaining != Some(0) => cursor = next,
             _ => return Ok(()),
@@ -144,7 +140,8 @@ fn escape_for_terminal(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn table(rows: &[AuditRow], width: Option<usize>) -> String {
+/// Formats one page of the table. Repeats are merged within the page.
+fn table(rows: &[AuditRow], pages: &mut LongTable, width: Option<usize>) -> String {
     let runs = merge_repeats(rows);
     if width.is_some_and(|width| width < WIDE_TERMINAL) {
         return Table::new(&runs)
@@ -153,18 +150,21 @@ fn table(rows: &[AuditRow], width: Option<usize>) -> String {
             })
             .optional("About", Fit::Full, RowRun::subject)
             .column("What", Fit::Wrap, RowRun::full_summary)
-            .render(width);
+            .render_page(pages, width);
     }
-    Table::new(&runs)
+    let mut table = Table::new(&runs)
         .column("When", Fit::Full, |run| whole_seconds(&run.row.at))
         .column("Action", Fit::Full, |run| &run.row.action)
         .column("Outcome", Fit::Full, |run| &run.row.outcome)
-        .optional("Reason", Fit::Wrap, |run| run.row.reason_code.clone().or_else(|| run.hold_reason()))
-        .if_any("Reference", Fit::Truncate, |run| run.row.entry_field("reference"))
+        .optional("Reason", Fit::Wrap, |run| run.row.reason_code.clone().or_else(|| run.hold_reason()));
+    if pages.has_several_pages || rows.iter().any(|row| row.entry_field("reference").is_some()) {
+        table = table.optional("Reference", Fit::Truncate, |run| run.row.entry_field("reference"));
+    }
+    table
         .optional("Member or node", Fit::Full, RowRun::subject)
         .column("Who", Fit::Truncate, |run| &run.row.user)
         .column("Summary", Fit::Wrap, RowRun::summary)
-        .render(width)
+        .render_page(pages, width)
 }
 
 /// A group of `count` repeated audit rows. `row` is the oldest and `last` the newest.
@@ -272,7 +272,7 @@ mod tests {
         ];
         let counts: Vec<_> = merge_repeats(&rows).iter().map(|repeated| repeated.count).collect();
         assert_eq!(counts, [3, 1, 1, 1, 1, 1]);
-        let text = table(&rows, None);
+        let text = table(&rows, &mut LongTable::default(), None);
         assert!(text.contains("3 times until 2026-11-30T02:04:00+00:00: s4 is not switched off."), "{text}");
 
         let newest_first: Vec<_> = rows.into_iter().rev().collect();

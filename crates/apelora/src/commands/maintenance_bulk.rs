@@ -1,7 +1,6 @@
 //! Changes the maintenance entries of many nodes, one node after the other.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 
@@ -12,11 +11,14 @@ use serde::Serialize;
 use super::{api_client, node};
 use crate::cli::{NodeFilterArgs, NodeSelectionArgs};
 use crate::command_error::CommandError;
+use crate::input;
 use crate::output::{Format, print, terminal_width};
 use crate::table::{Fit, Table};
 
 /// On a narrower terminal, the table omits the UUIDs of the entries to make room for the details.
 const WIDE_TERMINAL: usize = 130;
+/// Maximum size of the list of `--nodes-from` in bytes. It has room for 200,000 UUIDs.
+const NODE_FILE_MAX: u64 = 8 << 20;
 
 /// The outcome of a change for one node. The summary line lists the outcomes in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -124,8 +126,8 @@ pub(super) fn names_query(filter: NodeFilterArgs) -> NodeSearch {
 /// Reads one node name or UUID per line, skipping `#` comments. The file `-` is standard input.
 fn read_node_file(file: &Path) -> Result<Vec<String>, CommandError> {
     let text = match file.as_os_str() == "-" {
-        true => io::read_to_string(io::stdin()),
-        false => fs::read_to_string(file),
+        true => input::read_text(io::stdin(), NODE_FILE_MAX),
+        false => input::read_file(file, NODE_FILE_MAX),
     };
     let text =
         text.map_err(|error| CommandError::usage(format_args!("--nodes-from: {}: {error}", file.display())))?;

@@ -12,11 +12,12 @@ use crate::cli::{
 };
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, openstack_env};
+use crate::long_list;
 use crate::output::{Format, print, terminal_width};
 use crate::printable::printable;
 use crate::prompt;
 use crate::system::single_thread_runtime;
-use crate::table::{Fit, Table, render_fields};
+use crate::table::{Fit, LongTable, Table, render_fields};
 
 /// The fields that `node list` shows by default.
 const DEFAULT_FIELDS: [&str; 7] =
@@ -40,9 +41,16 @@ fn list(args: NodeListArgs, environment: EnvVars) -> Result<(), CommandError> {
     let fields = if has_fields { args.fields.clone() } else { DEFAULT_FIELDS.map(str::to_owned).to_vec() };
     let query = query(args.filter, fields);
     let (client, format) = api_client::create(args.common, environment)?;
-    let nodes = api_client::block_on(client.nodes(&query))?;
-    let text = if has_fields { field_table(&nodes, &args.fields) } else { default_table(&nodes) };
-    print(format, &text, &nodes)
+    let fetch = async |marker: Option<String>| client.node_page(&query, marker.as_deref()).await;
+    long_list::print(format, fetch, |nodes, pages| {
+        let width = terminal_width();
+        let table = match width {
+            _ if has_fields => field_table(nodes, &args.fields),
+            Some(..WIDE_TERMINAL) => narrow_table(nodes, pages),
+            _ => wide_table(nodes),
+        };
+        table.render_page(pages, width)
+    })
 }
 
 /// Builds a query that fetches `fields` of the nodes that match `filter`.
@@ -52,11 +60,7 @@ pub(super) fn query(filter: NodeFilterArgs, fields: Vec<String>) -> NodeSearch {
     NodeSearch { maintenance, owner, lessee, fault, fields }
 }
 
-fn default_table(nodes: &[Node]) -> String {
-    let width = terminal_width();
-    if width.is_some_and(|width| width < WIDE_TERMINAL) {
-        return narrow_table(nodes).render(width);
-    }
+fn wide_table(nodes: &[Node]) -> Table<'_, Node> {
     Table::new(nodes)
         .optional("UUID", Fit::Full, |node| node.text("uuid"))
         .optional("Name", Fit::Full, |node| node.text("name"))
@@ -64,16 +68,15 @@ fn default_table(nodes: &[Node]) -> String {
         .optional("Maintenance", Fit::Truncate, maintenance_reason)
         .optional("Owner", Fit::Truncate, |node| node.text("owner"))
         .optional("Lessee", Fit::Truncate, |node| node.text("lessee"))
-        .render(width)
 }
 
-/// Builds a table with whole reasons. Owner and lessee get a column only if some node has one.
-fn narrow_table(nodes: &[Node]) -> Table<'_, Node> {
+/// Builds a table with whole reasons. Owner and lessee get a column only if some node may have one.
+fn narrow_table<'a>(nodes: &'a [Node], pages: &LongTable) -> Table<'a, Node> {
     let mut table = Table::new(nodes)
         .optional("Node", Fit::Full, |node| node.text("name").or_else(|| node.text("uuid")))
         .optional("State", Fit::Full, |node| node.text("provision_state"));
     for (heading, field) in [("Owner", "owner"), ("Lessee", "lessee")] {
-        if nodes.iter().any(|node| node.text(field).is_some()) {
+        if pages.has_several_pages || nodes.iter().any(|node| node.text(field).is_some()) {
             table = table.optional(heading, Fit::Truncate, |node| node.text(field).map(shorten_project));
         }
     }
@@ -94,13 +97,13 @@ fn maintenance_reason(node: &Node) -> Option<&str> {
     node.maintenance().then_some(reason.unwrap_or("(no reason given)"))
 }
 
-fn field_table(nodes: &[Node], names: &[String]) -> String {
+fn field_table<'a>(nodes: &'a [Node], names: &[String]) -> Table<'a, Node> {
     let mut table = Table::new(nodes);
     for name in names {
         let fit = if name == "uuid" { Fit::Full } else { Fit::Truncate };
         table = table.optional(name, fit, |node| node.field(name).map(display_value));
     }
-    table.render(terminal_width())
+    table
 }
 
 /// Formats a value for one cell: strings unchanged, everything else as JSON.

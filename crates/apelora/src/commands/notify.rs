@@ -88,7 +88,7 @@ fn read_secret(file: &Path, option: &str, label: &str) -> Result<String, Command
         return prompt::secret(label);
     }
     // The path is not repeated: it may be the secret itself, given by mistake.
-    let text = std::fs::read_to_string(file)
+    let text = crate::input::read_file(file, prompt::ANSWER_MAX)
         .map_err(|error| CommandError::usage(format!("{option}: the file cannot be read: {error}")))?;
     Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
 }

@@ -11,6 +11,9 @@ use apelora_store::DatabaseUrl;
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
 
+/// Maximum size of the configuration file in bytes.
+const FILE_MAX: u64 = 1 << 20;
+
 /// The configuration of a process, or a part of it.
 pub(crate) trait Configuration: Sized {
     /// The settings that are read, in the order of the command help.
@@ -107,7 +110,7 @@ impl RawValues {
 
     fn read_file(&mut self, specs: &[&'static SettingSpec], path: &Path) -> Result<(), UsageError> {
         let path_name = path.display();
-        let text = std::fs::read_to_string(path).map_err(|e| {
+        let text = crate::input::read_file(path, FILE_MAX).map_err(|e| {
             UsageError::new(format_args!(
                 "configuration file {path_name}: {e}; give the path of a readable TOML file"
             ))

@@ -3,6 +3,7 @@
 // Test helpers may panic, just like tests.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod accounts;
 mod adopt;
 mod bmc;
 mod cluster;
@@ -21,6 +22,8 @@ mod fence;
 mod graph;
 mod holds;
 mod lease;
+mod limits;
+mod long_lists;
 mod maintenance;
 mod members;
 mod move_back;
