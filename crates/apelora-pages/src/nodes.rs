@@ -63,6 +63,7 @@ impl NodesQuery {
         let pairs = [
             ("fields", FIELDS),
             ("sort_key", "name"),
+            ("include_children", "true"),
             ("limit", &limit),
             ("maintenance", &self.maintenance),
             ("marker", marker),

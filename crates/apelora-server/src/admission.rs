@@ -51,6 +51,12 @@ impl Admission {
         }
     }
 
+    /// Creates the admission that pages pass first. It has a quarter of the slots, and a queue of the same length.
+    pub(crate) fn for_pages(&self) -> Self {
+        let (in_flight, queued) = (self.slot_count as usize / 4, self.queue_max);
+        Self::new(&ServerLimits { in_flight, queued, queue_wait: self.wait_max, ..ServerLimits::default() })
+    }
+
     /// Waits until the request may run. It counts as running until the returned value is dropped.
     pub(crate) async fn acquire(&self) -> Result<OwnedSemaphorePermit, Rejection> {
         if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {

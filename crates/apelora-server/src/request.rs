@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use apelora_store::NodeFilter;
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
@@ -36,6 +37,8 @@ pub(crate) struct BufferedRequest {
     pub(crate) uri: Uri,
     pub(crate) headers: HeaderMap,
     body: Bytes,
+    /// Further conditions for `GET /v1/nodes`, which has no parameters for them. Only a page's internal request has any.
+    pub(crate) node_filters: Vec<NodeFilter>,
 }
 
 /// A request with its caller and the negotiated version.
@@ -80,7 +83,7 @@ impl AuthenticatedRequest {
         Ok(Self {
             caller: self.caller.clone(),
             accept: Accept::from_headers(&headers),
-            request: BufferedRequest { method, uri, headers, body },
+            request: BufferedRequest { method, uri, headers, body, node_filters: Vec::new() },
             version: Microversion::MAX,
             versions: self.versions,
             base: self.base.clone(),
@@ -92,7 +95,13 @@ impl BufferedRequest {
     /// Copies the head of a request whose body is not read.
     pub(crate) fn without_body(parts: &request::Parts) -> Self {
         let request::Parts { method, uri, headers, .. } = parts;
-        Self { method: method.clone(), uri: uri.clone(), headers: headers.clone(), body: Bytes::new() }
+        Self {
+            method: method.clone(),
+            uri: uri.clone(),
+            headers: headers.clone(),
+            body: Bytes::new(),
+            node_filters: Vec::new(),
+        }
     }
 
     /// Reads the whole body, which must arrive before `deadline`.
@@ -132,7 +141,7 @@ impl BufferedRequest {
             let message = "Request body is too large. Please contact the service administrator.";
             return Err(ApiError::Body { status: StatusCode::PAYLOAD_TOO_LARGE, message });
         }
-        let request = Self { method, uri, headers, body: buffer.freeze() };
+        let request = Self { method, uri, headers, body: buffer.freeze(), node_filters: Vec::new() };
         if request.content_type_is_json() && is_too_deep(&request.body) {
             let message = "Request body JSON is nested too deeply. Please contact the service administrator.";
             return Err(ApiError::Body { status: StatusCode::BAD_REQUEST, message });

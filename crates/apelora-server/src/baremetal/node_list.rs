@@ -81,7 +81,8 @@ pub(super) async fn list(call: &RoutedRequest<'_>) -> Result<Success, ApiError> 
     let names = args.names("fields")?;
     let version = call.cx.version;
     let requested = names.as_deref().map(|names| select_fields(names, version)).transpose()?;
-    let query = arguments.query(call, &args)?;
+    let mut query = arguments.query(call, &args)?;
+    query.filters.extend(call.request.node_filters.iter().cloned());
     if detail.is_some() && version < DETAIL_SINCE {
         return Err(ApiError::bad_request("Invalid query parameter ?detail=True received."));
     }

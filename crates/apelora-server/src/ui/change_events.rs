@@ -17,7 +17,6 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
 use crate::app::App;
-use crate::auth::check_origin;
 use crate::listener::ConnectionInfo;
 use crate::request_pipeline::Api;
 
@@ -72,12 +71,16 @@ impl OpenPages {
         }
     }
 
-    /// Sends events to one page until its connection ends.
-    async fn send_events(
-        self: Arc<Self>,
-        mut events: Sender<Bytes, Infallible>,
-        mut connection: ConnectionInfo,
-    ) {
+    /// Sends events to one page until `closing` completes, even if the page is still waiting for its turn.
+    async fn serve_page(&self, events: Sender<Bytes, Infallible>, closing: impl Future<Output = ()>) {
+        tokio::select! {
+            () = closing => {}
+            () = self.send_events(events) => {}
+        }
+    }
+
+    /// Sends events to one page for as long as it takes them.
+    async fn send_events(&self, mut events: Sender<Bytes, Infallible>) {
         let mut version = self.version.subscribe();
         // Send an event at once: something may have changed since the page was rendered.
         version.mark_changed();
@@ -89,7 +92,6 @@ impl OpenPages {
                     CHANGED
                 }
                 () = sleep(KEEP_ALIVE_INTERVAL) => ALIVE,
-                () = connection.wait_for_close() => return,
             };
             if events.send_data(event).await.is_err() {
                 return;
@@ -104,15 +106,37 @@ pub(super) async fn events(
     request: Request,
 ) -> Response {
     let (parts, _) = request.into_parts();
-    let caller = api.authenticate(&parts).await;
-    if let Err(error) = caller.and_then(|caller| check_origin(&caller, &parts)) {
+    if let Err(error) = api.authenticate(&parts).await {
         return error.status().into_response();
     }
-    let Some(connection) = parts.extensions.get::<ConnectionInfo>().cloned() else {
+    let Some(mut connection) = parts.extensions.get::<ConnectionInfo>().cloned() else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
     let (events, body) = Channel::new(1);
-    tokio::spawn(open_pages.send_events(events, connection));
+    tokio::spawn(async move { open_pages.serve_page(events, connection.wait_for_close()).await });
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     ([(CONTENT_TYPE, "text/event-stream"), (unbuffered, "no")], Body::new(body)).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pages_that_wait_for_their_turn_end_with_their_connections() {
+        let (open_pages, closes_at) = (OpenPages::new(), Instant::now() + 4 * NOTIFY_DELAY);
+        let mut streams = JoinSet::new();
+        for _ in 0..400 {
+            let open_pages = Arc::clone(&open_pages);
+            streams.spawn(async move {
+                let (events, _body) = Channel::new(1);
+                open_pages.serve_page(events, tokio::time::sleep_until(closes_at)).await;
+            });
+        }
+        streams.join_all().await;
+        // The clock is simulated.
+        assert_eq!(Instant::now(), closes_at);
+    }
 }

@@ -1,6 +1,10 @@
 //! The handlers of the Holds page, and of the forms that change many holds at once.
 
-use apelora_api::{EntryFilter, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntryPage};
+use std::collections::HashSet;
+
+use apelora_api::{
+    EntryFilter, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage,
+};
 use apelora_pages::{Form, FormAction, HoldFilter, HoldSelection, HoldsPage, ReleasePage};
 use http::StatusCode;
 
@@ -11,20 +15,23 @@ use crate::response::Success;
 
 /// Maximum number of API requests for one list of holds. Each returns up to 1,000 holds.
 const HOLD_REQUESTS_MAX: usize = 20;
+/// How often the reading of all holds starts again if the hold that serves as the marker is released meanwhile.
+const RESTARTS_MAX: usize = 3;
+
+fn holds_url(filter: &EntryFilter, marker: Option<&str>) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    query.extend_pairs(filter.pairs()).extend_pairs(marker.map(|marker| ("marker", marker)));
+    format!("/apelora/v1/maintenance?{}", query.finish())
+}
 
 impl PageRequest {
     /// Returns the entries that the user may see and that match `filter`, oldest first. The list may be
     /// truncated.
     async fn holds(&self, filter: &EntryFilter) -> Result<NodeEntryPage, ApiError> {
-        let url = |marker: Option<&str>| {
-            let mut query = form_urlencoded::Serializer::new(String::new());
-            query.extend_pairs(filter.pairs()).extend_pairs(marker.map(|marker| ("marker", marker)));
-            format!("/apelora/v1/maintenance?{}", query.finish())
-        };
-        let mut entries: NodeEntryPage = self.get(&url(None)).await?;
+        let mut entries: NodeEntryPage = self.get(&holds_url(filter, None)).await?;
         for _ in 1..HOLD_REQUESTS_MAX {
             let Some(last) = entries.maintenance.last().filter(|_| entries.next.is_some()) else { break };
-            let newer: NodeEntryPage = match self.get(&url(Some(&last.entry.uuid))).await {
+            let newer: NodeEntryPage = match self.get(&holds_url(filter, Some(&last.entry.uuid))).await {
                 Ok(newer) => newer,
                 // The hold that serves as the marker has been released in the meantime.
                 Err(error) if error.status() == StatusCode::BAD_REQUEST => break,
@@ -34,6 +41,29 @@ impl PageRequest {
             entries.next = newer.next;
         }
         Ok(entries)
+    }
+
+    /// Returns every hold on the nodes of `selected`. The list is never truncated, because a node without holds in it
+    /// is shown as being in service.
+    async fn holds_beside(&self, selected: &[&NodeEntry]) -> Result<Vec<NodeEntry>, ApiError> {
+        let nodes: HashSet<_> = selected.iter().map(|placed| &placed.node.uuid).collect();
+        let (mut holds, mut marker, mut restarts) = (Vec::new(), None, 0);
+        loop {
+            let url = holds_url(&EntryFilter::default(), marker.as_deref());
+            match with_own_deadline(self.get::<NodeEntryPage>(&url)).await {
+                Ok(NodeEntryPage { maintenance, next }) => {
+                    marker = next.and(maintenance.last()).map(|last| last.entry.uuid.clone());
+                    holds.extend(maintenance.into_iter().filter(|placed| nodes.contains(&placed.node.uuid)));
+                    if marker.is_none() {
+                        return Ok(holds);
+                    }
+                }
+                Err(error) if error.status() == StatusCode::BAD_REQUEST && restarts < RESTARTS_MAX => {
+                    (holds, marker, restarts) = (Vec::new(), None, restarts + 1);
+                }
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Returns the holds of a node, followed by its planned windows.
@@ -61,9 +91,9 @@ pub(super) async fn list(page: PageRequest) -> Result<Success, ApiError> {
 /// Shows what a release of the chosen holds would do.
 pub(super) async fn preview(page: PageRequest) -> Result<Success, ApiError> {
     let (filter, selection) = (HoldFilter::parse(page.query()), HoldSelection::parse(page.query()));
-    let matching = page.holds(&filter.for_api(page.now())).await?.maintenance;
-    let all = if filter.is_set() { Some(page.holds(&EntryFilter::default()).await?) } else { None };
-    let active = all.as_ref().map_or(&matching, |all| &all.maintenance);
+    let NodeEntryPage { maintenance: matching, next } = page.holds(&filter.for_api(page.now())).await?;
+    let has_all = !filter.is_set() && next.is_none();
+    let active = if has_all { &matching } else { &page.holds_beside(&selection.among(&matching)).await? };
     let content = ReleasePage { filter: &filter, selection: &selection, matching: &matching, active };
     Ok(Success::html(apelora_pages::release(&page.viewer().await, &content)))
 }
@@ -110,7 +140,7 @@ async fn release_selected(page: &PageRequest, form: &Form) -> Result<Success, Ap
         );
         return Err(ApiError::resource(error.status(), text));
     }
-    let active = with_own_deadline(page.holds(&EntryFilter::default())).await?.maintenance;
+    let active = page.holds_beside(&selected).await?;
     let content =
         ReleasePage { filter: &filter, selection: &selection, matching: &matching, active: &active };
     Ok(Success::html(apelora_pages::released(&with_own_deadline(page.viewer()).await, &content)))
@@ -134,7 +164,7 @@ async fn hold_selected(page: &PageRequest, form: &Form) -> Result<bool, ApiError
     if form.action() != Some(FormAction::Add) {
         return Err(unknown_action());
     }
-    let (hold, nodes) = (apelora_pages::new_hold(form), page.selected_nodes());
+    let (hold, nodes) = (apelora_pages::new_hold(form), page.selected_nodes()?);
     let (mut tally, mut is_planned) = (Tally::default(), false);
     for node in &nodes {
         let added = with_own_deadline(add_unless_present(page, node, &hold)).await;

@@ -8,6 +8,8 @@ mod change_events;
 mod forms;
 mod holds;
 mod login;
+mod node_search;
+mod page_admission;
 mod pages;
 mod static_files;
 mod viewer;
@@ -28,7 +30,11 @@ pub(crate) use change_events::OpenPages;
 /// `document` is the OpenAPI document.
 pub(crate) fn routes(api: &Arc<Api>, open_pages: Arc<OpenPages>, apis: Router, document: &[u8]) -> Router {
     let pages = pages::routes(api, apis, document)
-        .layer(from_fn_with_state(Arc::clone(api), request_pipeline::serve));
+        .layer(from_fn_with_state(Arc::clone(api), request_pipeline::serve))
+        .layer(from_fn_with_state(
+            (Arc::clone(api), Arc::new(api.admission.for_pages())),
+            page_admission::admit,
+        ));
     Router::new()
         .route("/ui/changes", get(change_events::events).with_state((Arc::clone(api), open_pages)))
         .merge(login::routes(api))

@@ -8,6 +8,7 @@ use apelora_pages::{
     AuditFilter, FlashMessage, Form, FormAction, HoldPermissions, InstanceFilter, Node, NodeList, NodesQuery,
     Section, ServerPage, ServerPermissions, ServersPage, TimelineSpan, Viewer,
 };
+use apelora_store::NodeFilter;
 use axum::Router;
 use axum::extract::{FromRequestParts, Request};
 use axum::middleware::{Next, from_fn_with_state};
@@ -23,7 +24,7 @@ use serde_json::Value;
 use time::PrimitiveDateTime;
 use tracing::error;
 
-use super::{forms, holds, viewer};
+use super::{forms, holds, node_search, viewer};
 use crate::app::{App, PermittedChanges};
 use crate::authorise::{self, authorise};
 use crate::error::ApiError;
@@ -40,8 +41,6 @@ const INSTANCES_URL: &str = "/apelora/v1/instances";
 /// The API URL for the servers' state history of the last 24 hours.
 const STATES_URL: &str = "/apelora/v1/member-states";
 
-/// Maximum number of API requests for one node search. Each returns up to 1,000 nodes.
-const NODE_REQUESTS_MAX: usize = 20;
 /// Maximum number of nodes to which one form submission can add a hold.
 const SELECTED_NODES_MAX: usize = 100;
 
@@ -110,6 +109,13 @@ impl PageRequest {
         self.parse_response(self.call(Method::GET, path, None).await?)
     }
 
+    /// Fetches a node list from the API, narrowed down by `filters`.
+    pub(super) async fn get_nodes(&self, path: &str, filters: &[NodeFilter]) -> Result<NodeList, ApiError> {
+        let mut internal = self.request.internal_request(Method::GET, path, None)?;
+        internal.request.node_filters = filters.to_vec();
+        self.parse_response(self.send(internal).await?)
+    }
+
     /// Calls the API on behalf of the page's user.
     pub(super) async fn call(
         &self,
@@ -117,8 +123,11 @@ impl PageRequest {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Success, ApiError> {
-        let request = Arc::new(self.request.internal_request(method, path, body)?);
-        let Ok(response) = self.pages.apis.call(request.into_http(Extensions::new())).await;
+        self.send(self.request.internal_request(method, path, body)?).await
+    }
+
+    async fn send(&self, request: AuthenticatedRequest) -> Result<Success, ApiError> {
+        let Ok(response) = self.pages.apis.call(Arc::new(request).into_http(Extensions::new())).await;
         request_pipeline::take_outcome(response)
     }
 
@@ -138,10 +147,14 @@ impl PageRequest {
     }
 
     /// Returns the nodes listed in the page's URL, percent-encoded for use in a path.
-    pub(super) fn selected_nodes(&self) -> Vec<String> {
+    pub(super) fn selected_nodes(&self) -> Result<Vec<String>, ApiError> {
         let query = Form::parse(self.query().as_bytes());
         let encoded = |node| utf8_percent_encode(node, NON_ALPHANUMERIC).to_string();
-        query.get_all("node").take(SELECTED_NODES_MAX).map(encoded).collect()
+        let nodes: Vec<_> = query.get_all("node").map(encoded).collect();
+        if nodes.len() > SELECTED_NODES_MAX {
+            return Err(ApiError::bad_request(format!("Choose at most {SELECTED_NODES_MAX} nodes at once.")));
+        }
+        Ok(nodes)
     }
 
     pub(super) fn now(&self) -> PrimitiveDateTime {
@@ -268,15 +281,7 @@ async fn instances(page: PageRequest) -> Result<Success, ApiError> {
 
 async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
     let filter = NodesQuery::parse(page.query());
-    let (mut found, mut marker) = (Vec::new(), filter.marker.clone());
-    for _ in 0..NODE_REQUESTS_MAX {
-        let part: NodeList = page.get(&filter.api_url(&marker)).await?;
-        marker = part.nodes.last().map(|node| node.uuid.clone()).unwrap_or_default();
-        found.extend(part.nodes.into_iter().filter(|node| filter.matches(node)));
-        if part.next.is_none() || apelora_pages::is_page_full(&found) {
-            break;
-        }
-    }
+    let found = node_search::find(&page, &filter).await?;
     let caller = &page.request.caller;
     let may_add = |node: &Node| {
         let (owner, lessee) = (node.owner.clone(), node.lessee.clone());
@@ -291,7 +296,7 @@ async fn nodes(page: PageRequest) -> Result<Success, ApiError> {
 /// Shows the form for adding a hold to the nodes listed in the URL.
 pub(super) async fn add_holds(page: PageRequest) -> Result<Success, ApiError> {
     let mut nodes: Vec<Node> = Vec::new();
-    for uuid in page.selected_nodes() {
+    for uuid in page.selected_nodes()? {
         nodes.push(page.get(&format!("/v1/nodes/{uuid}?fields=uuid,name")).await?);
     }
     let is_operator =

@@ -211,3 +211,51 @@ async fn a_fault_of_the_service_ends_its_own_request_alone() {
     assert!(metrics.contains("apelora_http_panics_total 1\n"), "{metrics}");
     assert!(metrics.contains("apelora_http_requests_in_flight 0\n"), "{metrics}");
 }
+
+#[tokio::test]
+async fn pages_leave_slots_to_the_api() {
+    let lab = Lab::configured(|config| {
+        config.limits.in_flight = 4;
+        config.limits.queued = 0;
+    })
+    .await;
+    // This page keeps the pages' only slot until its body arrives.
+    let mut slow = TcpStream::connect(lab.address).await.unwrap();
+    let head =
+        "GET /ui/nodes HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n";
+    slow.write_all(head.as_bytes()).await.unwrap();
+    let mut interim = [0; 25];
+    slow.read_exact(&mut interim).await.unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
+    let refused = client::send(lab.address, "GET", "/ui/nodes", &[], None).await.expect(503);
+    assert_eq!(refused.header("retry-after"), Some("1"));
+    assert!(refused.body.contains("Please retry."), "{}", refused.body);
+    lab.node("n1").await;
+    slow.write_all(b"x").await.unwrap();
+    let mut status = [0; 12];
+    slow.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    client::send(lab.address, "GET", "/ui/nodes", &[], None).await.expect(200);
+}
+
+#[tokio::test]
+async fn pages_name_their_limits() {
+    let lab = Lab::sqlite().await;
+    for (path, limit) in [
+        (format!("/ui/nodes?text={}", "x".repeat(1_001)), "at most 1000 characters"),
+        (format!("/ui/holds/add?{}", "node=n1&".repeat(101)), "at most 100 nodes"),
+    ] {
+        let refused = client::send(lab.address, "GET", &path, &[], None).await.expect(400);
+        assert!(refused.body.contains(limit), "{}", refused.body);
+    }
+}
+
+#[tokio::test]
+async fn the_head_of_a_request_has_limits() {
+    let lab = Lab::sqlite().await;
+    client::send(lab.address, "GET", &format!("/v1/nodes?owner={}", "x".repeat(65_535)), &[], None)
+        .await
+        .expect(414);
+    client::send(lab.address, "GET", "/v1/nodes", &[("X-A", "b"); 101], None).await.expect(431);
+    client::send(lab.address, "GET", "/v1/nodes", &[("X-A", "b"); 90], None).await.expect(200);
+}
