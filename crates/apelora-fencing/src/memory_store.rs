@@ -339,37 +339,32 @@ impl MemoryStore {
                 }
                 row.start_incarnation(now);
             };
+            // Nobody saw the member Online, so what is known about its last life and its boot stays.
+            let mut start_unseen = |row: &mut StoredMember, action, heartbeat| {
+                let StoredMember { last_online, boot, .. } = *row;
+                start(row, action);
+                (row.last_online, row.boot, row.online, row.heartbeat) =
+                    (last_online, boot, false, heartbeat);
+            };
             match state {
                 ObservedMember::Away(heartbeat) => {
                     row.online = false;
                     row.heartbeat = heartbeat.or(row.heartbeat);
                 }
                 ObservedMember::WasBack(heartbeat) => {
-                    let StoredMember { last_online, boot, .. } = *row;
                     let known = heartbeat.filter(|_| row.heartbeat.is_some());
-                    start(row, AuditAction::Returned);
-                    match known {
-                        Some(last) => {
-                            let age = last.age + self.heartbeat_round;
-                            row.last_online = last_online.max(Some(now.saturating_sub(age)));
-                            // If the boot began after the last heartbeat, the member is still booting.
-                            if let Boot::Since(at) | Boot::Paused(at) = boot
-                                && at + last.age > now
-                            {
-                                row.boot = boot;
-                            }
+                    start_unseen(row, AuditAction::Returned, heartbeat.map(|last| last.at));
+                    if let Some(last) = known {
+                        let age = last.age + self.heartbeat_round;
+                        row.last_online = row.last_online.max(Some(now.saturating_sub(age)));
+                        // If the boot began after the last heartbeat, the member is still booting.
+                        if !matches!(row.boot, Boot::Since(at) | Boot::Paused(at) if at + last.age > now) {
+                            row.boot = Boot::No;
                         }
-                        None => (row.last_online, row.boot) = (last_online, boot),
                     }
-                    row.online = false;
-                    row.heartbeat = heartbeat.map(|last| last.at);
                 }
                 ObservedMember::Unwatched(heartbeat) => {
-                    let StoredMember { last_online, boot, .. } = *row;
-                    start(row, AuditAction::ProofLapsed);
-                    (row.last_online, row.boot) = (last_online, boot);
-                    row.online = false;
-                    row.heartbeat = *heartbeat;
+                    start_unseen(row, AuditAction::ProofLapsed, *heartbeat);
                 }
                 ObservedMember::Online(details) => {
                     if !row.online || details.hardware.replaces(row.hardware) {

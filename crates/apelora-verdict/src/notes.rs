@@ -113,17 +113,14 @@ fn former_node(server: &Server<'_>) -> Option<Draft> {
 }
 
 fn unbound(facts: &Facts<'_>) -> Option<Draft> {
-    let names: Names = facts
-        .members()
-        .filter(|server| server.node.is_none() && server.former_node.is_none())
-        .map(|server| server.name)
-        .collect();
+    let names: Names =
+        facts.members().filter(|server| server.node.is_none()).map(|server| server.name).collect();
     (!names.is_empty()).then(|| {
         let sentence = format!(
-            "{names} {} bound to no node, so no hold or power lock applies to {}. The worker creates missing nodes, except in \
+            "{names} {} bound to no node, so planned work cannot lock {} power. The worker creates missing nodes, except in \
              Ironic's database. There, name each node in the BMC map, as \"node\": \"UUID\".",
             names.is(),
-            names.it()
+            names.pick("its", "their")
         );
         let command = format!("apelora member show {}", names.first());
         finding("no_node", Level::Protected, sentence).about(&names).with_command(command)

@@ -447,7 +447,7 @@ fn a_binding_that_the_upgrade_lost_is_named_with_its_remedy() {
     cluster.member("s1").former_node = Some("1111");
     cluster.member("s2").former_node = Some("2222");
     cluster.member("s2").has_node = false;
-    assert_eq!(cluster.findings(), ["former_node s1", "former_node s2"]);
+    assert_eq!(cluster.findings(), ["former_node s1", "former_node s2", "no_node s2"]);
     let sentence = &cluster.verdict().findings[1].sentence;
     assert!(sentence.contains(r#"add "node": "2222" to the entry of s2"#), "{sentence}");
 }

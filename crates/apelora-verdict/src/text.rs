@@ -24,11 +24,6 @@ impl Names {
         self.pick("is", "are")
     }
 
-    /// `it` or `them`.
-    pub(crate) const fn it(&self) -> &'static str {
-        self.pick("it", "them")
-    }
-
     /// The first name, for an example command.
     pub(crate) fn first(&self) -> &str {
         self.0.first().map_or("", String::as_str)

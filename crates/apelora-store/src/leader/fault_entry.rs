@@ -136,17 +136,27 @@ impl PlannedFaultEntry {
         task: &FaultEntryTask,
         stamp: Stamp,
     ) -> Result<Self, DbError> {
-        // An entry outlives a proof that lapsed or was restored. It then stands for the new proof too: a second one,
-        // on a node that was bound meanwhile, would leave the first without anybody to release it.
+        // An entry outlives a proof that lapsed or was restored, and the next proof amends it. If that is not possible,
+        // it stays as it is: nobody would release it under another reference.
+        let mut standing = None;
         if let FaultEntryTask::Assert { incarnation, .. } = task
-            && let FaultProgress { state: Some(FaultState::Asserted), reference: Some(standing), .. } =
-                &before.fault
-            && entry::find_node_by_fault(tx.conn(), standing).await?.is_some()
+            && let (Some(FaultState::Asserted), Some(reference)) =
+                (before.fault.state, &before.fault.reference)
+            && let Some(uuid) = entry::find_node_by_fault(tx.conn(), reference).await?
         {
             let progress = FaultProgress { incarnation: Some(*incarnation), ..before.fault.clone() };
-            return Ok(Self { progress, warning: None, change: None });
+            let unchanged = Self { progress, warning: None, change: None };
+            let bound = task.find_node(tx.conn(), NodeLinks::new(member, before)).await?;
+            if bound != Some(NodeKey::Uuid(uuid)) {
+                return Ok(unchanged);
+            }
+            standing = Some(unchanged);
         }
-        let (change, warning, state) = match plan_task(tx, member, before, task, stamp).await? {
+        let planned = plan_task(tx, member, before, task, stamp).await?;
+        if let (Some(unchanged), TaskPlan::Busy(_) | TaskPlan::Impossible(_)) = (standing, &planned) {
+            return Ok(unchanged);
+        }
+        let (change, warning, state) = match planned {
             TaskPlan::Update(update) => (Some(update), None, Some(FaultState::Asserted)),
             TaskPlan::Unchanged => (None, None, Some(FaultState::Asserted)),
             TaskPlan::Busy(warning) => (None, Some(warning), Some(FaultState::Due)),

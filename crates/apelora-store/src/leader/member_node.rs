@@ -206,7 +206,7 @@ pub struct MemberNode {
     pub node: Option<EntryNode>,
     /// The node that an older version bound the member to by name, if that binding could not be carried over.
     ///
-    /// Its `system` entries count for the member until it is deleted, or the BMC map names a node.
+    /// Its `system` entries count for the member. Once the BMC map names a node, that holds only under a power lock.
     pub former_node: Option<EntryNode>,
     /// The entries that prevent a power-off of the member, oldest first.
     pub power_locks: Vec<EntryWithNode>,
@@ -250,8 +250,8 @@ impl Store {
 
     /// Finds the member whose name `node` has without being bound to it. Letter case is ignored.
     ///
-    /// `node` needs its id, UUID, name, owner and lessee. A node that has one of the member's UUIDs counts as bound,
-    /// because it can lock the member's power.
+    /// `node` needs its id, UUID, name, owner and lessee. A node that has one of the member's UUIDs, or is its
+    /// former node, counts as bound, because it can lock the member's power.
     pub fn unbound_namesake<'a>(
         &'a self,
         node: &'a NodeRow,
@@ -263,11 +263,8 @@ impl Store {
             let all = || members.iter().map(|(name, member)| NodeLinks::new(name, member));
             let named = || all().filter(|links| links.member.as_str().eq_ignore_ascii_case(name));
             // An owner can rename its node. That must not block the locks of the member that the node belongs to.
-            let is_bound = if node.is_owned() {
-                all().any(|links| links.shares_uuid_with(&node))
-            } else {
-                named().any(|links| links.shares_uuid_with(&node))
-            };
+            let is_linked = |links: NodeLinks<'_>| links.shares_uuid_with(&node) || links.is_former(&node);
+            let is_bound = if node.is_owned() { all().any(is_linked) } else { named().any(is_linked) };
             Ok(named().next().filter(|_| !is_bound).map(|links| links.member.clone()))
         })
     }
@@ -302,9 +299,11 @@ impl Store {
 fn member_node(name: &MemberName, member: &MemberWithProof, nodes: &[NodeWithEntries]) -> MemberNode {
     let links = NodeLinks::new(name, member);
     let own_node = bound(links, nodes);
-    let former = nodes
-        .iter()
-        .find(|node| links.is_former(&node.node) && own_node.is_none_or(|own| own.node.id != node.node.id));
+    let former = nodes.iter().find(|node| {
+        links.is_former(&node.node)
+            && own_node.is_none_or(|own| own.node.id != node.node.id)
+            && (links.mapped.is_none() || node.has_power_lock())
+    });
     let locking = nodes.iter().filter(|node| !node.entries.is_empty() && links.is_locked_by(&node.node));
     let locks = locking.flat_map(|node| {
         let is_foreign =

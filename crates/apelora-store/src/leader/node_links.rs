@@ -60,14 +60,14 @@ pub(super) struct NodeLinks<'a> {
     /// See [`MemberWithProof::kept_node`].
     pub(super) kept: Option<&'a str>,
     pub(super) hardware: Option<SystemUuid>,
-    /// See [`MemberWithProof::former_node`]. `None` once the BMC map names a node, which settles the matter.
+    /// See [`MemberWithProof::former_node`].
     former: Option<&'a str>,
 }
 
 impl<'a> NodeLinks<'a> {
     pub(super) fn new(member: &'a MemberName, row: &'a MemberWithProof) -> Self {
         let mapped = row.model.node.map(|uuid| SystemUuid::from_bytes(uuid.into_bytes()));
-        let former = row.former_node.as_deref().filter(|_| mapped.is_none());
+        let former = row.former_node.as_deref();
         Self { member, mapped, kept: row.kept_node.as_deref(), hardware: row.model.hardware, former }
     }
 

@@ -1,12 +1,13 @@
 //! Tests what becomes of the bindings and `fault` entries of programs that found a member's node by name.
 
 use apelora_fencing::Write;
+use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::ids::MemberName;
-use apelora_fencing::write::{Observation, ObservedMember};
-use apelora_store::{Engine, Store};
+use apelora_fencing::write::{Observation, ObservedMember, OnlineDetails};
+use apelora_store::{Engine, NodeColumn, Store};
 
 use super::rig::{commit, config, fail_member, lead, online, uuid, watched};
-use crate::lab::{Lab, add, on_engine, on_every_engine, operate, stamp, system};
+use crate::lab::{Lab, add, by_uuid, on_engine, on_every_engine, operate, stamp, system};
 use crate::schema::ironic_schema;
 
 fn node(number: u8) -> String {
@@ -56,6 +57,15 @@ async fn a_binding_by_name_is_kept_or_reported_and_no_entry_stops_counting() {
         assert_eq!(store.members_in_maintenance(&members).await.unwrap(), members);
         assert!(store.persisted(&config()).await.unwrap().members.values().all(|row| row.power_locked));
 
+        // A new board changes the member's links, and must not end the lock.
+        for board in [8, 9] {
+            let details = OnlineDetails { hardware: OwnUuid::Known(uuid(board)), ..OnlineDetails::default() };
+            let seen = Observation { member: "owned".into(), state: ObservedMember::Online(details) };
+            commit(&leader, Write::Observed(vec![seen])).await;
+        }
+        assert!(store.persisted(&config()).await.unwrap().members.values().all(|row| row.power_locked));
+        assert_eq!(reported(&lab).await, ["leased", "owned"]);
+
         commit(&leader, Write::NodeBindings(vec![("owned".into(), Some(uuid(3).to_uuid()))])).await;
         assert!(bindings(&store).await.contains(&("owned".to_owned(), node(3))));
         assert_eq!(reported(&lab).await, ["leased"]);
@@ -99,7 +109,7 @@ async fn a_binding_that_an_earlier_upgrade_lost_comes_back_unless_there_is_a_new
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_name_in_ironics_table_must_match_exactly() {
+async fn in_ironics_table_the_exact_name_binds_and_can_be_locked() {
     on_engine(Engine::MariaDb, |lab| async move {
         lab.sql("ALTER DATABASE CHARACTER SET utf8mb3 COLLATE utf8mb3_general_ci").await;
         lab.sql(&ironic_schema(lab.engine)).await;
@@ -108,7 +118,26 @@ async fn a_name_in_ironics_table_must_match_exactly() {
         namesakes(&lab, 1, "a", "NULL, NULL").await;
         namesakes(&lab, 2, "b", "NULL, NULL").await;
         lab.sql("UPDATE nodes SET name = 'B' WHERE name = 'b'").await;
-        assert_eq!(bindings(&lab.store().await).await, [("a".to_owned(), node(1))]);
+        // No worker keeps a node in Ironic's database, so this member has only its former one.
+        Store::upgrade_to(&lab.config, Some(12)).await.unwrap();
+        lab.sql(&format!(
+            "UPDATE apelora_migration SET applied_at = '2026-01-01 00:00:00' WHERE version < 6; \
+             UPDATE apelora_member SET hardware_uuid = '{}' WHERE member = 'a'",
+            node(9)
+        ))
+        .await;
+        let store = lab.store().await;
+        assert_eq!(bindings(&store).await, [("a".to_owned(), node(1))]);
+        let columns =
+            [NodeColumn::Id, NodeColumn::Uuid, NodeColumn::Name, NodeColumn::Owner, NodeColumn::Lessee];
+        for (number, refusing) in [(1, None), (2, Some("b".into()))] {
+            let row = store.node(&by_uuid(&node(number)), &columns).await.unwrap().unwrap();
+            assert_eq!(
+                store.unbound_namesake(&row).await.unwrap(),
+                refusing,
+                "a power lock on node {number}"
+            );
+        }
     })
     .await;
 }
@@ -125,17 +154,25 @@ async fn a_fault_entry_outlives_a_lapsed_proof_and_ends_with_the_return() {
         let faulty = async || lab.texts("SELECT name FROM nodes WHERE fault IS NOT NULL").await;
 
         let unwatched = Observation { member: "a".into(), state: ObservedMember::Unwatched(None) };
-        commit(&leader, Write::Observed(vec![unwatched])).await;
+        commit(&leader, Write::Observed(vec![unwatched.clone()])).await;
         assert!(!store.stored_members().await.unwrap()[0].row.is_proven_off());
         assert_eq!(faulty().await, ["a"]);
         let actions =
             lab.texts("SELECT action FROM apelora_audit WHERE action LIKE 'cluster.%' ORDER BY seq").await;
         assert_eq!(actions, ["cluster.member.fenced", "cluster.member.proof_lapsed"]);
 
+        commit(&leader, watched("a", 2)).await;
+        let extra = lab.texts("SELECT extra FROM node_maintenance").await;
+        assert!(matches!(&extra[..], [one] if one.contains(r#""incarnation": 2"#)), "{extra:?}");
+        let named =
+            "SELECT COUNT(*) FROM apelora_audit WHERE action = 'cluster.member.fenced' AND node_name = 'a'";
+        assert_eq!(lab.number(named).await, 2);
+        commit(&leader, Write::Observed(vec![unwatched])).await;
+
         // The member gets another node before it is proven off again.
         lab.sql("UPDATE nodes SET owner = 'shop'").await;
         assert_eq!(leader.ensure_nodes(&["a".into()].into()).await.unwrap().len(), 1);
-        commit(&leader, watched("a", 2)).await;
+        commit(&leader, watched("a", 3)).await;
         assert_eq!(faulty().await, ["a"]);
         commit(&leader, online("a")).await;
         assert_eq!(faulty().await, [""; 0]);

@@ -176,7 +176,7 @@ impl Fixture {
     }
 }
 
-fn plan(folder: &Path, bmc: BmcKind) -> SitePlan {
+pub(super) fn plan(folder: &Path, bmc: BmcKind) -> SitePlan {
     let mut plan = SitePlan::new(&MEMBERS, folder);
     plan.members = MEMBERS.iter().map(|name| MemberPlan::new(name, bmc)).collect();
     // The shortest threshold that Incus accepts.

@@ -14,6 +14,7 @@ mod proxy;
 mod scenario;
 mod secrets;
 mod stalls;
+mod upgraded;
 
 use apelora_store::Engine;
 
