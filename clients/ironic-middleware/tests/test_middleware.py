@@ -73,7 +73,8 @@ def test_links_follow_the_address_that_the_client_used(door, apelora):
 def test_apelora_learns_the_address_of_the_client(door, apelora):
     ask(door, "PUT", POWER, environ={"REMOTE_ADDR": "192.0.2.7"})
     ask(door, "GET", MAINTENANCE, {"X-Forwarded-For": "192.0.2.8"}, environ={"REMOTE_ADDR": "192.0.2.7"})
-    assert [headers["x-forwarded-for"] for headers in apelora.headers] == ["192.0.2.7", "192.0.2.8"]
+    ask(door, "GET", MAINTENANCE, {"X-Forwarded-For": "192.0.2.8"}, environ={"REMOTE_ADDR": "127.0.0.1"})
+    assert [headers["x-forwarded-for"] for headers in apelora.headers] == ["192.0.2.7", "192.0.2.7", "192.0.2.8"]
 
 
 @pytest.mark.parametrize("charset", ["utf-16", "utf-7", "utf-8-sig"])

@@ -15,12 +15,14 @@ def headers(request: webob.Request) -> dict[str, str]:
         urllib.parse.quote(environ.get(key, ""), encoding="latin-1") for key in ("SCRIPT_NAME", "PATH_INFO")
     )
     more = {"X-Forwarded-Proto": environ["wsgi.url_scheme"]}
-    # Apelora limits wrong passwords by the client's address.
-    if request.remote_addr:
-        more["X-Forwarded-For"] = request.remote_addr
     if prefix:
         more["X-Forwarded-Prefix"] = prefix
-    return {**more, **request.headers, "Apelora-Client-Request": f"{request.method} {prefix}{path}"}
+    own = {"Apelora-Client-Request": f"{request.method} {prefix}{path}"}
+    # Apelora limits wrong passwords by the client's address. Only a proxy on this host may name another one.
+    is_local = request.remote_addr in ("127.0.0.1", "::1", "::ffff:127.0.0.1")
+    if request.remote_addr:
+        (more if is_local else own)["X-Forwarded-For"] = request.remote_addr
+    return {**more, **request.headers, **own}
 
 
 def read_body(request: webob.Request) -> bytes | None:

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use http::request::Parts;
+use http::{HeaderMap, HeaderValue};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tracing::warn;
@@ -99,6 +100,17 @@ impl LoginLimit {
     }
 }
 
+/// Adds the address of `peer` to a request that the gateway passes on.
+///
+/// Only a proxy on the same host is believed if it names another client. Anybody else could name a new address
+/// for each guess, or that of the user whom they want to lock out.
+pub(crate) fn name_client(headers: &mut HeaderMap, peer: IpAddr) {
+    let is_local_proxy = peer.to_canonical().is_loopback() && headers.contains_key(FORWARDED_FOR);
+    if !is_local_proxy && let Ok(address) = HeaderValue::try_from(peer.to_string()) {
+        headers.append(FORWARDED_FOR, address);
+    }
+}
+
 impl Attempt {
     /// Counts and logs a wrong password.
     pub(crate) fn failed(mut self) {
@@ -177,6 +189,15 @@ mod tests {
             advance(ATTEMPT_INTERVAL * BURST).await;
         }
         assert!(limit.counters.lock().unwrap().len() < 2_500);
+    }
+
+    #[test]
+    fn behind_the_gateway_no_client_chooses_its_address() {
+        for (peer, counted) in [("10.0.0.2", "10.0.0.2"), ("127.0.0.1", "10.0.0.1"), ("::1", "10.0.0.1")] {
+            let mut parts = from("10.0.0.1");
+            name_client(&mut parts.headers, peer.parse().unwrap());
+            assert_eq!(LoginLimit::new(true).client_address(&parts), counted.parse().ok(), "{peer}");
+        }
     }
 
     #[test]

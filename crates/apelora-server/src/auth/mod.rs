@@ -25,7 +25,7 @@ use crate::policy::Policy;
 use crate::public_address::PublicAddress;
 pub(crate) use access_rules::CLIENT_REQUEST;
 pub(crate) use keystone::{AuthFailure, TOKEN, TokenAuth};
-pub(crate) use login_limit::LoginLimit;
+pub(crate) use login_limit::{LoginLimit, name_client};
 pub(crate) use origin::{check_origin, has_own_origin};
 pub use role::Role;
 

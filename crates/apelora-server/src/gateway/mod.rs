@@ -27,10 +27,10 @@ use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::auth::CLIENT_REQUEST;
+use crate::auth::{CLIENT_REQUEST, name_client};
 use crate::baremetal_route;
 use crate::config::{ServerLimits, StartError, TlsFiles};
-use crate::listener::Listener;
+use crate::listener::{ConnectionInfo, Listener};
 use crate::metrics::{self, GatewayMetrics};
 use crate::request::BufferedRequest;
 use crate::{app, response};
@@ -49,7 +49,6 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(5);
 /// How long `/readyz` waits for Ironic.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The `Via` value that the gateway adds to forwarded requests, to detect loops.
 const VIA_VALUE: &str = "1.1 apelora-gateway";
@@ -186,11 +185,8 @@ async fn forward(State(services): State<Arc<Services>>, mut request: Request<Bod
     request.headers_mut().append(VIA, HeaderValue::from_static(VIA_VALUE));
     remove_identity_headers(request.headers_mut());
     request.headers_mut().entry(FORWARDED_PROTO).or_insert_with(|| services.scheme.clone());
-    // Apelora limits wrong passwords by the client's address.
-    let peer =
-        request.extensions().get::<crate::listener::ConnectionInfo>().map(|connection| connection.peer);
-    if let Some(peer) = peer.and_then(|peer| HeaderValue::try_from(peer.to_string()).ok()) {
-        request.headers_mut().entry(FORWARDED_FOR).or_insert(peer);
+    if let Some(peer) = request.extensions().get::<ConnectionInfo>().map(|connection| connection.peer) {
+        name_client(request.headers_mut(), peer);
     }
     let destination = routing::route(&method, request.uri().path());
     if destination != Destination::Ironic {
