@@ -71,13 +71,15 @@ impl BasicAuth {
         let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
         let earlier = std::mem::replace(&mut *current, Arc::clone(&users));
         drop(current);
-        let accounts: Vec<_> = without_role(&users).difference(&without_role(&earlier)).copied().collect();
-        if !accounts.is_empty() {
-            warn!(
-                ?accounts,
-                "these accounts have no role, so they are administrators and can confirm a server off; give each a \
-                 role with `apelora user role NAME ROLE`"
-            );
+        for role in [Role::Administrator, Role::Reader] {
+            let (now, before) = (by_default(&users, role), by_default(&earlier, role));
+            let accounts: Vec<_> = now.difference(&before).collect();
+            if !accounts.is_empty() {
+                warn!(
+                    ?accounts,
+                    "these accounts have no role, so they are {role}s; `apelora user role` sets one"
+                );
+            }
         }
         Ok(())
     }
@@ -107,7 +109,7 @@ impl BasicAuth {
         if let Some(account) = account
             && self.is_cached(&digest)
         {
-            return Ok((user, account.role()));
+            return Ok((user, account.role));
         }
         // Counted before the check: a client that hangs up early has learnt that this is not the cached password.
         attempt.count();
@@ -126,7 +128,7 @@ impl BasicAuth {
         };
         self.cache(digest);
         attempt.take_back();
-        Ok((user, account.role()))
+        Ok((user, account.role))
     }
 
     /// Computes the cache key. It includes the stored password hash, so that a password change invalidates
@@ -173,8 +175,10 @@ fn read_users(path: &Path) -> Result<Accounts, String> {
     Ok(users)
 }
 
-fn without_role(users: &Accounts) -> BTreeSet<&String> {
-    users.iter().filter(|(_, account)| account.stated_role.is_none()).map(|(name, _)| name).collect()
+/// Returns the accounts that have `role` only because the file names none for them.
+fn by_default(users: &Accounts, role: Role) -> BTreeSet<&String> {
+    let accounts = users.iter().filter(|(_, account)| !account.is_role_stated && account.role == role);
+    accounts.map(|(name, _)| name).collect()
 }
 
 fn parse_credentials(headers: &HeaderMap) -> Result<BasicCredentials, ApiError> {

@@ -74,15 +74,11 @@ impl fmt::Debug for PasswordHash {
 pub struct Account {
     /// The hash of its password.
     pub hash: PasswordHash,
-    /// The role that the file gives it, if any.
-    pub stated_role: Option<Role>,
-}
-
-impl Account {
-    /// Returns the role in force. Files without roles gave every account all rights, and still do.
-    pub fn role(&self) -> Role {
-        self.stated_role.unwrap_or(Role::Administrator)
-    }
+    /// The role in force.
+    pub role: Role,
+    /// Whether the file names the role. If not, the account is an administrator in a file that names no role at
+    /// all, as it was before roles existed. In any other file it is a reader, so that no typing error promotes it.
+    pub is_role_stated: bool,
 }
 
 /// The accounts of a user file, by name.
@@ -107,6 +103,10 @@ impl<'a> Line<'a> {
             Some((ROLE_MARK, rest)) => {
                 let (role, user) = first_word(rest);
                 Self::Role { user: user.trim_start(), role }
+            }
+            // As a comment, a mistyped role would leave its account an administrator.
+            Some((word, _)) if word.to_ascii_lowercase().replace('_', "-").starts_with(ROLE_MARK) => {
+                Self::Role { user: "", role: "" }
             }
             Some(_) => Self::Comment,
             None if line.is_empty() => Self::Comment,
@@ -169,18 +169,28 @@ pub fn parse(text: &str) -> Result<Accounts, String> {
             }
         }
     }
-    let account =
-        |(user, hash): (&str, _)| (user.to_owned(), Account { hash, stated_role: roles.get(user).copied() });
+    let default = if roles.is_empty() { Role::Administrator } else { Role::Reader };
+    let account = |(user, hash): (&str, _)| {
+        let stated = roles.get(user).copied();
+        (user.to_owned(), Account { hash, role: stated.unwrap_or(default), is_role_stated: stated.is_some() })
+    };
     Ok(hashes.into_iter().map(account).collect())
 }
 
-/// Returns `text` with the account `name` replaced, added or, if `account` is `None`, removed. All other lines
-/// stay as they are.
-pub fn with_account(text: &str, name: &str, account: Option<&Account>) -> String {
-    let mut new_lines = account.map(|account| {
-        let role = account.stated_role.map(|role| format!("#{ROLE_MARK} {role} {name}\n"));
-        format!("{name}:{}\n{}", account.hash.as_str(), role.unwrap_or_default())
-    });
+/// Returns `text` with the account `name` replaced, added or, if `account` is `None`, removed.
+///
+/// All other accounts keep their roles. Since a role line changes the default, these are written out too.
+///
+/// # Errors
+/// Fails if `text` is invalid.
+pub fn with_account(
+    text: &str,
+    name: &str,
+    account: Option<(&PasswordHash, Role)>,
+) -> Result<String, String> {
+    let role_line = |role: Role, name: &str| format!("#{ROLE_MARK} {role} {name}\n");
+    let mut new_lines =
+        account.map(|(hash, role)| format!("{name}:{}\n{}", hash.as_str(), role_line(role, name)));
     let mut changed = String::new();
     for line in text.split_inclusive('\n') {
         if Line::new(line).is_about(name) {
@@ -192,8 +202,11 @@ pub fn with_account(text: &str, name: &str, account: Option<&Account>) -> String
     if !changed.is_empty() && !changed.ends_with('\n') {
         changed.push('\n');
     }
+    let unstated =
+        parse(text)?.into_iter().filter(|(other, account)| other != name && !account.is_role_stated);
+    changed.extend(unstated.map(|(other, account)| role_line(account.role, &other)));
     changed.extend(new_lines);
-    changed
+    Ok(changed)
 }
 
 /// Checks that a new account can have this name, and that the file will give it back unchanged.
@@ -233,30 +246,37 @@ mod tests {
         assert_eq!(users["admin"].hash.as_str(), HASH);
     }
 
-    #[test]
-    fn an_account_without_a_role_is_an_administrator() {
-        let text = format!(
-            "#apelora-role reader bob\r\nada:{HASH}\nbob:{HASH}\nAl B:{HASH}\n# apelora-role  Operator  Al B \n\
-             #apelora-role reader gone\n# role: reader ada\n"
-        );
-        let accounts = parse(&text).unwrap();
-        let roles: Vec<_> = accounts.iter().map(|(name, account)| (name.as_str(), account.role())).collect();
-        assert_eq!(roles, [("Al B", Role::Operator), ("ada", Role::Administrator), ("bob", Role::Reader)]);
+    fn roles(text: &str) -> Vec<(String, Role)> {
+        parse(text).unwrap().into_iter().map(|(name, account)| (name, account.role)).collect()
     }
 
     #[test]
-    fn a_change_touches_only_the_lines_of_its_account() {
+    fn an_account_without_a_role_is_an_administrator_only_in_a_file_without_roles() {
+        for (line, role) in [
+            ("# role: reader Al B", Role::Administrator),
+            ("# apelora-role  Operator  Al B \r", Role::Operator),
+            ("#apelora-role operator al b", Role::Reader),
+            ("#apelora-role operator Al B # intern", Role::Reader),
+        ] {
+            assert_eq!(roles(&format!("{line}\nAl B:{HASH}\n")), [("Al B".to_owned(), role)], "{line}");
+        }
+    }
+
+    #[test]
+    fn a_change_leaves_other_lines_and_roles_as_they_are() {
+        let hash = PasswordHash::parse(HASH).unwrap();
+        let reader = Some((&hash, Role::Reader));
         let text =
             format!("# ops\r\nbob:{HASH}\nbobby:{HASH}\n#apelora-role operator bob\nbob:{HASH}\n# end");
-        let reader = Account { hash: PasswordHash::parse(HASH).unwrap(), stated_role: Some(Role::Reader) };
-        assert_eq!(with_account(&text, "bob", None), format!("# ops\r\nbobby:{HASH}\n# end\n"));
+        let rest = format!("bobby:{HASH}\n# end\n#apelora-role reader bobby\n");
+        assert_eq!(with_account(&text, "bob", None).unwrap(), format!("# ops\r\n{rest}"));
         assert_eq!(
-            with_account(&text, "bob", Some(&reader)),
-            format!("# ops\r\nbob:{HASH}\n#apelora-role reader bob\nbobby:{HASH}\n# end\n")
+            with_account(&text, "bob", reader).unwrap(),
+            format!("# ops\r\nbob:{HASH}\n#apelora-role reader bob\n{rest}")
         );
         assert_eq!(
-            with_account(&text, "eve", Some(&reader)),
-            format!("{text}\neve:{HASH}\n#apelora-role reader eve\n")
+            roles(&with_account(&format!("ada:{HASH}"), "eve", reader).unwrap()),
+            [("ada".to_owned(), Role::Administrator), ("eve".to_owned(), Role::Reader)]
         );
     }
 
@@ -282,6 +302,8 @@ mod tests {
             (format!("{}:{HASH}", "a".repeat(256)), "line 1: a user name"),
             (format!("a:{}", HASH.replace("$04$", "$18$")), "the cost 18, and the limit is 17"),
             (format!("a:{HASH}\n#apelora-role raeder a"), "line 2: write #apelora-role ROLE USER"),
+            ("#apelora-role: reader a".to_owned(), "line 1: write #apelora-role ROLE USER"),
+            ("# Apelora_roles reader a".to_owned(), "line 1: write #apelora-role ROLE USER"),
             ("#apelora-role reader".to_owned(), "line 1: write #apelora-role ROLE USER"),
             (
                 "#apelora-role reader a\n#apelora-role operator a".to_owned(),

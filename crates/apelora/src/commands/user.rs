@@ -45,7 +45,7 @@ struct UserFile {
 struct Listed<'a> {
     name: &'a str,
     role: &'static str,
-    /// False for an account that is an administrator because the file gives it no role.
+    /// False if the file names no role for the account.
     role_is_stated: bool,
     machine: bool,
 }
@@ -76,19 +76,17 @@ impl UserFile {
         if !is_new {
             check_free(&self.read()?)?;
         }
-        let account = Account { hash: new_password()?, stated_role: Some(role) };
+        let hash = new_password()?;
         if is_new {
             self.create().map_err(|error| self.error(format_args!("it cannot be created: {error}")))?;
         }
-        self.change(name, |accounts| check_free(accounts).map(|()| Some(account)))?;
+        self.change(name, |accounts| check_free(accounts).map(|()| Some((hash, role))))?;
         let sentence = format!("Added {name} with the role {role}.");
         print_result(self.format, &sentence, &json!({"name": name, "role": role.as_str()}))
     }
 
     fn set_role(&self, name: &str, role: Role) -> Result<(), CommandError> {
-        self.change(name, |accounts| {
-            Ok(Some(Account { stated_role: Some(role), ..self.find(accounts, name)? }))
-        })?;
+        self.change(name, |accounts| Ok(Some((self.find(accounts, name)?.hash, role))))?;
         let sentence = format!("{name} has the role {role}.");
         print_result(self.format, &sentence, &json!({"name": name, "role": role.as_str()}))
     }
@@ -96,7 +94,7 @@ impl UserFile {
     fn set_password(&self, name: &str) -> Result<(), CommandError> {
         self.find(&self.read()?, name)?;
         let hash = new_password()?;
-        self.change(name, |accounts| Ok(Some(Account { hash, ..self.find(accounts, name)? })))?;
+        self.change(name, |accounts| Ok(Some((hash, self.find(accounts, name)?.role))))?;
         print_result(self.format, &format!("Changed the password of {name}."), &json!({"name": name}))
     }
 
@@ -109,7 +107,13 @@ impl UserFile {
             }
             Ok(None)
         })?;
-        print_result(self.format, &format!("Removed {name}."), &json!({"name": name}))
+        print_result(
+            self.format,
+            &format!(
+                "Removed {name}. Its holds and power locks stay: `apelora node maintenance list --all-nodes` shows them."
+            ),
+            &json!({"name": name}),
+        )
     }
 
     fn list(&self) -> Result<(), CommandError> {
@@ -118,8 +122,8 @@ impl UserFile {
             .iter()
             .map(|(name, account)| Listed {
                 name,
-                role: account.role().as_str(),
-                role_is_stated: account.stated_role.is_some(),
+                role: account.role.as_str(),
+                role_is_stated: account.is_role_stated,
                 machine: self.options.machine_accounts.contains(name),
             })
             .collect();
@@ -147,19 +151,21 @@ impl UserFile {
     fn change(
         &self,
         name: &str,
-        decide: impl FnOnce(&Accounts) -> Result<Option<Account>, CommandError>,
+        decide: impl FnOnce(&Accounts) -> Result<Option<(PasswordHash, Role)>, CommandError>,
     ) -> Result<(), CommandError> {
         // This refuses a missing, huge or special file with the server's words.
         self.read()?;
         update_file(self.path(), |before| {
             let text = str::from_utf8(before).map_err(|error| self.error(error))?;
             let accounts = user_file::parse(text).map_err(|problem| self.error(problem))?;
-            Ok::<_, CommandError>(
-                user_file::with_account(text, name, decide(&accounts)?.as_ref()).into_bytes(),
-            )
+            let account = decide(&accounts)?;
+            let account = account.as_ref().map(|(hash, role)| (hash, *role));
+            user_file::with_account(text, name, account)
+                .map(String::into_bytes)
+                .map_err(|problem| self.error(problem))
         })?;
         let may_confirm = |(name, account): (&String, &Account)| {
-            account.role() == Role::Administrator && !self.options.machine_accounts.contains(name)
+            account.role == Role::Administrator && !self.options.machine_accounts.contains(name)
         };
         if !self.read()?.iter().any(may_confirm) {
             print_message(

@@ -86,7 +86,10 @@ fn the_commands_keep_the_file_and_lose_nothing() {
     }
 
     let by_hand = format!("# the night shift\n{OLD_ACCOUNT}");
-    fs::write(&file, by_hand.clone() + &fs::read_to_string(&file).unwrap()).unwrap();
+    fs::write(&file, &by_hand).unwrap();
+    let old = json!({"name": "old", "role": "administrator", "role_is_stated": false, "machine": false});
+    assert_eq!(host.run("user list -f json").json(), json!({"users": [old]}));
+    expect(&host.with_password("user add ada", "p"), 0, "Added ada");
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
     expect(&host.run("user role ada operator"), 0, "ada has the role operator");
     expect(&host.with_password("user passwd ada", "q"), 0, "Changed");
@@ -94,11 +97,14 @@ fn the_commands_keep_the_file_and_lose_nothing() {
         host.run("user list --machine-accounts ada -f json").json(),
         json!({"users": [
             {"name": "ada", "role": "operator", "role_is_stated": true, "machine": true},
-            {"name": "old", "role": "administrator", "role_is_stated": false, "machine": false},
+            {"name": "old", "role": "administrator", "role_is_stated": true, "machine": false},
         ]})
     );
     expect(&host.run("user remove ada"), 0, "Removed ada");
-    assert_eq!((fs::read_to_string(&file).unwrap(), host.mode("users")), (by_hand, 0o600));
+    assert_eq!(
+        (fs::read_to_string(&file).unwrap(), host.mode("users")),
+        (by_hand + "#apelora-role administrator old\n", 0o600)
+    );
 }
 
 #[test]
