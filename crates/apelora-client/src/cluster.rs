@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::{ApiCall, decode, segment};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, Refusal};
 
 const MEMBERS: &str = "/apelora/v1/members";
 
@@ -74,6 +74,15 @@ impl Client {
         let (member_name, reason) = (member.to_owned(), reason.to_owned());
         let body = ConfirmOff { member: member_name, incarnation, reason, although_it_reads_on };
         self.post_action(member, "confirm-off", &body).await
+    }
+
+    /// Fails if the server forbids the caller to confirm that a member is off. It changes nothing.
+    pub async fn check_may_confirm_off(&self, member: &str) -> Result<(), ClientError> {
+        // Every release checks the caller's rights first, and then refuses the empty body.
+        match self.post_action::<ConfirmedOff>(member, "confirm-off", &serde_json::Map::new()).await {
+            Err(error @ ClientError::Refused(Refusal { status: 403, .. })) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Declares that a member is hung rather than still booting, so that it may be switched off.

@@ -70,6 +70,12 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         @if let Some(server) = server { (server_summary::card(status, server, member)) }
         (verdict::problems(&findings, Some(&member.name)))
         @if may_confirm && !member.held { (confirmation_card(viewer, member)) }
+        @if !permissions.confirm_off && may_be_confirmed(member) && !member.held {
+            section.card {
+                h2 { "Call an administrator" }
+                p { "Your account may not confirm that " (member.name) " is off." }
+            }
+        }
         @if permissions.end_boot && may_be_booting(member) { (end_boot_card(viewer, member)) }
         @if has_failed(member) { (failure_timeline::card(clock, detail, true)) }
         @if member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }

@@ -28,9 +28,9 @@ impl Site {
         let folder = tempfile::tempdir().unwrap();
         let (user_file, policy_file) = (folder.path().join("users"), folder.path().join("policy.yaml"));
         let users = ["reader", "operator", "administrator", "old", "bot"].map(|user| user_line(user, "p"));
-        let roles =
-            ["reader", "operator", "administrator"].map(|role| format!("#apelora-role {role} {role}\n"));
-        std::fs::write(&user_file, users.concat() + &roles.concat()).unwrap();
+        let roles = "#apelora-role reader reader\n#apelora-role operator operator\n\
+                     #apelora-role administrator administrator\n#apelora-role administrator bot\n";
+        std::fs::write(&user_file, users.concat() + roles).unwrap();
         std::fs::write(&policy_file, policy).unwrap();
         let lab = Lab::configured(|config| {
             config.auth = AuthStrategy::HttpBasic { user_file };
@@ -71,8 +71,8 @@ impl Site {
 async fn each_role_may_do_what_the_lower_ones_may_and_more() {
     let site = Site::start("{}", |_| {}).await;
     let node = |name: &str| json!({"driver": "fake-hardware", "name": name});
-    for (rank, user) in [(0, "reader"), (1, "operator"), (2, "administrator"), (2, "old")] {
-        site.call("old", "POST", "/v1/nodes", &node(user)).await.expect(201);
+    for (rank, user) in [(0, "reader"), (1, "operator"), (2, "administrator"), (0, "old")] {
+        site.call("administrator", "POST", "/v1/nodes", &node(user)).await.expect(201);
         let own = format!("/v1/nodes/{user}");
         let entries = format!("{own}/maintenance");
         let patch = |path: &str, value: Value| json!([{"op": "add", "path": path, "value": value}]);
@@ -118,8 +118,12 @@ async fn only_an_administrator_overrides_a_safeguard() {
             .body
             .contains("If you know that")
     };
-    assert_eq!([offers("operator").await, offers("bot").await, offers("old").await], [false, false, true]);
-    site.override_guard("old", "trust").await.expect(200);
+    assert_eq!(
+        [offers("operator").await, offers("bot").await, offers("administrator").await],
+        [false, false, true]
+    );
+    let page = site.call("operator", "GET", "/ui/servers/s2", &Value::Null).await.body;
+    assert!(page.contains("Call an administrator"), "{page}");
     for verb in OVERRIDES.into_iter().rev() {
         site.override_guard("administrator", verb).await.expect(200);
     }
@@ -139,9 +143,9 @@ async fn no_policy_lets_a_machine_account_override_a_safeguard() {
 async fn a_policy_file_applies_to_every_account() {
     let policy = "apelora:member:confirm_off: '!'\napelora:member:end_boot: role:operator\n";
     let site = Site::start(policy, |_| {}).await;
-    for user in ["administrator", "old"] {
-        assert!(site.override_guard(user, "confirm-off").await.expect(403).fault().contains("policy file"));
-    }
+    assert!(
+        site.override_guard("administrator", "confirm-off").await.expect(403).fault().contains("policy file")
+    );
     site.override_guard("reader", "end-boot").await.expect(403);
     site.override_guard("operator", "end-boot").await.expect(200);
 }
