@@ -179,7 +179,7 @@ def full_disk(stack, work):
     recovers(server)
 
 
-def read_only_file(stack, work):
+def read_only_file(has_health_check, stack, work):
     url = f"sqlite://{work}/a.db"
     with Server(work, url, name="first") as first:
         create_node(first)
@@ -197,7 +197,10 @@ def read_only_file(stack, work):
     assert "fail: it is read-only" in status, status
     for file in work.glob("a.db*"):
         file.chmod(0o600)
-    recovers(server)
+    if has_health_check:
+        recovers(server)
+    else:
+        eventually(lambda: write(server, "accepted").status == 202, PATIENCE, "a write succeeds")
 
 
 def mysql(needs_rsa, stack, _work):
@@ -224,7 +227,8 @@ def cases():
     yield "PostgreSQL behind HAProxy: a primary without its synchronous standby", abandoned_primary
     yield "PgBouncer works with its defaults, and the password shows nowhere", pgbouncer
     yield "SQLite: a full disk fails /readyz until there is room", full_disk
-    yield "SQLite: a read-only file fails /readyz until it is writable", read_only_file
+    yield "SQLite: a read-only file fails /readyz until it is writable", functools.partial(read_only_file, True)
+    yield "SQLite: a read-only file is opened again without a health check", functools.partial(read_only_file, False)
     yield "MySQL is refused by name", functools.partial(mysql, False)
     yield "MySQL is refused by name if its login needs RSA", functools.partial(mysql, True)
 

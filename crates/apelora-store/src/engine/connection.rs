@@ -1,15 +1,18 @@
 //! A database connection that works the same on every engine.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use sqlx::pool::PoolConnection;
-use sqlx::{AssertSqlSafe, Executor, MySql, Postgres, Sqlite};
+use sqlx::{AssertSqlSafe, Connection, Executor, MySql, Postgres, Sqlite};
 
 use super::{DbError, ErrorClass, IntoSql, Sql, WriteWatch, values};
 use crate::optional_columns::ColumnCache;
 use crate::{Cell, CellKind, Engine, deadline};
+
+/// How long a connection may take to show that it works. A host that has lost power closes none.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) enum DriverConn {
     Sqlite(PoolConnection<Sqlite>),
@@ -28,6 +31,7 @@ pub(crate) struct Conn {
     is_idle: bool,
     /// Whether a statement has changed a row. A server that refuses writes still commits other transactions.
     has_written: bool,
+    taken_at: Instant,
     columns: Arc<ColumnCache>,
     watch: Arc<WriteWatch>,
 }
@@ -65,7 +69,15 @@ impl Conn {
         columns: Arc<ColumnCache>,
         watch: Arc<WriteWatch>,
     ) -> Self {
-        Self { driver_conn, timeout, is_idle: true, has_written: false, columns, watch }
+        Self {
+            driver_conn,
+            timeout,
+            is_idle: true,
+            has_written: false,
+            taken_at: Instant::now(),
+            columns,
+            watch,
+        }
     }
 
     pub(crate) fn column_cache(&self) -> &ColumnCache {
@@ -78,6 +90,24 @@ impl Conn {
             DriverConn::Postgres(_) => Engine::Postgres,
             DriverConn::MariaDb(_) => Engine::MariaDb,
         }
+    }
+
+    /// Checks that the server answers on this connection.
+    pub(super) async fn ping(&mut self) -> Result<(), DbError> {
+        let was_idle = self.mark_busy();
+        let ping = async {
+            match &mut self.driver_conn {
+                // A Galera node that is not ready still answers a ping, but refuses this statement.
+                DriverConn::MariaDb(conn) => (&mut **conn).execute(sqlx::raw_sql("DO 1")).await.map(drop),
+                DriverConn::Postgres(conn) => conn.ping().await,
+                DriverConn::Sqlite(conn) => conn.ping().await,
+            }
+        };
+        let result = match tokio::time::timeout(PING_TIMEOUT, ping).await {
+            Ok(result) => result.map_err(DbError::from),
+            Err(_) => Err(no_answer(PING_TIMEOUT)),
+        };
+        self.restore_idle(was_idle, result)
     }
 
     /// Runs a statement and returns the number of rows that it matched.
@@ -207,7 +237,7 @@ impl Conn {
 
 impl Drop for Conn {
     fn drop(&mut self) {
-        if !self.is_idle {
+        if !self.is_idle || self.watch.is_retired(self.taken_at) {
             with_driver!(&mut self.driver_conn, conn => conn.close_on_drop());
         }
     }
@@ -219,11 +249,12 @@ async fn with_timeout<T>(
 ) -> Result<T, DbError> {
     match deadline::cap_timeout(timeout) {
         None => work.await,
-        Some(timeout) => tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| {
-            Err(DbError::new(
-                ErrorClass::Connection,
-                format!("no answer from the database within {timeout:?}"),
-            ))
-        }),
+        Some(timeout) => {
+            tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| Err(no_answer(timeout)))
+        }
     }
+}
+
+fn no_answer(timeout: Duration) -> DbError {
+    DbError::new(ErrorClass::Connection, format!("no answer from the database within {timeout:?}"))
 }

@@ -30,8 +30,8 @@ use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 const LOCK_WAIT_SECS: u64 = 5;
 /// Seconds after which the database server ends an idle transaction and frees its locks.
 const IDLE_IN_TRANSACTION_SECS: u64 = 10;
-/// How long an idle connection may take to show that it still works.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of connections that are tested for one use.
+const MAX_TESTS: u32 = 3;
 const SQLITE_READERS: u32 = 4;
 /// Maximum number of connections for stale reads from a Galera node that has lost quorum.
 const LAST_KNOWN_CONNECTIONS: u32 = 2;
@@ -44,6 +44,8 @@ pub(crate) struct Pools {
     drivers: Drivers,
     columns: Arc<ColumnCache>,
     watch: Arc<WriteWatch>,
+    /// The time limit for finding a connection that passes a test. `None` if connections are not tested here.
+    test_within: Option<Duration>,
 }
 
 #[derive(Debug, Clone)]
@@ -94,7 +96,12 @@ impl SqliteFile {
 impl Pools {
     /// Returns other pools for the same database.
     fn with_drivers(&self, drivers: Drivers) -> Self {
-        Self { drivers, columns: Arc::clone(&self.columns), watch: Arc::clone(&self.watch) }
+        Self {
+            drivers,
+            columns: Arc::clone(&self.columns),
+            watch: Arc::clone(&self.watch),
+            test_within: None,
+        }
     }
 
     fn conn(&self, driver_conn: DriverConn, timeout: Option<Duration>) -> Conn {
@@ -119,6 +126,41 @@ impl Pools {
     }
 
     async fn acquire_reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
+        let Some(limit) = self.test_within else { return self.acquire_untested(timeout).await };
+        let tested = async {
+            let mut tests = 0;
+            loop {
+                if self.watch.take_retirement() {
+                    self.drop_idle();
+                }
+                let mut conn = self.acquire_untested(timeout).await?;
+                let Err(error) = conn.ping().await else { return Ok(conn) };
+                // The other connections lead to the same server.
+                self.watch.retire_connections();
+                tests += 1;
+                if tests == MAX_TESTS {
+                    return Err(error);
+                }
+            }
+        };
+        tokio::time::timeout(limit, tested).await.unwrap_or_else(|_| Err(sqlx::Error::PoolTimedOut.into()))
+    }
+
+    /// Drops the idle connections to a database server. An orderly close of TLS would wait for a silent one.
+    fn drop_idle(&self) {
+        fn drain<DB: Database>(pool: &sqlx::Pool<DB>) {
+            while let Some(conn) = pool.try_acquire() {
+                drop(conn.detach());
+            }
+        }
+        match &self.drivers {
+            Drivers::Sqlite { .. } => {}
+            Drivers::Postgres(pool) => drain(pool),
+            Drivers::MariaDb(pool) => drain(pool),
+        }
+    }
+
+    async fn acquire_untested(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
         let driver_conn = match &self.drivers {
             Drivers::Sqlite { readers, file, .. } => {
                 file.check()?;
@@ -135,6 +177,9 @@ impl Pools {
         Box::pin(async move {
             match &self.drivers {
                 Drivers::Sqlite { writer, file, .. } => {
+                    if self.watch.take_retirement() {
+                        self.release_file().await;
+                    }
                     let conn = acquire_before_deadline(async { Ok(writer.acquire().await?) }).await?;
                     // Checked after the wait for the writer, which may be long.
                     file.check()?;
@@ -203,7 +248,7 @@ impl Pools {
     ///
     /// The connections of a process share one mapping of the `-shm` file. If that is read-only, it stays so
     /// until the last of them is closed.
-    pub(crate) async fn release_file(&self) {
+    async fn release_file(&self) {
         let Drivers::Sqlite { writer, readers, .. } = &self.drivers else { return };
         for pool in [writer, readers] {
             for conn in std::iter::from_fn(|| pool.try_acquire()).collect::<Vec<_>>() {
@@ -259,7 +304,6 @@ pub(crate) async fn open_for_upgrade(config: &StoreConfig) -> Result<Pools, Conn
 async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, ConnectError> {
     let url = config.url.expose();
     config.url.warn_of_ignored_parameters();
-    let watch = Arc::default();
     let drivers = match config.url.engine() {
         Engine::Sqlite => open_sqlite(config).await?,
         Engine::Postgres => {
@@ -276,8 +320,7 @@ async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, 
                 conn.close().await
             })
             .await?;
-            let pool = server_pool::<sqlx::Postgres>(config, &watch, |conn| Box::pin(conn.ping()));
-            Drivers::Postgres(with_session(pool, session).connect_lazy_with(options))
+            Drivers::Postgres(with_session(server_pool(config), session).connect_lazy_with(options))
         }
         Engine::MariaDb => {
             let options = MySqlConnectOptions::from_str(url)
@@ -290,14 +333,11 @@ async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, 
                     config.url
                 )));
             }
-            // A Galera node that is not ready still answers a ping, but refuses this statement.
-            let pool = server_pool::<sqlx::MySql>(config, &watch, |conn| {
-                Box::pin(async { conn.execute(sqlx::raw_sql("DO 1")).await.map(drop) })
-            });
-            Drivers::MariaDb(with_session(pool, session).connect_lazy_with(options))
+            Drivers::MariaDb(with_session(server_pool(config), session).connect_lazy_with(options))
         }
     };
-    Ok(Pools { drivers, columns: Arc::default(), watch })
+    let test_within = (config.url.engine() != Engine::Sqlite).then_some(config.acquire_timeout);
+    Ok(Pools { drivers, columns: Arc::default(), watch: Arc::default(), test_within })
 }
 
 /// Says what shows that the server is no MariaDB. If nothing does, tries `session`, which MySQL cannot run.
@@ -389,33 +429,12 @@ fn persistent_pool<DB: Database>(connections: u32, acquire_timeout: Duration) ->
         .max_lifetime(None)
 }
 
-/// Returns the options of the main pool for a database server. It hands out no connection that is retired or
-/// fails `ping`.
-fn server_pool<DB: Database>(
-    config: &StoreConfig,
-    watch: &Arc<WriteWatch>,
-    ping: fn(&mut DB::Connection) -> BoxFuture<'_, sqlx::Result<()>>,
-) -> PoolOptions<DB> {
-    let watch = Arc::clone(watch);
-    PoolOptions::<DB>::new()
+/// Returns the options of the main pool for a database server. [`Pools::reader`] tests its connections.
+fn server_pool<DB: Database>(config: &StoreConfig) -> PoolOptions<DB> {
+    PoolOptions::new()
         .max_connections(config.connections)
         .acquire_timeout(config.acquire_timeout)
         .test_before_acquire(false)
-        .before_acquire(move |conn, meta| {
-            let watch = Arc::clone(&watch);
-            Box::pin(async move {
-                if watch.is_retired(meta.age) {
-                    return Ok(false);
-                }
-                match tokio::time::timeout(PING_TIMEOUT, ping(conn)).await {
-                    Ok(Ok(())) => return Ok(true),
-                    Ok(Err(error)) => watch.failed(&error.into()),
-                    // A host that lost power closes no connection, so each of the others would be as silent.
-                    Err(_) => watch.retire_connections(),
-                }
-                Ok(false)
-            })
-        })
 }
 
 /// Runs `attempt`, which makes a test connection outside the pool.

@@ -35,8 +35,10 @@ struct Outcomes {
     last_commit: Option<Instant>,
     /// The latest outage, until it is over.
     outage: Option<(Outage, Instant)>,
-    /// Connections that were opened before this time are no longer used.
+    /// Connections that were in use at this time do not return to their pool.
     retired_at: Option<Instant>,
+    /// Whether the idle connections are retired and still in their pool.
+    has_retired_idle: bool,
 }
 
 impl WriteWatch {
@@ -78,12 +80,19 @@ impl WriteWatch {
     ///
     /// After a failover, a proxy sends only new connections to the new server.
     pub(super) fn retire_connections(&self) {
-        self.outcomes().retired_at = Some(Instant::now());
+        let mut outcomes = self.outcomes();
+        outcomes.retired_at = Some(Instant::now());
+        outcomes.has_retired_idle = true;
     }
 
-    /// Whether a connection of this age must be closed.
-    pub(super) fn is_retired(&self, age: Duration) -> bool {
-        self.outcomes().retired_at.is_some_and(|at| age >= at.elapsed())
+    /// Whether a connection that left its pool at `taken_at` must be closed.
+    pub(super) fn is_retired(&self, taken_at: Instant) -> bool {
+        self.outcomes().retired_at.is_some_and(|at| taken_at <= at)
+    }
+
+    /// Whether the caller must drop the idle connections. True once after they were retired.
+    pub(super) fn take_retirement(&self) -> bool {
+        std::mem::take(&mut self.outcomes().has_retired_idle)
     }
 
     pub(crate) fn state(&self, now: Instant) -> WriteState {
@@ -104,21 +113,22 @@ impl WriteWatch {
 mod tests {
     use super::*;
 
-    const OLD: Duration = Duration::from_secs(3_600);
+    const HOUR: Duration = Duration::from_secs(3_600);
 
     #[test]
     fn a_refusal_retires_older_connections_and_ends_with_the_next_commit() {
         let (watch, start) = (WriteWatch::default(), Instant::now());
         watch.failed(&DbError::new(ErrorClass::Deadlock, ""));
-        assert!(!watch.is_retired(OLD));
+        assert!(!watch.is_retired(start) && !watch.take_retirement());
         assert_eq!(watch.state(start), WriteState::Unknown { doubts_disk: false });
         watch.failed(&DbError::new(ErrorClass::Refusing, "").with_outage(Some(Outage::ReadOnly)));
         assert_eq!(watch.state(start), WriteState::Fails(Outage::ReadOnly));
-        assert_eq!(watch.state(start + OLD), WriteState::Unknown { doubts_disk: false });
+        assert_eq!(watch.state(start + HOUR), WriteState::Unknown { doubts_disk: false });
         watch.committed();
-        assert!(watch.is_retired(OLD));
+        assert!(watch.is_retired(start) && !watch.is_retired(start + HOUR));
+        assert!(watch.take_retirement() && !watch.take_retirement());
         assert_eq!(watch.state(start), WriteState::Works);
-        assert_eq!(watch.state(start + OLD), WriteState::Unknown { doubts_disk: false });
+        assert_eq!(watch.state(start + HOUR), WriteState::Unknown { doubts_disk: false });
     }
 
     #[test]
@@ -126,9 +136,9 @@ mod tests {
         let (watch, start) = (WriteWatch::default(), Instant::now());
         watch.failed(&DbError::new(ErrorClass::Unavailable, "").with_outage(Some(Outage::DiskFull)));
         watch.committed();
-        assert!(!watch.is_retired(OLD));
+        assert!(!watch.is_retired(start) && !watch.take_retirement());
         assert_eq!(watch.state(start), WriteState::Fails(Outage::DiskFull));
-        assert_eq!(watch.state(start + OLD), WriteState::Unknown { doubts_disk: true });
+        assert_eq!(watch.state(start + HOUR), WriteState::Unknown { doubts_disk: true });
         watch.disk_has_room();
         assert_eq!(watch.state(start), WriteState::Works);
     }

@@ -77,9 +77,6 @@ async fn probe(pools: &Pools, is_large: bool) -> Result<(), DbError> {
         if attempts == MAX_REFUSALS || !(error.class == ErrorClass::Refusing || error.is_conflict()) {
             return Err(error);
         }
-        if error.class == ErrorClass::Refusing {
-            pools.release_file().await;
-        }
         attempts += 1;
     }
     if is_large {
