@@ -10,6 +10,7 @@ mod commands;
 mod config;
 #[cfg(feature = "demo")]
 mod demo;
+mod file_update;
 mod filesystem;
 #[cfg(test)]
 mod generated_docs;

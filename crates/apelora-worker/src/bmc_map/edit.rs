@@ -1,10 +1,6 @@
-//! Writes a certificate pin into the file with the BMC map. Everything else in the file stays as it was.
+//! Writes a certificate pin into the text of the BMC map. Everything else in it stays as it was.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
-use std::path::Path;
 
 use apelora_fencing::MemberName;
 use serde_json::value::RawValue;
@@ -44,87 +40,6 @@ pub fn with_pin(map: &str, member: &MemberName, in_second: bool, fingerprint: &s
     Some(text)
 }
 
-/// Changes a file atomically, preserving its owner, group and permissions.
-///
-/// `change` receives the current content. Concurrent callers wait for each other.
-///
-/// # Errors
-/// Fails if `change` fails, if the file cannot be written, or if another program modifies the file in the
-/// meantime.
-pub fn update_file<E: From<io::Error>>(
-    path: &Path,
-    change: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,
-) -> Result<(), E> {
-    let with_path =
-        |err: io::Error| io::Error::new(err.kind(), format!("{} cannot be written: {err}", path.display()));
-    // Resolve symlinks, so that the target is replaced and not the link.
-    let target = path.canonicalize().map_err(with_path)?;
-    let old = open_locked(&target).map_err(with_path)?;
-    let before = read(&target).map_err(with_path)?;
-    let after = change(&before)?;
-    Ok(replace(&target, &old, &before, &after).map_err(with_path)?)
-}
-
-/// Reads a file that is not larger than a BMC map may be.
-fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(super::MAX_READ_BYTES).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 == super::MAX_READ_BYTES {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 4 MiB"));
-    }
-    Ok(bytes)
-}
-
-/// Replaces the file's content with `after`. Fails if the content no longer equals `before`.
-///
-/// `old` is the open, locked file.
-fn replace(path: &Path, old: &File, before: &[u8], after: &[u8]) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let new = path.with_file_name(format!(".{name}.new"));
-    let written = write_new(&new, &old.metadata()?, after).and_then(|()| {
-        // Text editors ignore the lock, so check that the file is unchanged.
-        if read(path)? != before {
-            return Err(io::Error::other("somebody changed it just now; try again"));
-        }
-        fs::rename(&new, path)
-    });
-    if written.is_err() {
-        // Ignore a failed cleanup and report the original error.
-        drop(fs::remove_file(&new));
-    }
-    written
-}
-
-/// Opens a file and locks it, waiting for any other holder of the lock.
-fn open_locked(path: &Path) -> io::Result<File> {
-    loop {
-        let file = OpenOptions::new().read(true).write(true).open(path)?;
-        file.lock()?;
-        let (locked, current) = (file.metadata()?, fs::metadata(path)?);
-        // The previous holder of the lock may have replaced the file.
-        if (locked.dev(), locked.ino()) == (current.dev(), current.ino()) {
-            return Ok(file);
-        }
-    }
-}
-
-/// Writes a new file with the owner, group and permissions of an old one.
-fn write_new(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<()> {
-    // Remove any temporary file that a killed process left behind.
-    match fs::remove_file(path) {
-        Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let metadata = file.metadata()?;
-    if (metadata.uid(), metadata.gid()) != (old.uid(), old.gid()) {
-        fchown(&file, Some(old.uid()), Some(old.gid()))?;
-    }
-    file.set_permissions(old.permissions())?;
-    file.write_all(content)?;
-    file.sync_all()
-}
-
 /// Returns the names and values of a JSON object, in file order. The values are slices of `object`.
 fn fields(object: &str) -> Option<Vec<(String, &str)>> {
     let fields: BTreeMap<String, &RawValue> = serde_json::from_str(object).ok()?;
@@ -144,8 +59,6 @@ fn offset(text: &str, part: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     const MAP: &str = r#"{"members": {
@@ -173,53 +86,5 @@ mod tests {
         for (member, in_second) in [("s3", false), ("s1", true)] {
             assert_eq!(with_pin(MAP, &member.into(), in_second, one), None);
         }
-    }
-
-    #[test]
-    fn a_changed_file_keeps_its_permissions_and_the_changes_of_others() {
-        let folder = tempfile::tempdir().unwrap();
-        let (path, link) = (folder.path().join("map.json"), folder.path().join("link"));
-        fs::write(&path, "old").unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        std::os::unix::fs::symlink(&path, &link).unwrap();
-        // Simulate a process that was killed while writing.
-        fs::write(folder.path().join(".map.json.new"), "half").unwrap();
-        update_file::<io::Error>(&link, |old| Ok([old, b" and new"].concat())).unwrap();
-        assert_eq!(fs::read_to_string(&path).unwrap(), "old and new");
-        assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
-
-        let editor = update_file(&path, |_| fs::write(&path, "edited").map(|()| b"newer".to_vec()));
-        assert!(editor.unwrap_err().to_string().contains("somebody changed it"));
-        let refused = update_file(&path, |_| Err(io::Error::other("refused")));
-        assert_eq!(refused.unwrap_err().to_string(), "refused");
-        assert_eq!(fs::read_to_string(&path).unwrap(), "edited");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "nothing is left behind");
-    }
-
-    #[test]
-    fn no_change_is_lost_if_many_write_at_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("map.json");
-        fs::write(&path, "").unwrap();
-        std::thread::scope(|scope| {
-            for _ in 0..8 {
-                scope.spawn(|| {
-                    for _ in 0..5 {
-                        update_file::<io::Error>(&path, |old| Ok([old, b"."].concat())).unwrap();
-                    }
-                });
-            }
-        });
-        assert_eq!(fs::read(&path).unwrap().len(), 40);
-    }
-
-    #[test]
-    fn a_file_beyond_the_limit_is_left_alone() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        file.as_file().set_len(5 << 20).unwrap();
-        let refused = update_file::<io::Error>(file.path(), |old| Ok(old.to_vec())).unwrap_err();
-        assert!(refused.to_string().ends_with("it is larger than 4 MiB"), "{refused}");
-        assert_eq!(fs::metadata(file.path()).unwrap().len(), 5 << 20);
     }
 }

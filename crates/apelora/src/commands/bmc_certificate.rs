@@ -15,6 +15,7 @@ use super::bmc_check;
 use crate::cli::{BmcCertificateArgs, ConfigArgs};
 use crate::command_error::CommandError;
 use crate::config::{BmcCheckOptions, EnvVars};
+use crate::file_update::update_file;
 use crate::output::{print, print_message, terminal_width};
 use crate::table::render_fields;
 use crate::{logging, prompt};
@@ -186,7 +187,7 @@ fn write_pin(
     certificate: &CertificateSummary,
 ) -> Result<(), CommandError> {
     let index = redfish_provider(entry).map_or(0, |(index, _)| index);
-    edit::update_file(path, |before| {
+    update_file(path, |before| {
         let parse = |text: &[u8]| {
             BmcMap::parse(text, lab_vms)
                 .map_err(|error| CommandError::escaped(format!("nothing was written: {error}")))

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use apelora_server::Role;
 use apelora_server::user_file::{self, Account, Accounts, PasswordHash};
-use apelora_worker::bmc_map::edit::update_file;
 use serde::Serialize;
 use serde_json::json;
 
@@ -15,6 +14,7 @@ use super::api_client::print_result;
 use crate::cli::{UserCommand, UserFileArgs};
 use crate::command_error::CommandError;
 use crate::config::{CONFIG_FILE_ENV, EnvVars, UserOptions};
+use crate::file_update::update_file;
 use crate::output::{Format, print, print_message, terminal_width};
 use crate::prompt;
 use crate::table::{Fit, Table};

@@ -7,10 +7,10 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt 
 use std::path::{Path, PathBuf};
 
 use apelora_client::{Auth, ClientConfig, Trust};
-use apelora_worker::bmc_map::edit::update_file;
 use serde::{Deserialize, Serialize};
 
 use super::error::UsageError;
+use crate::file_update::update_file;
 use crate::input;
 
 /// Maximum size of the file in bytes.
