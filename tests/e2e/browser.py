@@ -67,10 +67,14 @@ def shoot(page, path, full):
     size = page.evaluate('[innerWidth, Math.min(document.documentElement.scrollHeight, 1900), innerHeight]')
     clip = {'x': 0, 'y': 0, 'width': size[0], 'height': size[1] if full else size[2], 'scale': 1}
     session = page.context.new_cdp_session(page)
-    answer = session.send('Page.captureScreenshot', {
-        'format': 'webp', 'quality': 80, 'captureBeyondViewport': full, 'clip': clip})
+    # A page full of text needs stronger compression.
+    for quality in (80, 70, 60):
+        answer = session.send('Page.captureScreenshot', {
+            'format': 'webp', 'quality': quality, 'captureBeyondViewport': full, 'clip': clip})
+        picture = base64.b64decode(answer['data'])
+        if len(picture) <= PICTURE_MAX:
+            break
     session.detach()
-    picture = base64.b64decode(answer['data'])
     path.write_bytes(picture)
     equal(len(picture) <= PICTURE_MAX, True, f'{path.name} has {len(picture)} bytes')
 
