@@ -115,8 +115,7 @@ class Lab:
         assert self.site.stdout.readline() == 'ready\n', 'the simulated cluster did not start'
 
     def form(self):
-        """Sets up the database, and starts the servers and workers."""
-        self.create_database()
+        """Starts the servers and workers on the database that `create_database` has set up."""
         for host in HOSTS:
             self.on(host, 'systemctl', 'enable', '--now', 'apelora-server')
         for host in self.workers:

@@ -34,10 +34,12 @@ LAB = None
 def bare_hosts():
     LAB.start()
     began = time.monotonic()
-    LAB.form()
-    print(f'# healthy {time.monotonic() - began:.0f} s after the first command')
+    LAB.create_database()
+    # Count before the workers start: the leader soon gives each member a node.
     for host in LAB.databases():
         equal(LAB.sql(host, 'SELECT count(*) FROM nodes'), [(0,)])
+    LAB.form()
+    print(f'# healthy {time.monotonic() - began:.0f} s after the first command')
 
 
 def no_stranger():
