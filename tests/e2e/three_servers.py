@@ -260,6 +260,8 @@ def conflicts():
                        f"AND node_uuid = '{node}'")
     print(f'# {met} conflicts between hosts; answers {dict(statuses)}; {made} changes in the audit trail')
     assert statuses[202] <= made <= statuses[202] + statuses[503], f'{statuses}, {made} in the audit trail'
+    repairs = f"SELECT count(*) FROM apelora_audit WHERE action = 'maintenance.reconciled' AND node_uuid = '{node}'"
+    assert LAB.sql(1, repairs) == [(0,)], 'a change was stored in part'
 
 
 def each_host_and_pair():

@@ -29,6 +29,8 @@ pub(crate) struct Conn {
     /// Timeout of one statement; `None` for schema changes.
     timeout: Option<Duration>,
     is_idle: bool,
+    /// Whether [`Self::begin`] has turned MariaDB's autocommit off, and has set its savepoint.
+    has_savepoint: bool,
     /// Whether a statement has changed a row. A server that refuses writes still commits other transactions.
     has_written: bool,
     taken_at: Instant,
@@ -73,6 +75,7 @@ impl Conn {
             driver_conn,
             timeout,
             is_idle: true,
+            has_savepoint: false,
             has_written: false,
             taken_at: Instant::now(),
             columns,
@@ -168,12 +171,20 @@ impl Conn {
     }
 
     /// Begins a write transaction. On SQLite it takes the file's write lock at once.
+    ///
+    /// After a conflict with another host, Galera can roll a transaction back without reporting an error. The
+    /// remaining statements would then be stored one by one, without the locks. So autocommit is off for the
+    /// transaction, and [`Self::commit`] requires a savepoint that any rollback removes.
     pub(crate) async fn begin(&mut self) -> Result<(), DbError> {
         match self.engine() {
             Engine::Sqlite => self.run("BEGIN IMMEDIATE").await?,
             Engine::Postgres => self.run("BEGIN ISOLATION LEVEL READ COMMITTED").await?,
             // The session's isolation level is READ COMMITTED.
-            Engine::MariaDb => self.run("START TRANSACTION").await?,
+            Engine::MariaDb => {
+                // A connection that fails halfway must not return to the pool.
+                (self.is_idle, self.has_savepoint) = (false, true);
+                self.run("SET autocommit = 0; START TRANSACTION; SAVEPOINT whole").await?;
+            }
         }
         self.is_idle = false;
         Ok(())
@@ -196,19 +207,27 @@ impl Conn {
 
     /// Commits. After an error, the connection is closed.
     pub(crate) async fn commit(mut self) -> Result<(), DbError> {
+        if self.has_savepoint {
+            self.run("RELEASE SAVEPOINT whole").await?;
+        }
         self.run("COMMIT").await?;
-        self.is_idle = true;
         if self.has_written {
             self.watch.committed();
         }
+        self.make_idle().await;
         Ok(())
     }
 
     /// Rolls back. If that fails, the connection is closed, which has the same effect.
     pub(crate) async fn rollback(mut self) {
         if self.run("ROLLBACK").await.is_ok() {
-            self.is_idle = true;
+            self.make_idle().await;
         }
+    }
+
+    /// Lets the connection return to its pool after a transaction. If that fails, it is closed instead.
+    async fn make_idle(mut self) {
+        self.is_idle = !self.has_savepoint || self.run("SET autocommit = 1").await.is_ok();
     }
 
     /// Rolls back after `error`. A broken or refusing connection is closed without sending a rollback.

@@ -193,7 +193,8 @@ fn sqlite_outage(code: i32) -> Option<Outage> {
 /// Classifies a MariaDB error code. Galera reports conflicts between its nodes as 1213, also on COMMIT.
 fn classify_mariadb(number: u16, message: &str) -> ErrorClass {
     match number {
-        1213 => ErrorClass::Deadlock,
+        // 1305 is a missing savepoint: the transaction was rolled back without an error.
+        1213 | 1305 => ErrorClass::Deadlock,
         1020 => ErrorClass::Serialization,
         1205 => ErrorClass::LockWait,
         1969 => ErrorClass::Timeout,

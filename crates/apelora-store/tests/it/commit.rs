@@ -9,7 +9,8 @@ use apelora_store::{
 use tokio::time::Instant;
 
 use crate::lab::{
-    Lab, add, assert_invariants, by_uuid, id, make_node, on_every_engine, operate, set, stamp, system,
+    Lab, add, assert_invariants, by_uuid, id, make_node, on_engine, on_every_engine, operate, set, stamp,
+    system,
 };
 use crate::proxy::{CommitFault, Proxy};
 
@@ -69,6 +70,33 @@ async fn a_change_whose_commit_breaks_is_made_exactly_once() {
         assert_eq!((health.unanswered_commits, health.unknown_commits), (unanswered as u64, 0));
         let given_up = health.retries.deadlock + health.retries.serialization;
         assert_eq!(given_up, 2, "{:?}", health.retries);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_transaction_that_is_rolled_back_without_an_error_is_repeated_whole() {
+    on_engine(Engine::MariaDb, |lab| async move {
+        let direct = lab.store().await;
+        let proxy = Proxy::start(&lab).await;
+        let store = Store::connect(&proxy.config).await.unwrap();
+        let rows = async || [count(&lab, "node_history").await, count(&lab, "apelora_audit").await];
+        for statement in 1.. {
+            let uuid = make_node(&direct, &format!("n{statement}")).await;
+            let before = rows().await;
+            proxy.roll_back_before(statement);
+            let changed = operate(&store, &uuid, &add("operator_hold", Some("x")), &system(), &stamp()).await;
+            let changed = changed.unwrap_or_else(|e| panic!("statement {statement}: {e:?}"));
+            let node = direct.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
+            assert_invariants(&node);
+            assert_eq!(node.entries, changed.entries, "statement {statement}");
+            assert_eq!(rows().await, before.map(|rows| rows + 1), "statement {statement}");
+            if !proxy.is_done() {
+                // The transaction has at least this many statements, and a rollback before each caused a retry.
+                assert!(store.health().retries.deadlock >= 8, "{:?}", store.health().retries);
+                return;
+            }
+        }
     })
     .await;
 }

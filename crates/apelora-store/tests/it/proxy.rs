@@ -1,6 +1,6 @@
 //! A proxy between the store and the database server. It breaks connections just before or after a COMMIT.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ pub struct Proxy {
     plan: Arc<Mutex<Vec<CommitFault>>>,
     unreachable: Arc<AtomicBool>,
     stalled: Arc<AtomicBool>,
+    /// Counts prepared statements down to the one before which the transaction is rolled back. 0 for none.
+    until_rollback: Arc<AtomicUsize>,
 }
 
 impl Proxy {
@@ -46,8 +48,14 @@ impl Proxy {
         let plan: Arc<Mutex<Vec<CommitFault>>> = Arc::default();
         let unreachable = Arc::new(AtomicBool::new(false));
         let stalled = Arc::new(AtomicBool::new(false));
-        let proxy =
-            Self { config, plan: plan.clone(), unreachable: unreachable.clone(), stalled: stalled.clone() };
+        let until_rollback = Arc::new(AtomicUsize::new(0));
+        let proxy = Self {
+            config,
+            plan: plan.clone(),
+            unreachable: unreachable.clone(),
+            stalled: stalled.clone(),
+            until_rollback: until_rollback.clone(),
+        };
         let (server, engine) = (server.to_owned(), lab.engine);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -62,6 +70,7 @@ impl Proxy {
                     plan.clone(),
                     unreachable.clone(),
                     stalled.clone(),
+                    until_rollback.clone(),
                 ));
             }
         });
@@ -73,9 +82,15 @@ impl Proxy {
         *self.plan.lock().unwrap() = faults.iter().rev().copied().collect();
     }
 
-    /// Whether all faults passed to [`Self::plan`] have been injected.
+    /// Rolls MariaDB's transaction back before the `number`th prepared statement from now, and tells the client
+    /// nothing. Galera sometimes does that after a conflict.
+    pub fn roll_back_before(&self, number: usize) {
+        self.until_rollback.store(number, Ordering::SeqCst);
+    }
+
+    /// Whether all planned faults have been injected.
     pub fn is_done(&self) -> bool {
-        self.plan.lock().unwrap().is_empty()
+        self.plan.lock().unwrap().is_empty() && self.until_rollback.load(Ordering::SeqCst) == 0
     }
 
     /// Starts or stops holding back the server's answers.
@@ -112,6 +127,7 @@ async fn relay(
     plan: Arc<Mutex<Vec<CommitFault>>>,
     unreachable: Arc<AtomicBool>,
     stalled: Arc<AtomicBool>,
+    until_rollback: Arc<AtomicUsize>,
 ) {
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
@@ -122,6 +138,14 @@ async fn relay(
             read = from_client.read(&mut request_buffer) => {
                 let Ok(read @ 1..) = read else { return };
                 let sent = &request_buffer[..read];
+                // 0x17 is COM_STMT_EXECUTE, and 3 is COM_QUERY.
+                if engine == Engine::MariaDb
+                    && sent.get(4) == Some(&0x17)
+                    && until_rollback.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)) == Ok(1)
+                {
+                    let _ = to_server.write_all(b"\x09\0\0\0\x03ROLLBACK").await;
+                    let _ = from_server.read(&mut response_buffer).await;
+                }
                 // COMMIT is alone in its packet. "READ COMMITTED" must not match.
                 let is_commit = sent.ends_with(b"COMMIT") || sent.ends_with(b"COMMIT\0");
                 let fault = if is_commit { plan.lock().unwrap().pop() } else { None };
