@@ -30,7 +30,7 @@ const AGENT: HeaderValue = HeaderValue::from_static(concat!("apelora/", env!("CA
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// The default address of `apelora server`.
-const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:6385";
+pub const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:6385";
 
 /// The characters to percent-encode: all except the unreserved characters of RFC 3986.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -431,7 +431,11 @@ impl Client {
     }
 }
 
-fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<BaseUrl, ClientError> {
+/// Parses the address of the API. `setting` names where it came from.
+///
+/// # Errors
+/// Fails as [`BaseUrl::parse`] does.
+pub fn api_address(setting: &str, url: &str, plain_http: bool) -> Result<BaseUrl, ClientError> {
     // People also copy the address of the pages.
     Ok(BaseUrl::parse(setting, url, plain_http)?.without_version("v1").without_version("ui"))
 }

@@ -24,7 +24,7 @@ pub enum Rank {
 /// The settings that decide which callers are operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuthoritySettings {
-    /// Whether every API user counts as an operator. This is the case with `noauth` and `http_basic`.
+    /// Whether every API user counts as an operator. This is the case with `noauth`.
     pub one_trust_domain: bool,
     /// Whether project administrators have system authority, as in older deployments.
     ///

@@ -99,7 +99,7 @@ pub enum Notice {
     },
     /// A member that was proven off is Online again.
     Returned { member: MemberName },
-    /// A proof has ended, because nothing shows that its member has stayed off.
+    /// A member no longer counts as proven off, because it may have run while no leader watched.
     ProofLapsed { member: MemberName },
     /// The leader withdrew the proof that a member is off.
     ///

@@ -19,31 +19,27 @@ const SIZE_MAX: u64 = 4 << 20;
 /// meantime.
 pub(crate) fn update_file<E: From<io::Error>>(
     path: &Path,
-    change: impl FnOnce(&[u8]) -> Result<Vec<u8>, E>,
+    change: impl FnOnce(&str) -> Result<String, E>,
 ) -> Result<(), E> {
     let with_path =
         |err: io::Error| io::Error::new(err.kind(), format!("{} cannot be written: {err}", path.display()));
     // Resolve symlinks, so that the target is replaced and not the link.
     let target = path.canonicalize().map_err(with_path)?;
     let old = open_locked(&target).map_err(with_path)?;
-    let before = read(&target).map_err(with_path)?;
+    let before = input::read_file(&target, SIZE_MAX).map_err(with_path)?;
     let after = change(&before)?;
     Ok(replace(&target, &old, &before, &after).map_err(with_path)?)
-}
-
-fn read(path: &Path) -> io::Result<Vec<u8>> {
-    input::read_file(path, SIZE_MAX).map(String::into_bytes)
 }
 
 /// Replaces the file's content with `after`. Fails if the content no longer equals `before`.
 ///
 /// `old` is the open, locked file.
-fn replace(path: &Path, old: &File, before: &[u8], after: &[u8]) -> io::Result<()> {
+fn replace(path: &Path, old: &File, before: &str, after: &str) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let new = path.with_file_name(format!(".{name}.new"));
-    let written = write_new(&new, &old.metadata()?, after).and_then(|()| {
+    let written = write_new(&new, &old.metadata()?, after.as_bytes()).and_then(|()| {
         // Text editors ignore the lock, so check that the file is unchanged.
-        if read(path)? != before {
+        if input::read_file(path, SIZE_MAX)? != before {
             return Err(io::Error::other("somebody changed it just now; try again"));
         }
         fs::rename(&new, path)
@@ -100,12 +96,12 @@ mod tests {
         std::os::unix::fs::symlink(&path, &link).unwrap();
         // Simulate a process that was killed while writing.
         fs::write(folder.path().join(".map.json.new"), "half").unwrap();
-        update_file::<io::Error>(&link, |old| Ok([old, b" and new"].concat())).unwrap();
+        update_file::<io::Error>(&link, |old| Ok(format!("{old} and new"))).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "old and new");
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
 
-        let editor = update_file(&path, |_| fs::write(&path, "edited").map(|()| b"newer".to_vec()));
+        let editor = update_file(&path, |_| fs::write(&path, "edited").map(|()| "newer".to_owned()));
         assert!(editor.unwrap_err().to_string().contains("somebody changed it"));
         let refused = update_file(&path, |_| Err(io::Error::other("refused")));
         assert_eq!(refused.unwrap_err().to_string(), "refused");
@@ -122,7 +118,7 @@ mod tests {
             for _ in 0..8 {
                 scope.spawn(|| {
                     for _ in 0..5 {
-                        update_file::<io::Error>(&path, |old| Ok([old, b"."].concat())).unwrap();
+                        update_file::<io::Error>(&path, |old| Ok(format!("{old}."))).unwrap();
                     }
                 });
             }
@@ -134,7 +130,7 @@ mod tests {
     fn a_file_beyond_the_limit_is_left_alone() {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(5 << 20).unwrap();
-        let refused = update_file::<io::Error>(file.path(), |old| Ok(old.to_vec())).unwrap_err();
+        let refused = update_file::<io::Error>(file.path(), |old| Ok(old.to_owned())).unwrap_err();
         assert!(refused.to_string().ends_with("it is larger than the limit of 4 MiB"), "{refused}");
         assert_eq!(fs::metadata(file.path()).unwrap().len(), 5 << 20);
     }

@@ -17,9 +17,7 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::NotMinority => {
             "half of the members or more are silent, so this side may be the one that is cut off"
         }
-        R::PoweredOffRecently => {
-            "it was sent a power-off a few minutes ago, but no proof that it is off stands"
-        }
+        R::PoweredOffRecently => "it was sent a power-off a few minutes ago, but it is not proven off",
         R::NotMapped => "the BMC map does not name it",
         R::MappingInvalid => "the BMC map is invalid, so nothing is switched off",
         R::LabNotAllowed => "its entry in the BMC map is for a lab, which the worker's settings do not allow",

@@ -139,6 +139,9 @@ async fn what_does_not_start() {
     let basic = |file: &std::path::Path| AuthStrategy::HttpBasic { user_file: file.to_owned() };
     let refused = start(&|c| c.auth = basic(&file)).await.unwrap_err();
     assert!(refused.contains("http_basic_user_file") && refused.contains("line 1"), "{refused}");
+    std::fs::write(&file, "# nobody\n").unwrap();
+    let refused = start(&|c| c.auth = basic(&file)).await.unwrap_err();
+    assert!(refused.contains("the file has no users"), "{refused}");
     let refused = start(&|c| c.auth = basic(&folder.path().join("nosuch"))).await.unwrap_err();
     assert!(refused.contains("nosuch"), "{refused}");
     let taken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr();

@@ -30,7 +30,7 @@ use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
 const LOCK_WAIT_SECS: u64 = 5;
 /// Seconds after which the database server ends an idle transaction and frees its locks.
 const IDLE_IN_TRANSACTION_SECS: u64 = 10;
-/// Maximum number of connections that are tested for one use.
+/// How many connections may fail their ping before the request for one fails.
 const MAX_TESTS: u32 = 3;
 const SQLITE_READERS: u32 = 4;
 /// Maximum number of connections for stale reads from a Galera node that has lost quorum.

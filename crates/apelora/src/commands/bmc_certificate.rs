@@ -188,8 +188,8 @@ fn write_pin(
 ) -> Result<(), CommandError> {
     let index = redfish_provider(entry).map_or(0, |(index, _)| index);
     update_file(path, |before| {
-        let parse = |text: &[u8]| {
-            BmcMap::parse(text, lab_vms)
+        let parse = |text: &str| {
+            BmcMap::parse(text.as_bytes(), lab_vms)
                 .map_err(|error| CommandError::escaped(format!("nothing was written: {error}")))
         };
         if parse(before)?.get(member) != Some(entry) {
@@ -197,16 +197,15 @@ fn write_pin(
                 "nothing was written: the entry of {member} was changed just now; try again"
             )));
         }
-        let text = std::str::from_utf8(before).map_err(CommandError::escaped)?;
-        let after = edit::with_pin(text, member, index > 0, &certificate.fingerprint())
+        let after = edit::with_pin(before, member, index > 0, &certificate.fingerprint())
             .ok_or_else(|| CommandError::escaped("the BMC map has no such entry"))?;
-        let map = parse(after.as_bytes())?;
+        let map = parse(&after)?;
         let is_pinned = map
             .get(member)
             .and_then(redfish_provider)
             .is_some_and(|(_, bmc)| pins(bmc) == [certificate.sha256]);
         if is_pinned {
-            Ok(after.into_bytes())
+            Ok(after)
         } else {
             Err(CommandError::escaped(
                 "nothing was written: the entry could not be changed; write the line by hand",

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 use std::path::{PathBuf, absolute};
 
-use apelora_client::{Auth, Client, ClientConfig, ClientError, NodeSearch, Refusal, Trust};
+use apelora_client::{Auth, Client, ClientConfig, ClientError, DEFAULT_ENDPOINT, NodeSearch, Refusal, Trust};
 use serde_json::json;
 
 use super::api_client::print_result;
@@ -13,9 +13,6 @@ use crate::config::{EnvVars, SavedAccount, SavedLogin, openstack_env};
 use crate::output::{Format, print_message};
 use crate::prompt;
 use crate::system::single_thread_runtime;
-
-/// The address of a server on this host with default settings.
-const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:6385";
 
 /// Tries the account at the server, and stores it only if it works.
 pub(super) fn log_in(args: LoginArgs, environment: EnvVars) -> Result<(), CommandError> {

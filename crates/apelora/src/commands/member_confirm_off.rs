@@ -32,9 +32,9 @@ pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), Comm
         return Err(prompt::missing_reason_error());
     }
     let (client, format) = api_client::create(common, environment)?;
-    let detail = api_client::block_on(client.member(&member))?;
     // Nobody should walk to the rack and answer questions, only to be refused.
     api_client::block_on(client.check_may_confirm_off(&member))?;
+    let detail = api_client::block_on(client.member(&member))?;
     print_message(&summary(&detail));
     // Skip this check for an Online member: the API refuses that confirmation with its own explanation.
     if running_power(&detail.member).is_some() && !although_it_reads_on && !detail.member.online {

@@ -155,14 +155,11 @@ impl UserFile {
     ) -> Result<(), CommandError> {
         // This refuses a missing, huge or special file with the server's words.
         self.read()?;
-        update_file(self.path(), |before| {
-            let text = str::from_utf8(before).map_err(|error| self.error(error))?;
+        update_file(self.path(), |text| {
             let accounts = user_file::parse(text).map_err(|problem| self.error(problem))?;
             let account = decide(&accounts)?;
             let account = account.as_ref().map(|(hash, role)| (hash, *role));
-            user_file::with_account(text, name, account)
-                .map(String::into_bytes)
-                .map_err(|problem| self.error(problem))
+            user_file::with_account(text, name, account).map_err(|problem| self.error(problem))
         })?;
         let may_confirm = |(name, account): (&String, &Account)| {
             account.role == Role::Administrator && !self.options.machine_accounts.contains(name)

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use apelora_client::{Auth, ClientConfig, Trust};
+use apelora_client::{Auth, ClientConfig, Trust, api_address};
 use serde::{Deserialize, Serialize};
 
 use super::error::UsageError;
@@ -80,16 +80,13 @@ impl SavedLogin {
         }
         OpenOptions::new().append(true).create(true).mode(PRIVATE).open(path)?;
         fs::set_permissions(path, Permissions::from_mode(PRIVATE))?;
-        update_file(path, |_| Ok(serde_json::to_vec_pretty(self)?))
+        update_file(path, |_| Ok(serde_json::to_string_pretty(self)?))
     }
 
     /// Completes `config` with this login, unless `config` names another server: that must not get the password.
     pub(crate) fn complete(self, config: ClientConfig) -> ClientConfig {
-        let root = |url: &str| {
-            let url = url.trim().trim_end_matches('/');
-            ["/v1", "/ui"].iter().find_map(|end| url.strip_suffix(end)).unwrap_or(url).to_owned()
-        };
-        if config.endpoint.as_deref().is_some_and(|endpoint| root(endpoint) != root(&self.endpoint)) {
+        let address = |url: &str| api_address("endpoint", url, true).ok().map(|address| address.to_string());
+        if config.endpoint.as_deref().is_some_and(|url| address(url) != address(&self.endpoint)) {
             return config;
         }
         let trust = match (config.trust, self.ca_file) {

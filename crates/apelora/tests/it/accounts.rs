@@ -125,6 +125,9 @@ fn a_login_is_private_and_serves_the_commands_of_its_server_alone() {
     expect(&host.run("node list"), 0, "");
     expect(&host.run(&format!("node list --endpoint {url}/v1/")), 0, "");
     expect(&host.run(create), 1, "has the role reader");
+    let refused = host.run("member confirm-off s1 --reason unplugged --yes s1");
+    expect(&refused, 1, "apelora:member:confirm_off. The account bob has the role reader");
+    assert!(!refused.err.contains("You are about to confirm"), "{refused:?}");
     expect(&host.run(&format!("node list --endpoint {other}")), 1, "Authorization required");
     let without = [("OS_AUTH_TYPE", "none"), ("OS_ENDPOINT", url.as_str())];
     expect(&host.run_with(&without, "node list"), 1, "Authorization required");
