@@ -1,4 +1,4 @@
-"""The usage scenarios of the requirement text that need no projects: typed routes over HTTP, the old client beside."""
+"""The usage scenarios that need no projects: typed routes over HTTP, the old client beside."""
 from harness import OLD, equal
 
 DISK = 'Disk 3 has bad sectors, scheduled for replacement, see ticket https://myjira/CIDTEAM-3743'

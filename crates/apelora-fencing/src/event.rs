@@ -179,6 +179,7 @@ pub enum Effect {
     Close(Ticket),
     /// Renew the leader lease now, because it would expire too soon for a power-off.
     ///
+    /// The regular renewals leave 15 to 25 s, which does not always cover a permit and its request.
     /// A successful renewal is reported as [`Event::Renewed`].
     Renew,
     /// Send [`Event::Woke`] at the given time. A newer `Wake` replaces an older one.

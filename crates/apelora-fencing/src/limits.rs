@@ -349,9 +349,9 @@ impl Limits {
 
 const _: () =
     assert!(Limits::PRODUCTION.violated_constraint().is_none(), "the production limits break a rule");
-const _: () = assert!(Limits::PRODUCTION.fence_after_min.as_secs() == 20, "the requirement text fixes 20 s");
 const _: () =
-    assert!(Limits::PRODUCTION.loop_guard.as_secs() == 600, "the requirement text fixes ten minutes");
+    assert!(Limits::PRODUCTION.fence_after_min.as_secs() == 20, "the shortest grace period is 20 s");
+const _: () = assert!(Limits::PRODUCTION.loop_guard.as_secs() == 600, "the loop guard lasts ten minutes");
 
 #[cfg(test)]
 mod tests {

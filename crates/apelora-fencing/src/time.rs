@@ -47,6 +47,9 @@ impl Add<Duration> for BootTime {
 }
 
 /// Reads the boot-time clock. The worker uses the real clock, tests a virtual one.
+///
+/// The clock must keep advancing while the host is suspended. Otherwise a resumed worker would not notice
+/// that its leader lease has expired.
 pub trait Clock: Send + Sync {
     /// The current time.
     fn boot(&self) -> BootTime;

@@ -62,6 +62,8 @@ pub struct Stamp {
 
 impl Stamp {
     /// Creates the stamp of a change. `now` is truncated to whole seconds, the precision that is stored.
+    ///
+    /// Ironic's MariaDB tables drop or round fractions of a second, whereas the other engines keep them.
     pub fn new(change: Uuid, entry: Uuid, now: PrimitiveDateTime, host: String) -> Self {
         Self { change, entry, at: now.replace_nanosecond(0).unwrap_or(now), host }
     }

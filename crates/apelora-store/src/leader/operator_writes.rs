@@ -118,6 +118,9 @@ impl Store {
 
     /// Marks a member's BMC as trusted again. Returns whether the BMC had been distrusted.
     ///
+    /// The latest reading is checked in the same transaction, with the member's row locked. Otherwise the
+    /// worker could store another false reading in between, which the operator has never seen.
+    ///
     /// Do not reuse `stamp` for another change.
     ///
     /// # Errors

@@ -1,4 +1,7 @@
 //! Decides which states of the model are equivalent.
+//!
+//! A timestamp counts by its age, capped at the longest timeout that applies to it. Ids are renumbered.
+//! Evidence, display-only data and the names of members are left out.
 
 use super::model::*;
 use std::hash::{Hash, Hasher};

@@ -1,4 +1,12 @@
 //! Explores every state that two supervisors can reach, within given limits.
+//!
+//! The search is our own, because the crate `stateright` would add about forty crates to every test build.
+//! The model leaves out what other tests cover:
+//!
+//! * Latency: an operation ends within one tick, unless its worker is suspended. See `night`.
+//! * The ten minutes of the `loop` guard, which pass in one step.
+//! * The regular BMC checks. See `night` and `protocol`.
+//! * Storage leases, and failures of writes that only add audit rows.
 
 mod bfs;
 mod canonical;
