@@ -24,6 +24,7 @@ pub mod cluster_view;
 pub mod condition;
 pub mod decide;
 pub mod decision_input;
+pub mod dry_run;
 pub mod event;
 mod event_context;
 pub mod forecast;
