@@ -74,7 +74,7 @@ def eventually(check, seconds, what):
 def clean_environment(**more):
     """The environment without settings of a service that may run on this machine."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith(('APELORA_', 'OS_'))}
-    return {**kept, **more}
+    return {**kept, 'APELORA_CONFIG': os.devnull, **more}
 
 
 def apelora(*arguments, code=0, **environment):

@@ -3,6 +3,7 @@
 //! Results go to standard output, everything else to standard error. Exit codes: 0 success, 1 refused or failed, 2
 //! wrong usage or an invalid setting. `apelora status` has exit codes of its own.
 
+mod account;
 mod cleanup;
 mod cli;
 mod command_error;

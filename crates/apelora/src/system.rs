@@ -2,6 +2,7 @@
 //! parameters.
 
 use std::ffi::OsString;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use apelora_fencing::{BootTime, Clock};
@@ -26,13 +27,25 @@ pub(crate) fn environment() -> EnvVars {
         .collect()
 }
 
+/// The BMC secrets of the installed `worker.env`, in a command that systemd has not started.
+static ADDED_SECRETS: Mutex<EnvVars> = Mutex::new(Vec::new());
+
+/// Makes [`bmc_secret`] return these secrets too, as if they were in the environment.
+pub(crate) fn add_bmc_secrets(secrets: EnvVars) {
+    ADDED_SECRETS.lock().unwrap_or_else(PoisonError::into_inner).extend(secrets);
+}
+
 /// Reads a BMC secret from the environment.
 pub(crate) fn bmc_secret(name: &str) -> Option<OsString> {
     if !name.starts_with(BMC_SECRET_PREFIX) {
         return None;
     }
     #[expect(clippy::disallowed_methods, reason = "the one place where a BMC secret is read")]
-    std::env::var_os(name)
+    let own = std::env::var_os(name);
+    own.or_else(|| {
+        let added = ADDED_SECRETS.lock().unwrap_or_else(PoisonError::into_inner);
+        added.iter().rfind(|(added, _)| added == name).map(|(_, value)| value.clone())
+    })
 }
 
 /// Returns the current time in UTC.

@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::config::{
-    ClientSettings, Configuration, DatabaseOptions, EnvVars, Flags, Provenance, Sources, UsageError, load,
+    ClientSettings, Configuration, DatabaseOptions, EnvVars, Flags, Loaded, Provenance, Sources, UsageError,
+    load, load_for_database, load_installed,
 };
 use crate::output::Format;
 
 /// The settings of a command.
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs<C: Configuration> {
-    /// TOML file with settings [env: APELORA_CONFIG]
+    /// TOML file with settings [default: /etc/apelora/apelora.toml, if it exists] [env: APELORA_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -25,7 +26,24 @@ impl<C: Configuration> ConfigArgs<C> {
     /// # Errors
     /// Fails on the first setting that is unknown, out of range or in conflict with another.
     pub(crate) fn load(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
-        load(&Sources { file: self.config, environment, flags: self.settings })
+        load_installed(self.sources(environment))
+            .map(|Loaded { config, provenance, .. }| (config, provenance))
+    }
+
+    /// Loads the configuration of a command that works on the database. See [`load_for_database`].
+    pub(crate) fn load_for_database(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
+        load_for_database(self.sources(environment))
+    }
+
+    /// Loads the configuration of the server or the worker. Whoever names the file has also chosen the user and the
+    /// environment.
+    pub(crate) fn load_for_service(self, environment: EnvVars) -> Result<(C, Provenance), UsageError> {
+        let sources = self.sources(environment);
+        if sources.named_file().is_some() { load(&sources) } else { load_for_database(sources) }
+    }
+
+    pub(crate) fn sources(self, environment: EnvVars) -> Sources<C> {
+        Sources { file: self.config, environment, flags: self.settings }
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{server, worker};
 use crate::cli::{CommonArgs, LeaseCommand};
 use crate::command_error::CommandError;
-use crate::config::{DatabaseSettings, EnvVars, LeaseCheckOptions};
+use crate::config::{DatabaseSettings, EnvVars, LeaseCheckOptions, Loaded, load_installed};
 use crate::output::{print, print_message, terminal_width};
 use crate::printable::printable;
 use crate::table::{Fit, Table};
@@ -31,12 +31,16 @@ pub(super) fn run(command: LeaseCommand, environment: EnvVars) -> Result<(), Com
 
 fn check(args: CommonArgs<LeaseCheckOptions>, environment: EnvVars) -> Result<(), CommandError> {
     let format = args.output.format;
-    let (config, _) = args.config.load(environment)?;
+    let Loaded { config, account, .. } = load_installed(args.config.sources(environment))?;
     logging::init(&config.log);
     let hosts = worker::lease_hosts(config.leases.sanlock_hosts.as_deref())?;
     let runtime = system::single_thread_runtime()?;
     let current = runtime.block_on(read_leases(config.sanlock.sanlock_socket));
     let problems = current.problems_by_lockspace(&hosts);
+    // Root could read sanlock, whatever the groups of the worker's user are.
+    account.map_or(Ok(()), |account| account.enter())?;
+    // Threads that were started before would still be root.
+    let runtime = system::single_thread_runtime()?;
     let recorded = config.database.map(|database| runtime.block_on(stored_leases(database))).transpose()?;
     let mut watch = LeaseWatch::default();
     watch.observe(current.readings);

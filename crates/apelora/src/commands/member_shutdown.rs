@@ -13,7 +13,9 @@ use serde_json::json;
 use super::api_client;
 use crate::cli::{ClientArgs, ShutdownLockArgs};
 use crate::command_error::CommandError;
-use crate::config::{ClientUser, DatabaseOptions, DatabaseSettings, EnvVars, Sources, load};
+use crate::config::{
+    ClientUser, DatabaseOptions, DatabaseSettings, EnvVars, Loaded, Sources, load_installed,
+};
 use crate::system;
 
 /// Time limit of the whole command. The host's shutdown waits for it.
@@ -52,10 +54,11 @@ impl Target {
 pub(super) fn run(args: ShutdownLockArgs, environment: EnvVars) -> Result<(), CommandError> {
     let ShutdownLockArgs { member, hardware_uuid, database, common: ClientArgs { config, output } } = args;
     let sources = Sources { file: config.config.clone(), environment: environment.clone(), flags: database };
-    let (DatabaseOptions { database, .. }, _) = load(&sources)?;
+    let Loaded { config: DatabaseOptions { database, .. }, account, .. } = load_installed(sources)?;
     let user = ClientUser::read(&environment)?;
     let (settings, _) = config.load(environment)?;
     let client_config = user.config(settings);
+    account.map_or(Ok(()), |account| account.enter())?;
     let host = database.host.clone().unwrap_or_else(system::host_name);
     // The default address is not tried for this host: without a database, no server runs here.
     let has_api = client_config.endpoint.is_some() || member.is_some();

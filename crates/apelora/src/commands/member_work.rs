@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::api_client;
 use crate::cli::{WorkCommand, WorkStartArgs, WorkStopArgs};
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, Flags, Sources, UsageError, load};
+use crate::config::{EnvVars, Flags, Sources, UsageError, load_installed};
 use crate::output::{print, print_message};
 use crate::printable::{printable, whole_seconds};
 use crate::system;
@@ -315,7 +315,7 @@ pub(super) fn incus_config(
     environment: EnvVars,
     flags: Flags<IncusConfig>,
 ) -> Result<IncusConfig, UsageError> {
-    Ok(load(&Sources { file, environment, flags })?.0)
+    Ok(load_installed(Sources { file, environment, flags })?.config)
 }
 
 fn run_evacuation(

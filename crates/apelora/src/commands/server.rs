@@ -13,7 +13,7 @@ use crate::config::{EnvVars, ServerOptions};
 use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
 
 pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), CommandError> {
-    let (config, provenance) = args.load(environment)?;
+    let (config, provenance) = args.load_for_service(environment)?;
     let warning = filesystem::check(&config.database.database_url)?;
     logging::init(&config.log);
     logging::log_settings(&provenance);

@@ -19,7 +19,7 @@ use crate::config::{BmcSettings, EnvVars, Provenance, UsageError, WorkerOptions}
 use crate::{filesystem, logging, signals, system, systemd};
 
 pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), CommandError> {
-    let (settings, provenance) = args.config.load(environment.clone())?;
+    let (settings, provenance) = args.config.load_for_service(environment.clone())?;
     let warning = filesystem::check(&settings.database.database_url)?;
     let leases = lease_hosts(settings.leases.sanlock_hosts.as_deref())?;
     logging::init(&settings.log);

@@ -12,6 +12,7 @@ mod database;
 mod error;
 mod flags;
 mod gateway;
+mod installed;
 mod keystone;
 mod login;
 mod parse;
@@ -36,6 +37,7 @@ pub(crate) use database::{DatabaseOptions, DatabaseSettings, LogFormat, LogSetti
 pub(crate) use error::UsageError;
 pub(crate) use flags::Flags;
 pub(crate) use gateway::GatewayOptions;
+pub(crate) use installed::{Loaded, load_for_database, load_installed};
 pub(crate) use login::{SavedAccount, SavedLogin};
 pub(crate) use policy::PolicyOptions;
 pub(crate) use resolve::{Configuration, Provenance};
@@ -87,14 +89,16 @@ static SETTINGS: LazyLock<Vec<&'static SettingSpec>> = LazyLock::new(|| {
     all
 });
 
-/// Loads the configuration of a process from its sources.
+/// Loads the configuration of a process from its sources, without looking for an installed one.
 ///
 /// # Errors
 /// Fails on the first setting that is unknown, out of range or in conflict with another. The message is one
 /// line.
 pub(crate) fn load<C: Configuration>(sources: &Sources<C>) -> Result<(C, Provenance), UsageError> {
     let Sources { file, environment, flags } = sources;
-    let values = RawValues::new(&SETTINGS, file.as_deref(), environment, flags.values())?;
+    let environment: EnvVars =
+        environment.iter().filter(|(name, _)| name != installed::ROOT_ENV).cloned().collect();
+    let values = RawValues::new(&SETTINGS, file.as_deref(), &environment, flags.values())?;
     let config = C::build(&values)?;
     Ok((config, values.into_provenance(&C::settings())))
 }

@@ -30,7 +30,9 @@ impl CommandOutput {
 /// Builds an `apelora` command that runs in `folder` with only the given environment variables.
 pub(crate) fn apelora(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_apelora"));
-    command.args(arguments).env_clear().envs(environment.iter().copied()).current_dir(folder);
+    command.args(arguments).env_clear().current_dir(folder);
+    // An installation on this machine must not take part.
+    command.env("APELORA_INSTALL_ROOT", folder).envs(environment.iter().copied());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }

@@ -10,7 +10,10 @@ fn with_small_files(command: &Command, blocks: u32) -> Command {
     let mut limited = Command::new("/bin/sh");
     limited.args(["-c", "trap '' XFSZ; ulimit -f \"$0\"; exec \"$@\""]).arg(blocks.to_string());
     limited.arg(command.get_program()).args(command.get_args());
-    limited.env_clear().current_dir(command.get_current_dir().unwrap());
+    limited
+        .env_clear()
+        .envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .current_dir(command.get_current_dir().unwrap());
     limited.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     limited
 }

@@ -91,7 +91,7 @@ fn command(folder: &Path, script: &str) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", script]).env_clear().current_dir(folder);
     command.env("PATH", format!("{}:/usr/local/bin:/usr/bin:/bin", program.display()));
-    command.env("TMPDIR", folder).env("EVENTS", folder.join("events"));
+    command.env("APELORA_INSTALL_ROOT", folder).env("TMPDIR", folder).env("EVENTS", folder.join("events"));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
