@@ -1,7 +1,7 @@
 //! Reads text files as people save them, and says where a file is wrong.
 //!
-//! [`decode`] turns the bytes of any editor into text with `\n` line ends, and [`read_file`] reads a file with
-//! it. Files hold secrets, so an error gives a [`Position`] and never quotes the content. [`look_alike`]
+//! [`decode()`] turns the bytes of any editor into text with `\n` line ends, and [`read_file`] reads a file with
+//! it. Files hold secrets, so an error gives a [`Position`] and never quotes the content. [`look_alike()`]
 //! explains a parser's error that is caused by a character from a word processor or a web page.
 //!
 //! Only the functions named `read…` and `open…` do I/O. Pure crates use the others.

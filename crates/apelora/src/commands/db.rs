@@ -33,7 +33,7 @@ pub(super) fn execute(
     environment: EnvVars,
     action: impl AsyncFnOnce(&DatabaseOptions, Format) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    let (config, _) = args.config.load(environment)?;
+    let (config, _) = args.config.load_for_database(environment)?;
     logging::init(&config.log);
     system::single_thread_runtime()?.block_on(action(&config, args.output.format))
 }
