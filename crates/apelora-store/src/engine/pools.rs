@@ -317,7 +317,8 @@ async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, 
             try_server(config, async {
                 let mut conn = options.connect().await?;
                 conn.execute(sqlx::raw_sql(AssertSqlSafe(session.clone()))).await?;
-                conn.close().await
+                hang_up(conn).await;
+                Ok(())
             })
             .await?;
             Drivers::Postgres(with_session(server_pool(config), session).connect_lazy_with(options))
@@ -358,8 +359,16 @@ async fn detect_mysql(options: &MySqlConnectOptions, session: String) -> sqlx::R
     if is_mariadb {
         conn.execute(sqlx::raw_sql(AssertSqlSafe(session))).await?;
     }
-    conn.close().await?;
+    hang_up(conn).await;
     Ok((!is_mariadb).then(|| format!("is served by MySQL {}", version.escape_debug())))
+}
+
+/// Closes a connection to a server that has answered.
+///
+/// The server may close its end before TLS has sent its last message. On a Unix socket, where MariaDB 11.4 and
+/// later offer TLS, that gives a broken pipe, which says nothing about the server.
+async fn hang_up(conn: impl Connection) {
+    let _ = conn.close().await;
 }
 
 /// Settings that are sent to the database server for each new connection.
