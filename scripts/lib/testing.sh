@@ -80,6 +80,51 @@ install_python() {
   printf '%s\n' "$wanted" >"$venv/wanted.txt"
 }
 
+# need_package: the Debian package of the program that every suite tests, and what makes systems to install it on; sets
+# PACKAGE. The profile that is shipped would take minutes to build.
+need_package() {
+  local built
+  need_program debootstrap debootstrap
+  need_program dpkg-shlibdeps dpkg-dev
+  need_program xz xz-utils
+  need_program strip binutils
+  mkdir -p "$WORK/deb-$SUITE"
+  # A copy, because another suite may build it again.
+  # shellcheck disable=SC2016 # the inner shell's
+  built=$(in_turn bash -o pipefail -ec 'built=$(scripts/package --program target/debug/apelora | tail -n 1)
+    cp "$built" "$0" && basename "$built"' "$WORK/deb-$SUITE")
+  export PACKAGE=$WORK/deb-$SUITE/$built
+}
+
+# Labs with Incus -------------------------------------------------------------------------------------------------
+
+# report_no_lab: a skip on a developer's machine, a failure in CI.
+report_no_lab() {
+  local outcome=skipped
+  [[ ${CI:-} != true ]] || outcome=failed
+  result "$outcome" "suite $SUITE" "no right to make network namespaces or loop devices"
+  [[ $outcome = skipped ]]
+}
+
+# can_make_a_lab: whether this machine lets us have namespaces (network, mounts, time), links between them and loop devices.
+can_make_a_lab() {
+  local name=apelora-try-$$ image status=1
+  [[ $(id -u) = 0 ]] || return 1
+  need_program ip iproute2
+  image=$(mktemp /tmp/apelora-try.XXXXXX)
+  truncate -s 1M "$image"
+  if ip netns add "$name" 2>/dev/null; then
+    if ip link add "at$$" type veth peer name "au$$" netns "$name" 2>/dev/null && ip link del "at$$" &&
+      unshare --mount --time mount -t tmpfs none /mnt 2>/dev/null && losetup -f --show "$image" >"$image.loop" 2>/dev/null; then
+      losetup -d "$(cat "$image.loop")"
+      status=0
+    fi
+    ip netns del "$name"
+  fi
+  rm -f "$image" "$image.loop"
+  return "$status"
+}
+
 # Databases -------------------------------------------------------------------------------------------------------
 
 # need_database postgres|mariadb: a server on loopback that all suites share; each test makes its own database there. Sets

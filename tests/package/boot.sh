@@ -6,7 +6,11 @@
 #   boot.sh run ROOT COMMAND...
 #   boot.sh stop ROOT         ends it by its process id
 #
-# Needs root. What it is told by is in ROOT.boot/.
+# Needs root. What it is told by is in ROOT.boot/. `start` reads these variables:
+#
+#   BOOT_BASE       a system that is never changed: ROOT is laid over it, and holds only what differs
+#   BOOT_NETWORK    the network namespace to use, by its name
+#   BOOT_INCUS      a folder that appears as /var/lib/incus
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 verb=$1 root=$(realpath "$2")
@@ -29,7 +33,8 @@ inside() {
 }
 
 start() {
-  local branch
+  local branch network=(unshare --net)
+  [[ -z ${BOOT_NETWORK:-} ]] || network=(nsenter "--net=/run/netns/$BOOT_NETWORK")
   mkdir -p "$state"
   (
     for branch in $(branches); do
@@ -37,17 +42,29 @@ start() {
       echo "$BASHPID" >"$branch/cgroup.procs"
     done
     # shellcheck disable=SC2016 # the inner shell's
-    exec setsid unshare --mount --pid --fork --kill-child --ipc --uts --net --cgroup bash -euc '
+    exec setsid "${network[@]}" unshare --mount --pid --fork --kill-child --ipc --uts --cgroup bash -euc '
       root=$0
       mount --make-rprivate /
-      mount --bind "$root" "$root"
+      if [[ -n ${BOOT_BASE:-} ]]; then
+        mkdir -p "$root.work"
+        mount -t overlay -o "lowerdir=$BOOT_BASE,upperdir=$root,workdir=$root.work" overlay "$root"
+      else
+        mount --bind "$root" "$root"
+      fi
+      [[ -z ${BOOT_INCUS:-} ]] || mount --bind --mkdir "$BOOT_INCUS" "$root/var/lib/incus"
+      # Otherwise systemd mounts the devices of this machine, with its disks and its console.
+      mount -t tmpfs -o mode=755 tmpfs "$root/dev"
+      cp -a /dev/{null,zero,full,random,urandom,tty} "$root/dev"
+      mount -t devpts -o newinstance,ptmxmode=666,mode=620,gid=5 --mkdir devpts "$root/dev/pts"
+      ln -s pts/ptmx "$root/dev/ptmx"
       mount -t proc proc "$root/proc"
       # A boot changes nothing that belongs to the whole host.
       mount --bind "$root/proc/sys" "$root/proc/sys"
       mount -o remount,bind,ro "$root/proc/sys"
       mount -t sysfs -o ro sysfs "$root/sys"
       mount -t tmpfs -o mode=755 tmpfs "$root/run"
-      if [[ $(stat -f -c %T /sys/fs/cgroup) = cgroup2fs ]]; then
+      # The systemd of Debian 13 starts only with the second version of control groups.
+      if grep -qw cgroup2 /proc/mounts; then
         mount -t cgroup2 cgroup2 "$root/sys/fs/cgroup"
       else
         mount -t tmpfs -o mode=755 tmpfs "$root/sys/fs/cgroup"

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# The Debian package in a clean Debian 12: installed, looked at, run and removed; reports as the Test Anything Protocol has
-# it.
+# The Debian package in a clean Debian: installed, looked at, run and removed; reports as the Test Anything Protocol has it.
 #
-#   check.sh PACKAGE.deb FOLDER
+#   check.sh PACKAGE.deb FOLDER 12|13
 #
 # FOLDER must be empty or missing; the clean system is made in FOLDER/root, from the mirror that this host's apt uses. Needs
 # root and debootstrap. Nothing stays mounted: every command inside has a mount namespace of its own.
 # shellcheck disable=SC2317 # functions are called through report
 set -uo pipefail
-package=$(realpath "$1") work=$2 root=$2/root here=$(cd "$(dirname "$0")" && pwd)
+package=$(realpath "$1") work=$2 root=$2/root debian=$3 here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$work"
 
 count=0 failed=0
@@ -46,21 +45,15 @@ as() {
 in_root() { (inside "$@"); }
 in_root_as() { (as "$@"); }
 
-# Makes the system, once: what was fetched stays in the cache beside the folder.
 clean_system() {
-  local mirror
-  # shellcheck disable=SC2016 # apt-get fills these in
-  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Codename: bookworm' 'Component: main' | head -n 1)
-  [[ -n $mirror ]] || { echo "this host's apt knows no mirror of Debian 12"; return 1; }
-  mkdir -p "$work/../debootstrap-cache"
-  DPKG_FORCE=unsafe-io debootstrap --variant=minbase --cache-dir="$(realpath "$work/../debootstrap-cache")" \
-    bookworm "$root" "$mirror" || { tail -n 20 "$root/debootstrap/debootstrap.log"; return 1; }
-  echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/test"
+  local made
+  made=$("$here/../labs/debian.sh" "$debian") && cp -a "$made" "$root" &&
+    grep -x "VERSION_ID=\"$debian\"" "$root/usr/lib/os-release"
 }
 
 installs() {
   cp "$package" "$root/root/apelora.deb"
-  in_root apt-get install -y -q --no-install-recommends /root/apelora.deb dbus
+  in_root apt-get update -q && in_root apt-get install -y -q --no-install-recommends /root/apelora.deb dbus
 }
 
 # owner_and_mode PATH WANTED
@@ -170,15 +163,21 @@ only_the_worker_has_the_passwords() {
     { echo "the server's user reads the worker's environment"; return 1; }
 }
 
-# As the document has it: the map is read, the password is there, and nobody is at the address.
-check_of_a_bmc_runs_as_the_worker() {
-  local said line
+# The map is read, the password of worker.env is there, and nobody is at the address.
+check_of_a_bmc_finds_the_password() {
+  local said
   echo '{"members": {"s1": {"provider": "ipmi", "address": "127.0.0.1:1", "user": "apelora",
     "secret": "APELORA_BMC_SECRET_S1", "uuid": "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27"}}}' >"$root/etc/apelora/bmc.json"
   booted sh -ec 'chgrp apelora-worker /etc/apelora/bmc.json && chmod 0640 /etc/apelora/bmc.json'
-  line=$(sed -n '/systemd-run.*apelora-worker/,/bmc check/p' "$here/../../docs/first-bmc.md")
-  said=$(booted sh -c "$line" 2>&1) || true
-  grep -F bmc_unreachable <<<"$said" || { echo "$line"; echo "$said"; return 1; }
+  said=$(booted apelora bmc check --bmc-map /etc/apelora/bmc.json 2>&1) || true
+  grep -F bmc_unreachable <<<"$said" || { echo "$said"; return 1; }
+}
+
+check_of_a_bmc_runs_as_the_worker() {
+  local said
+  said=$(booted systemd-run --pipe --wait --quiet --uid=apelora-worker -p EnvironmentFile=/etc/apelora/worker.env \
+    apelora bmc check --config /etc/apelora/apelora.toml --bmc-map /etc/apelora/bmc.json 2>&1) || true
+  grep -F bmc_unreachable <<<"$said" || { echo "$said"; return 1; }
 }
 
 a_killed_worker_comes_back() {
@@ -248,7 +247,7 @@ PYTHON
   [[ $(shutdown_locks) = 1 ]] || { booted journalctl -q --no-pager -u apelora-shutdown; return 1; }
 }
 
-report "a clean Debian 12 is made" clean_system
+report "a clean Debian $debian is made" clean_system
 report "the package installs with what it needs" installs
 report "its files belong to whom they should" files_belong_to_whom_they_should
 report "the installation enables only the shutdown unit" only_the_shutdown_unit_is_enabled
@@ -262,6 +261,7 @@ report "the first page of docs/install.md holds word by word" first_page_holds
 report "the server runs as its user" server_runs_as_its_user
 report "the worker leads on the same database" worker_leads_on_the_same_database
 report "the worker alone has the passwords of BMCs" only_the_worker_has_the_passwords
+report "root checks a BMC with the installed settings" check_of_a_bmc_finds_the_password
 report "a BMC is checked as the worker's user" check_of_a_bmc_runs_as_the_worker
 report "a worker that was killed comes back" a_killed_worker_comes_back
 report "a wrong setting ends it for good" a_wrong_setting_is_not_tried_again
