@@ -10,9 +10,12 @@ from harness import APELORA, Api, clean_environment
 class Demo:
     """A running demo."""
 
+    def __init__(self, program=APELORA):
+        self.program = program
+
     def __enter__(self):
         self.environment = clean_environment()
-        self.process = subprocess.Popen([APELORA, 'demo', '--listen', '127.0.0.1:0'], env=self.environment, text=True,
+        self.process = subprocess.Popen([self.program, 'demo', '--listen', '127.0.0.1:0'], env=self.environment, text=True,
                                         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         self.url = re.search(r'http://[0-9.:]+', next(self.process.stdout))[0]
         self.port = self.url.rsplit(':', 1)[1]
@@ -31,9 +34,9 @@ class Demo:
 
     def play(self, *arguments):
         """Breaks or repairs a server."""
-        subprocess.run([APELORA, 'demo', *arguments, '--demo', self.port], env=self.environment, check=True, timeout=120)
+        subprocess.run([self.program, 'demo', *arguments, '--demo', self.port], env=self.environment, check=True, timeout=120)
 
     def hold(self, node):
         """A change that somebody else makes."""
-        subprocess.run([APELORA, 'node', 'maintenance', 'add', node, '--type', 'hardware_failure', '--reason', 'fan', '--endpoint',
+        subprocess.run([self.program, 'node', 'maintenance', 'add', node, '--type', 'hardware_failure', '--reason', 'fan', '--endpoint',
                         self.url], env=self.environment, check=True, timeout=60, stdout=subprocess.DEVNULL)
