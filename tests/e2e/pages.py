@@ -1,7 +1,8 @@
 """The pages in a real browser, against `apelora demo`: every page in light, dark and at phone width, a failure that is
 watched to its end, what a person changes, and the keyboard alone.
 
-Pictures of all pages are in .work/pages/. To renew those of the documents: cp .work/pages/*.webp docs/images/
+Pictures of all pages are in .work/pages/. To renew those of the documents:
+    cp .work/pages/{failure,holds}-light.webp docs/images/
 """
 import datetime
 import re

@@ -112,7 +112,7 @@ async fn real_tokens_that_do_not_count_any_more() {
     assert!(validate_with_retries(&validator, &token).await.is_ok());
 }
 
-/// A revoked token works until its cache entry expires (`docs/keystone.md`). Without a cache, it is rejected
+/// A revoked token works until its cache entry expires (`docs/security.md`). Without a cache, it is rejected
 /// at once.
 #[tokio::test]
 #[ignore = "needs Keystone: scripts/suites/keystone"]

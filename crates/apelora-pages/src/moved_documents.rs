@@ -1,0 +1,87 @@
+//! The addresses below `/ui/docs/` that earlier releases served, so that bookmarks and links keep working.
+
+use crate::documents;
+
+/// Former paths of documents, and the documents that have their subjects.
+const MOVED: &[(&str, &str)] = &[
+    ("accounts", "security#accounts"),
+    ("adding-a-microversion", "contributing#add-a-microversion"),
+    ("adding-a-route", "contributing#add-a-route"),
+    ("adding-a-type", "contributing#add-an-entry-type"),
+    ("decisions/bmc-certificate-pins", "decisions/redfish-own-client"),
+    ("decisions/booting-is-left-alone", "decisions/when-a-proof-ends"),
+    ("decisions/collations", "decisions/database-layer"),
+    ("decisions/exploring-the-fencing-machine", "decisions/state-machines"),
+    ("decisions/ipmi-identity-in-readings", "decisions/ipmi-own-client"),
+    ("decisions/ipmi-power-off-once", "decisions/ipmi-own-client"),
+    ("decisions/ipmi-unauthenticated-answers", "decisions/ipmi-own-client"),
+    ("decisions/keystone-over-owned-connections", "decisions/http-one-owned-connection"),
+    ("decisions/maas-first-reading", "bmcs#maas"),
+    ("decisions/policy-authority", "decisions/policy-language"),
+    ("decisions/policy-files", "decisions/policy-language"),
+    ("decisions/power-lock-release", "maintenance#power-locks"),
+    ("decisions/recovery-is-a-pure-machine", "decisions/state-machines"),
+    ("decisions/repairs-beside-ironic", "decisions/reconcile-on-change"),
+    ("decisions/the-fencing-machine-asks-for-its-passes", "decisions/state-machines"),
+    ("decisions/the-real-boot-clock-is-in-the-binary", "decisions/state-machines"),
+    ("decisions/the-store-asks-the-machines-own-store", "decisions/state-machines"),
+    ("decisions/trust-looks-in-its-own-transaction", "fencing#regular-bmc-checks"),
+    ("decisions/two-silent-unverified-members", "decisions/when-a-proof-ends"),
+    ("decisions/who-counts-for-the-minority", "decisions/when-a-proof-ends"),
+    ("decisions/whole-seconds", "decisions/database-layer"),
+    ("first-bmc", "bmcs"),
+    ("going-live", "protect"),
+    ("images/confirm-off.png", "pages"),
+    ("images/holds.png", "pages"),
+    ("images/servers.png", "pages"),
+    ("keystone", "security#keystone"),
+    ("lab", "contributing#the-lab"),
+    ("pictures", "pages"),
+    ("questions", "concepts"),
+    ("real-storage", "contributing#real-storage"),
+    ("runbooks/bmc-ipmi", "bmcs#ipmi"),
+    ("runbooks/bmc-maas", "bmcs#maas"),
+    ("runbooks/bmc-redfish", "bmcs#redfish"),
+    ("troubleshooting", "runbooks/night#troubleshooting"),
+    ("watch-a-cluster", "protect"),
+];
+
+/// Returns the address that replaces a path below `/ui/docs/`, for a path that is no document or file.
+pub fn moved_document(path: &str) -> Option<String> {
+    successor(path).map(documents::url)
+}
+
+fn successor(path: &str) -> Option<&'static str> {
+    // The gallery had three pictures of each page.
+    let is_picture =
+        |name: &str| ["-light.webp", "-dark.webp", "-phone.webp"].iter().any(|end| name.ends_with(end));
+    if path.strip_prefix("images/").is_some_and(is_picture) {
+        return Some("pages");
+    }
+    MOVED.iter().find(|(former, _)| *former == path).map(|(_, present)| *present)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::documents::{document_file, exists};
+
+    #[test]
+    fn every_released_address_leads_to_a_document() {
+        let is_served = |path| exists(path) || document_file(path).is_some();
+        let released = include_str!("../tests/released-documents.txt").lines();
+        let lost: Vec<_> =
+            released.filter(|path| !is_served(*path) && !successor(path).is_some_and(exists)).collect();
+        assert!(lost.is_empty(), "add these to MOVED, or correct their successors: {lost:?}");
+    }
+
+    #[test]
+    fn only_former_documents_have_successors() {
+        for (former, _) in MOVED {
+            assert!(!exists(former), "{former}");
+        }
+        for path in ["nope", "images/nope.webp", "nope-dark.webp"] {
+            assert_eq!(moved_document(path), None, "{path}");
+        }
+    }
+}
