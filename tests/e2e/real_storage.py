@@ -1,4 +1,4 @@
-"""Failures of a member of an Incus cluster on real clustered LVM, in emulated servers. See docs/real-storage.md.
+"""Failures of a member of an Incus cluster on real clustered LVM, in emulated servers. See docs/contributing.md.
 
 real_storage.py [SCENARIO...]
 """

@@ -1,7 +1,7 @@
 //! The entry types. The database stores their names as text.
 //!
 //! To add a type, add a row to [`TYPES`], then implement and test the type's behaviour. See
-//! `docs/adding-a-type.md`.
+//! `docs/contributing.md`.
 
 /// The entry type that represents Ironic's plain maintenance flag.
 ///

@@ -1,5 +1,5 @@
 //! Benchmarks policy decisions. `cargo bench -p apelora-policy` prints the timings, and fails if they exceed
-//! the bounds promised in `docs/policy.md`.
+//! the bounds given in `docs/verification.md`.
 
 // A benchmark reports by printing and panicking.
 #![allow(clippy::print_stdout, clippy::expect_used)]

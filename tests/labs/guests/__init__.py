@@ -1,1 +1,1 @@
-"""Three emulated servers with a real kernel, lvmlockd, sanlock, a watchdog and Incus. See docs/real-storage.md."""
+"""Three emulated servers with a real kernel, lvmlockd, sanlock, a watchdog and Incus. See docs/contributing.md."""

@@ -1,7 +1,7 @@
 //! The table of all node fields.
 //!
 //! It defines how a node looks in each microversion, which fields `fields=` and `sort_key=` accept, and which fields
-//! POST and PATCH can set. A field of a new microversion needs one row here: see `docs/adding-a-microversion.md`.
+//! POST and PATCH can set. A field of a new microversion needs one row here: see `docs/contributing.md`.
 //! Source: tests/data/ironic/README.md section 3.2.
 
 use apelora_store::NodeColumn;

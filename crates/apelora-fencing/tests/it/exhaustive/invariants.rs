@@ -2,7 +2,7 @@
 //! request.
 //!
 //! The random simulation in `night` checks most of them too, under the same names. A known limit is a
-//! violation that the leader cannot prevent; see *What can still go wrong* in `docs/fencing.md`.
+//! violation that the leader cannot prevent; see *Known limits* in `docs/fencing.md`.
 
 use super::model::*;
 

@@ -108,10 +108,10 @@ const TEST_PREFIXES: [&str; 5] =
 
 /// Whether an `APELORA_*` variable mentioned in the documentation exists.
 ///
-/// Accepts settings, `APELORA_CONFIG`, BMC secrets, and wildcards such as `APELORA_INCUS_*`.
+/// Accepts settings, the variables that find them, BMC secrets, and wildcards such as `APELORA_INCUS_*`.
 fn is_known(name: &str) -> bool {
     let mut known: Vec<_> = SETTINGS.iter().map(|setting| setting.env()).collect();
-    known.push(CONFIG_FILE_ENV.to_owned());
+    known.extend([CONFIG_FILE_ENV, crate::config::installed::ROOT_ENV].map(str::to_owned));
     name.starts_with(BMC_SECRET_PREFIX)
         || TEST_PREFIXES.iter().any(|tests| name.starts_with(tests))
         || known.iter().any(|known| known == name || (name.ends_with('_') && known.starts_with(name)))
