@@ -5,16 +5,12 @@ use std::sync::Arc;
 
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::pem::{self, PemObject as _};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use zeroize::{Zeroize as _, Zeroizing};
+use zeroize::Zeroizing;
 
+use crate::pem;
 use crate::pin::sha256;
 use crate::trust::read_limited;
-
-/// The markers of encrypted keys: the label of PKCS #8, and the header of the older form (RFC 1421).
-const ENCRYPTION_MARKERS: [&[u8]; 2] = [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
 
 /// A certificate chain with its private key, for peers that ask for a client certificate.
 ///
@@ -34,7 +30,7 @@ pub struct ClientIdentityError {
     pub problem: IdentityProblem,
 }
 
-/// The problem with a client certificate or its key.
+/// The problem with a certificate or its key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityProblem {
@@ -45,13 +41,16 @@ pub enum IdentityProblem {
     #[error("it is not valid PEM: {0}")]
     Pem(String),
     /// The input contains no certificate.
-    #[error("it holds no certificate; the client certificate is needed in PEM form")]
+    #[error("it holds no certificate in PEM or DER form")]
     NoCertificate,
+    /// The input is something similar, which the text names.
+    #[error("it is {0}")]
+    OtherForm(&'static str),
     /// The certificate cannot be used.
     #[error("the certificate in it cannot be used: {0}")]
     Certificate(String),
     /// The input contains no private key.
-    #[error("it holds no private key; the client certificate's key is needed in PEM form")]
+    #[error("it holds no private key in PEM or DER form")]
     NoKey,
     /// The input contains several keys, and it is unclear which one to use.
     #[error("it holds several private keys; leave the one that belongs to the client certificate")]
@@ -73,7 +72,7 @@ pub enum IdentityProblem {
 }
 
 impl ClientIdentity {
-    /// Loads the certificate and the key from PEM files. This call blocks the thread.
+    /// Loads the certificate and the key from PEM or DER files. This call blocks the thread.
     ///
     /// Both paths may name the same file. The size limit is 1 MiB per file.
     ///
@@ -117,12 +116,11 @@ impl ClientIdentity {
         secret: &[u8],
     ) -> Result<Self, ClientIdentityError> {
         let invalid = |origin: &str, problem| ClientIdentityError { origin: origin.to_owned(), problem };
-        let chain = certificates(chain).map_err(|problem| invalid(cert_origin, problem))?;
-        let mut key = private_key(secret).map_err(|problem| invalid(key_origin, problem))?;
-        let signing = any_supported_type(&key);
-        key.zeroize();
-        let signing =
-            signing.map_err(|error| invalid(key_origin, IdentityProblem::Key(error.to_string())))?;
+        let chain = pem::certificates(chain).map_err(|problem| invalid(cert_origin, problem))?;
+        let keys = pem::private_keys(secret).map_err(|problem| invalid(key_origin, problem))?;
+        let [key] = &keys[..] else { return Err(invalid(key_origin, IdentityProblem::SeveralKeys)) };
+        let signing = any_supported_type(key)
+            .map_err(|error| invalid(key_origin, IdentityProblem::Key(error.to_string())))?;
         let certified = CertifiedKey::new(chain, signing);
         match certified.keys_match() {
             Ok(()) => Ok(Self(Arc::new(certified))),
@@ -139,51 +137,4 @@ impl std::fmt::Debug for ClientIdentity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ClientIdentity(..)")
     }
-}
-
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityProblem> {
-    let chain = CertificateDer::pem_slice_iter(pem)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| IdentityProblem::Pem(error.to_string()))?;
-    if chain.is_empty() { Err(IdentityProblem::NoCertificate) } else { Ok(chain) }
-}
-
-fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, IdentityProblem> {
-    if ENCRYPTION_MARKERS.iter().any(|marker| pem.windows(marker.len()).any(|window| window == *marker)) {
-        return Err(IdentityProblem::EncryptedKey);
-    }
-    let mut first: Option<PrivateKeyDer<'static>> = None;
-    let mut problem = None;
-    for key in PrivateKeyDer::pem_slice_iter(pem) {
-        match (key, &mut first) {
-            (Ok(key), None) => first = Some(key),
-            (Ok(mut another), Some(_)) => {
-                another.zeroize();
-                problem = Some(IdentityProblem::SeveralKeys);
-            }
-            (Err(error), _) => {
-                problem = Some(pem_problem(&error));
-                break;
-            }
-        }
-    }
-    match (first, problem) {
-        (Some(key), None) => Ok(key),
-        (None, None) => Err(IdentityProblem::NoKey),
-        (mut key, Some(problem)) => {
-            key.zeroize();
-            Err(problem)
-        }
-    }
-}
-
-/// Converts a PEM error without keeping its message, which might quote a line of the key.
-fn pem_problem(error: &pem::Error) -> IdentityProblem {
-    let reason = match error {
-        pem::Error::MissingSectionEnd { .. } => "a section has no end",
-        pem::Error::IllegalSectionStart { .. } => "a section has no proper beginning",
-        pem::Error::Base64Decode(_) => "a section is not base64",
-        _ => "it cannot be decoded",
-    };
-    IdentityProblem::Pem(reason.to_owned())
 }

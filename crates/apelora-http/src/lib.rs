@@ -30,6 +30,7 @@ mod error;
 mod forward;
 mod message;
 mod peer_text;
+pub mod pem;
 mod persistent_connection;
 mod pin;
 mod pool;

@@ -1,19 +1,17 @@
 //! Selects the trusted server certificates.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::crypto::ring::default_provider;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::pin::{PinnedLeafVerifier, sha256};
-use crate::{ClientIdentity, TlsRefusal};
+use crate::{ClientIdentity, TlsRefusal, pem};
 
 /// Maximum size of a file with certificates or keys, in bytes.
 const FILE_LIMIT: u64 = 1 << 20;
@@ -46,8 +44,8 @@ impl Trust {
     /// Fails if the file cannot be read, contains no certificate, or contains an invalid one.
     pub fn pinned_leaf_file(path: &Path) -> Result<Self, PinFileError> {
         let invalid = |reason: String| PinFileError { path: path.to_owned(), reason };
-        let pem = read_limited(path).map_err(|error| invalid(error.to_string()))?;
-        pins_from_pem(&pem).map(Self::PinnedLeaf).map_err(invalid)
+        let bytes = read_limited(path).map_err(|error| invalid(error.to_string()))?;
+        pins(&bytes).map(Self::PinnedLeaf).map_err(invalid)
     }
 }
 
@@ -62,17 +60,16 @@ pub struct PinFileError {
     pub reason: String,
 }
 
-/// Returns the SHA-256 digests of all certificates in a PEM text, in order.
-fn pins_from_pem(pem: &[u8]) -> Result<Vec<[u8; 32]>, String> {
+/// Returns the SHA-256 digests of all certificates in a file, in order.
+fn pins(bytes: &[u8]) -> Result<Vec<[u8; 32]>, String> {
     let mut pins = Vec::new();
-    for certificate in CertificateDer::pem_slice_iter(pem) {
-        let certificate = certificate.map_err(|error| format!("not valid PEM: {error}"))?;
+    for certificate in pem::certificates(bytes).map_err(|problem| problem.to_string())? {
         // The pin of a malformed certificate could never match, so report the mistake right away.
         webpki::EndEntityCert::try_from(&certificate)
             .map_err(|error| format!("certificate number {} in it is invalid: {error}", pins.len() + 1))?;
         pins.push(sha256(&certificate));
     }
-    if pins.is_empty() { Err("it holds no certificate".to_owned()) } else { Ok(pins) }
+    Ok(pins)
 }
 
 /// Makes `ring` the default cryptography of this process, for libraries that set up TLS themselves.
@@ -114,15 +111,14 @@ fn system_roots() -> Result<RootCertStore, TlsRefusal> {
 
 fn file_roots(path: &Path) -> Result<RootCertStore, TlsRefusal> {
     let unreadable = |reason: String| TlsRefusal::TrustFile { path: path.to_owned(), reason };
-    let pem = read_limited(path).map_err(|error| unreadable(error.to_string()))?;
+    let bytes = read_limited(path).map_err(|error| unreadable(error.to_string()))?;
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(&pem) {
-        let certificate = certificate.map_err(|error| unreadable(format!("not valid PEM: {error}")))?;
+    for certificate in pem::certificates(&bytes).map_err(|problem| unreadable(problem.to_string()))? {
         roots
             .add(certificate)
             .map_err(|error| unreadable(format!("a certificate in it cannot be used: {error}")))?;
     }
-    if roots.is_empty() { Err(unreadable("it holds no certificate".to_owned())) } else { Ok(roots) }
+    Ok(roots)
 }
 
 pub(crate) fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
@@ -133,10 +129,7 @@ pub(crate) fn read_limited(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     // Allocate the full size up front. Reallocation would leave copies of a key in freed memory.
     let size = file.metadata().map_or(0, |metadata| metadata.len()).min(FILE_LIMIT) + 64;
-    let mut pem = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
-    file.take(FILE_LIMIT + 1).read_to_end(&mut pem)?;
-    if pem.len() as u64 > FILE_LIMIT {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 1 MiB"));
-    }
-    Ok(pem)
+    let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
+    apelora_text::read_bytes(file, FILE_LIMIT, &mut bytes)?;
+    Ok(bytes)
 }

@@ -28,7 +28,6 @@ pub mod rule_names;
 mod rules;
 mod sample;
 mod target;
-mod yaml;
 
 pub use authority::{AuthoritySettings, Rank, authority};
 pub use built_in_rule::{BuiltInRule, DeprecatedRule, ScopeTypes};

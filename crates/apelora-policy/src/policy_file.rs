@@ -5,9 +5,13 @@
 
 use std::sync::Arc;
 
+use apelora_text::yaml::{self, Yaml, YamlLimits, YamlProblem, YamlValue};
+
 use crate::error::{FilePosition, PolicyProblem, PolicyWarning, ProblemKind, WarningKind};
-use crate::limits::{MAX_FILE_BYTES, MAX_RULE_BYTES};
-use crate::yaml::{self, LocatedProblem, Yaml, YamlValue};
+use crate::limits::{MAX_FILE_BYTES, MAX_NESTING, MAX_RULE_BYTES, MAX_VALUES};
+
+/// A problem and its line, if known.
+type LocatedProblem = (Option<usize>, ProblemKind);
 
 /// The name and content of a policy file.
 #[derive(Debug, Clone, Copy)]
@@ -90,6 +94,19 @@ pub(crate) fn parse(source: Source<'_>) -> ParsedFile {
     file.parsed
 }
 
+fn parse_yaml(text: &str) -> Result<Option<Arc<Yaml>>, LocatedProblem> {
+    yaml::parse(text, YamlLimits { nesting: MAX_NESTING, values: MAX_VALUES }).map_err(|(line, problem)| {
+        let kind = match problem {
+            YamlProblem::Syntax(reason) => ProblemKind::Yaml(reason),
+            YamlProblem::SeveralDocuments => ProblemKind::SeveralDocuments,
+            YamlProblem::Tag(tag) => ProblemKind::Tag(tag),
+            YamlProblem::TooNested => ProblemKind::TooNested,
+            YamlProblem::TooManyValues => ProblemKind::TooManyValues,
+        };
+        (Some(line), kind)
+    })
+}
+
 struct FileParser {
     name: Arc<str>,
     /// The size of the names and rules read so far, in bytes. A YAML alias counts each time it is used.
@@ -114,7 +131,7 @@ impl FileParser {
         if text.len() > MAX_FILE_BYTES {
             return Err((None, ProblemKind::FileTooLarge));
         }
-        let Some(root) = yaml::parse(text)? else { return Ok(()) };
+        let Some(root) = parse_yaml(text)? else { return Ok(()) };
         let pairs = match &root.value {
             YamlValue::Mapping(pairs) => pairs,
             // The file is empty: it has only comments, or only `---`.
@@ -346,6 +363,7 @@ mod tests {
         assert_eq!(bodies("a: [[role:x, role:y], \"@\"]\n"), [("a".to_owned(), lists)]);
         assert_eq!(bodies("{\"a\": \"\", \"b\": \"@\"}"), [text("a", ""), text("b", "@")]);
         assert_eq!(bodies("\u{feff}a: !!str 1\n"), [text("a", "1")]);
+        assert_eq!(bodies("{\n\t\"a\": \"role:x\"\n}\n"), [text("a", "role:x")]);
         assert_eq!(bodies("# nothing\n"), []);
         assert_eq!(bodies("---\n"), []);
         assert_eq!(bodies(""), []);

@@ -4,8 +4,7 @@
 //! as a whole, so each request uses one set of rules. An invalid file is fatal at startup. If a reload finds
 //! an invalid file, the current rules stay in force.
 
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -47,7 +46,7 @@ impl PolicyFiles {
 
     /// Reads the policy file first, then the files in `policy.d` in no particular order.
     fn read(&self) -> Result<Vec<(PathBuf, String)>, String> {
-        let read_file = |path: PathBuf| match read(&path) {
+        let read_file = |path: PathBuf| match apelora_text::read_file(&path, READ_MAX) {
             Ok(text) => Ok((path, text)),
             Err(cause) => Err((path, cause)),
         };
@@ -75,12 +74,6 @@ impl PolicyFiles {
         }
         Ok(paths)
     }
-}
-
-fn read(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    File::open(path)?.take(READ_MAX).read_to_string(&mut text)?;
-    Ok(text)
 }
 
 /// The current policy rules.

@@ -4,12 +4,11 @@ use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use apelora_http::pem;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring::default_provider;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::server::TlsStream;
 use zeroize::Zeroizing;
 
@@ -61,14 +60,9 @@ fn acceptor(files: &TlsFiles) -> Result<TlsAcceptor, String> {
     let TlsFiles { cert, key } = files;
     let bad_cert = |e: &dyn fmt::Display| format!("tls_cert: cannot use {}: {e}", cert.display());
     let bad_key = |e: &dyn fmt::Display| format!("tls_key: cannot use {}: {e}", key.display());
-    let chain = config_files::read(cert).map_err(|e| bad_cert(&e))?;
-    let chain: Vec<_> =
-        CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>().map_err(|e| bad_cert(&e))?;
-    if chain.is_empty() {
-        return Err(bad_cert(&"it holds no certificate in PEM form"));
-    }
-    let private = Zeroizing::new(config_files::read(key).map_err(|e| bad_key(&e))?);
-    let private = PrivateKeyDer::from_pem_slice(&private).map_err(|e| bad_key(&e))?;
+    let read = |path| config_files::read(path).map(Zeroizing::new);
+    let chain = pem::certificates(&read(cert).map_err(|e| bad_cert(&e))?).map_err(|e| bad_cert(&e))?;
+    let private = pem::private_keys(&read(key).map_err(|e| bad_key(&e))?).map_err(|e| bad_key(&e))?.remove(0);
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|e| e.to_string())?

@@ -11,6 +11,7 @@ pub mod env_file;
 mod look_alike;
 mod position;
 mod read;
+pub mod yaml;
 
 pub use decode::{TextError, decode};
 pub use look_alike::{LookAlike, look_alike};

@@ -1,8 +1,7 @@
 //! Reads storage leases from the sanlock daemon of this host, and declares them dead.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use apelora_fencing::Clock;
@@ -183,14 +182,8 @@ pub fn load_hosts(path: &Path) -> Result<LeaseConfig, LeaseHostsError> {
 
 /// Reads a file, up to a size limit. Rejects pipes and devices, because reading them might never end.
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    if !std::fs::metadata(path)?.is_file() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
-    }
     let mut bytes = Vec::new();
-    File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it is larger than 4 MiB"));
-    }
+    apelora_text::read_bytes(apelora_text::open_regular(path)?, MAX_FILE_BYTES, &mut bytes)?;
     Ok(bytes)
 }
 

@@ -5,14 +5,12 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
-use crate::input;
-
 /// Maximum size of the file in bytes. The services read no larger BMC map or user file.
 const SIZE_MAX: u64 = 4 << 20;
 
 /// Changes a file atomically, preserving its owner, group and permissions.
 ///
-/// `change` receives the current content. Concurrent callers wait for each other.
+/// `change` receives the current text, decoded and with `\n` line ends. Concurrent callers wait for each other.
 ///
 /// # Errors
 /// Fails if `change` fails, if the file cannot be written, or if another program modifies the file in the
@@ -26,7 +24,7 @@ pub(crate) fn update_file<E: From<io::Error>>(
     // Resolve symlinks, so that the target is replaced and not the link.
     let target = path.canonicalize().map_err(with_path)?;
     let old = open_locked(&target).map_err(with_path)?;
-    let before = input::read_file(&target, SIZE_MAX).map_err(with_path)?;
+    let before = apelora_text::read_file(&target, SIZE_MAX).map_err(with_path)?;
     let after = change(&before)?;
     Ok(replace(&target, &old, &before, &after).map_err(with_path)?)
 }
@@ -39,7 +37,7 @@ fn replace(path: &Path, old: &File, before: &str, after: &str) -> io::Result<()>
     let new = path.with_file_name(format!(".{name}.new"));
     let written = write_new(&new, &old.metadata()?, after.as_bytes()).and_then(|()| {
         // Text editors ignore the lock, so check that the file is unchanged.
-        if input::read_file(path, SIZE_MAX)? != before {
+        if apelora_text::read_file(path, SIZE_MAX)? != before {
             return Err(io::Error::other("somebody changed it just now; try again"));
         }
         fs::rename(&new, path)

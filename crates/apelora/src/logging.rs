@@ -1,7 +1,10 @@
 //! Logging to standard error.
 
+mod filter;
+
 use std::io::{self, IsTerminal as _};
 
+pub(crate) use filter::Filter;
 use tracing_subscriber::EnvFilter;
 
 use crate::config::{LogFormat, LogSettings, Provenance};
@@ -40,10 +43,12 @@ const FORMER_TARGETS: &[(&str, &str)] = &[
 
 /// Initializes logging. Call it only once per process.
 pub(crate) fn init(config: &LogSettings) {
-    // An empty filter logs errors.
-    let wanted = if config.log.is_empty() { "error" } else { &config.log };
+    let wanted = Filter::new(&config.log);
     // The PostgreSQL driver would log a malformed line of `.pgpass` with its password.
-    let filter = format!("{},sqlx_postgres::options::pgpass[{{line}}]=off", with_current_targets(wanted));
+    let filter = format!(
+        "{},sqlx_postgres::options::pgpass[{{line}}]=off",
+        with_current_targets(&wanted.directives())
+    );
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_writer(io::stderr)
@@ -52,6 +57,7 @@ pub(crate) fn init(config: &LogSettings) {
         LogFormat::Text => subscriber.init(),
         LogFormat::Json => subscriber.json().flatten_event(true).init(),
     }
+    wanted.log_warnings();
 }
 
 /// Repeats each directive of `filter` that names a former target for the current one.

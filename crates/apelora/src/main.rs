@@ -16,9 +16,9 @@ mod filesystem;
 #[cfg(test)]
 mod generated_docs;
 mod human_time;
-mod input;
 mod logging;
 mod long_list;
+mod node_list;
 mod output;
 mod printable;
 mod prompt;

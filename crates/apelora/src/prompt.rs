@@ -5,7 +5,6 @@ use std::io::{self, IsTerminal as _, Write as _};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::command_error::CommandError;
-use crate::input;
 
 /// Maximum size of an answer or a secret in bytes.
 pub(crate) const ANSWER_MAX: u64 = 64 << 10;
@@ -24,33 +23,45 @@ pub(crate) fn missing_reason_error() -> CommandError {
     CommandError::usage("standard input is not a terminal; give the reason as --reason TEXT")
 }
 
-/// Asks a question and returns the answer.
+/// Asks a question and returns the answer, which is empty at the end of the input.
 pub(crate) fn ask(question: &str) -> Result<String, CommandError> {
+    Ok(ask_line(question)?.unwrap_or_default())
+}
+
+/// Asks a question and returns the answer, or `None` at the end of the input.
+pub(crate) fn ask_line(question: &str) -> Result<Option<String>, CommandError> {
     let mut out = io::stderr().lock();
     write!(out, "{question} ")?;
     out.flush()?;
-    Ok(read_line()?.trim_end_matches(['\r', '\n']).to_owned())
+    let line = read_line()?;
+    Ok((!line.is_empty()).then(|| line.trim_end_matches(['\r', '\n']).to_owned()))
+}
+
+/// Like [`ask_line`], on a terminal that does not echo the answer.
+pub(crate) fn ask_hidden(question: &str) -> Result<Option<String>, CommandError> {
+    let stdin = io::stdin();
+    let normal = tcgetattr(&stdin).map_err(io::Error::from)?;
+    let mut silent = normal.clone();
+    silent.local_modes = (normal.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+    tcsetattr(&stdin, OptionalActions::Now, &silent).map_err(io::Error::from)?;
+    let answer = ask_line(question);
+    tcsetattr(&stdin, OptionalActions::Now, &normal).map_err(io::Error::from)?;
+    answer
 }
 
 fn read_line() -> Result<String, CommandError> {
-    input::read_line(io::stdin().lock(), ANSWER_MAX)
+    apelora_text::read_line(io::stdin().lock(), ANSWER_MAX)
         .map_err(|error| CommandError::usage(format_args!("standard input: {error}")))
 }
 
 /// Reads one line with a secret from standard input. A terminal shows `label`, and does not echo the answer.
 pub(crate) fn secret(label: &str) -> Result<String, CommandError> {
-    let stdin = io::stdin();
-    let line = if let Ok(normal) = tcgetattr(&stdin) {
-        let mut silent = normal.clone();
-        silent.local_modes = (normal.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
-        tcsetattr(&stdin, OptionalActions::Now, &silent).map_err(io::Error::from)?;
-        let answer = ask(&format!("{label} (not shown):"));
-        tcsetattr(&stdin, OptionalActions::Now, &normal).map_err(io::Error::from)?;
-        answer?
+    let line = if io::stdin().is_terminal() {
+        ask_hidden(&format!("{label} (not shown):"))?.unwrap_or_default()
     } else {
         read_line()?
     };
-    match line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    match line.trim_end_matches(['\r', '\n']) {
         "" => {
             Err(CommandError::usage(format!("standard input has no line with the {}", label.to_lowercase())))
         }

@@ -333,7 +333,7 @@ fn pinned_certificates_are_read_from_a_file() {
         (broken.to_owned(), "number 1"),
         (format!("{}{broken}", old.certificate), "number 2"),
         (old.certificate.replace("-----END", "---END"), "not valid PEM"),
-        ("x".repeat((1 << 20) + 1), "larger than 1 MiB"),
+        ("x".repeat((1 << 20) + 1), "larger than the limit of 1 MiB"),
     ] {
         let unusable = file(&text);
         let error = Trust::pinned_leaf_file(&unusable).unwrap_err();

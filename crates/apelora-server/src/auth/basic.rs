@@ -71,6 +71,14 @@ impl BasicAuth {
         let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
         let earlier = std::mem::replace(&mut *current, Arc::clone(&users));
         drop(current);
+        for (user, account) in users.iter().filter(|(_, account)| !account.ignored_lines.is_empty()) {
+            warn!(
+                user,
+                ignored_lines = ?account.ignored_lines,
+                "this account has several lines, and only the password of the first one works; \
+                 `apelora user passwd` replaces them by one"
+            );
+        }
         for role in [Role::Administrator, Role::Reader] {
             let (now, before) = (by_default(&users, role), by_default(&earlier, role));
             let accounts: Vec<_> = now.difference(&before).collect();

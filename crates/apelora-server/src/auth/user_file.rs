@@ -79,6 +79,8 @@ pub struct Account {
     /// Whether the file names the role. If not, the account is an administrator in a file that names no role at
     /// all, as it was before roles existed. In any other file it is a reader, so that no typing error promotes it.
     pub is_role_stated: bool,
+    /// The numbers of further lines with a hash for this account. They have no effect.
+    pub ignored_lines: Vec<usize>,
 }
 
 /// The accounts of a user file, by name.
@@ -86,8 +88,16 @@ pub type Accounts = BTreeMap<String, Account>;
 
 /// A line of the file, with its fields unchecked.
 enum Line<'a> {
-    Password { user: &'a str, hash: &'a str },
-    Role { user: &'a str, role: &'a str },
+    /// `comment` is what follows the hash, with its separator.
+    Password {
+        user: &'a str,
+        hash: &'a str,
+        comment: &'a str,
+    },
+    Role {
+        user: &'a str,
+        role: &'a str,
+    },
     Comment,
     Malformed,
 }
@@ -110,9 +120,11 @@ impl<'a> Line<'a> {
             }
             Some(_) => Self::Comment,
             None if line.is_empty() => Self::Comment,
-            None => {
-                line.split_once(':').map_or(Self::Malformed, |(user, hash)| Self::Password { user, hash })
-            }
+            None => line.split_once(':').map_or(Self::Malformed, |(user, rest)| {
+                let rest = rest.trim_start();
+                let hash = rest.split([':', '#']).next().unwrap_or_default().trim_end();
+                Self::Password { user: user.trim_end(), hash, comment: &rest[hash.len()..] }
+            }),
         }
     }
 
@@ -126,8 +138,8 @@ impl<'a> Line<'a> {
 /// # Errors
 /// Fails if the file is unreadable or invalid. The message names it.
 pub fn read(path: &Path) -> Result<Accounts, String> {
-    let text = String::from_utf8(config_files::read(path)?)
-        .map_err(|_| format!("{}: it is not UTF-8 text", path.display()))?;
+    let text =
+        apelora_text::decode(&config_files::read(path)?).map_err(|e| format!("{}: {e}", path.display()))?;
     parse(&text).map_err(|e| format!("{}: {e}", path.display()))
 }
 
@@ -137,14 +149,14 @@ pub fn read(path: &Path) -> Result<Accounts, String> {
 /// Fails on an invalid line. The message gives the line number, the problem and a remedy, but never a
 /// password hash.
 pub fn parse(text: &str) -> Result<Accounts, String> {
-    let mut hashes = BTreeMap::new();
+    let mut hashes = BTreeMap::<_, (_, Vec<usize>)>::new();
     let mut roles = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
         let at_line = |problem: String| format!("line {number}: {problem}");
         match Line::new(line) {
             Line::Comment => {}
             Line::Malformed => return Err(format!("line {number} has no colon: write user:hash")),
-            Line::Password { user, hash } => {
+            Line::Password { user, hash, .. } => {
                 check_name(user).map_err(at_line)?;
                 let hash = PasswordHash::parse(hash).map_err(|problem| {
                     at_line(format!(
@@ -152,7 +164,10 @@ pub fn parse(text: &str) -> Result<Accounts, String> {
                         user.escape_debug()
                     ))
                 })?;
-                hashes.entry(user).or_insert(hash);
+                hashes
+                    .entry(user)
+                    .and_modify(|(_, ignored)| ignored.push(number))
+                    .or_insert((hash, Vec::new()));
             }
             Line::Role { user, role } => {
                 let role = role.parse::<Role>().ok().filter(|_| !user.is_empty()).ok_or_else(|| {
@@ -170,9 +185,10 @@ pub fn parse(text: &str) -> Result<Accounts, String> {
         }
     }
     let default = if roles.is_empty() { Role::Administrator } else { Role::Reader };
-    let account = |(user, hash): (&str, _)| {
+    let account = |(user, (hash, ignored_lines)): (&str, _)| {
         let stated = roles.get(user).copied();
-        (user.to_owned(), Account { hash, role: stated.unwrap_or(default), is_role_stated: stated.is_some() })
+        let (role, is_role_stated) = (stated.unwrap_or(default), stated.is_some());
+        (user.to_owned(), Account { hash, role, is_role_stated, ignored_lines })
     };
     Ok(hashes.into_iter().map(account).collect())
 }
@@ -189,8 +205,13 @@ pub fn with_account(
     account: Option<(&PasswordHash, Role)>,
 ) -> Result<String, String> {
     let role_line = |role: Role, name: &str| format!("#{ROLE_MARK} {role} {name}\n");
+    let comment = text.lines().map(Line::new).find_map(|line| match line {
+        Line::Password { user, comment, .. } if user == name => Some(comment),
+        _ => None,
+    });
+    let comment = comment.unwrap_or_default();
     let mut new_lines =
-        account.map(|(hash, role)| format!("{name}:{}\n{}", hash.as_str(), role_line(role, name)));
+        account.map(|(hash, role)| format!("{name}:{}{comment}\n{}", hash.as_str(), role_line(role, name)));
     let mut changed = String::new();
     for line in text.split_inclusive('\n') {
         if Line::new(line).is_about(name) {
@@ -244,6 +265,20 @@ mod tests {
                 .unwrap();
         assert_eq!(users.len(), 2);
         assert_eq!(users["admin"].hash.as_str(), HASH);
+        assert_eq!((&users["admin"].ignored_lines[..], &users["b"].ignored_lines[..]), (&[5][..], &[][..]));
+    }
+
+    #[test]
+    fn spaces_and_a_comment_are_no_part_of_name_or_hash() {
+        let hash = PasswordHash::parse(HASH).unwrap();
+        for comment in ["", ":Ada L.: on call", "  # on call"] {
+            let text = format!("ada : {HASH}{comment}\n");
+            assert_eq!(parse(&text).unwrap()["ada"].hash, hash);
+            assert_eq!(
+                with_account(&text, "ada", Some((&hash, Role::Reader))).unwrap(),
+                format!("ada:{HASH}{comment}\n#apelora-role reader ada\n")
+            );
+        }
     }
 
     fn roles(text: &str) -> Vec<(String, Role)> {

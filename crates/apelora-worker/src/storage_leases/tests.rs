@@ -103,8 +103,8 @@ fn a_hosts_file_that_cannot_be_used_is_named() {
     assert!(error.contains("hosts.json") && error.contains("member `s1`: `host_ids`"), "{error}");
     std::fs::write(&path, r#"{"lockspaces": ["vg"], "members": {"s1": {"host_ids": {"vg": 1}}}}"#).unwrap();
     assert_eq!(load_hosts(&path).unwrap().members.len(), 1);
-    File::create(&path).unwrap().set_len(5 << 30).unwrap();
-    assert!(load_hosts(&path).unwrap_err().to_string().contains("larger than 4 MiB"));
+    std::fs::File::create(&path).unwrap().set_len(5 << 30).unwrap();
+    assert!(load_hosts(&path).unwrap_err().to_string().contains("larger than the limit of 4 MiB"));
     let pipe = folder.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     // Reading either of these would never end.

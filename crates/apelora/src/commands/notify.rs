@@ -88,9 +88,9 @@ fn read_secret(file: &Path, option: &str, label: &str) -> Result<String, Command
         return prompt::secret(label);
     }
     // The path is not repeated: it may be the secret itself, given by mistake.
-    let text = crate::input::read_file(file, prompt::ANSWER_MAX)
+    let text = apelora_text::read_file(file, prompt::ANSWER_MAX)
         .map_err(|error| CommandError::usage(format!("{option}: the file cannot be read: {error}")))?;
-    Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+    Ok(text.trim_end_matches('\n').to_owned())
 }
 
 fn test(name: Option<&str>, client: ClientArgs, environment: EnvVars) -> Result<(), CommandError> {

@@ -118,6 +118,14 @@ impl UserFile {
 
     fn list(&self) -> Result<(), CommandError> {
         let accounts = self.read()?;
+        for (name, account) in &accounts {
+            for line in &account.ignored_lines {
+                print_message(&format!(
+                    "warning: line {line} has no effect, because the first line of {name} counts; \
+                     `apelora user passwd` replaces them by one"
+                ));
+            }
+        }
         let users: Vec<_> = accounts
             .iter()
             .map(|(name, account)| Listed {

@@ -1,7 +1,10 @@
 //! Settings of the client commands, which call the HTTP API. They are combined with the `OS_*` variables.
 
+mod clouds;
+
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 use apelora_client::{Auth, ClientConfig, OpenStackEnv, Trust, parse_openstack_env};
@@ -11,6 +14,8 @@ use super::login::SavedLogin;
 use super::parse::number;
 use super::resolve::RawValues;
 use super::setting::settings;
+use crate::output::print_message;
+use crate::printable::printable;
 
 settings! {
     /// The client's settings, without credentials.
@@ -41,8 +46,9 @@ impl ClientUser {
     /// Fails if the variables or the stored login are invalid.
     pub(crate) fn read(environment: &[(OsString, OsString)]) -> Result<Self, UsageError> {
         let variables = openstack_env(environment)?;
-        let has_auth_type =
-            environment.iter().any(|(name, value)| name == "OS_AUTH_TYPE" && !value.is_empty());
+        let has_auth_type = environment
+            .iter()
+            .any(|(name, value)| (name == "OS_AUTH_TYPE" || name == "OS_CLOUD") && !value.is_empty());
         let has_own_way = has_auth_type || !matches!(variables.auth, Auth::None);
         Ok(Self { variables, login: if has_own_way { None } else { SavedLogin::read(environment)? } })
     }
@@ -72,7 +78,7 @@ impl ClientSettings {
     }
 }
 
-/// Parses the `OS_*` variables.
+/// Parses the `OS_*` variables, or the entry of `clouds.yaml` that `OS_CLOUD` names.
 ///
 /// # Errors
 /// Fails if a variable is missing, contradicts another one, or is not UTF-8.
@@ -89,5 +95,14 @@ pub(crate) fn openstack_env(environment: &[(OsString, OsString)]) -> Result<Open
         let (_, value) = os_vars().find(|(name, _)| name == key)?;
         value.to_str().map(str::to_owned)
     };
-    parse_openstack_env(&get).map_err(UsageError::new)
+    let Some(name) = get("OS_CLOUD").filter(|name| !name.is_empty()) else {
+        return parse_openstack_env(&get).map_err(UsageError::new);
+    };
+    let (variables, warnings) = clouds::read(&name, environment).map_err(UsageError::new)?;
+    // Some commands ask twice.
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        warnings.iter().for_each(|warning| print_message(&format!("warning: {}", printable(warning))));
+    });
+    Ok(variables)
 }

@@ -6,6 +6,7 @@ use super::error::UsageError;
 use super::parse::choice;
 use super::resolve::{Configuration, RawValues};
 use super::setting::{SettingSpec, settings};
+use crate::logging::Filter;
 
 settings! {
     /// Settings of all processes that use the database.
@@ -88,7 +89,7 @@ fn host(values: &RawValues, setting: &SettingSpec) -> Result<Option<String>, Usa
 
 fn filter(values: &RawValues, setting: &SettingSpec) -> Result<String, UsageError> {
     let filter = values.text(setting)?;
-    match tracing_subscriber::EnvFilter::builder().parse(&filter) {
+    match tracing_subscriber::EnvFilter::builder().parse(Filter::new(&filter).directives()) {
         Ok(_) => Ok(filter),
         Err(problem) => Err(values.invalid(
             setting,

@@ -6,6 +6,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 use super::resolve::Configuration;
 use super::setting::SettingSpec;
+use super::worker::WorkerSettings;
 
 /// The command-line flags that were given for the configuration type `C`.
 #[derive(Debug, Clone)]
@@ -24,12 +25,15 @@ impl<C> Flags<C> {
     }
 }
 
+/// The settings that get a flag. `--dry-run` is the worker's own: it takes no value, and means more than the setting.
+fn with_flags<C: Configuration>() -> impl Iterator<Item = &'static SettingSpec> {
+    C::settings().into_iter().filter(|setting| *setting != WorkerSettings::dry_run())
+}
+
 impl<C: Configuration> FromArgMatches for Flags<C> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let values = C::settings()
-            .into_iter()
-            .filter_map(|s| Some((s, matches.get_one::<String>(s.name)?.clone())))
-            .collect();
+        let values =
+            with_flags::<C>().filter_map(|s| Some((s, matches.get_one::<String>(s.name)?.clone()))).collect();
         Ok(Self::new(values))
     }
 
@@ -41,7 +45,7 @@ impl<C: Configuration> FromArgMatches for Flags<C> {
 
 impl<C: Configuration> Args for Flags<C> {
     fn augment_args(command: Command) -> Command {
-        command.next_help_heading("Settings").args(C::settings().into_iter().map(|setting| {
+        command.next_help_heading("Settings").args(with_flags::<C>().map(|setting| {
             let default = setting.default().map_or_else(String::new, |d| format!(" [default: {d}]"));
             Arg::new(setting.name)
                 .long(setting.flag())

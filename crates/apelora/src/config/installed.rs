@@ -80,13 +80,18 @@ impl Installation {
         Self { root: variable(environment, ROOT_ENV).map_or_else(|| "/".into(), PathBuf::from) }
     }
 
+    /// The directory that stands for `/`.
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// The path of a file in `/etc/apelora`.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.root.join("etc/apelora").join(name)
     }
 
     /// The working directory of the services.
-    fn state_folder(&self) -> PathBuf {
+    pub(crate) fn state_folder(&self) -> PathBuf {
         self.root.join("var/lib/apelora")
     }
 

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::error::UsageError;
 use crate::file_update::update_file;
-use crate::input;
 
 /// Maximum size of the file in bytes.
 const FILE_MAX: u64 = 64 << 10;
@@ -29,7 +28,7 @@ pub(crate) struct SavedLogin {
 }
 
 /// An `http_basic` account.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedAccount {
     pub(crate) user: String,
     pub(crate) password: String,
@@ -69,7 +68,7 @@ impl SavedLogin {
             return Err(io::Error::other("other users have access to it, so consider a new password"));
         }
         // The parser's message could quote the password.
-        serde_json::from_str(&input::read_file(path, FILE_MAX)?)
+        serde_json::from_str(&apelora_text::read_file(path, FILE_MAX)?)
             .map_err(|_| io::Error::other("it is damaged"))
     }
 

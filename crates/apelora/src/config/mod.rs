@@ -37,7 +37,7 @@ pub(crate) use database::{DatabaseOptions, DatabaseSettings, LogFormat, LogSetti
 pub(crate) use error::UsageError;
 pub(crate) use flags::Flags;
 pub(crate) use gateway::GatewayOptions;
-pub(crate) use installed::{Loaded, load_for_database, load_installed};
+pub(crate) use installed::{Installation, Loaded, load_for_database, load_installed};
 pub(crate) use login::{SavedAccount, SavedLogin};
 pub(crate) use policy::PolicyOptions;
 pub(crate) use resolve::{Configuration, Provenance};
@@ -68,7 +68,7 @@ static READERS: [Reader; 11] = [
     ("server", ServerOptions::settings),
     ("gateway", GatewayOptions::settings),
     ("worker", WorkerOptions::settings),
-    ("bmc check, bmc certificate", BmcCheckOptions::settings),
+    ("bmc add, bmc check, bmc certificate", BmcCheckOptions::settings),
     ("lease check", LeaseCheckOptions::settings),
     ("lease hosts", LeaseHostsOptions::settings),
     ("member work, bmc map", IncusConfig::settings),

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 
 use super::error::UsageError;
-use super::resolve::RawValues;
+use super::resolve::{RawValues, truth};
 use super::setting::SettingSpec;
 
 impl RawValues {
@@ -58,7 +58,7 @@ impl RawValues {
         Ok(items)
     }
 
-    /// Parses a boolean setting, written as 0 or 1.
+    /// Parses a boolean setting: 0 or 1, or a word such as `true` or `off`.
     pub(crate) fn flag(&self, setting: &SettingSpec) -> Result<bool, UsageError> {
         choice(&[("0", false), ("1", true)])(self, setting)
     }
@@ -66,9 +66,16 @@ impl RawValues {
     pub(crate) fn address(&self, setting: &SettingSpec) -> Result<SocketAddr, UsageError> {
         let text = self.text(setting)?;
         text.parse().map_err(|_| {
+            let problem = if text.trim_start_matches(['*', ':']).parse::<u16>().is_ok() {
+                "does not say whether this host alone (127.0.0.1) or every host (0.0.0.0) may connect"
+            } else if text.starts_with("https://") {
+                "is a URL, and https:// does not switch TLS on"
+            } else {
+                "is not an address and a port"
+            };
             self.invalid(
                 setting,
-                &format!("'{text}' is not an address and a port"),
+                &format!("'{text}' {problem}"),
                 "give ADDRESS:PORT with a numeric address, such as 127.0.0.1:6385 or [::1]:6385",
             )
         })
@@ -101,22 +108,33 @@ pub(super) fn number(
     move |values, setting| {
         let text = values.text(setting)?;
         text.parse().ok().filter(|n| range.contains(n)).ok_or_else(|| {
+            let given = values.get(setting).map_or("", |value| value.given.trim());
+            let problem = if text.parse::<i128>().is_ok() { "is out of range" } else { "is not understood" };
+            let units = match setting.placeholder {
+                "SECONDS" => " seconds, or that time with a unit, as in 45s, 5m or 2h",
+                "DAYS" => " days, or whole days with a unit, as in 90d or 4w",
+                _ => "",
+            };
             values.invalid(
                 setting,
-                &format!("'{text}' is out of range"),
-                &format!("give a whole number from {} to {}", range.start(), range.end()),
+                &format!("'{given}' {problem}"),
+                &format!("give a whole number from {} to {}{units}", range.start(), range.end()),
             )
         })
     }
 }
 
-/// Returns a parser that accepts only the given keywords.
+/// Returns a parser that accepts only the given keywords, in any case. `on` and `off` have their synonyms.
 pub(super) fn choice<T: Copy>(
     choices: &[(&str, T)],
 ) -> impl Fn(&RawValues, &SettingSpec) -> Result<T, UsageError> {
     move |values, setting| {
         let text = values.text(setting)?;
-        choices.iter().find(|(keyword, _)| *keyword == text).map(|(_, value)| *value).ok_or_else(|| {
+        let is_meant = |keyword: &str| {
+            keyword.eq_ignore_ascii_case(&text.replace('-', "_"))
+                || truth(keyword).is_some_and(|flag| truth(&text) == Some(flag))
+        };
+        choices.iter().find(|(keyword, _)| is_meant(keyword)).map(|(_, value)| *value).ok_or_else(|| {
             let keywords = choices.iter().map(|(keyword, _)| *keyword).collect::<Vec<_>>().join(" or ");
             values.invalid(setting, &format!("'{text}' is not a valid value"), &format!("give {keywords}"))
         })

@@ -1,5 +1,7 @@
 //! Determines the value of each setting and where it comes from.
 
+mod spelling;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -7,6 +9,8 @@ use std::path::{Path, PathBuf};
 use apelora_fencing::OpenEnum;
 use apelora_fencing::status::{SettingStatus, ValueSource};
 use apelora_store::DatabaseUrl;
+use apelora_text::{Position, look_alike};
+pub(super) use spelling::truth;
 
 use super::error::UsageError;
 use super::setting::{BMC_SECRET_PREFIX, CONFIG_FILE_ENV, ENV_PREFIX, Exposure, SettingSpec};
@@ -29,7 +33,10 @@ pub(crate) trait Configuration: Sized {
 /// A value and its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Value {
+    /// The value in its usual spelling, such as `7200`.
     pub(crate) text: String,
+    /// The value as it was given, such as `2h`.
+    pub(crate) given: String,
     pub(crate) origin: ValueSource,
 }
 
@@ -110,18 +117,20 @@ impl RawValues {
 
     fn read_file(&mut self, specs: &[&'static SettingSpec], path: &Path) -> Result<(), UsageError> {
         let path_name = path.display();
-        let text = crate::input::read_file(path, FILE_MAX).map_err(|e| {
-            UsageError::new(format_args!(
-                "configuration file {path_name}: {e}; give the path of a readable TOML file"
-            ))
+        let text = apelora_text::read_file(path, FILE_MAX).map_err(|e| {
+            // An error of the encoding has its own remedy.
+            let is_encoding = e.kind() == std::io::ErrorKind::InvalidData;
+            let remedy = if is_encoding { "" } else { "; give the path of a readable TOML file" };
+            UsageError::new(format_args!("configuration file {path_name}: {e}{remedy}"))
         })?;
         let table: toml::Table = text.parse().map_err(|e: toml::de::Error| {
-            let line =
-                e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-            UsageError::new(format_args!(
-                "configuration file {path_name}, line {line}: {}; correct the TOML",
-                e.message()
-            ))
+            let position = Position::at(&text, e.span().map_or(0, |span| span.start));
+            let problem = match look_alike(&text, position) {
+                // The parser has not stumbled over a character in a comment.
+                Some(found) if !is_after_hash(&text, found.position) => found.to_string(),
+                _ => format!("{position}: {}; correct the TOML", e.message()),
+            };
+            UsageError::new(format_args!("configuration file {path_name}, {problem}"))
         })?;
         for (key, value) in table {
             if is_bmc_secret(&key) {
@@ -131,34 +140,31 @@ impl RawValues {
                     env_name(&key)
                 )));
             }
+            if value.is_table() {
+                return Err(UsageError::new(format_args!(
+                    "{key} ({path_name}): is a table, and this file has no sections; remove the line [{key}], and \
+                     write each setting as NAME = VALUE"
+                )));
+            }
             let setting = find(specs, &key).ok_or_else(|| {
                 let hint = suggestion(specs, &key, |s| s.name.to_owned());
                 UsageError::new(format_args!("{key} ({path_name}): no such setting; {hint}, or remove it"))
             })?;
-            let text = match value {
-                toml::Value::String(text) => text,
-                toml::Value::Integer(number) => number.to_string(),
-                toml::Value::Boolean(flag) => u8::from(flag).to_string(),
-                other => {
-                    return Err(UsageError::new(format_args!(
-                        "{key} ({path_name}): is {}; use a string, an integer, true or false",
-                        match other.type_str() {
-                            "array" => "a list",
-                            "table" => "a table",
-                            "float" => "a fraction",
-                            _ => "a date",
-                        }
-                    )));
-                }
-            };
+            // An empty list is what a setting without a default has anyway.
+            if setting.is_list() && setting.default().is_none() && value.as_array().is_some_and(Vec::is_empty)
+            {
+                continue;
+            }
+            let text = toml_text(setting, value)
+                .map_err(|problem| UsageError::new(format_args!("{key} ({path_name}): {problem}")))?;
             self.insert(setting, text, ValueSource::File);
         }
         path.clone_into(&mut self.file);
         Ok(())
     }
 
-    fn insert(&mut self, setting: &'static SettingSpec, text: String, origin: ValueSource) {
-        self.values.insert(setting.name, Value { text, origin });
+    fn insert(&mut self, setting: &'static SettingSpec, given: String, origin: ValueSource) {
+        self.values.insert(setting.name, Value { text: spelling::usual(setting, &given), given, origin });
     }
 
     /// Returns the value of a setting, if there is one.
@@ -223,6 +229,29 @@ impl RawValues {
     }
 }
 
+/// Whether a `#` precedes `position` in its line.
+fn is_after_hash(text: &str, position: Position) -> bool {
+    let line = text.lines().nth(position.line - 1).unwrap_or_default();
+    line.chars().take(position.character).any(|c| c == '#')
+}
+
+/// Converts a value of the configuration file to the text that an environment variable would have.
+fn toml_text(setting: &SettingSpec, value: toml::Value) -> Result<String, &'static str> {
+    match value {
+        toml::Value::String(text) => Ok(text),
+        toml::Value::Integer(number) => Ok(number.to_string()),
+        toml::Value::Boolean(flag) => Ok(u8::from(flag).to_string()),
+        toml::Value::Array(items) if setting.is_list() => {
+            let items = items.iter().map(toml::Value::as_str).collect::<Option<Vec<_>>>();
+            items.map(|items| items.join(",")).ok_or("has an item that is no string; put each item in quotes")
+        }
+        toml::Value::Array(_) | toml::Value::Table(_) => Err("is a list; use a single value"),
+        // As a number, the version 1.110 would be 1.11.
+        toml::Value::Float(_) => Err("is a fraction; use a whole number, or put a version in quotes"),
+        toml::Value::Datetime(_) => Err("is a date; use a string, an integer, true or false"),
+    }
+}
+
 /// Returns a printable value, without passwords.
 fn display_value(setting: &SettingSpec, value: &Value) -> String {
     match setting.exposure {
@@ -258,7 +287,8 @@ fn env_name(key: &str) -> String {
 
 /// Suggests the setting most similar to an unknown key. `name` formats the suggested setting's name.
 fn suggestion(specs: &[&SettingSpec], key: &str, name: fn(&SettingSpec) -> String) -> String {
-    let scored = specs.iter().map(|s| (strsim::normalized_damerau_levenshtein(key, s.name), s));
+    let key = env_name(key)[ENV_PREFIX.len()..].to_ascii_lowercase().replace('-', "_");
+    let scored = specs.iter().map(|s| (strsim::normalized_damerau_levenshtein(&key, s.name), s));
     match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
         Some((similarity, setting)) if similarity > 0.7 => {
             format!("did you mean {}? Correct it", name(setting))

@@ -7,7 +7,8 @@ use std::fmt;
 pub(crate) struct SettingSpec {
     /// The key in the TOML file. The names of the environment variable and the flag are derived from it.
     pub(crate) name: &'static str,
-    /// The placeholder for the value in the command help.
+    /// The placeholder for the value in the command help. `0|1`, `SECONDS`, `DAYS`, `ADDRESS:PORT` and one with a
+    /// comma also let the value have the other spellings of its kind.
     pub(crate) placeholder: &'static str,
     pub(crate) preset: Preset,
     /// The description with units and range, for the command help, the sample file and `docs/settings.md`.
@@ -38,6 +39,11 @@ impl SettingSpec {
             Preset::Default(value) => Some(value),
             Preset::Example(_) => None,
         }
+    }
+
+    /// Whether the value is a list, separated by commas.
+    pub(crate) fn is_list(&self) -> bool {
+        self.placeholder.contains(',')
     }
 
     /// Returns the name of the environment variable.

@@ -105,23 +105,23 @@ fn every_setting_refuses_nonsense_by_name_origin_and_remedy() {
     // No setting accepts an empty value.
     let nonsense = [
         ("database_url", "oracle://x"),
-        ("listen", "localhost"),
+        ("listen", "apelora.example.org:1"),
         ("auth_strategy", "none"),
         ("keystone_url", "keystone"),
         ("keystone_public_url", "keystone"),
         ("keystone_username", "alone"),
         ("keystone_password", "alone"),
         ("keystone_ca_file", "/nonexistent/ca.pem"),
-        ("keystone_plain_http", "no"),
+        ("keystone_plain_http", "maybe"),
         ("keystone_cache_secs", "-1"),
         ("tls_cert", "/nonexistent/cert.pem"),
         ("tls_key", "/nonexistent/key.pem"),
         ("host", "a b"),
         ("pin_max_microversion", "1.116"),
         ("public_endpoint", "cloud.example.org"),
-        ("proxy_headers", "yes"),
+        ("proxy_headers", "maybe"),
         ("maintenance_microversion", "1.117"),
-        ("gateway_listen", "localhost"),
+        ("gateway_listen", "apelora.example.org:1"),
         ("gateway_ironic_url", "http://ironic.example.org:6385"),
         ("gateway_apelora_url", "apelora"),
         ("history_max_entries", "-1"),
@@ -129,28 +129,28 @@ fn every_setting_refuses_nonsense_by_name_origin_and_remedy() {
         ("history_cleanup_interval_secs", "0"),
         ("history_cleanup_batch", "many"),
         ("audit_min_days", "36501"),
-        ("enforce_new_defaults", "yes"),
+        ("enforce_new_defaults", "maybe"),
         ("enforce_scope", "2"),
-        ("service_role_elevated", "true"),
-        ("worker_listen", "localhost"),
+        ("service_role_elevated", "maybe"),
+        ("worker_listen", "apelora.example.org:1"),
         ("incus_url", "http://s1:8443"),
         ("incus_client_cert", "/nonexistent/client.crt"),
         ("incus_client_key", "/nonexistent/client.key"),
         ("incus_server_cert", "/nonexistent/cluster.crt"),
-        ("incus_single_view", "yes"),
-        ("incus_healing_off", "off"),
+        ("incus_single_view", "maybe"),
+        ("incus_healing_off", "maybe"),
         ("incus_shared_pools", "ceph,,lvm"),
         ("bmc_map", "/nonexistent/bmc.json"),
         ("bmc_fence_after_secs", "19"),
         ("bmc_boot_secs", "59"),
-        ("bmc_require_verified", "yes"),
-        ("bmc_allow_lab", "true"),
+        ("bmc_require_verified", "maybe"),
+        ("bmc_allow_lab", "maybe"),
         ("sanlock_hosts", "/nonexistent/hosts.json"),
         ("failure_domain_rule", "2"),
         ("pass_interval_secs", "11"),
-        ("plain_http", "on"),
+        ("plain_http", "maybe"),
         ("request_timeout_secs", "0"),
-        ("log", "apelora=loud"),
+        ("log", "apelora[loud"),
         ("log_format", "xml"),
     ];
     let all = SETTINGS.iter().map(|setting| (setting.name, "")).chain(nonsense);
@@ -228,17 +228,71 @@ fn files_that_cannot_be_used_are_named() {
     let line = load(&missing).map(|_| ()).unwrap_err().to_string();
     assert!(line.starts_with("configuration file /nonexistent/apelora.toml: "), "{line}");
     let line = load_error(Some("log = 'info'\nlisten = [\n"), &[], &[]);
-    assert!(line.contains(".toml, line 2: ") || line.contains(".toml, line 3: "), "{line}");
-    for (text, what) in [
-        ("listen = ['x']", "a list"),
-        ("[listen]\na = 1", "a table"),
-        ("listen = 1.5", "a fraction"),
-        ("listen = 2026-01-01", "a date"),
-    ] {
+    assert!(
+        line.contains(".toml, line 2, character ") || line.contains(".toml, line 3, character "),
+        "{line}"
+    );
+    for (text, what) in
+        [("listen = ['x']", "a list"), ("listen = 1.5", "a fraction"), ("listen = 2026-01-01", "a date")]
+    {
         assert!(load_error(Some(text), &[], &[]).contains(&format!("is {what}; use")), "{text}");
     }
     let line = load_error(Some("log = 'info'\nlog = 'warn'\n"), &[], &[]);
     assert!(line.contains("duplicate key"), "{line}");
+}
+
+#[test]
+fn values_are_read_in_their_usual_spellings() {
+    for (line, usual) in [
+        ("history_cleanup_interval_secs = '2h'", "7200"),
+        ("keystone_cache_secs = ' 1m 30s '", "90"),
+        ("history_min_days = '4w'", "28"),
+        ("history_min_days = '86400'", ""),
+        ("history_min_days = '36h'", ""),
+        ("proxy_headers = 'Yes'", "1"),
+        ("enforce_scope = 'off'", "0"),
+        ("listen = 'localhost:1'", "127.0.0.1:1"),
+        ("listen = 'http://127.0.0.2:1/'", "127.0.0.2:1"),
+        ("listen = '[::1]'", "[::1]:6385"),
+        ("listen = '127.0.0.2'", "127.0.0.2:6385"),
+        ("listen = '::1:6385'", ""),
+        ("machine_accounts = ['a b', 'c']", "a b,c"),
+        ("machine_accounts = \"\"\"\n a,\n b\n c,\n\"\"\"", "a,b,c"),
+        ("keystone_service_token_roles = []", ""),
+    ] {
+        let loaded = load(&sources::<ServerOptions>(Some(line), &[], &[]));
+        let value = loaded.map(|(_, provenance)| provenance.explicit[0].1.clone());
+        assert_eq!(value.unwrap_or_default(), usual, "{line}");
+    }
+    let file = "\u{feff}reconcile = false\r\nlog_format = 'JSON'\r\nmachine_accounts = []\r\n";
+    let (config, _) = load(&sources::<ServerOptions>(Some(file), &[], &[])).unwrap();
+    assert_eq!(config.server.reconcile, super::Reconcile::Off);
+    assert_eq!(config.log.log_format, super::LogFormat::Json);
+    assert_eq!(text_of("keystone_password", " pw "), " pw ");
+}
+
+fn text_of(name: &str, given: &str) -> String {
+    let setting = find(name).unwrap();
+    let values = resolve::RawValues::new(&SETTINGS, None, &[], &[(setting, given.to_owned())]).unwrap();
+    values.text(setting).unwrap()
+}
+
+#[test]
+fn what_is_ambiguous_is_refused_with_its_cause() {
+    for (file, words) in [
+        ("[worker]\nbmc_boot_secs = 60", "this file has no sections; remove the line [worker]"),
+        ("log = “info”", "line 1, character 7 is a typographic quote"),
+        ("log = info # 2023–2024", "line 1, character 7: "),
+        ("APELORA_LOG = 'info'", "did you mean log?"),
+        ("listen = 6385", "does not say whether this host alone"),
+        ("listen = 'https://127.0.0.1:1'", "does not switch TLS on"),
+        ("keystone_cache_secs = '2h'", "'2h' is out of range; give a whole number from 0 to 3600 seconds"),
+        ("keystone_cache_secs = 'soon'", "'soon' is not understood"),
+        ("machine_accounts = [1]", "put each item in quotes"),
+    ] {
+        let line = load_error(Some(file), &[], &[]);
+        assert!(line.contains(words), "{line}");
+    }
 }
 
 #[test]
@@ -304,7 +358,7 @@ fn keystone_needs_an_address_and_an_account() {
         ("keystone_cache_secs", "3601", "0 to 3600"),
         ("keystone_public_url", "https://\"", "not allowed in an HTTP header"),
         ("keystone_ca_file", "missing.pem", "cannot read"),
-        ("keystone_plain_http", "yes", "give 0 or 1"),
+        ("keystone_plain_http", "maybe", "give 0 or 1"),
     ] {
         let mut changed: Vec<_> = KEYSTONE.iter().copied().filter(|(known, _)| *known != name).collect();
         changed.push((name, value));

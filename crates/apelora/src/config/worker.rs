@@ -30,6 +30,9 @@ settings! {
         /// The member, or the instance as PROJECT/NAME, whose failure ends the database. `none` if it is outside
         /// the cluster or fails over by itself. By default, the database server is asked where it runs
         database_runs_on: Option<String> = Example("none"), "NAME", RawValues::optional;
+        /// If 1, the worker decides and audits, but switches nothing off and restarts nothing. Counts only until
+        /// somebody has run `apelora enable` or `apelora disable`. The flag --dry-run always counts
+        dry_run: bool = Default("0"), "0|1", RawValues::flag;
         /// If 1, a member is not switched off while its whole failure domain is Offline. Does not apply to
         /// domains with only one member
         failure_domain_rule: bool = Default("0"), "0|1", RawValues::flag;

@@ -162,3 +162,29 @@ fn the_log_names_accounts_without_a_role_once_and_each_refused_login() {
     assert!(log.lines().any(is_refusal), "{log}");
     assert!(!log.contains("have no role") && !log.contains("canary"), "{log}");
 }
+
+#[test]
+fn files_from_windows_are_read_and_what_has_no_effect_is_named() {
+    let host = Host::new();
+    expect(&host.with_password("user add ada --role reader", "pw"), 0, "Added ada");
+    let save = |name: &str, text: &str| {
+        let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(host.path().join(name), bytes).unwrap();
+    };
+    let read = |name: &str| fs::read_to_string(host.path().join(name)).unwrap();
+    save("users", &(read("users") + &OLD_ACCOUNT.replacen("old", "ada", 1)));
+    save("apelora.toml", &(read("apelora.toml") + "log = 'verbose'\npolicy_file = 'policy.json'\n"));
+    save("policy.json", "{\n\t\"baremetal:node:get\": \"role:reader\"\n}\n");
+    expect(&host.run("user list"), 0, "line 3 has no effect");
+
+    let server = host.serve();
+    server.err("'verbose' is no level and counts as info");
+    server.err("only the password of the first one works");
+    let endpoint = format!("http://{}", address(&server.err("http://")));
+    let auth = format!("{{endpoint: '{endpoint}', username: ada, password: pw}}");
+    save("clouds.yaml", &format!("clouds:\n  lab:\n    auth_type: http_basic\n    auth: {auth}\n"));
+    let listed = host.run_with(&[("OS_CLOUD", "lab"), ("OS_ENDPOINT", "http://127.0.0.1:1")], "node list");
+    expect(&listed, 0, "not OS_ENDPOINT of this shell");
+    expect(&host.run_with(&[("OS_CLOUD", "lob")], "node list"), 2, "no cloud 'lob'; it has lab");
+}

@@ -1,6 +1,6 @@
 //! Parses YAML into a small tree with line numbers.
 //!
-//! The parser supports only what policy files need: mappings, sequences and scalars. An alias shares its
+//! The parser supports only what policy files and `clouds.yaml` need: mappings, sequences and scalars. An alias shares its
 //! anchor's subtree instead of copying it, which bounds memory use. Code that walks the tree must limit the
 //! expanded size itself.
 
@@ -9,52 +9,102 @@ use std::sync::Arc;
 
 use granit_parser::{Event, Parser, ScalarStyle, Tag};
 
-use crate::error::ProblemKind;
-use crate::limits::{MAX_NESTING, MAX_VALUES};
+use crate::{Position, look_alike};
 
+/// A value and its place.
 #[derive(Debug)]
-pub(crate) struct Yaml {
-    pub(crate) line: usize,
-    pub(crate) value: YamlValue,
+pub struct Yaml {
+    /// The line on which the value begins, from 1.
+    pub line: usize,
+    /// The content.
+    pub value: YamlValue,
     /// Whether the value has a YAML anchor (`&name`).
-    pub(crate) anchored: bool,
+    pub anchored: bool,
     /// The nesting depth with aliases expanded. A scalar has depth 1.
     depth: usize,
 }
 
+/// The kinds of values.
 #[derive(Debug)]
-pub(crate) enum YamlValue {
-    /// A single value. `plain` means that it is not quoted.
+pub enum YamlValue {
+    /// A single value.
     Scalar {
+        /// The value without quotes and escapes.
         text: String,
+        /// Whether it is not quoted.
         plain: bool,
     },
+    /// A list.
     Sequence(Vec<Arc<Yaml>>),
+    /// Keys and values in the order of the file, repeated keys and merge keys included.
     Mapping(Vec<(Arc<Yaml>, Arc<Yaml>)>),
 }
 
-/// A problem and its line, if known.
-pub(crate) type LocatedProblem = (Option<usize>, ProblemKind);
+/// How large a tree may be.
+#[derive(Debug, Clone, Copy)]
+pub struct YamlLimits {
+    /// The depth to which collections may nest.
+    pub nesting: usize,
+    /// The number of keys, values and collections.
+    pub values: usize,
+}
 
-/// Parses a file with at most one document. Returns `None` if there is none.
-pub(crate) fn parse(text: &str) -> Result<Option<Arc<Yaml>>, LocatedProblem> {
-    let mut builder =
-        TreeBuilder { open: Vec::new(), anchors: HashMap::new(), root: None, values_left: MAX_VALUES };
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let tabs = tab_indents(text);
+/// Why a text gives no tree.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum YamlProblem {
+    /// It is not YAML, for the given reason.
+    Syntax(String),
+    /// It has several documents.
+    SeveralDocuments,
+    /// A value has this tag, which does not match its type.
+    Tag(String),
+    /// It exceeds [`YamlLimits::nesting`].
+    TooNested,
+    /// It exceeds [`YamlLimits::values`].
+    TooManyValues,
+}
+
+/// A problem and its line.
+pub type LocatedProblem = (usize, YamlProblem);
+
+/// Parses a file with at most one document, which may be JSON. Returns `None` if there is none.
+///
+/// # Errors
+/// Fails at the first problem.
+pub fn parse(text: &str, limits: YamlLimits) -> Result<Option<Arc<Yaml>>, LocatedProblem> {
+    let mut builder = TreeBuilder {
+        open: Vec::new(),
+        anchors: HashMap::new(),
+        root: None,
+        values_left: limits.values,
+        nesting: limits.nesting,
+    };
+    let text = text.strip_prefix(crate::decode::MARK).unwrap_or(text);
+    // In JSON, indentation means nothing.
+    let tabs = if text.trim_start().starts_with('{') { HashMap::new() } else { tab_indents(text) };
     let mut documents = 0_usize;
     for event in Parser::new_from_str(text) {
-        let (event, span) =
-            event.map_err(|error| syntax_error(error.marker().line(), &error.kind().to_string()))?;
+        let (event, span) = event.map_err(|error| {
+            let position = Position { line: error.marker().line(), character: error.marker().col() + 1 };
+            let hint = look_alike(text, position).map(|found| format!(" ({found})")).unwrap_or_default();
+            syntax_error(position.line, &format!("{}{hint}", error.kind()))
+        })?;
         let line = span.start.line().max(1);
         if matches!(event, Event::DocumentStart(..)) {
             documents += 1;
             if documents > 1 {
-                return Err((Some(line), ProblemKind::SeveralDocuments));
+                return Err((line, YamlProblem::SeveralDocuments));
             }
         }
         if event.is_node() && tabs.get(&span.start.line()) == Some(&span.start.col()) {
             return Err(syntax_error(line, "a tab is used for indentation instead of spaces"));
+        }
+        // The parser takes such indentation for a part of the key, which moves the key to another level.
+        if let Event::Scalar(scalar, ScalarStyle::Plain, ..) = &event
+            && scalar.starts_with(char::is_whitespace)
+            && let Some(found) = look_alike(text, Position { line, character: span.start.col() + 1 })
+        {
+            return Err(syntax_error(line, &found.to_string()));
         }
         builder.push_event(event, line)?;
     }
@@ -75,7 +125,7 @@ fn tab_indents(text: &str) -> HashMap<usize, usize> {
 }
 
 fn syntax_error(line: usize, message: &str) -> LocatedProblem {
-    (Some(line), ProblemKind::Yaml(message.to_owned()))
+    (line, YamlProblem::Syntax(message.to_owned()))
 }
 
 struct TreeBuilder {
@@ -83,6 +133,7 @@ struct TreeBuilder {
     anchors: HashMap<usize, Arc<Yaml>>,
     root: Option<Arc<Yaml>>,
     values_left: usize,
+    nesting: usize,
 }
 
 /// A collection that is still being read.
@@ -118,8 +169,8 @@ impl TreeBuilder {
                     return Err(syntax_error(line, "an alias names a value it is part of"));
                 };
                 // Nested aliases could otherwise build a tree so deep that dropping it overflows the stack.
-                if self.open.len() + shared.depth > MAX_NESTING + 1 {
-                    return Err((Some(line), ProblemKind::TooNested));
+                if self.open.len() + shared.depth > self.nesting + 1 {
+                    return Err((line, YamlProblem::TooNested));
                 }
                 self.attach(shared, line)?;
             }
@@ -129,8 +180,8 @@ impl TreeBuilder {
     }
 
     fn begin(&mut self, collection: OpenCollection) -> Result<(), LocatedProblem> {
-        if self.open.len() >= MAX_NESTING {
-            return Err((Some(collection.line), ProblemKind::TooNested));
+        if self.open.len() >= self.nesting {
+            return Err((collection.line, YamlProblem::TooNested));
         }
         self.open.push(collection);
         Ok(())
@@ -160,7 +211,7 @@ impl TreeBuilder {
     }
 
     fn attach(&mut self, yaml: Arc<Yaml>, line: usize) -> Result<(), LocatedProblem> {
-        self.values_left = self.values_left.checked_sub(1).ok_or((Some(line), ProblemKind::TooManyValues))?;
+        self.values_left = self.values_left.checked_sub(1).ok_or((line, YamlProblem::TooManyValues))?;
         match self.open.last_mut() {
             None => self.root = Some(yaml),
             Some(collection) => collection.children.push(yaml),
@@ -174,6 +225,28 @@ fn check_tag(tag: Option<&Tag>, expected: &str, line: usize) -> Result<(), Locat
     match tag {
         None => Ok(()),
         Some(tag) if tag.is_yaml_core_schema_tag(expected) => Ok(()),
-        Some(tag) => Err((Some(line), ProblemKind::Tag(tag.to_string()))),
+        Some(tag) => Err((line, YamlProblem::Tag(tag.to_string()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problem(text: &str) -> Option<LocatedProblem> {
+        parse(text, YamlLimits { nesting: 4, values: 100 }).err()
+    }
+
+    #[test]
+    fn tabs_indent_json_and_nothing_else() {
+        assert_eq!(problem("\n{\n\t\"a\":\t[\n\t\t\"b\"\n\t]\n}\n"), None);
+        assert!(matches!(problem("a:\n\tb: c\n"), Some((2, YamlProblem::Syntax(_)))));
+    }
+
+    #[test]
+    fn indentation_from_a_web_page_is_named() {
+        let message = "line 2, character 1 is a no-break space (U+00A0); replace it with a plain space";
+        assert_eq!(problem("a:\n\u{a0}\u{a0}b: c\n"), Some(syntax_error(2, message)));
+        assert_eq!(problem("a: b\u{a0}c # \u{a0}\n"), None);
     }
 }

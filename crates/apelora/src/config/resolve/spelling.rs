@@ -1,0 +1,64 @@
+//! Brings the value of a setting into its usual spelling. The setting's placeholder says what kind it is.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use crate::config::setting::{Exposure, SettingSpec};
+use crate::human_time::parse_duration;
+
+/// Returns the usual spelling of `given`. What is not understood is left for the setting's parser to refuse.
+pub(super) fn usual(setting: &SettingSpec, given: &str) -> String {
+    // A space at the end of a password is a part of it.
+    if setting.exposure == Exposure::Hidden {
+        return given.to_owned();
+    }
+    let text = given.trim();
+    let usual = match setting.placeholder {
+        "0|1" => truth(text).map(|flag| u8::from(flag).to_string()),
+        "SECONDS" => whole_units(text, 1),
+        "DAYS" => whole_units(text, 86_400),
+        "ADDRESS:PORT" => address(text, setting.default()).map(|address| address.to_string()),
+        _ if setting.is_list() => Some(list(text)),
+        _ => None,
+    };
+    usual.unwrap_or_else(|| text.to_owned())
+}
+
+/// Reads the words for yes and no.
+pub(crate) fn truth(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "true" | "yes" | "on" => Some(true),
+        "0" | "false" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// Converts a duration such as `2h` to a number of units, unless something would be left over.
+fn whole_units(text: &str, unit_secs: i64) -> Option<String> {
+    let duration = parse_duration(text).ok().filter(|duration| duration.subsec_nanoseconds() == 0)?;
+    // A bare number has the setting's own unit.
+    let has_unit = text.contains(char::is_alphabetic);
+    let seconds = duration.whole_seconds();
+    (has_unit && seconds % unit_secs == 0).then(|| (seconds / unit_secs).to_string())
+}
+
+/// Reads an address to listen on. Without a port, it has that of `default`.
+fn address(text: &str, default: Option<&str>) -> Option<SocketAddr> {
+    // `https://` is not taken: it would promise TLS, which other settings switch on.
+    let text = text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/');
+    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok()?),
+        None => (text, default?.parse::<SocketAddr>().ok()?.port()),
+    };
+    // Without brackets, nobody knows whether the last group of an IPv6 address is the port.
+    Some(match host.strip_prefix('[') {
+        Some(host) => (host.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?, port).into(),
+        None if host.eq_ignore_ascii_case("localhost") => (Ipv4Addr::LOCALHOST, port).into(),
+        None => (host.parse::<Ipv4Addr>().ok()?, port).into(),
+    })
+}
+
+/// Joins the lines of a list, and drops a comma at the end of each.
+fn list(text: &str) -> String {
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    lines.map(|line| line.strip_suffix(',').unwrap_or(line)).collect::<Vec<_>>().join(",")
+}
