@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use strum::IntoStaticStr;
 use thiserror::Error;
 use uuid::Uuid;
@@ -71,6 +72,16 @@ impl Provider {
     pub fn as_str(self) -> &'static str {
         self.into()
     }
+
+    /// The port of an address that names none. A Lima VM has no address.
+    pub const fn usual_port(self) -> u16 {
+        match self {
+            Self::Redfish => 443,
+            Self::Ipmi => 623,
+            Self::Maas => 5443,
+            Self::Lima => 0,
+        }
+    }
 }
 
 /// The IPMI 2.0 cipher suites that are allowed.
@@ -82,12 +93,38 @@ pub enum CipherSuite {
     Suite17,
 }
 
-/// The name of an environment variable that contains a secret. This type never holds the secret itself.
+impl CipherSuite {
+    /// The suite's number.
+    pub const fn number(self) -> u8 {
+        match self {
+            Self::Suite3 => 3,
+            Self::Suite17 => 17,
+        }
+    }
+}
+
+/// The name of a secret, in the passwords file or the environment. This type never holds the secret itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SecretName(String);
 
 impl SecretName {
-    /// The name of the environment variable.
+    /// The beginning of every name.
+    pub const PREFIX: &str = "APELORA_BMC_SECRET_";
+
+    /// Checks a name: [`Self::PREFIX`], then A-Z, 0-9 and `_`, at most 128 bytes in all.
+    pub fn new(name: &str) -> Option<Self> {
+        let tail = name.strip_prefix(Self::PREFIX).filter(|tail| !tail.is_empty() && name.len() <= 128)?;
+        let is_valid = tail.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
+        is_valid.then(|| Self(name.to_owned()))
+    }
+
+    /// Derives a name from a member's name. Two members can get the same.
+    pub fn for_member(member: &str) -> Self {
+        let letter = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
+        Self(Self::PREFIX.chars().chain(member.chars().take(100).map(letter)).collect())
+    }
+
+    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -193,6 +230,36 @@ impl MapEntry {
     /// The names of all secrets that the entry needs.
     pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
         self.access.secrets().chain(self.second.iter().flat_map(|second| second.access.secrets()))
+    }
+
+    /// A digest of what the entry means, by which workers compare their maps. All versions must compute the same.
+    ///
+    /// It leaves out the names of secrets and the path of `ca_file`, which may differ between hosts.
+    pub fn digest(&self) -> String {
+        let (user, has_ca_or_key, mut accepted) = match &self.access {
+            Access::Redfish { user, ca_file, certificate_sha256, .. } => {
+                (&**user, ca_file.is_some(), certificate_sha256.iter().map(|pin| pin.to_vec()).collect())
+            }
+            Access::Ipmi { user, kg_secret, cipher_suites, .. } => (
+                &**user,
+                kg_secret.is_some(),
+                cipher_suites.iter().map(|suite| vec![suite.number()]).collect(),
+            ),
+            Access::Maas { ca_file, .. } => ("", ca_file.is_some(), Vec::new()),
+            Access::Lima { .. } => ("", false, Vec::<Vec<u8>>::new()),
+        };
+        accepted.sort();
+        let meaning = serde_json::json!([
+            self.provider(),
+            self.target(),
+            user,
+            has_ca_or_key,
+            accepted,
+            self.identity.uuid().map(|uuid| uuid.to_string()),
+            self.node,
+            self.second.as_ref().map(|second| second.digest()),
+        ]);
+        Sha256::digest(meaning.to_string()).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Identifies the account that this entry logs in with. Servers in one chassis can share it.

@@ -232,7 +232,7 @@ pub fn targets(map: &BmcMap, selected: &[MemberName]) -> Result<Vec<Target>, Not
 /// Marks a BMC's check as failed if its pinned certificate shares its key with a BMC at another address.
 ///
 /// A shared key is a factory default. Other devices have it too, so the pin does not identify the BMC.
-fn fail_shared_keys(rows: &mut [CheckRow]) {
+pub fn fail_shared_keys(rows: &mut [CheckRow]) {
     let key = |row: &CheckRow| {
         let certificate = row.certificate.as_ref().filter(|certificate| certificate.pinned)?;
         let address = row.target.split('/').next()?.to_owned();
@@ -252,7 +252,7 @@ fn fail_shared_keys(rows: &mut [CheckRow]) {
 
 /// Members that the BMC map does not name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the BMC map does not name {}: add it to the file named by APELORA_BMC_MAP, or correct the name", .0.join(", "))]
+#[error("the BMC map does not name {}: add it with `apelora bmc add`, or correct the name", .0.join(", "))]
 pub struct NotMapped(pub Vec<String>);
 
 /// Checks the BMC of one member without changing the power state.

@@ -2,7 +2,6 @@
 
 pub mod edit;
 
-use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -140,16 +139,9 @@ impl MapCache {
     }
 }
 
-/// Reads a regular file. Checks the file type first, because opening a pipe would wait for its writer.
 fn read_file(path: &Path) -> io::Result<FileContent> {
-    let require_regular = |kind: fs::FileType| {
-        let other = || io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file");
-        if kind.is_file() { Ok(()) } else { Err(other()) }
-    };
-    require_regular(fs::metadata(path)?.file_type())?;
-    let file = File::open(path)?;
+    let file = apelora_text::open_regular(path)?;
     let metadata = file.metadata()?;
-    require_regular(metadata.file_type())?;
     let mut bytes = Vec::new();
     file.take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
     Ok(FileContent { bytes, world_writable: metadata.permissions().mode() & WORLD_WRITABLE != 0 })
@@ -157,6 +149,7 @@ fn read_file(path: &Path) -> io::Result<FileContent> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::{self, File};
     use std::process::Command;
 
     use super::*;

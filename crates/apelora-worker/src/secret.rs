@@ -1,5 +1,7 @@
 //! BMC passwords. They are looked up by name each time they are used.
 
+mod file;
+
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -8,8 +10,10 @@ use apelora_fencing::bmc_map::SecretName;
 use secrecy::SecretString;
 use zeroize::{Zeroize as _, Zeroizing};
 
+pub use file::{Passwords, WORKER_GROUP};
+
 /// The prefix of every environment variable that contains a BMC secret.
-pub const SECRET_PREFIX: &str = "APELORA_BMC_SECRET_";
+pub const SECRET_PREFIX: &str = SecretName::PREFIX;
 
 /// Maximum length of a secret, in bytes.
 const MAX_LENGTH: usize = 4096;
@@ -27,14 +31,14 @@ pub trait SecretSource: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{name}, which the BMC map names, {problem}: {}", .problem.remedy())]
 pub struct SecretError {
-    /// The name of the environment variable.
+    /// The secret's name.
     pub name: String,
     /// What is wrong with the secret.
     pub problem: SecretProblem,
 }
 
 /// What is wrong with a secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretProblem {
     /// There is no secret with the requested name.
     #[error("is not set")]
@@ -48,15 +52,19 @@ pub enum SecretProblem {
     /// The secret is longer than 4096 bytes.
     #[error("is longer than 4096 bytes")]
     TooLong,
+    /// The passwords file has a number or another value that is no string.
+    #[error("is not between double quotes")]
+    NotAString,
+    /// The passwords file cannot be used, for the given reason, and the environment lacks the secret.
+    #[error("cannot be read from {0}")]
+    File(String),
 }
 
 impl SecretProblem {
-    const fn remedy(self) -> &'static str {
+    const fn remedy(&self) -> &'static str {
         match self {
-            Self::Missing => "set it in the worker's environment and restart the worker",
-            Self::Empty => "set it to the account's password and restart the worker",
-            Self::NotText => "set it to text in UTF-8 and restart the worker",
-            Self::TooLong => "set it to the account's password alone and restart the worker",
+            Self::File(_) => "correct that file",
+            _ => "store it in bmc-passwords.json beside the map, as `apelora bmc add` does",
         }
     }
 }
@@ -115,24 +123,14 @@ fn validate(value: OsString) -> Result<SecretString, SecretProblem> {
 mod tests {
     use std::os::unix::ffi::OsStringExt as _;
 
-    use apelora_fencing::bmc_map::{Access, BmcMap};
     use secrecy::ExposeSecret as _;
 
     use super::*;
 
     const VALUE: &str = "hunter2-marker";
 
-    /// Creates a `SecretName` by parsing a BMC map, which is the only way to get one.
     fn name(text: &str) -> SecretName {
-        let map = format!(
-            r#"{{"members": {{"s1": {{"provider": "redfish", "address": "10.0.0.1", "user": "a", "secret": "{text}",
-            "uuid": "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27"}}}}}}"#
-        );
-        let map = BmcMap::parse(map.as_bytes(), &[]).unwrap();
-        match &map.get(&"s1".into()).unwrap().access {
-            Access::Redfish { secret, .. } => secret.clone(),
-            other => panic!("{other:?}"),
-        }
+        SecretName::new(text).unwrap()
     }
 
     fn both_sources(pairs: Vec<(&'static str, OsString)>) -> [EnvironmentSecrets; 2] {
@@ -164,17 +162,17 @@ mod tests {
             ("APELORA_BMC_SECRET_NUL", format!("{VALUE}\0").into()),
         ];
         let cases = [
-            ("MISSING", SecretProblem::Missing, "is not set: set it in the worker's environment"),
-            ("EMPTY", SecretProblem::Empty, "is empty: set it to the account's password"),
+            ("MISSING", SecretProblem::Missing, "is not set: store it in bmc-passwords.json"),
+            ("EMPTY", SecretProblem::Empty, "is empty: store it in bmc-passwords.json"),
             ("LONG", SecretProblem::TooLong, "longer than 4096"),
             ("BINARY", SecretProblem::NotText, "UTF-8"),
             ("NUL", SecretProblem::NotText, "UTF-8"),
         ];
         for source in both_sources(values) {
-            for (tail, problem, text) in cases {
+            for (tail, problem, text) in &cases {
                 let variable = format!("{SECRET_PREFIX}{tail}");
                 let error = source.reveal(&name(&variable)).unwrap_err();
-                assert_eq!((&error.name, error.problem), (&variable, problem));
+                assert_eq!((&error.name, &error.problem), (&variable, problem));
                 let message = format!("{error} {error:?}");
                 assert!(message.contains(text) && message.contains("the BMC map names"), "{message}");
                 assert!(!message.contains(VALUE), "{message}");

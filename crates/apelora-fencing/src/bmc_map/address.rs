@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use thiserror::Error;
 
+use super::Provider;
+
 /// The host and port of a BMC.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
@@ -26,8 +28,16 @@ pub enum AddressError {
     #[error("is empty: give a host name or IP address, with `:port` if it is not the usual one")]
     Empty,
     /// The text contains more than host and port: a scheme, user, path or zone.
-    #[error("holds more than a host and a port: leave out scheme, user, path and zone")]
+    #[error("holds more than a host and a port: leave out user, path and zone")]
     ExtraParts,
+    /// The text is a URL of another protocol.
+    #[error(
+        "has a scheme that this provider does not use: Redfish and MAAS use https://, and IPMI ipmi:// or none"
+    )]
+    Scheme,
+    /// A part of an IPv4 address begins with 0, which some programs read as an octal number.
+    #[error("has numbers that begin with 0, which can mean octal: leave out the leading zeros")]
+    LeadingZeros,
     /// The port is invalid.
     #[error("has a port that is not 1 to 65535")]
     Port,
@@ -42,6 +52,34 @@ pub enum AddressError {
 }
 
 impl Address {
+    /// Parses an address as people copy it: also between spaces, and as the URL of the provider's service.
+    ///
+    /// # Errors
+    /// Fails as [`Self::parse`] does, and for a URL with another scheme or a longer path.
+    pub fn from_any_spelling(text: &str, provider: Provider) -> Result<Self, AddressError> {
+        let text = text.trim().to_ascii_lowercase();
+        let (rest, port) = match (text.split_once("://"), provider) {
+            (None, _) => (&*text, provider.usual_port()),
+            (Some(("ipmi", rest)), Provider::Ipmi) => (rest, provider.usual_port()),
+            (Some(("https", rest)), Provider::Redfish | Provider::Maas) => {
+                (rest, Provider::Redfish.usual_port())
+            }
+            _ => return Err(AddressError::Scheme),
+        };
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        match (path.trim_end_matches('/'), provider) {
+            ("", _) | ("redfish" | "redfish/v1", Provider::Redfish) | ("maas", Provider::Maas) => {
+                Self::parse(authority, port)
+            }
+            _ => Err(AddressError::ExtraParts),
+        }
+    }
+
+    /// The address as people write it: without the port, if that is the provider's usual one.
+    pub fn short(&self, provider: Provider) -> String {
+        if self.port == provider.usual_port() { self.host() } else { self.to_string() }
+    }
+
     /// Parses an address.
     ///
     /// Accepted forms are `host`, `host:port`, `192.0.2.1:port`, `[fd00::1]`, `[fd00::1]:port` and a bare
@@ -110,6 +148,10 @@ fn parse_name_or_ipv4(text: &str) -> Result<Host, AddressError> {
     if let Ok(ip) = text.parse::<std::net::Ipv4Addr>() {
         return Ok(Host::Ip(ip.into()));
     }
+    let numbers: Vec<_> = text.split('.').collect();
+    if numbers.len() == 4 && numbers.iter().all(|n| !n.starts_with('+') && n.parse::<u8>().is_ok()) {
+        return Err(AddressError::LeadingZeros);
+    }
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     let is_label = |l: &str| {
         (1..=63).contains(&l.len())
@@ -154,6 +196,28 @@ mod tests {
     }
 
     #[test]
+    fn a_url_of_the_service_is_its_address() {
+        use AddressError::{ExtraParts, Scheme};
+        use Provider::{Ipmi, Maas, Redfish};
+        for (text, provider, expected) in [
+            (" 10.0.0.11:8443\u{a0}", Redfish, Ok("10.0.0.11:8443")),
+            ("10.0.0.11/", Redfish, Ok("10.0.0.11:443")),
+            ("HTTPS://[fd00::1]/redfish/v1/", Redfish, Ok("[fd00::1]:443")),
+            ("ipmi://bmc", Ipmi, Ok("bmc:623")),
+            ("maas", Maas, Ok("maas:5443")),
+            ("https://maas/MAAS/", Maas, Ok("maas:443")),
+            ("http://bmc", Redfish, Err(Scheme)),
+            ("https://bmc", Ipmi, Err(Scheme)),
+            ("https://root:calvin@bmc/", Redfish, Err(ExtraParts)),
+            ("https://bmc/redfish/v1/Systems/2", Redfish, Err(ExtraParts)),
+            ("10.0.0.0/24", Ipmi, Err(ExtraParts)),
+        ] {
+            let address = Address::from_any_spelling(text, provider).map(|address| address.to_string());
+            assert_eq!(address, expected.map(str::to_owned), "{text}");
+        }
+    }
+
+    #[test]
     fn anything_else_is_refused() {
         for (text, error) in [
             ("", AddressError::Empty),
@@ -168,6 +232,7 @@ mod tests {
             ("bmc:", AddressError::Port),
             ("10.0.0.256", AddressError::Host),
             ("10.1", AddressError::Host),
+            ("010.000.000.011:443", AddressError::LeadingZeros),
             ("[fd00::1", AddressError::Host),
             ("[fd00::1]443", AddressError::Host),
             ("-bmc", AddressError::Host),

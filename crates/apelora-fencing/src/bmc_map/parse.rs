@@ -1,8 +1,9 @@
-//! Parses the map file as strict JSON and checks its entries.
+//! Parses the map file and checks its entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::de::IntoDeserializer as _;
 use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
@@ -13,10 +14,8 @@ use crate::ids::MemberName;
 use crate::strict_json::{self, UniqueKeys};
 
 const MAX_BYTES: usize = 4 << 20;
-const HTTPS_PORT: u16 = 443;
-const IPMI_PORT: u16 = 623;
-const MAAS_PORT: u16 = 5443;
-const SECRET_PREFIX: &str = "APELORA_BMC_SECRET_";
+/// Keys under which people try to write a password into the map.
+const PASSWORD_KEYS: [&str; 4] = ["password", "passwd", "pass", "pwd"];
 const LAB_PREFIX: &str = "apelora-";
 const SHARED_CERTIFICATE: &str = "pin the same certificate, so its key is in many devices and proves nothing: create a \
                                   new certificate on each BMC";
@@ -36,6 +35,7 @@ fn unique_members<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<(String, RawEnt
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawEntry {
+    #[serde(deserialize_with = "provider_in_any_case")]
     provider: Provider,
     address: String,
     system: Option<String>,
@@ -50,9 +50,26 @@ struct RawEntry {
     #[serde(default, deserialize_with = "keep_null")]
     certificate_sha256: Option<serde_json::Value>,
     uuid: Option<String>,
-    cipher_suites: Option<Vec<u8>>,
+    cipher_suites: Option<serde_json::Value>,
     node: Option<String>,
     second: Option<Box<Self>>,
+}
+
+fn provider_in_any_case<'de, D: Deserializer<'de>>(d: D) -> Result<Provider, D::Error> {
+    Provider::deserialize(String::deserialize(d)?.trim().to_lowercase().into_deserializer())
+}
+
+/// Replaces the list of allowed keys with advice, if the unknown key is meant for a password.
+fn json_error(message: String) -> MapError {
+    let is_password =
+        |rest: &str| PASSWORD_KEYS.iter().any(|key| rest.to_lowercase().starts_with(&format!("{key}`")));
+    MapError::Json(match message.split_once("unknown field `") {
+        Some((place, rest)) if is_password(rest) => format!(
+            "{place}passwords do not go into the map: `secret` names one in bmc-passwords.json, and `apelora bmc add` \
+             writes both"
+        ),
+        _ => message,
+    })
 }
 
 fn keep_null<'de, D: Deserializer<'de>>(d: D) -> Result<Option<serde_json::Value>, D::Error> {
@@ -63,7 +80,7 @@ pub(super) fn parse(bytes: &[u8], protected_vms: &[String]) -> Result<BmcMap, Ma
     if bytes.len() > MAX_BYTES {
         return Err(MapError::TooLarge(bytes.len()));
     }
-    let raw: RawMap = strict_json::from_slice(bytes).map_err(MapError::Json)?;
+    let raw: RawMap = strict_json::from_slice(bytes).map_err(json_error)?;
 
     let mut members = BTreeMap::new();
     for (name, raw) in raw.members {
@@ -92,8 +109,8 @@ impl EntryChecker<'_> {
         value.map_or(Ok(()), |_| self.invalid(key, "does not apply to this provider; remove it"))
     }
 
-    fn address(&self, text: &str, port: u16) -> Result<Address, MapError> {
-        Address::parse(text, port).or_else(|e| self.invalid("address", e.to_string()))
+    fn address(&self, text: &str, provider: Provider) -> Result<Address, MapError> {
+        Address::from_any_spelling(text, provider).or_else(|e| self.invalid("address", e.to_string()))
     }
 
     fn user(&self, value: Option<String>, max_bytes: usize) -> Result<String, MapError> {
@@ -107,19 +124,11 @@ impl EntryChecker<'_> {
         Ok(user)
     }
 
-    fn secret(&self, key: &'static str, name: String) -> Result<SecretName, MapError> {
-        let tail = name.strip_prefix(SECRET_PREFIX).unwrap_or("");
-        let is_valid = !tail.is_empty()
-            && name.len() <= 128
-            && tail.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_');
-        if !is_valid {
-            // Do not quote the value in the error: it may be the password itself.
-            return self.invalid(
-                key,
-                format!("must be the name of a variable: {SECRET_PREFIX} and then A-Z, 0-9 and _"),
-            );
-        }
-        Ok(SecretName(name))
+    fn secret(&self, key: &'static str, name: &str) -> Result<SecretName, MapError> {
+        // Do not quote the value in the error: it may be the password itself.
+        let problem =
+            || format!("must be the name of a variable: {} and then A-Z, 0-9 and _", SecretName::PREFIX);
+        SecretName::new(name.trim()).map_or_else(|| self.invalid(key, problem()), Ok)
     }
 
     fn uuid(&self, value: Option<String>) -> Result<SystemUuid, MapError> {
@@ -142,7 +151,7 @@ impl EntryChecker<'_> {
 
     fn system(&self, value: Option<String>) -> Result<Option<String>, MapError> {
         let Some(path) = value else { return Ok(None) };
-        let segment = path.strip_prefix(SYSTEM_PREFIX).map(|s| s.strip_suffix('/').unwrap_or(s));
+        let segment = path.trim().strip_prefix(SYSTEM_PREFIX).map(|s| s.strip_suffix('/').unwrap_or(s));
         match segment {
             Some(s) if is_segment(s) => Ok(Some(format!("{SYSTEM_PREFIX}{s}"))),
             _ => self.invalid("system", format!("must be {SYSTEM_PREFIX} and one path segment")),
@@ -166,11 +175,7 @@ impl EntryChecker<'_> {
     }
 
     fn pins(&self, value: Option<serde_json::Value>) -> Result<Vec<[u8; 32]>, MapError> {
-        let texts = match value {
-            None => return Ok(Vec::new()),
-            Some(serde_json::Value::Array(texts)) => texts,
-            Some(text) => vec![text],
-        };
+        let Some(texts) = value.map(one_or_many) else { return Ok(Vec::new()) };
         let pins: Option<Vec<_>> = texts.iter().map(|text| parse_fingerprint(text.as_str()?)).collect();
         match pins {
             Some(pins) if matches!(pins.len(), 1 | 2) => Ok(pins),
@@ -182,24 +187,34 @@ impl EntryChecker<'_> {
         }
     }
 
-    fn cipher_suites(&self, value: Option<&[u8]>) -> Result<Vec<CipherSuite>, MapError> {
-        match value {
-            None | Some([17, 3]) => Ok(vec![CipherSuite::Suite17, CipherSuite::Suite3]),
+    fn cipher_suites(&self, value: Option<serde_json::Value>) -> Result<Vec<CipherSuite>, MapError> {
+        let number = |item: &serde_json::Value| item.as_u64().or_else(|| item.as_str()?.trim().parse().ok());
+        let numbers: Option<Vec<u64>> =
+            value.map_or(Some(vec![17, 3]), |value| one_or_many(value).iter().map(number).collect());
+        match numbers.as_deref() {
+            Some([17, 3]) => Ok(vec![CipherSuite::Suite17, CipherSuite::Suite3]),
             Some([17]) => Ok(vec![CipherSuite::Suite17]),
             Some([3]) => Ok(vec![CipherSuite::Suite3]),
-            Some(_) => self.invalid("cipher_suites", "must be [17], [3] or [17, 3]"),
+            _ => self.invalid("cipher_suites", "must be [17], [3] or [17, 3]"),
         }
     }
 }
 
-/// Parses a SHA-256 fingerprint, as `openssl x509 -fingerprint -sha256` and BMCs print it.
+fn one_or_many(value: serde_json::Value) -> Vec<serde_json::Value> {
+    match value {
+        serde_json::Value::Array(items) => items,
+        item => vec![item],
+    }
+}
+
+/// Parses a SHA-256 fingerprint, as `openssl x509 -fingerprint -sha256`, browsers and BMCs print it.
 pub fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
-    let digits = match text.len() {
-        64 => text.to_owned(),
-        95 if text.split(':').all(|byte| byte.len() == 2) => text.replace(':', ""),
-        _ => return None,
-    };
-    if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+    // The certificate dialog of Windows puts a left-to-right mark before the digits.
+    let text =
+        text.to_ascii_lowercase().replace(|c: char| c.is_whitespace() || ":-=()\u{200e}".contains(c), "");
+    let labels = ["fingerprint", "sha256", "fingerprint"];
+    let digits = labels.iter().fold(&*text, |rest, label| rest.strip_prefix(label).unwrap_or(rest));
+    if digits.len() != 64 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
     }
     let mut pin = [0; 32];
@@ -253,10 +268,10 @@ fn check_access(
                 return checker.invalid("ca_file", "has no effect with certificate_sha256; remove one");
             }
             let access = Access::Redfish {
-                address: checker.address(&raw.address, HTTPS_PORT)?,
+                address: checker.address(&raw.address, raw.provider)?,
                 system: checker.system(raw.system)?,
                 user: checker.user(raw.user, 255)?,
-                secret: checker.secret("secret", checker.required("secret", raw.secret)?)?,
+                secret: checker.secret("secret", &checker.required("secret", raw.secret)?)?,
                 ca_file: checker.ca_file(raw.ca_file)?,
                 certificate_sha256: checker.pins(raw.certificate_sha256)?,
             };
@@ -267,11 +282,11 @@ fn check_access(
             checker.reject_if_set("ca_file", raw.ca_file.as_ref())?;
             checker.reject_if_set("certificate_sha256", raw.certificate_sha256.as_ref())?;
             let access = Access::Ipmi {
-                address: checker.address(&raw.address, IPMI_PORT)?,
+                address: checker.address(&raw.address, raw.provider)?,
                 user: checker.user(raw.user, 16)?,
-                secret: checker.secret("secret", checker.required("secret", raw.secret)?)?,
-                kg_secret: raw.kg_secret.map(|k| checker.secret("kg_secret", k)).transpose()?,
-                cipher_suites: checker.cipher_suites(raw.cipher_suites.as_deref())?,
+                secret: checker.secret("secret", &checker.required("secret", raw.secret)?)?,
+                kg_secret: raw.kg_secret.map(|k| checker.secret("kg_secret", &k)).transpose()?,
+                cipher_suites: checker.cipher_suites(raw.cipher_suites)?,
             };
             (access, MappedIdentity::AnyOrder(checker.uuid(raw.uuid)?))
         }
@@ -281,9 +296,9 @@ fn check_access(
             checker.reject_if_set("cipher_suites", raw.cipher_suites.as_ref())?;
             checker.reject_if_set("certificate_sha256", raw.certificate_sha256.as_ref())?;
             let access = Access::Maas {
-                address: checker.address(&raw.address, MAAS_PORT)?,
+                address: checker.address(&raw.address, raw.provider)?,
                 system: checker.system_id(raw.system)?,
-                secret: checker.secret("secret", checker.required("secret", raw.secret)?)?,
+                secret: checker.secret("secret", &checker.required("secret", raw.secret)?)?,
                 ca_file: checker.ca_file(raw.ca_file)?,
             };
             (access, MappedIdentity::Exact(checker.uuid(raw.uuid)?))
@@ -377,7 +392,9 @@ fn is_same_bmc(a: &MapEntry, b: &MapEntry) -> bool {
         // One BMC may offer both protocols, each on its default port.
         (Access::Redfish { address: redfish, .. }, Access::Ipmi { address: ipmi, .. })
         | (Access::Ipmi { address: ipmi, .. }, Access::Redfish { address: redfish, .. }) => {
-            redfish.same_host(ipmi) && redfish.port() == HTTPS_PORT && ipmi.port() == IPMI_PORT
+            redfish.same_host(ipmi)
+                && redfish.port() == Provider::Redfish.usual_port()
+                && ipmi.port() == Provider::Ipmi.usual_port()
         }
         (
             Access::Maas { address: address_a, system: a, .. },

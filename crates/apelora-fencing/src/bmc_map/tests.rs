@@ -73,7 +73,7 @@ fn one_wrong_entry_refuses_the_whole_map() {
         ("uuid form", redfish("10.0.0.12", "61a3952378f211e59862e6402cfc322", ""), "8-4-4-4-12"),
         ("placeholder", redfish("10.0.0.12", "03000200-0400-0500-0006-000700080009", ""), "placeholder"),
         ("zeros", ipmi("10.0.0.12", "00000000-0000-0000-0000-000000000000", ""), "placeholder"),
-        ("address", redfish("https://bmc", UUID_B, ""), "scheme"),
+        ("address", redfish("http://bmc", UUID_B, ""), "scheme"),
         (
             "secret",
             redfish("b", UUID_B, "").replace("APELORA_BMC_SECRET_S1", "hunter2"),
@@ -259,5 +259,89 @@ fn uuids_may_have_any_spelling() {
     let braces = format!("{{{}}}", UUID_A.to_uppercase());
     for spelling in [braces, UUID_A.replace('-', ""), format!("{UUID_A} "), format!("urn:uuid:{UUID_A}")] {
         assert_eq!(entry(&spelling), entry(UUID_A), "{spelling}");
+    }
+}
+
+fn entry_of(text: &str) -> Arc<MapEntry> {
+    Arc::clone(parse(text).unwrap().get(&"s1".into()).unwrap())
+}
+
+#[test]
+fn a_map_may_be_saved_in_any_usual_way() {
+    let fields = redfish("10.0.0.11", UUID_A, &pinned(&format!("\"{PIN}\"")));
+    let plain = members(&[("s1", fields.clone())]);
+    let commented = format!(
+        "# rack 4, \"new\n{{\"members\": {{ // Büro\n/* \"s2\": {{\n}}, */ \"s1\": {{{fields},}}, # it's /* here\n}},}} // end"
+    );
+    for text in [
+        format!("\u{feff}{}", commented.replace('\n', "\r\n")),
+        commented.replace('\n', "\r"),
+        plain.replace("redfish", "Redfish"),
+        plain.replace("10.0.0.11", "https://10.0.0.11/redfish/v1"),
+        plain.replace(PIN, &PIN.replace(':', " ")),
+        plain.replace(PIN, &format!("sha256 Fingerprint={PIN}")),
+        plain.replace(PIN, &format!("SHA256:{}", PIN.replace(':', ""))),
+        plain.replace(PIN, &format!("Fingerprint (SHA-256): \u{200e}{}", PIN.replace(':', "-"))),
+    ] {
+        assert_eq!(entry_of(&text), entry_of(&plain), "{text}");
+    }
+    let utf16: Vec<u8> = format!("\u{feff}{commented}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(BmcMap::parse(&utf16, &[]).unwrap().get(&"s1".into()), Some(&entry_of(&plain)));
+
+    let suites =
+        |value: &str| members(&[("s1", ipmi("a", UUID_A, &format!(r#", "cipher_suites": {value}"#)))]);
+    for value in ["17", "\"17\"", "[17,]"] {
+        assert_eq!(entry_of(&suites(value)), entry_of(&suites("[17]")), "{value}");
+    }
+    // What looks like a comment in a value is none.
+    let user = entry_of(&plain.replace("\"apelora\"", r##""a\"#b//c/*,}""##));
+    assert!(matches!(&user.access, Access::Redfish { user, .. } if user == "a\"#b//c/*,}"), "{user:?}");
+}
+
+#[test]
+fn an_error_names_line_and_character() {
+    for (last_lines, expected) in [
+        ("\u{a0}\"s1\": {}}}", "line 4, character 1 is a no-break space (U+00A0)"),
+        ("\"s1\": {\"user\": “a”}}}", "line 4, character 16 is a typographic quote"),
+        ("/* “ä” */ 's1': {}}}", "line 4, character 11: key must be a string; write double quotes"),
+        ("/ s1\n}}", "line 4, character 1: a comment begins with"),
+        ("\"s1\": {\"user\": \"a\n}}}", "a quote is not closed"),
+        ("/* }}", "a comment is not closed"),
+        ("\"s1\": {\"user\": \"a\",, }}}", "line 4, character 20: key must be a string"),
+        (
+            "\"s1\": {\"user\": \"a\", # again\n\"user\": \"b\"}}}",
+            "line 5, character 6, members.s1: duplicate field",
+        ),
+        ("\"s1\": {\"Password\": \"hunter2\"}}}", "passwords do not go into the map"),
+    ] {
+        let error = parse(&format!("/* one\ntwo */\n{{\"members\": {{\n{last_lines}")).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{expected}: {error}");
+    }
+}
+
+#[test]
+fn the_digest_of_an_entry_follows_its_meaning() {
+    let other_pin = "AB".repeat(32);
+    let more = pinned(&format!(r#"["{PIN}", "{other_pin}"]"#));
+    let map = members(&[("s1", redfish("bmc", UUID_A, &more))]);
+    let digest = |text: &str| entry_of(text).digest();
+    assert_eq!(digest(&map), "b1769f5c6d9a08b5", "workers of different versions compare it");
+    for same in [
+        map.replace("\"bmc\"", "\"https://BMC:443/\""),
+        map.replace("SECRET_S1", "SECRET_ALL"),
+        map.replace(&more, &pinned(&format!(r#"["{other_pin}", "{PIN}"]"#))),
+    ] {
+        assert_eq!(digest(&same), digest(&map), "{same}");
+    }
+    let second = r#", "second": {"provider": "ipmi", "address": "bmc", "user": "a", "secret": "APELORA_BMC_SECRET_S1"}"#;
+    for other in [
+        map.replace("\"bmc\"", "\"bmc2\""),
+        map.replace("\"apelora\"", "\"root\""),
+        map.replace(UUID_A, UUID_B),
+        map.replace(&other_pin, &"CD".repeat(32)),
+        map.replace(&more, &format!(r#"{more}, "node": "{UUID_B}""#)),
+        map.replace(&more, &format!("{more}{second}")),
+    ] {
+        assert_ne!(digest(&other), digest(&map), "{other}");
     }
 }

@@ -160,8 +160,8 @@ pub(crate) const fn explain(reason: ReasonCode) -> Option<(&'static str, &'stati
             "Check MAAS and the network to it. If it runs on this cluster, move it elsewhere, or put the BMC itself into the map.",
         ),
         ReasonCode::SecretMissing => (
-            "The environment of the worker lacks the API key of MAAS.",
-            "Set the variable that the BMC map names to the whole API key and restart the worker.",
+            "The worker has no usable API key for MAAS.",
+            "Put the whole API key into bmc-passwords.json beside the BMC map, under the name that `secret` gives.",
         ),
         ReasonCode::Credential => (
             "MAAS rejected the API key, or does not show the machine to its user.",

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::bmc_map::{Access, MapEntry};
+use apelora_fencing::bmc_map::{Access, Address};
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
@@ -139,19 +139,16 @@ impl fmt::Debug for RedfishSession {
     }
 }
 
-/// Returns the certificate of the Redfish BMC in `entry`, without sending any credentials.
+/// Returns the certificate of the Redfish BMC at `address`, without sending any credentials.
 ///
 /// # Errors
 /// Fails if the BMC cannot be reached or its certificate can never be trusted. The message says how to fix
 /// the problem.
 pub fn fetch_certificate(
-    entry: &MapEntry,
+    address: &Address,
     timeout: Duration,
 ) -> BoxFuture<'_, Result<CertificateSummary, String>> {
     Box::pin(async move {
-        let Access::Redfish { address, .. } = &entry.access else {
-            return Err("only a Redfish BMC has a certificate".to_owned());
-        };
         let endpoint = Endpoint::https(&address.to_string()).map_err(|err| err.to_string())?;
         apelora_redfish::fetch_certificate(&endpoint, Instant::now() + timeout)
             .await

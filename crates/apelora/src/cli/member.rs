@@ -4,7 +4,7 @@ use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
 
 use super::common_args::ClientArgs;
-use super::worker::{BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
+use super::worker::{BmcAddArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs};
 use crate::config::{DatabaseOptions, Flags};
 
 /// Show the cluster's members, lock them for planned work, and confirm that one is off.
@@ -161,12 +161,17 @@ pub(crate) struct MoveBackArgs {
     pub(crate) common: ClientArgs,
 }
 
-/// Check the management controllers (BMCs) of the servers.
+/// Add and check the management controllers (BMCs) of the servers.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BmcCommand {
+    /// Ask for the BMC of each member that has none, check it, and store its entry and password.
+    ///
+    /// Run it as root on a worker's host. Nothing is switched off, and the worker needs no restart. The exit code
+    /// is 1 if a BMC that the flags describe has failed its check.
+    Add(Box<BmcAddArgs>),
     /// Connect to each BMC in the BMC map, and check its UUID and power state. Changes nothing.
     ///
-    /// Run it on the worker's host, with the worker's environment. The exit code is 1 if a BMC would be
+    /// Run it as root on the worker's host. The exit code is 1 if a BMC would be
     /// unable to switch its server off.
     Check(BmcCheckArgs),
     /// Show the certificate of a member's BMC, and pin it in the BMC map once you confirm it.

@@ -1,5 +1,7 @@
 //! Command-line definitions for the worker, and for the BMC and lease commands that run on its host.
 
+use std::path::PathBuf;
+
 use apelora_worker::IncusConfig;
 use clap::{Args, Subcommand};
 
@@ -9,11 +11,53 @@ use crate::config::{BmcCheckOptions, LeaseCheckOptions, LeaseHostsOptions, Worke
 /// Options of `worker`.
 #[derive(Debug, Args)]
 pub(crate) struct WorkerArgs {
-    /// Make decisions and record them in the audit trail, but switch nothing off and restart nothing
+    /// Make decisions and record them in the audit trail, but switch nothing off and restart nothing, even after
+    /// `apelora enable`. For a dry run that `apelora enable` ends, use the setting dry_run [env: APELORA_DRY_RUN]
     #[arg(long)]
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) config: ConfigArgs<WorkerOptions>,
+}
+
+/// Options of `bmc add`.
+#[derive(Debug, Args)]
+pub(crate) struct BmcAddArgs {
+    /// Members whose BMC is added or replaced. By default, all that have none
+    #[arg(value_name = "MEMBER")]
+    pub(crate) members: Vec<String>,
+    #[command(flatten)]
+    pub(crate) answers: BmcAnswerArgs,
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs<BmcCheckOptions>,
+}
+
+/// The flags that answer the questions of `bmc add`.
+#[derive(Debug, Args)]
+pub(crate) struct BmcAnswerArgs {
+    /// Address of the BMC, with ipmi:// before it for IPMI; {member} stands for the member's name
+    #[arg(long)]
+    pub(crate) address: Option<String>,
+    /// Protocol of the BMC, if the address does not say it. By default, Redfish
+    #[arg(long, value_enum)]
+    pub(crate) provider: Option<MapProvider>,
+    /// Trust the certificate with this SHA-256 fingerprint. Repeat it for several members
+    #[arg(long, value_name = "SHA256")]
+    pub(crate) fingerprint: Vec<String>,
+    /// Trust the certificates that this authority has issued. Every worker's host needs the file
+    #[arg(long, value_name = "FILE", conflicts_with = "fingerprint")]
+    pub(crate) ca_file: Option<PathBuf>,
+    /// User name on the BMC
+    #[arg(long, value_name = "NAME")]
+    pub(crate) user: Option<String>,
+    /// File whose only line is the password; - is standard input
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Hardware UUID of a member that reports none of its own
+    #[arg(long)]
+    pub(crate) uuid: Option<String>,
+    /// Redfish path of the server, such as /redfish/v1/Systems/1, if it cannot be found by its UUID
+    #[arg(long, value_name = "PATH")]
+    pub(crate) system: Option<String>,
 }
 
 /// Options of `bmc check`.
@@ -56,7 +100,7 @@ pub(crate) struct BmcMapArgs {
     pub(crate) config: ConfigArgs<IncusConfig>,
 }
 
-/// The BMC protocols for which `bmc map` can generate entries.
+/// The BMC protocols for which `bmc add` and `bmc map` write entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum MapProvider {
     /// Redfish over HTTPS.

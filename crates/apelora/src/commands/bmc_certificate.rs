@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::bmc_map::{Access, BmcMap, MapEntry};
+use apelora_fencing::bmc_map::{Access, Address, BmcMap, MapEntry, parse_fingerprint};
 use apelora_worker::bmc_map::{MapFile, edit};
 use apelora_worker::{CertificateSummary, fetch_certificate};
 use serde::Serialize;
 
-use super::bmc_check;
+use super::{bmc_check, setup};
 use crate::cli::{BmcCertificateArgs, ConfigArgs};
 use crate::command_error::CommandError;
 use crate::config::{BmcCheckOptions, EnvVars};
@@ -21,7 +21,10 @@ use crate::table::render_fields;
 use crate::{logging, prompt};
 
 /// Timeout for reading the certificate.
-const TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
+/// What to do before a certificate is trusted.
+pub(super) const COMPARE: &str =
+    "\nCompare the SHA-256 fingerprint with the one on the BMC's own page or console.";
 
 /// The certificate details that the command prints.
 #[derive(Debug, Serialize)]
@@ -37,11 +40,11 @@ struct CertificateReport {
     pinned: Vec<String>,
 }
 
-pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), CommandError> {
+pub(super) fn run(args: BmcCertificateArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let BmcCertificateArgs { member, yes, replace, common } = args;
     let format = common.output.format;
     let check = check_command(&member, &common.config);
-    let (config, _) = common.config.load(environment)?;
+    let (config, _) = common.config.load(environment.clone())?;
     logging::init(&config.log);
     let lab_vms = config.bmcs.lab_san_vms;
     // The default is never used: this command's configuration requires a BMC map.
@@ -51,14 +54,14 @@ pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), 
     let name = MemberName::from(member.as_str());
     let entry =
         map.get(&name).ok_or_else(|| CommandError::escaped(format!("the BMC map does not name {member}")))?;
-    let (_, bmc) = redfish_provider(entry).ok_or_else(|| {
+    let (_, bmc, address) = redfish_provider(entry).ok_or_else(|| {
         CommandError::escaped(format!(
             "{member} is not switched off over Redfish, and only Redfish has certificates"
         ))
     })?;
-    let certificate = runtime.block_on(fetch_certificate(bmc, TIMEOUT)).map_err(CommandError::escaped)?;
+    let certificate = runtime.block_on(fetch_certificate(address, TIMEOUT)).map_err(CommandError::escaped)?;
     let pins = pins(bmc);
-    let report = build_report(&member, bmc, &certificate, pins);
+    let report = build_report(&member, bmc.target(), &certificate, pins);
     print(format, &render(&report), &report)?;
 
     if pins.contains(&certificate.sha256) {
@@ -80,6 +83,7 @@ pub(super) fn run(args: BmcCertificateArgs, environment: EnvVars) -> Result<(), 
         return Ok(());
     }
     write_pin(&path, &lab_vms, &name, entry, &certificate)?;
+    setup::refresh_join_file(&path, environment)?;
     print_message(&format!("Pinned in {}. Now check it: {check}", path.display()));
     Ok(())
 }
@@ -100,10 +104,12 @@ fn shell_quote(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Returns the first Redfish provider of a BMC map entry, with its index among the entry's providers.
-fn redfish_provider(entry: &Arc<MapEntry>) -> Option<(usize, &MapEntry)> {
-    let mut providers = entry.with_fallback().map(|provider| &**provider).enumerate();
-    providers.find(|(_, provider)| matches!(provider.access, Access::Redfish { .. }))
+/// Returns the first Redfish provider of a BMC map entry, with its index among the entry's providers and its address.
+fn redfish_provider(entry: &Arc<MapEntry>) -> Option<(usize, &MapEntry, &Address)> {
+    entry.with_fallback().enumerate().find_map(|(index, provider)| match &provider.access {
+        Access::Redfish { address, .. } => Some((index, &**provider, address)),
+        _ => None,
+    })
 }
 
 fn pins(entry: &MapEntry) -> &[[u8; 32]] {
@@ -113,16 +119,26 @@ fn pins(entry: &MapEntry) -> &[[u8; 32]] {
     }
 }
 
+/// Describes the certificate of the BMC at `bmc` for a person. `pins` are those of the member's entry.
+pub(super) fn describe(
+    member: &str,
+    bmc: String,
+    certificate: &CertificateSummary,
+    pins: &[[u8; 32]],
+) -> String {
+    render(&build_report(member, bmc, certificate, pins))
+}
+
 fn build_report(
     member: &str,
-    bmc: &MapEntry,
+    bmc: String,
     certificate: &CertificateSummary,
     pins: &[[u8; 32]],
 ) -> CertificateReport {
     let day = |at: Option<time::OffsetDateTime>| at.map(|at| at.date().to_string());
     CertificateReport {
         member: member.to_owned(),
-        bmc: bmc.target(),
+        bmc,
         sha256: certificate.fingerprint(),
         subject: certificate.subject.clone(),
         issuer: certificate.issuer.clone(),
@@ -154,15 +170,14 @@ fn is_confirmed(
     yes: Option<&str>,
     path: &Path,
 ) -> Result<bool, CommandError> {
-    let normalize = |text: &str| text.replace(':', "").to_ascii_uppercase();
     match yes {
-        Some(fingerprint) if normalize(fingerprint) == normalize(&certificate.fingerprint()) => Ok(true),
+        Some(fingerprint) if parse_fingerprint(fingerprint) == Some(certificate.sha256) => Ok(true),
         Some(fingerprint) => Err(CommandError::escaped(format!(
             "--yes {fingerprint} is not the fingerprint of this certificate: another device may answer at this address. Nothing \
              was written"
         ))),
         None if io::stdin().is_terminal() => {
-            print_message("\nCompare the SHA-256 fingerprint with the one on the BMC's own page or console.");
+            print_message(COMPARE);
             let answer = prompt::ask(&format!("Is it the same? Type yes to pin it in {}:", path.display()))?;
             if answer == "yes" { Ok(true) } else { Err(CommandError::escaped("nothing was written")) }
         }
@@ -186,7 +201,7 @@ fn write_pin(
     entry: &Arc<MapEntry>,
     certificate: &CertificateSummary,
 ) -> Result<(), CommandError> {
-    let index = redfish_provider(entry).map_or(0, |(index, _)| index);
+    let index = redfish_provider(entry).map_or(0, |(index, ..)| index);
     update_file(path, |before| {
         let parse = |text: &str| {
             BmcMap::parse(text.as_bytes(), lab_vms)
@@ -203,7 +218,7 @@ fn write_pin(
         let is_pinned = map
             .get(member)
             .and_then(redfish_provider)
-            .is_some_and(|(_, bmc)| pins(bmc) == [certificate.sha256]);
+            .is_some_and(|(_, bmc, _)| pins(bmc) == [certificate.sha256]);
         if is_pinned {
             Ok(after)
         } else {

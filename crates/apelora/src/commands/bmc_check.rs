@@ -6,11 +6,13 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::status::Health;
-use apelora_fencing::{Limits, MemberName};
+use apelora_fencing::{Limits, MemberName, ReasonCode};
 use apelora_worker::bmc_check::{CheckRow, ReportedHardware, check_all, targets};
 use apelora_worker::bmc_map::MapFile;
+use apelora_worker::secret::{Passwords, SecretProblem, SecretSource as _};
 use apelora_worker::{IncusConfig, Providers};
 use indicatif::ProgressBar;
+use secrecy::ExposeSecret;
 
 use super::worker;
 use crate::cli::BmcCheckArgs;
@@ -24,14 +26,17 @@ use crate::{logging, system};
 /// Timeout for opening a session with one BMC and reading the power state.
 ///
 /// The worker allows the same time for these steps during a power-off.
-const BMC_TIMEOUT: Duration =
+pub(super) const BMC_TIMEOUT: Duration =
     Limits::PRODUCTION.open_deadline.saturating_add(Limits::PRODUCTION.read_deadline);
 
 pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let format = args.common.output.format;
     let (config, _) = args.common.config.load(environment.clone())?;
     logging::init(&config.log);
-    let providers = Providers::new(worker::provider_settings(&config.bmcs, environment), worker::secrets());
+    // The default is never used: this command's configuration requires a BMC map.
+    let passwords = Arc::new(worker::passwords(&config.bmcs.bmc_map.clone().unwrap_or_default()));
+    print_warnings(&passwords.warnings());
+    let providers = Providers::new(worker::provider_settings(&config.bmcs, environment), passwords.clone());
     let only = args.member.as_deref().map(MemberName::from);
     let runtime = tokio::runtime::Runtime::new()?;
     let incus = config.incus;
@@ -43,6 +48,9 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Comma
         let now = system::now().assume_utc();
         let mut rows = check_all(&providers, targets, BMC_TIMEOUT, now, || bar.inc(1)).await;
         bar.finish_and_clear();
+        for row in &mut rows {
+            row.advice.extend(environment_hint(row, &map, &passwords));
+        }
         let unmapped = compare_with_cluster(incus, &map, &mut rows).await;
         Ok::<_, CommandError>((rows, unmapped))
     });
@@ -56,14 +64,14 @@ pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), Comma
             print(format, "", &rows)?;
         }
         return Err(CommandError::Failed(format!(
-            "the BMC map is empty: there is no BMC to switch off {servers}. `apelora bmc map` prints an entry for each member"
+            "the BMC map is empty: there is no BMC to switch off {servers}. `apelora bmc add` asks for each"
         )));
     }
     let mut text = render(&rows);
     if only.is_none() && !unmapped.is_empty() {
         let note = format!(
-            "not in the map: {names}. Apelora does not switch off a server that the map does not name; `apelora bmc map` \
-             prints its entry"
+            "not in the map: {names}. Apelora does not switch off a server that the map does not name; `apelora bmc add` \
+             asks for its BMC"
         );
         if format == Format::Text {
             text.push_str(&format!("\n\n{note}"));
@@ -103,12 +111,40 @@ async fn compare_with_cluster(
     }
 }
 
+/// Says how systemd may have changed or dropped a password in `worker.env`, if the check failed for it.
+fn environment_hint(row: &CheckRow, map: &BmcMap, passwords: &Passwords) -> Option<String> {
+    let reason = row.failure.as_ref()?.reason;
+    let entry = map.get(&row.member)?.with_fallback().find(|entry| entry.target() == row.target)?;
+    let name = entry.access.secrets().next().filter(|name| matches!(passwords.stored(name), Ok(None)))?;
+    let is_refused =
+        matches!(reason, ReasonCode::Credential | ReasonCode::IpmiAuth | ReasonCode::SecretMissing);
+    let hint = match passwords.reveal(name).as_ref().map(ExposeSecret::expose_secret) {
+        _ if !is_refused => return None,
+        Err(error) if error.problem == SecretProblem::Missing => {
+            "is neither stored nor in the environment. In worker.env, systemd drops a line that begins with `export` or a \
+             byte-order mark"
+        }
+        Ok(password) if password.contains(" #") || password.contains("\t#") => {
+            "contains ` #`. In worker.env, a comment after the value is part of the password"
+        }
+        Ok(password) if password.ends_with(['\'', '"']) => {
+            "ends with a quote. In worker.env, a quote inside a quoted value ends the quoting"
+        }
+        _ => return None,
+    };
+    Some(format!("{} {hint}", name.as_str()))
+}
+
+pub(super) fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        print_message(&format!("warning: {}", printable(warning)));
+    }
+}
+
 /// Loads the BMC map and prints its warnings. Fails if the map is missing or invalid.
 pub(super) async fn load_map(file: MapFile) -> Result<Arc<BmcMap>, CommandError> {
     let loaded = file.load().await;
-    for warning in &loaded.warnings {
-        print_message(&format!("warning: {}", printable(warning)));
-    }
+    print_warnings(&loaded.warnings);
     match loaded.state {
         MapState::Valid(map) => Ok(map),
         MapState::Invalid | MapState::Absent => {

@@ -1,7 +1,8 @@
 //! `apelora bmc map`: prints an initial BMC map for the members of the cluster.
 
-use apelora_fencing::bmc_map::BmcMap;
+use apelora_fencing::bmc_map::{BmcMap, SecretName};
 use apelora_worker::bmc_check::ReportedHardware;
+use apelora_worker::bmc_map::edit::one_line;
 use serde_json::{Value, json};
 
 use crate::cli::{BmcMapArgs, MapProvider};
@@ -12,7 +13,7 @@ use crate::printable::printable;
 use crate::system::single_thread_runtime;
 
 /// The part of `--address` that is replaced by the member's name.
-const MEMBER_PLACEHOLDER: &str = "{member}";
+pub(super) const MEMBER_PLACEHOLDER: &str = "{member}";
 
 pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandError> {
     let BmcMapArgs { address, user, provider, config } = args;
@@ -39,7 +40,7 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandE
             "provider": provider.as_str(),
             "address": address.replace(MEMBER_PLACEHOLDER, member.as_str()),
             "user": user,
-            "secret": secret_variable(member.as_str()),
+            "secret": SecretName::for_member(member.as_str()).as_str(),
             "uuid": uuid.to_string(),
         });
         lines.push(format!("  {}: {}", Value::from(member.as_str()), one_line(&entry)));
@@ -48,19 +49,6 @@ pub(super) fn run(args: BmcMapArgs, environment: EnvVars) -> Result<(), CommandE
     BmcMap::parse(map.as_bytes(), &[])
         .map_err(|error| CommandError::escaped(format!("no map can be made: {error}")))?;
     print_raw(&map)
-}
-
-/// Returns the name of the environment variable for a member's BMC password, derived from the member's name.
-fn secret_variable(member: &str) -> String {
-    let letter = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
-    format!("{}{}", apelora_worker::secret::SECRET_PREFIX, member.chars().map(letter).collect::<String>())
-}
-
-/// Formats a JSON object on one line, with a space after each colon and comma.
-fn one_line(object: &Value) -> String {
-    let fields = object.as_object().into_iter().flatten();
-    let fields = fields.map(|(name, value)| format!("{}: {value}", Value::from(name.as_str())));
-    format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
 }
 
 impl MapProvider {

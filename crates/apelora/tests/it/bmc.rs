@@ -1,19 +1,22 @@
 //! Tests `apelora bmc check` against simulated BMCs.
 
+mod add;
+
 use std::collections::BTreeMap;
+use std::process::Command;
 
 use apelora_lab::site::{BmcKind, MemberPlan, Site, SitePlan};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::command::{CommandOutput, folder, run};
+use crate::command::{CommandOutput, apelora, folder, run};
 
 /// Simulated servers with BMCs, on threads of their own.
 struct Bmcs {
     dir: tempfile::TempDir,
     site: Site,
     secrets: BTreeMap<String, String>,
-    _runtime: Runtime,
+    runtime: Runtime,
 }
 
 impl Bmcs {
@@ -32,7 +35,7 @@ impl Bmcs {
         change(&mut plan.members);
         let site = runtime.block_on(Site::start(plan)).unwrap();
         let secrets = site.secrets().clone();
-        Self { dir, site, secrets, _runtime: runtime }
+        Self { dir, site, secrets, runtime }
     }
 
     /// Edits the `members` object of the BMC map.
@@ -57,7 +60,7 @@ impl Bmcs {
         self.run_with(&self.site.incus_urls().join(","), arguments)
     }
 
-    fn run_with(&self, incus: &str, arguments: &[&str]) -> CommandOutput {
+    fn command(&self, incus: &str, arguments: &[&str]) -> Command {
         let text = |path: std::path::PathBuf| path.to_str().unwrap().to_owned();
         let settings = [
             ("APELORA_BMC_MAP", text(self.site.bmc_map())),
@@ -68,7 +71,17 @@ impl Bmcs {
         ];
         let mut environment: Vec<_> = settings.iter().map(|(name, value)| (*name, value.as_str())).collect();
         environment.extend(self.secrets.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-        let output = run(self.dir.path(), &environment, &[&["bmc"], arguments].concat());
+        apelora(self.dir.path(), &environment, &[&["bmc"], arguments].concat())
+    }
+
+    fn run_with(&self, incus: &str, arguments: &[&str]) -> CommandOutput {
+        let output = self.command(incus, arguments).output().unwrap();
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        let output = CommandOutput {
+            code: output.status.code().unwrap(),
+            out: text(output.stdout),
+            err: text(output.stderr),
+        };
         for password in self.secrets.values() {
             assert!(!output.out.contains(password) && !output.err.contains(password), "{output:?}");
         }
@@ -157,10 +170,28 @@ fn each_common_mistake_has_its_remedy_and_is_exit_code_1() {
         "s2: The BMC belongs to another server",
         "Correct address or UUID in the BMC map",
         "s3: The BMC rejected the user",
-        "s4: The environment of the worker lacks the BMC's secret.",
+        "s4: The worker has no usable password for the BMC.",
         "APELORA_BMC_SECRET_S4",
     ] {
         assert!(text.out.contains(words), "{words} in {}", text.out);
+    }
+}
+
+#[test]
+fn a_password_that_systemd_has_changed_or_dropped_is_explained() {
+    let mut bmcs = Bmcs::start();
+    bmcs.secrets.insert("APELORA_BMC_SECRET_S1".to_owned(), "marker # rack 4".to_owned());
+    bmcs.secrets.insert("APELORA_BMC_SECRET_S2".to_owned(), "its marker'".to_owned());
+    bmcs.secrets.remove("APELORA_BMC_SECRET_S3");
+    let text = bmcs.check(&[]);
+    for words in [
+        "s1, advice: APELORA_BMC_SECRET_S1 contains ` #`",
+        "s2, advice: APELORA_BMC_SECRET_S2 ends with a quote",
+        "`apelora bmc add s2`",
+        "begins with `export` or a byte-order mark",
+        "`apelora bmc add s3`",
+    ] {
+        assert!(text.code == 1 && text.out.contains(words), "{words} in {}", text.out);
     }
 }
 

@@ -1,0 +1,57 @@
+//! Compares the workers' BMC maps and passwords. Only the leader's are checked against the BMCs.
+
+use std::collections::BTreeSet;
+
+use apelora_api::{Finding, Level};
+use apelora_fencing::MemberName;
+use apelora_fencing::worker_report::WorkerReport;
+
+use crate::facts::{CurrentPass, Facts};
+use crate::findings::finding;
+use crate::text::Names;
+
+/// How to give a host the map and the passwords of another. [`ALIGN_COMMAND`] is the last step.
+pub(crate) const ALIGN: &str = "Run `apelora setup` on the host with the right map, copy its /etc/apelora/join.json to \
+                                the other host, and join with it there.";
+pub(crate) const ALIGN_COMMAND: &str = "apelora setup --join join.json";
+
+/// Returns a finding for each worker that could lead, and would not use the same BMCs as the leader.
+pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
+    let Some(leader) = leading.worker else { return Vec::new() };
+    let others = facts.workers.iter().filter(|worker| worker.competes);
+    others.filter_map(|worker| difference(leader, worker)).collect()
+}
+
+fn difference(leader: &WorkerReport, other: &WorkerReport) -> Option<Finding> {
+    let (ours, theirs) = (leader.bmc_entries.as_ref()?, other.bmc_entries.as_ref()?);
+    let (leader_name, other_name) = (&leader.host.name, &other.host.name);
+    let describe = |member: &MemberName| match (ours.get(member), theirs.get(member)) {
+        (Some(_), None) => Some(format!("{other_name} has no entry")),
+        (None, Some(_)) => Some(format!("{leader_name} has no entry")),
+        (one, another) if one != another => Some("they have different entries".to_owned()),
+        _ => match (leader.bmcs.contains(member), other.bmcs.contains(member)) {
+            (true, false) => Some(format!("{other_name} has no password")),
+            (false, true) => Some(format!("{leader_name} has no password")),
+            _ => None,
+        },
+    };
+    let (mut groups, mut all) = (Vec::<(String, Names)>::new(), Names::default());
+    for member in ours.keys().chain(theirs.keys()).collect::<BTreeSet<_>>() {
+        let Some(text) = describe(member) else { continue };
+        all.0.push(member.to_string());
+        match groups.iter_mut().find(|(known, _)| *known == text) {
+            Some((_, members)) => members.0.push(member.to_string()),
+            None => groups.push((text, Names::from_iter([member]))),
+        }
+    }
+    let parts: Vec<_> = groups.iter().map(|(text, members)| format!("{text} for {members}")).collect();
+    (!parts.is_empty()).then(|| {
+        let sentence = format!(
+            "The BMC maps of the workers {leader_name} and {other_name} differ: {}. Either can lead when a server fails. \
+             {ALIGN}",
+            parts.join("; ")
+        );
+        let draft = finding("bmc_maps_differ", Level::AtRisk, sentence).about(&all).needing_person();
+        draft.with_command(ALIGN_COMMAND.to_owned()).into()
+    })
+}
