@@ -8,7 +8,7 @@ use time::PrimitiveDateTime;
 use crate::{CellKind, NodeColumn, TextLimit, Unstorable};
 
 /// The value of one column.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub enum Cell {
     /// SQL null. Columns that were not selected also read as null.
     #[default]

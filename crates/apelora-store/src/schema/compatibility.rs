@@ -11,6 +11,9 @@ use crate::{CellKind, ConnectError, Engine, SchemaStatus};
 
 const TABLE: &str = "apelora_migration";
 
+/// The version that a database has while it is the target of a copy. No program can use it.
+pub(crate) const UNFINISHED_COPY: u32 = 999_999;
+
 /// Returns the statements of migration 13 that extend the table of migrations.
 pub(super) fn add_columns(engine: Engine) -> Vec<String> {
     let columns = [ColumnDef::nullable("usable_from", Int), ColumnDef::nullable("checksum", Varchar(64))];
@@ -86,8 +89,18 @@ impl SchemaStatus {
         }
     }
 
-    /// Fails if the database was built by other statements than this program's.
-    pub(super) fn check_checksums(&self, database: &str) -> Result<(), ConnectError> {
+    /// Whether a copy into this database has begun, and is not verified yet.
+    pub const fn is_unfinished_copy(&self) -> bool {
+        self.current == UNFINISHED_COPY
+    }
+
+    /// Fails if the database is an unfinished copy, or was built by other statements than this program's.
+    pub(super) fn check_origin(&self, database: &str) -> Result<(), ConnectError> {
+        if self.is_unfinished_copy() {
+            return Err(ConnectError::Schema(format!(
+                "the database {database} is an unfinished copy. Run `apelora db copy` again, from the same source"
+            )));
+        }
         let Some(version) = self.altered else { return Ok(()) };
         Err(ConnectError::Schema(format!(
             "migration {version} of the database {database} has another checksum than this program's, so its tables \
@@ -97,7 +110,7 @@ impl SchemaStatus {
 
     /// Fails if this program cannot use the schema. The error tells the operator what to do.
     pub(crate) fn check(&self, database: &str) -> Result<(), ConnectError> {
-        self.check_checksums(database)?;
+        self.check_origin(database)?;
         let Self { current: found, required: wanted, usable, adopted, .. } = self;
         if *usable {
             return Ok(());

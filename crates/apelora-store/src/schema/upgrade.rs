@@ -29,7 +29,7 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
     }
     check_server(&mut conn, database).await?;
     ironic_database::check_tables(&mut conn, database).await?;
-    compatibility::status(&mut conn).await?.check_checksums(database)?;
+    compatibility::status(&mut conn).await?.check_origin(database)?;
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
@@ -60,7 +60,7 @@ pub(crate) async fn upgrade(pools: &Pools, up_to: Option<u32>, database: &str) -
 /// Upgrades an SQLite file in one transaction, which also locks out other processes.
 async fn upgrade_sqlite(mut conn: Conn, up_to: u32, database: &str) -> Result<(), ConnectError> {
     ironic_database::check_tables(&mut conn, database).await?;
-    compatibility::status(&mut conn).await?.check_checksums(database)?;
+    compatibility::status(&mut conn).await?.check_origin(database)?;
     if is_at_version(&mut conn, up_to).await? {
         return Ok(());
     }
@@ -127,6 +127,17 @@ pub(crate) fn own_tables(engine: Engine) -> Vec<String> {
     let mut statements = create_tables(engine, &[core_tables::migration(), core_tables::migration_lock()]);
     statements.extend(added.flat_map(|migration| (migration.statements)(engine)));
     statements.iter().filter_map(|statement| created_table(statement)).map(str::to_owned).collect()
+}
+
+/// Returns the names of the tables into which a migration puts one row.
+pub(crate) fn seeded_tables() -> Vec<String> {
+    let statements = MIGRATIONS.iter().flat_map(|migration| (migration.statements)(Engine::Postgres));
+    let seeded = |statement: String| {
+        let (_, table) =
+            statement.strip_prefix("INSERT ")?.rsplit_once("WHERE NOT EXISTS (SELECT 1 FROM ")?;
+        table.strip_suffix(')').map(str::to_owned)
+    };
+    statements.filter_map(seeded).collect()
 }
 
 async fn apply(conn: &mut Conn, migration: &Migration) -> Result<(), DbError> {

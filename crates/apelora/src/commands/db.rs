@@ -1,4 +1,6 @@
-//! `apelora db upgrade|status|backfill|restored`: database administration.
+//! `apelora db upgrade|status|backfill|restored|copy`: database administration.
+
+mod copy;
 
 use std::cmp::Ordering;
 
@@ -24,6 +26,7 @@ pub(super) fn run(command: DbCommand, environment: EnvVars) -> Result<(), Comman
         DbCommand::Status(args) => execute(args, environment, status),
         DbCommand::Backfill(args) => execute(args, environment, backfill),
         DbCommand::Restored(args) => execute(args, environment, restored),
+        DbCommand::Copy(args) => copy::run(args, environment),
     }
 }
 
@@ -124,14 +127,22 @@ async fn restored(config: &DatabaseOptions, format: Format) -> Result<(), Comman
     }
     let store = Store::connect(&store_config).await?;
     let host = config.database.host.clone().unwrap_or_else(system::host_name);
+    let enabled = store.lease().await?.enabled;
     let members = store.record_restore(&system::stamp(&host)).await?;
     server::close_store(&store).await;
     let minutes = Limits::PRODUCTION.loop_guard.as_secs() / 60;
     let text = format!(
         "Recorded. The proofs in the backup no longer count, for any of the {members} known members. For {minutes} minutes, \
-         a member is switched off only if it was Online since. A worker that was still leading has lost its lease."
+         a member is switched off only if it was Online since. A worker that was still leading has lost its lease.\n{}",
+        match enabled {
+            Some(true) =>
+                "In the backup, protection is enabled. If you disabled it since, run `apelora disable`.",
+            Some(false) => "In the backup, protection is disabled. It stays so until `apelora enable`.",
+            None =>
+                "The backup knows no `apelora enable` or `disable`, so each worker follows its setting dry_run.",
+        }
     );
-    print(format, &text, &json!({"members": members, "no_power_off_minutes": minutes}))
+    print(format, &text, &json!({"members": members, "no_power_off_minutes": minutes, "enabled": enabled}))
 }
 
 /// Runs the backfill, then closes the database.
@@ -181,6 +192,7 @@ fn status_text(status: &SchemaStatus, database: &str) -> String {
         Ordering::Less if found == 0 => "none yet; run `apelora db upgrade`",
         Ordering::Less if usable => "usable; `apelora db upgrade` brings it up to date",
         Ordering::Less => "too old; run `apelora db upgrade`",
+        Ordering::Greater if status.is_unfinished_copy() => "an unfinished copy; run `apelora db copy` again",
         Ordering::Greater if usable => "newer than this program, which can still work with it",
         Ordering::Greater => "newer than this program; use the version of Apelora that made it",
     };

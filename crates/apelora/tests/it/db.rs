@@ -1,8 +1,8 @@
-//! Tests `apelora db upgrade|status|backfill` on SQLite.
+//! Tests `apelora db upgrade|status|backfill|copy` on SQLite.
 
 use apelora_store::Engine;
 
-use crate::command::{folder, run};
+use crate::command::{folder, run, run_with_input};
 use crate::failures::database::Database;
 
 #[test]
@@ -118,5 +118,37 @@ async fn upgrade_and_status_name_the_members_whose_binding_is_lost() {
         let lost =
             serde_json::json!([{"member": "s4", "node_uuid": uuid, "owner": "platform", "lessee": null}]);
         assert_eq!(json["former_nodes"], lost);
+    }
+}
+
+#[tokio::test]
+async fn a_released_database_is_copied_once_and_never_over_other_data() {
+    let dir = folder();
+    let copy = |to| run(dir.path(), &[], &["db", "copy", "--to", to]);
+    assert!(copy("sqlite://new.db").err.contains("sqlite://apelora.db does not exist"));
+    let database = Database::new(Engine::Sqlite, dir.path()).await;
+    database.execute(include_str!("../../../../tests/released/f7d42e4b/database.sql")).await;
+    assert!(copy("sqlite://new.db").err.contains("Run: apelora db upgrade"));
+    assert!(!dir.path().join("new.db").exists());
+    assert_eq!(run(dir.path(), &[], &["db", "upgrade"]).code, 0);
+
+    let first =
+        run_with_input(dir.path(), &["db", "copy", "--to", "-", "-f", "json"], "sqlite://new.db\r\n").json();
+    assert_eq!((&first["copied"], &first["target"]), (&true.into(), &"sqlite://new.db".into()), "{first}");
+    assert!(first["tables"]["nodes"].as_u64() >= Some(4), "{first}");
+    let again = copy("sqlite://new.db");
+    assert!(again.code == 0 && again.out.starts_with("Already copied: "), "{again:?}");
+    let status = run(dir.path(), &[], &["db", "status", "--database-url", "sqlite://new.db"]).out;
+    assert!(status.contains("up to date") && status.contains("agree with the entries"), "{status}");
+
+    database.execute("UPDATE nodes SET description = 'changed'").await;
+    for (to, code, cause) in [
+        ("sqlite://new.db", 1, "is not equal to the source"),
+        ("sqlite://./apelora.db", 1, "the same database"),
+        ("oracle://u:s3cret@127.0.0.1/x", 2, "--to: "),
+    ] {
+        let refused = copy(to);
+        assert!(refused.code == code && refused.err.contains(cause), "{refused:?}");
+        assert!(!refused.err.contains("s3cret"), "{refused:?}");
     }
 }
