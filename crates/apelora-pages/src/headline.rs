@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::member_state::Tone;
-use crate::text::prose;
+use crate::text::{prose, without_direction_controls};
 
 /// The headline of a page, with its explanations.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,9 +31,20 @@ impl Headline {
         html! {
             section #now.now.(self.tone.class()) {
                 @if let Some(breadcrumbs) = breadcrumbs { p.trail { (breadcrumbs) } }
-                h1 { (self.title) }
+                h1 { (without_direction_controls(&self.title)) }
                 @for detail in &self.details { p { (prose(detail)) } }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_reverse_the_title() {
+        let html = Headline::new(Tone::Fine, "a\u{202e}b is down.").render(None).into_string();
+        assert!(html.contains("<h1>ab is down.</h1>"), "{html}");
     }
 }

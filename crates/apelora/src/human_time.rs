@@ -11,7 +11,7 @@ const FORMS: &str = "give a time such as 22:00, \"Sat 22:00\", \"tomorrow 06:00\
 const UNITS: [(&[&str], i64); 5] = [
     (&["s", "sec", "secs", "second", "seconds"], 1),
     (&["m", "min", "mins", "minute", "minutes"], 60),
-    (&["h", "hour", "hours"], 3_600),
+    (&["h", "hr", "hrs", "hour", "hours"], 3_600),
     (&["d", "day", "days"], 86_400),
     (&["w", "week", "weeks"], 7 * 86_400),
 ];
@@ -26,6 +26,13 @@ pub(crate) struct TimeContext {
     pub(crate) local: Option<TimeZone>,
 }
 
+/// Where a time without a date is looked for.
+#[derive(Debug, Clone, Copy)]
+enum Direction {
+    Future,
+    Past,
+}
+
 impl TimeContext {
     /// Parses a time, and returns it in UTC and whole seconds.
     ///
@@ -34,15 +41,33 @@ impl TimeContext {
     /// # Errors
     /// Fails if the text is no time, or is a local time that a change of the clocks skips or repeats.
     pub(crate) fn parse(&self, text: &str, base: PrimitiveDateTime) -> Result<PrimitiveDateTime, String> {
+        self.parse_towards(Direction::Future, text, base)
+    }
+
+    /// Like [`Self::parse`], but a duration counts back from now, and a time of day means its last occurrence.
+    pub(crate) fn parse_past(&self, text: &str) -> Result<PrimitiveDateTime, String> {
+        self.parse_towards(Direction::Past, text, self.now)
+    }
+
+    fn parse_towards(
+        &self,
+        direction: Direction,
+        text: &str,
+        base: PrimitiveDateTime,
+    ) -> Result<PrimitiveDateTime, String> {
         let text = text.trim();
+        let (duration, sign) = match direction {
+            Direction::Future => (text.trim_start_matches("in ").trim_start_matches('+'), 1),
+            Direction::Past => (text.trim_end_matches(" ago").trim_start_matches('-'), -1),
+        };
         let at = if text.eq_ignore_ascii_case("now") {
             Some(self.now)
-        } else if let Ok(duration) = parse_duration(text.trim_start_matches('+')) {
-            base.checked_add(duration)
+        } else if let Ok(duration) = parse_duration(duration) {
+            base.checked_add(duration * sign)
         } else if let Some(at) = parse_zoned(&text.replacen(' ', "T", 1).replace(' ', "")) {
             Some(at)
         } else {
-            self.parse_wall_clock(text, base)?
+            self.parse_wall_clock(direction, text, base)?
         };
         at.filter(|at| at.year() > 0)
             .map(PrimitiveDateTime::truncate_to_second)
@@ -52,6 +77,7 @@ impl TimeContext {
     /// Parses `[DAY] [HH:MM[:SS]] [ZONE]`.
     fn parse_wall_clock(
         &self,
+        direction: Direction,
         text: &str,
         base: PrimitiveDateTime,
     ) -> Result<Option<PrimitiveDateTime>, String> {
@@ -60,11 +86,15 @@ impl TimeContext {
         if named.is_some() {
             words.pop();
         }
+        // `4 pm` becomes `4pm`.
+        let half = words.pop_if(|word| ["am", "pm"].iter().any(|half| word.eq_ignore_ascii_case(half)));
+        let joined = half.and_then(|half| Some(format!("{}{half}", words.pop()?)));
+        words.extend(joined.as_deref());
         let (day, time) = match words[..] {
             [day, time] => (Some(day), Some(time)),
             [word] => match word.split_once('T').filter(|(date, _)| date.contains('-')) {
                 Some((day, time)) => (Some(day), Some(time)),
-                None if word.contains(':') => (None, Some(word)),
+                None if parse_time_of_day(word).is_some() => (None, Some(word)),
                 None => (Some(word), None),
             },
             _ => return Ok(None),
@@ -74,23 +104,29 @@ impl TimeContext {
             "this host's time zone is unknown; set TZ, or add a zone, as in \"22:00 UTC\" or \"22:00 Europe/Berlin\"",
         )?;
         let date = wall_clock(self.now, &zone).zip(wall_clock(base, &zone));
-        match date.and_then(|(now, base)| find_date(day, time, now.date(), base)) {
+        match date.and_then(|(now, base)| find_date(direction, day, time, now.date(), base)) {
             Some(date) => to_utc(date.to_datetime(time), &zone),
             None => Ok(None),
         }
     }
 }
 
-/// Parses a duration such as `90d` or `1h30m`. A day has 24 hours.
+/// Parses a duration such as `90d`, `1h30m`, `1.5 hours` or `PT2H`, in whole seconds. A day has 24 hours.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let total = || {
-        let (mut rest, mut seconds) = (text.trim(), None::<i64>);
+        let iso = text.trim().strip_prefix("PT");
+        let (mut rest, mut seconds) = (iso.unwrap_or(text.trim()), None::<i64>);
         while !rest.is_empty() {
-            let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
+            let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
             let (unit, tail) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
-            let (_, factor) = UNITS.iter().find(|(names, _)| names.contains(&unit.trim()))?;
-            let part = number.parse::<i64>().ok()?.checked_mul(*factor)?;
-            seconds = Some(seconds.unwrap_or(0).checked_add(part)?);
+            // `2M` often means months.
+            let unit = Some(unit.trim()).filter(|unit| *unit != "M" || iso.is_some())?.to_lowercase();
+            let (_, factor) = UNITS.iter().find(|(names, _)| names.contains(&unit.as_str()))?;
+            // `1.500s` could have a thousands separator.
+            let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+            let scale = *[1, 10, 100].get(fraction.len())?;
+            let part = format!("{whole}{fraction}").parse::<i64>().ok()?.checked_mul(*factor)?;
+            seconds = Some(seconds.unwrap_or(0).checked_add((part % scale == 0).then_some(part / scale)?)?);
             rest = tail;
         }
         seconds
@@ -113,31 +149,63 @@ fn named_zone(word: &str) -> Option<TimeZone> {
     word.contains('/').then(|| TimeZone::get(word).ok())?
 }
 
+/// Parses `16:00`, `16:00:30`, `4pm` or `4:30pm`.
 fn parse_time_of_day(text: &str) -> Option<Time> {
+    let text = text.to_ascii_lowercase();
+    let half =
+        [("am", 0), ("pm", 12)].into_iter().find_map(|(name, start)| Some((text.strip_suffix(name)?, start)));
     let is_number = |part: &&str| (1..=2).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_digit());
-    let parts = text.split(':').map(|part| Some(part).filter(is_number)?.parse().ok());
-    match parts.collect::<Option<Vec<i8>>>()?[..] {
-        [hour, minute] => Time::new(hour, minute, 0, 0).ok(),
-        [hour, minute, second] => Time::new(hour, minute, second, 0).ok(),
-        _ => None,
-    }
+    let parts = half.map_or(&*text, |(clock, _)| clock).split(':');
+    let parts = parts.map(|part| Some(part).filter(is_number)?.parse().ok());
+    let (hour, minute, second) = match parts.collect::<Option<Vec<i8>>>()?[..] {
+        [hour] if half.is_some() => (hour, 0, 0),
+        [hour, minute] => (hour, minute, 0),
+        [hour, minute, second] => (hour, minute, second),
+        _ => return None,
+    };
+    let hour = half.map_or(Some(hour), |(_, start)| (1..=12).contains(&hour).then_some(hour % 12 + start))?;
+    Time::new(hour, minute, second, 0).ok()
 }
 
-/// Finds the date that `day` names. A weekday, or no day at all, is the first on which `time` is not before `base`.
-fn find_date(day: Option<&str>, time: Time, today: Date, base: DateTime) -> Option<Date> {
-    let coming = std::iter::successors(Some(base.date()), |date| date.tomorrow().ok());
-    let mut coming = coming.take(8).filter(|date| date.to_datetime(time) >= base);
+/// Finds the date that `day` names. A weekday, or no day at all, is the nearest on which `time` lies in `direction`
+/// from `base`.
+fn find_date(
+    direction: Direction,
+    day: Option<&str>,
+    time: Time,
+    today: Date,
+    base: DateTime,
+) -> Option<Date> {
+    let dates = std::iter::successors(Some(base.date()), |date| match direction {
+        Direction::Future => date.tomorrow().ok(),
+        Direction::Past => date.yesterday().ok(),
+    });
+    let mut dates = dates.take(8).filter(|date| match direction {
+        Direction::Future => date.to_datetime(time) >= base,
+        Direction::Past => date.to_datetime(time) <= base,
+    });
     match day.map(str::to_lowercase).as_deref() {
-        None => coming.next(),
+        None => dates.next(),
+        Some("yesterday") => today.yesterday().ok(),
         Some("today") => Some(today),
         Some("tomorrow") => today.tomorrow().ok(),
         Some(day) => match WEEKDAYS.iter().position(|name| day.len() >= 3 && name.starts_with(day)) {
             Some(index) => {
-                coming.find(|date| usize::try_from(date.weekday().to_monday_zero_offset()) == Ok(index))
+                dates.find(|date| usize::try_from(date.weekday().to_monday_zero_offset()) == Ok(index))
             }
-            None => (day.len() == "2026-11-30".len()).then(|| day.parse().ok())?,
+            None => parse_date(day),
         },
     }
+}
+
+/// Parses `2026-11-30`, `2026/11/30` or `30.11.2026`. In `11/12/2026`, countries differ on which is the month.
+fn parse_date(text: &str) -> Option<Date> {
+    let (year, month, day) = match text.split(['-', '/', '.']).collect::<Vec<_>>()[..] {
+        [year, month, day] if year.len() == 4 => (year, month, day),
+        [day, month, year] if year.len() == 4 && !text.contains(['-', '/']) => (year, month, day),
+        _ => return None,
+    };
+    Date::new(year.parse().ok()?, month.parse().ok()?, day.parse().ok()?).ok()
 }
 
 fn wall_clock(utc: PrimitiveDateTime, zone: &TimeZone) -> Option<DateTime> {
@@ -187,6 +255,13 @@ mod tests {
             ("now", datetime!(2026-12-26 16:05:09)),
             ("2h", datetime!(2026-12-26 18:05:09)),
             ("+1d 30m", datetime!(2026-12-27 16:35:09)),
+            ("in 1.5 Hours", datetime!(2026-12-26 17:35:09)),
+            ("2H", datetime!(2026-12-26 18:05:09)),
+            ("PT1H30M", datetime!(2026-12-26 17:35:09)),
+            ("10pm", datetime!(2026-12-26 21:00)),
+            ("tomorrow 12:30 AM UTC", datetime!(2026-12-27 00:30)),
+            ("1.7.2027 16:00", datetime!(2027-07-01 14:00)),
+            ("2027/07/01 4 pm", datetime!(2027-07-01 14:00)),
             ("22:00", datetime!(2026-12-26 21:00)),
             ("2:00", datetime!(2026-12-27 01:00)),
             ("22:00 utc", datetime!(2026-12-26 22:00)),
@@ -204,6 +279,21 @@ mod tests {
             ("2027-07-01T16:00:00.7+05:30", datetime!(2027-07-01 10:30)),
         ] {
             assert_eq!(context().parse(text, NOW), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_search_looks_back() {
+        for (text, expected) in [
+            ("2h", datetime!(2026-12-26 14:05:09)),
+            ("3 days ago", datetime!(2026-12-23 16:05:09)),
+            ("09:00", datetime!(2026-12-26 08:00)),
+            ("22:00", datetime!(2026-12-25 21:00)),
+            ("yesterday", datetime!(2026-12-24 23:00)),
+            ("Sat 22:00", datetime!(2026-12-19 21:00)),
+            ("2026-07-01 16:00", datetime!(2026-07-01 14:00)),
+        ] {
+            assert_eq!(context().parse_past(text), Ok(expected), "{text}");
         }
     }
 
@@ -245,6 +335,13 @@ mod tests {
             "90",
             "-2h",
             "2M",
+            "0.5s",
+            "1.500h",
+            "1,5h",
+            "2h ago",
+            "13pm",
+            "pm",
+            "01/07/2027",
             "25:00",
             "22",
             "22:00 CST",

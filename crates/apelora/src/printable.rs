@@ -43,6 +43,11 @@ pub(crate) fn whole_seconds(time: &str) -> String {
     }
 }
 
+/// Shortens an API timestamp for a column whose heading says that it is in UTC.
+pub(crate) fn short_time(time: &str) -> String {
+    whole_seconds(time).trim_end_matches("+00:00").replace('T', " ")
+}
+
 fn needs_escape(c: char) -> bool {
     // Unicode's bidirectional controls, line and paragraph separators, and zero-width characters that can hide text.
     // Source: Unicode Technical Report 36, section 2.

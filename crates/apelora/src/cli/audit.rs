@@ -37,7 +37,8 @@ pub(crate) struct AuditListArgs {
     /// Only rows about holds with this reference
     #[arg(long = "ref", value_name = "REF", value_parser = parse_reference)]
     pub(crate) reference: Option<String>,
-    /// Only rows from this time on: ISO 8601, in UTC if it has no offset
+    /// Only rows from this time on, such as 2h (ago), 22:00, yesterday or "2026-11-30 16:00" (local time), or
+    /// ISO 8601 (UTC if it has no offset)
     #[arg(long, value_name = "TIME")]
     pub(crate) from: Option<String>,
     /// Only rows before this time

@@ -175,7 +175,8 @@ pub(crate) struct MaintenanceSetArgs {
 /// Options that select nodes, from a list in a file or by filtering on node fields.
 #[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct NodeSelectionArgs {
-    /// Read more nodes from this file (- is standard input): one name or UUID in each line, comments after #
+    /// Read more nodes from this file (- is standard input): one name or UUID in each line, comments after #. Of
+    /// a table, the column Node, UUID or Name is used, or else the first
     #[arg(long, value_name = "FILE")]
     pub(crate) nodes_from: Option<PathBuf>,
     #[command(flatten)]

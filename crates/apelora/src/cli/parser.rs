@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Command, CommandFactory as _, FromArgMatches as _};
 
-use super::{Cli, examples};
+use super::{Cli, examples, groups};
 
 /// Commands, and other names by which people try to call them.
 const ALIASES: [(&str, &str); 4] =
@@ -14,10 +14,35 @@ const ALIASES: [(&str, &str); 4] =
 const TEXT_OPTIONS: [&str; 4] = ["--reason", "--note", "--description", "--text"];
 /// How similar an unknown command must be to a known one to count as a typing error, from 0 to 1.
 const TYPO_SIMILARITY: f64 = 0.7;
+/// The commands that a tip may name, besides groups of commands. None ends a protection, or deletes anything.
+const HARMLESS_COMMANDS: [&str; 19] = [
+    "add",
+    "certificate",
+    "check",
+    "completion",
+    "create",
+    "demo",
+    "eval",
+    "explain",
+    "help",
+    "hosts",
+    "list",
+    "login",
+    "map",
+    "replay",
+    "sample",
+    "show",
+    "status",
+    "version",
+    "world",
+];
+/// The options that a tip must not name, because they override a safeguard or widen what a command does.
+const RISKY_OPTIONS: [&str; 6] =
+    ["--all", "--although-it-reads-on", "--evacuate", "--switch-off", "--undo", "--yes"];
 
 /// Returns the definition of the command line.
 pub(super) fn command() -> Command {
-    with_conventions(Cli::command(), "")
+    groups::apply(with_conventions(Cli::command(), ""))
 }
 
 /// Returns the definition without its hidden commands, for manual pages and completions.
@@ -56,6 +81,7 @@ pub(crate) fn try_parse(arguments: impl Iterator<Item = OsString>) -> Result<Cli
     let matches = command()
         .try_get_matches_from(attach_texts(arguments))
         .map_err(suggest_only_for_typos)
+        .map_err(suggest_no_risky_option)
         .map_err(hide_logins)?;
     Cli::from_arg_matches(&matches)
 }
@@ -88,7 +114,7 @@ fn is_text_with_dash(argument: &str) -> bool {
             || name.trim_start_matches('-').starts_with(|c: char| !c.is_ascii_alphabetic()))
 }
 
-/// Removes suggested commands that only share some letters with what was typed.
+/// Removes suggested commands that are risky, or only share some letters with what was typed.
 ///
 /// clap answers `member off` with `confirm-off`, for example. Following such a tip can do harm.
 fn suggest_only_for_typos(mut error: clap::Error) -> clap::Error {
@@ -97,9 +123,28 @@ fn suggest_only_for_typos(mut error: clap::Error) -> clap::Error {
     };
     if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
         names.retain(|name| strsim::normalized_damerau_levenshtein(&typed, name) > TYPO_SIMILARITY);
+        let program = command();
+        names.retain(|name| HARMLESS_COMMANDS.contains(&name.as_str()) || is_group(&program, name));
         if !names.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
         }
+    }
+    error
+}
+
+/// Whether a command of this name, somewhere below `parent`, only groups other commands.
+fn is_group(parent: &Command, name: &str) -> bool {
+    let mut groups = parent.get_subcommands().filter(|command| command.has_subcommands());
+    groups.any(|group| group.get_name() == name || is_group(group, name))
+}
+
+fn suggest_no_risky_option(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::String(option)) = error.get(ContextKind::SuggestedArg)
+        && RISKY_OPTIONS.contains(&option.as_str())
+    {
+        error.remove(ContextKind::SuggestedArg);
+        // The usage line includes the suggested option.
+        error.remove(ContextKind::Usage);
     }
     error
 }
@@ -151,6 +196,29 @@ mod tests {
         }
         assert!(parsed(&["member", "lsit"]).unwrap_err().contains("'list'"));
         assert!(parsed(&["members"]).unwrap_err().contains("'member'"));
+    }
+
+    #[test]
+    fn not_even_a_typing_error_leads_to_something_risky() {
+        for (line, risky) in [
+            ("member confirm-of s1", "confirm-off"),
+            ("member end-boo s1", "end-boot"),
+            ("member work stp s1", "stop"),
+            ("bmc trus s1", "trust"),
+            ("node delet n1", "delete"),
+            ("node maintenance onset n1", "unset"),
+            ("db restore", "restored"),
+            ("adapt", "adopt"),
+            ("disabel", "disable"),
+            ("member work stop s1 --switch", "--switch-off"),
+            ("member confirm-off s1 --although-it-reads", "--although-it-reads-on"),
+            ("node maintenance remove n1 --al", "--all"),
+        ] {
+            let error = parsed(&line.split(' ').collect::<Vec<_>>()).unwrap_err();
+            assert!(!error.contains(risky), "{line}: {error}");
+        }
+        assert!(parsed(&["member", "wrok"]).unwrap_err().contains("'work'"));
+        assert!(parsed(&["status", "--wacth"]).unwrap_err().contains("'--watch'"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use apelora_client::api::AuditRow;
 use apelora_client::{AuditCursor, AuditSearch, AuditTextFormat, Client};
 use apelora_fencing::write::{AuditAction, RecordOutcome};
+use apelora_maintenance::json::{format_iso, parse_iso};
 
 use super::{api_client, entry_text};
 use crate::cli::{AuditCommand, AuditListArgs, AuditOutputFormat, ClientArgs, OutputArgs};
@@ -12,8 +13,8 @@ use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::long_list;
 use crate::output::{Format, print_raw, terminal_width};
-use crate::printable::{printable, whole_seconds};
-use crate::system::single_thread_runtime;
+use crate::printable::{printable, short_time, whole_seconds};
+use crate::system::{self, single_thread_runtime};
 use crate::table::{Fit, LongTable, Table};
 
 /// On a narrower terminal, the table omits the codes of action and reason to make room for the summary.
@@ -36,6 +37,10 @@ pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Com
         format,
         config,
     } = *args;
+    let (client, _) =
+        api_client::create(ClientArgs { config, output: OutputArgs { format: Format::Text } }, environment)?;
+    let (from, until) = (api_time("--from", from)?, api_time("--until", until)?);
+    let node = node.map(|node| super::node::ident(&client, node)).transpose()?;
     let filter = AuditSearch {
         member,
         node,
@@ -48,13 +53,22 @@ pub(super) fn run(command: AuditCommand, environment: EnvVars) -> Result<(), Com
         until,
         newest_first,
     };
-    let (client, _) =
-        api_client::create(ClientArgs { config, output: OutputArgs { format: Format::Text } }, environment)?;
     match format {
         AuditOutputFormat::Text => print_rows(&client, &filter, Format::Text, limit),
         AuditOutputFormat::Json => print_rows(&client, &filter, Format::Json, limit),
         AuditOutputFormat::Jsonl => stream(&client, &filter, AuditTextFormat::Lines, limit),
         AuditOutputFormat::Csv => stream(&client, &filter, AuditTextFormat::Csv, limit),
+    }
+}
+
+/// Converts the time of an option to ISO 8601. In this command, ISO 8601 without an offset has always meant UTC.
+fn api_time(option: &str, typed: Option<String>) -> Result<Option<String>, CommandError> {
+    match typed {
+        Some(text) if parse_iso(&text).is_none() => match system::time_context().parse_past(&text) {
+            Ok(at) => Ok(Some(format_iso(at))),
+            Err(problem) => Err(CommandError::Failed(format!("{option}: {problem}"))),
+        },
+        iso => Ok(iso),
     }
 }
 
@@ -145,9 +159,7 @@ fn table(rows: &[AuditRow], pages: &mut LongTable, width: Option<usize>) -> Stri
     let runs = merge_repeats(rows);
     if width.is_some_and(|width| width < WIDE_TERMINAL) {
         return Table::new(&runs)
-            .column("When (UTC)", Fit::Full, |run| {
-                whole_seconds(&run.row.at).trim_end_matches("+00:00").replace('T', " ")
-            })
+            .column("When (UTC)", Fit::Full, |run| short_time(&run.row.at))
             .optional("About", Fit::Full, RowRun::subject)
             .column("What", Fit::Wrap, RowRun::full_summary)
             .render_page(pages, width);

@@ -27,6 +27,7 @@ pub(super) fn run(command: MaintenanceCommand, environment: EnvVars) -> Result<(
 fn set(args: MaintenanceSetArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
     let MaintenanceSetArgs { node, reason, .. } = args;
+    let node = super::node::ident(&client, node)?;
     api_client::block_on(client.set_maintenance(&node, reason.as_deref()))?;
     let json = json!({"node": node, "maintenance": true, "reason": reason});
     api_client::print_result(format, &format!("Node {node} is out of service."), &json)?;

@@ -11,8 +11,9 @@ use serde::Serialize;
 use super::{api_client, node};
 use crate::cli::{NodeFilterArgs, NodeSelectionArgs};
 use crate::command_error::CommandError;
-use crate::input;
-use crate::output::{Format, print, terminal_width};
+use crate::node_list;
+use crate::output::{Format, print, print_message, terminal_width};
+use crate::printable::printable;
 use crate::table::{Fit, Table};
 
 /// On a narrower terminal, the table omits the UUIDs of the entries to make room for the details.
@@ -99,7 +100,7 @@ pub(super) fn select(
     let filtered = selection.filter != NodeFilterArgs::default();
     let mut nodes = named;
     if let Some(file) = &selection.nodes_from {
-        nodes.extend(read_node_file(file)?);
+        nodes.extend(read_node_file(client, file)?);
     }
     if filtered && (selection.nodes_from.is_some() || !nodes.is_empty()) {
         return Err(CommandError::usage("name nodes, or select them with filters, not both"));
@@ -109,6 +110,8 @@ pub(super) fn select(
         let ident = |node: &apelora_client::Node| node.text("name").or(node.text("uuid")).map(str::to_owned);
         nodes.extend(found.iter().filter_map(ident));
     }
+    let mut nodes: Vec<_> =
+        nodes.into_iter().map(|name| node::ident(client, name)).collect::<Result<_, _>>()?;
     let mut unique = HashSet::new();
     nodes.retain(|node| unique.insert(node.clone()));
     match nodes.is_empty() {
@@ -123,16 +126,19 @@ pub(super) fn names_query(filter: NodeFilterArgs) -> NodeSearch {
     node::query(filter, ["uuid", "name"].map(str::to_owned).to_vec())
 }
 
-/// Reads one node name or UUID per line, skipping `#` comments. The file `-` is standard input.
-fn read_node_file(file: &Path) -> Result<Vec<String>, CommandError> {
+/// Reads a list of nodes. The file `-` is standard input.
+fn read_node_file(client: &Client, file: &Path) -> Result<Vec<String>, CommandError> {
     let text = match file.as_os_str() == "-" {
-        true => input::read_text(io::stdin(), NODE_FILE_MAX),
-        false => input::read_file(file, NODE_FILE_MAX),
+        true => apelora_text::read(io::stdin(), NODE_FILE_MAX),
+        false => apelora_text::read_file(file, NODE_FILE_MAX),
     };
     let text =
         text.map_err(|error| CommandError::usage(format_args!("--nodes-from: {}: {error}", file.display())))?;
-    let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(node, _)| node).trim());
-    Ok(lines.filter(|node| !node.is_empty()).map(str::to_owned).collect())
+    let list = node_list::parse(&text, |name| node::find_uuid(client, name))?;
+    if let Some(note) = list.note {
+        print_message(&format!("--nodes-from: {}", printable(&note)));
+    }
+    Ok(list.nodes)
 }
 
 /// Applies `change` to each of `nodes`, prints a table of the results, and returns them.

@@ -40,6 +40,7 @@ pub(super) fn run(args: MaintenanceListArgs, environment: EnvVars) -> Result<(),
         }
         return print(format, &text, &rows);
     };
+    let node = super::node::ident(&client, node)?;
     let all = api_client::block_on(maintenance::entries_and_windows(&client, &node))?;
     let passing = all.into_iter().filter(|entry| passes(&filter, None, entry, now));
     let (entries, others): (Vec<_>, Vec<_>) = passing.partition(|entry| entry.is_planned() == filter.planned);

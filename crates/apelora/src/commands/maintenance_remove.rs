@@ -57,22 +57,17 @@ struct Release {
 
 pub(super) fn unset(args: NodeArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
-    release_all(&client, format, &args.node, json!({"node": args.node, "maintenance": false}))
+    let node = super::node::ident(&client, args.node)?;
+    release_all(&client, format, &node, json!({"node": node, "maintenance": false}))
 }
 
 pub(super) fn run(args: MaintenanceRemoveArgs, environment: EnvVars) -> Result<(), CommandError> {
-    let MaintenanceRemoveArgs {
-        mut nodes,
-        selection,
-        all,
-        reference,
-        reason,
-        entry_type,
-        note,
-        dry_run,
-        common,
-    } = args;
+    let MaintenanceRemoveArgs { nodes, selection, all, reference, reason, entry_type, note, dry_run, common } =
+        args;
     let (client, format) = api_client::create(common, environment)?;
+    // This also gives the UUID of an entry its standard form.
+    let mut nodes: Vec<_> =
+        nodes.into_iter().map(|name| super::node::ident(&client, name)).collect::<Result<_, _>>()?;
     let only_named = selection == NodeSelectionArgs::default();
     if let Some(reference) = &reference {
         api_client::block_on(client.require_maintenance_1_1("--ref"))?;

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use apelora_client::{Auth, Client, ClientError, Node, NodeSearch, PatchOp};
+use apelora_fencing::identity::SystemUuid;
 use serde_json::{Map, Value, json};
 
 use super::{api_client, maintenance};
@@ -34,6 +35,26 @@ pub(super) fn run(command: NodeCommand, environment: EnvVars) -> Result<(), Comm
         NodeCommand::Delete(args) => delete(args, environment),
         NodeCommand::Maintenance(command) => maintenance::run(command, environment),
     }
+}
+
+/// Rewrites a UUID in lower case with dashes, which is the form that the API compares. Other text stays as it is.
+pub(super) fn standard_uuid(text: &str) -> String {
+    SystemUuid::from_any_spelling(text).map_or_else(|_| text.to_owned(), |uuid| uuid.to_uuid().to_string())
+}
+
+/// Returns the name or UUID by which the API finds the node that a person has typed.
+///
+/// The API stores a UUID without dashes as it was given, so a node may exist under that very spelling.
+pub(super) fn ident(client: &Client, typed: String) -> Result<String, CommandError> {
+    let standard = standard_uuid(&typed);
+    let is_found_as_typed = standard.eq_ignore_ascii_case(&typed) || find_uuid(client, &typed)?.is_some();
+    Ok(if is_found_as_typed { typed } else { standard })
+}
+
+/// Returns the UUID of the node with this name or UUID, if the caller can see such a node.
+pub(super) fn find_uuid(client: &Client, node: &str) -> Result<Option<String>, CommandError> {
+    let found = api_client::block_on(async { maintenance::if_readable(client.node(node).await) })?;
+    Ok(found.and_then(|node| node.text("uuid").map(str::to_owned)))
 }
 
 fn list(args: NodeListArgs, environment: EnvVars) -> Result<(), CommandError> {
@@ -100,7 +121,7 @@ fn maintenance_reason(node: &Node) -> Option<&str> {
 fn field_table<'a>(nodes: &'a [Node], names: &[String]) -> Table<'a, Node> {
     let mut table = Table::new(nodes);
     for name in names {
-        let fit = if name == "uuid" { Fit::Full } else { Fit::Truncate };
+        let fit = if matches!(name.as_str(), "uuid" | "name") { Fit::Full } else { Fit::Wrap };
         table = table.optional(name, fit, |node| node.field(name).map(display_value));
     }
     table
@@ -117,7 +138,8 @@ fn display_value(value: &Value) -> String {
 
 fn show(args: NodeArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
-    print_node(format, &api_client::block_on(client.node(&args.node))?)
+    let node = ident(&client, args.node)?;
+    print_node(format, &api_client::block_on(client.node(&node))?)
 }
 
 /// Prints a node with all fields.
@@ -137,7 +159,7 @@ fn create(args: NodeCreateArgs, environment: EnvVars) -> Result<(), CommandError
     let mut fields = Map::new();
     fields.insert("driver".to_owned(), args.driver.into());
     if let Some(uuid) = args.uuid {
-        fields.insert("uuid".to_owned(), uuid.into());
+        fields.insert("uuid".to_owned(), standard_uuid(&uuid).into());
     }
     for (name, value) in string_fields(&args.fields) {
         fields.insert(name.to_owned(), value.into());
@@ -196,7 +218,8 @@ fn set(args: NodeSetArgs, environment: EnvVars) -> Result<(), CommandError> {
         ));
     }
     let (client, format) = api_client::create(args.common, environment)?;
-    print_node(format, &api_client::block_on(client.update_node(&args.node, &patch))?)
+    let node = ident(&client, args.node)?;
+    print_node(format, &api_client::block_on(client.update_node(&node, &patch))?)
 }
 
 /// Returns the string-valued node fields that were set on the command line.
@@ -229,7 +252,8 @@ fn delete(args: NodeDeleteArgs, environment: EnvVars) -> Result<(), CommandError
     if !args.yes && io::stdin().is_terminal() && !confirm_delete(&args.node)? {
         return Err(CommandError::Failed("not deleted".to_owned()));
     }
-    api_client::block_on(client.delete_node(&args.node))?;
+    let node = ident(&client, args.node.clone())?;
+    api_client::block_on(client.delete_node(&node))?;
     api_client::print_result(format, &format!("Deleted node {}.", args.node), &json!({"deleted": args.node}))
 }
 

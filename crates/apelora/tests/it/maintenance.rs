@@ -199,3 +199,57 @@ fn a_server_without_entries_is_named_with_its_version() {
     assert!(error.contains("needs version 1.116") && error.contains("has 1.115 at most"), "{error}");
     server.ok(&["node", "maintenance", "remove", "n1", "--all"]);
 }
+
+#[test]
+fn node_lists_are_read_as_people_save_them() {
+    let server = TestServer::start(&[]);
+    let create =
+        |name| server.ok(&["node", "create", "--driver", "fake-hardware", "--name", name, "-f", "json"]);
+    let uuid = create("n1").json()["uuid"].as_str().unwrap().to_owned();
+    create("server");
+    let utf16 = "\u{feff}n1\r\nserver\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let hold = |list: Vec<u8>| {
+        std::fs::write(server.dir.path().join("list"), list).unwrap();
+        let hold =
+            ["node", "maintenance", "add", "--type", "operator_hold", "--nodes-from", "list", "--dry-run"];
+        server.run(&[&hold[..], &["-f", "json"]].concat())
+    };
+    for (list, nodes) in [
+        (utf16, ["n1", "server"]),
+        ("\u{feff}server\r\nn1\r\n".into(), ["server", "n1"]),
+        ("\"Rack\",\"Name\"\r\n\"12\",\"n1\"\r\n\"12\",\"server\"\r\n".into(), ["n1", "server"]),
+        (format!("{uuid} n1 None power on\nserver\n").into(), [&uuid, "server"]),
+        (format!("{{{uuid}}}\nserver\n").into(), [&uuid, "server"]),
+    ] {
+        let held = hold(list);
+        let rows = held.json();
+        assert!(held.code == 0 && rows[0]["node"] == nodes[0] && rows[1]["node"] == nodes[1], "{held:?}");
+    }
+    let one_line = hold("n1, server\n".into());
+    assert!(one_line.code == 2 && one_line.err.contains("a line of its own"), "{one_line:?}");
+}
+
+#[test]
+fn uuids_and_times_may_have_their_usual_spellings() {
+    let server = TestServer::start(&[]);
+    let (uuid, typed) = ("8d8d9a25-c1d0-4d4c-93a6-2a4a7e2bf7d8", "8D8D9A25C1D04D4C93A62A4A7E2BF7D8");
+    let created = server.ok(&["node", "create", "--driver", "fake-hardware", "--uuid", typed, "-f", "json"]);
+    assert_eq!(created.json()["uuid"], uuid);
+    for node in [typed, &format!("{{{uuid}}}"), &format!("urn:uuid:{uuid}")] {
+        assert_eq!(server.ok(&["node", "show", node, "-f", "json"]).json()["uuid"], uuid);
+    }
+    let entry =
+        server.ok(&["node", "maintenance", "add", typed, "--type", "operator_hold", "-f", "json"]).json();
+    server.ok(&["node", "maintenance", "remove", typed, &entry["uuid"].as_str().unwrap().replace('-', "")]);
+    let rows = |option, time| {
+        let rows = server.ok(&["audit", "list", "--node", typed, option, time, "-f", "json"]).json();
+        rows.as_array().unwrap().len()
+    };
+    assert!(rows("--from", "2h") >= 2 && rows("--from", "yesterday 12:00 UTC") >= 2);
+    assert_eq!(rows("--until", "2 hours ago"), 0);
+
+    // Another client may have stored a UUID without dashes. That node is still found as typed.
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "plain"]);
+    crate::members::sql(&server, &format!("UPDATE nodes SET uuid = '{typed}' WHERE name = 'plain'"));
+    assert_eq!(server.ok(&["node", "show", typed, "-f", "json"]).json()["name"], "plain");
+}

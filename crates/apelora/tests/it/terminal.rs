@@ -99,3 +99,21 @@ fn lists_are_readable_at_80_columns() {
     let (summary, audit) = (rows[0]["summary"].as_str().unwrap(), shown("audit"));
     assert!(audit.contains(&format!("rack1-n1 {summary} (by noauth)")), "{audit}");
 }
+
+#[test]
+fn history_and_settings_are_whole_at_80_columns() {
+    let server = TestServer::start(&[]);
+    let reason = "waits for a new power supply from the vendor, which is due on Friday";
+    server.ok(&["node", "create", "--driver", "fake-hardware", "--name", "n1"]);
+    server.ok(&["node", "maintenance", "set", "n1", "--reason", reason]);
+    let environment = [("APELORA_ENDPOINT", server.url.as_str())];
+    for (arguments, wanted) in [
+        (&["history", "list", "n1"][..], reason),
+        (&["node", "list", "--fields", "uuid,maintenance_reason"], reason),
+        (&["settings", "show"], "APELORA_DATABASE_URL"),
+    ] {
+        let shown = run_in_terminal(80, apelora(server.dir.path(), &environment, arguments));
+        let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(widest(&shown) <= 80 && words.contains(wanted) && !shown.contains('…'), "{shown}");
+    }
+}

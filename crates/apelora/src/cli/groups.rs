@@ -1,0 +1,55 @@
+//! The first help screen, which groups the commands by task.
+
+use clap::Command;
+
+use crate::table::hanging_indent;
+
+/// The width of the list of commands, in columns.
+const WIDTH: usize = 80;
+
+/// Each task with its commands.
+const GROUPS: [(&str, &[&str]); 7] = [
+    ("See what is going on", &["status", "instance", "audit", "fence", "settings"]),
+    ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease"]),
+    ("Work on servers", &["member", "node", "history"]),
+    ("Control access", &["login", "logout", "user", "policy"]),
+    ("Run the services", &["server", "worker", "db"]),
+    ("Run beside an Ironic", &["adopt", "gateway"]),
+    ("Get to know Apelora", &["demo", "version", "completion"]),
+];
+
+/// Replaces the list of commands in the help screen of `program`.
+pub(super) fn apply(program: Command) -> Command {
+    let (header, mut lists) = (*program.get_styles().get_header(), String::new());
+    for (task, names) in GROUPS {
+        lists.push_str(&format!("{header}{task}:{header:#}\n"));
+        let commands = names.iter().filter_map(|name| program.find_subcommand(name));
+        for command in commands.filter(|command| !command.is_hide_set()) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            lists += &hanging_indent(&format!("  {:<12}", command.get_name()), &about, Some(WIDTH));
+            lists.push('\n');
+        }
+        lists.push('\n');
+    }
+    program.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{header}Options:{header:#}\n{{options}}{{after-help}}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::parser::command;
+
+    #[test]
+    fn the_first_screen_lists_every_command_once_within_80_columns() {
+        let screen = command().render_help().to_string();
+        for command in command().get_subcommands() {
+            let name = command.get_name();
+            let lines = screen.matches(&format!("\n  {name} ")).count();
+            assert_eq!(lines, usize::from(!command.is_hide_set()), "add {name} to GROUPS:\n{screen}");
+        }
+        assert!(screen.contains("\nWork on servers:\n  member      Show "), "{screen}");
+        assert!(screen.lines().all(|line| line.chars().count() <= WIDTH), "{screen}");
+    }
+}
