@@ -19,6 +19,7 @@ mod service;
 mod settings;
 mod state_history;
 mod status;
+mod switch;
 
 pub use apelora_fencing::OpenEnum;
 pub use apelora_fencing::stored_rows::VoidReason;
@@ -34,6 +35,7 @@ pub use service::*;
 pub use settings::*;
 pub use state_history::*;
 pub use status::*;
+pub use switch::*;
 
 #[cfg(test)]
 mod tests {

@@ -263,7 +263,7 @@ pub struct Leader {
     pub lease_expires_in_secs: Option<f64>,
     /// The name of the worker that wrote the latest report.
     pub worker: Option<String>,
-    /// Whether `worker` runs with `--dry-run` and therefore never switches a member off.
+    /// Whether `worker` is in a dry run, and therefore switches nothing off and restarts nothing.
     pub dry_run: Option<bool>,
     /// The age of the leader's latest status report, in seconds.
     pub status_age_secs: Option<f64>,

@@ -28,7 +28,8 @@ pub struct Setting {
     pub name: String,
     /// The value. Values of secrets are never shown.
     pub value: String,
-    /// Where the value was set: `default`, `file`, `environment` or `flag`.
+    /// Where the value was set: `default`, `file`, `environment` or `flag`. It is `switch` if `apelora enable` or
+    /// `disable` overrides the setting.
     #[schema(value_type = String)]
     pub source: OpenEnum<ValueSource>,
 }

@@ -4,7 +4,7 @@
 
 use apelora_api::{
     BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, Instances, MemberDetail, Members, RecordWorld,
-    Settings, ShutdownLock, Status, TakeShutdownLock, TrustAgain, Trusted,
+    SetSwitch, Settings, ShutdownLock, Status, Switch, TakeShutdownLock, TrustAgain, Trusted,
 };
 use apelora_http::Method;
 use serde::Serialize;
@@ -108,6 +108,17 @@ impl Client {
     /// contradicts the member's status in the cluster.
     pub async fn trust(&self, member: &str, reason: &str) -> Result<Trusted, ClientError> {
         self.post_action(member, "trust", &TrustAgain { reason: reason.to_owned() }).await
+    }
+
+    /// Enables or disables protection for the whole cluster.
+    ///
+    /// # Errors
+    /// The error is [`ClientError::Unsupported`] if the server is too old for that.
+    pub async fn set_enabled(&self, enabled: bool, reason: Option<&str>) -> Result<Switch, ClientError> {
+        let path = if enabled { "/apelora/v1/enable" } else { "/apelora/v1/disable" };
+        let body = SetSwitch { reason: reason.map(str::to_owned) };
+        let answer = self.call(&ApiCall::new(Method::Post, path.to_owned()).json(&body)?).await;
+        decode(&answer.map_err(|error| error.unsupported_if_404("enabling and disabling protection"))?)
     }
 
     /// Reads the API server's current settings.

@@ -198,7 +198,7 @@ pub struct Situation<'a> {
     pub check: Option<&'a CheckStatus>,
     /// The power lock, if its details are known.
     pub lock: Option<&'a PowerLock>,
-    /// Whether the worker runs with `--dry-run`.
+    /// Whether the worker is in a dry run.
     pub dry_run: bool,
     /// The current time, as Unix time.
     pub now: Duration,
@@ -525,7 +525,7 @@ impl Situation<'_> {
         if restarts.is_finished() {
             progress(MemberState::ProvenOff)
         } else if self.dry_run {
-            let condition = blocked("this worker runs with --dry-run and restarts nothing");
+            let condition = blocked("the worker is in a dry run and restarts nothing");
             condition.with_needs_person(true).with_reason(ReasonCode::DryRun.as_str())
         } else if let Some(obstacle) = self.obstacle {
             let condition = blocked(&obstacle.clause(&self.facts.name));

@@ -41,6 +41,8 @@ pub struct MemoryStore {
     pub history_gap_at: Option<DbTime>,
     /// The cluster that the database belongs to.
     pub cluster: Option<ClusterId>,
+    /// The switch that `apelora enable` and `disable` set; `None` if nobody has used them.
+    pub enabled: Option<bool>,
     ttl: Duration,
     loop_guard: Duration,
     boot_time: Duration,
@@ -62,6 +64,7 @@ impl MemoryStore {
             records: Vec::new(),
             history_gap_at: None,
             cluster: None,
+            enabled: None,
             ttl: limits.lease_ttl,
             loop_guard: limits.loop_guard,
             boot_time: limits.boot_time,
@@ -129,6 +132,7 @@ impl MemoryStore {
             sends: sends.collect(),
             history_gap: self.history_gap_at.map(|at| now.saturating_sub(at)),
             cluster: self.cluster.clone(),
+            enabled: self.enabled,
         }
     }
 
@@ -297,6 +301,7 @@ impl MemoryStore {
         let (action, outcome) = match result {
             Some(Ok(())) => (AuditAction::LocksTakenOver, RecordOutcome::Success),
             Some(Err(_)) => (AuditAction::LocksTakenOver, RecordOutcome::Failed),
+            None if self.enabled == Some(false) => return refused(ReasonCode::DryRun),
             None if proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff && !proof.seen_alive) => {
                 (AuditAction::TakeoverPermitted, RecordOutcome::Success)
             }
@@ -438,6 +443,9 @@ impl MemoryStore {
         else {
             return refused(ReasonCode::LeaderChanged);
         };
+        if self.enabled == Some(false) {
+            return refused(ReasonCode::DryRun);
+        }
         if row.map != map {
             return refused(ReasonCode::MappingChanged);
         }

@@ -30,7 +30,7 @@ const MAX_EVIDENCE: usize = 256;
 #[derive(Clone, Debug)]
 pub(crate) struct PowerOffPlan {
     pub(crate) entry: Arc<MapEntry>,
-    /// Whether to stop before committing the permit, so that no power-off is sent (`--dry-run`).
+    /// Whether to stop before committing the permit, so that no power-off is sent (a dry run).
     pub(crate) dry_run: bool,
     /// Whether the BMC read Off before this power-off began. If so, a later On reading means that somebody
     /// switched the server on.

@@ -98,7 +98,7 @@ reasons! {
         "If it persists, the database answers too slowly for the lease to be renewed in time.";
     NotMapped, "not_mapped", Guard,
         "The BMC map does not name this member.",
-        "Add the member to the file named by APELORA_BMC_MAP, or confirm it by hand.";
+        "Add its BMC with `apelora bmc add MEMBER` on the worker's host, or confirm it by hand.";
     MappingInvalid, "mapping_invalid", Guard,
         "The whole BMC map is invalid, so nothing is switched off.",
         "Correct the entry that the worker's log names; `apelora bmc check` shows it too.";
@@ -176,21 +176,21 @@ reasons! {
         "The member's BMC reads On, or the member itself answers, so it is not confirmed off.",
         "Look at the server. Only if you see that it really is off: `apelora member confirm-off MEMBER --although-it-reads-on`.";
     DryRun, "dry_run", Protocol,
-        "The worker runs with --dry-run, so it sent no power-off.",
-        "Start the worker without --dry-run to let it act.";
+        "The worker is in a dry run, so it sent no power-off.",
+        "Run `apelora enable`. A worker that was started with --dry-run acts only after a restart without it.";
 
     BmcUnreachable, "bmc_unreachable", Bmc,
         "The BMC could not be reached; that says nothing about the member.",
         "Check the management network. A BMC often dies with its server's power: confirm by hand, or wait for the storage lease.";
     SecretMissing, "secret_missing", Bmc,
-        "The environment of the worker lacks the BMC's secret.",
-        "Set the variable that the BMC map names and restart the worker.";
+        "The worker has no usable password for the BMC.",
+        "Store it with `apelora bmc add MEMBER` on the worker's host.";
     Credential, "http_auth", Bmc,
         "The BMC rejected the user, the password or the role.",
-        "Check the account on the BMC: it must be enabled and may need the operator role.";
+        "Check the account on the BMC: it must be enabled and may need the operator role. `apelora bmc add MEMBER` stores another password.";
     IpmiAuth, "ipmi_auth", Bmc,
         "The IPMI session could not be authenticated.",
-        "Check user, password and key; nothing more was sent to the BMC.";
+        "Check user, password and key; nothing more was sent to the BMC. `apelora bmc add MEMBER` stores another password.";
     IpmiPrivilege, "ipmi_privilege", Bmc,
         "The BMC does not grant the operator level to this user.",
         "Give the BMC user the operator level on the LAN channel.";

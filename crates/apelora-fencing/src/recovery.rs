@@ -181,14 +181,20 @@ impl Recovery {
             return self.load.request(cx, RETRY_PAUSE, || RecoveryEffect::Load);
         }
         let mut needs_list = false;
-        // A dry run shows the plan, and restarts nothing.
+        // A dry run shows the plan, and restarts nothing. Unless the flag forbids that too, it still stores what has
+        // become of the requests that were sent before `apelora disable`.
         if !cx.supervisor.settings.dry_run {
             self.old_servers.iter_mut().for_each(|(member, server)| server.check_storage_leases(cx, member));
             self.take_over_locks(cx);
-            self.review_failures(cx);
-            needs_list |= self.begin_restarts(cx);
+            let acts = !cx.supervisor.is_dry_run();
+            if acts {
+                self.review_failures(cx);
+                needs_list |= self.begin_restarts(cx);
+            }
             self.observe_instances(cx);
-            self.choose_targets(cx);
+            if acts {
+                self.choose_targets(cx);
+            }
             needs_list |= self.take_steps(cx);
         }
         self.report(cx);

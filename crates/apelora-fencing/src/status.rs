@@ -25,7 +25,7 @@ use crate::{OpenEnum, ReasonCode};
 pub struct StatusDocument<W = World> {
     /// The worker's host name (`APELORA_HOST`).
     pub worker: String,
-    /// Whether the worker runs with `--dry-run`, so that it decides but never sends a power-off.
+    /// Whether the worker is in a dry run, so that it decides but never sends a power-off.
     pub dry_run: bool,
     /// The latest pass; `None` until this leader has finished its first pass.
     pub pass: Option<PassStatus<W>>,

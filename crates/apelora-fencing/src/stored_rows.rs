@@ -378,4 +378,6 @@ pub struct StoredState {
     pub history_gap: Option<Duration>,
     /// The cluster that this database belongs to.
     pub cluster: Option<ClusterId>,
+    /// The switch that `apelora enable` and `disable` set; `None` if nobody has used them.
+    pub enabled: Option<bool>,
 }

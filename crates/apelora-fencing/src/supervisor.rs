@@ -17,6 +17,7 @@ use crate::bmc_map::{MapEntry, MapState, Provider};
 use crate::cluster_view::{ClusterView, Healing, ListedStatus};
 use crate::decide::Decision;
 use crate::decision_input::World;
+use crate::dry_run::OwnMode;
 use crate::event::SignOfLife;
 use crate::ids::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
@@ -49,6 +50,8 @@ pub struct SupervisorSettings {
     pub allow_lab: bool,
     /// `--dry-run`: make decisions and write audit rows, but never commit a permit or send a power-off.
     pub dry_run: bool,
+    /// Whether to do the same until somebody has used `apelora enable` or `disable` (`APELORA_DRY_RUN`).
+    pub dry_run_setting: bool,
     /// The configuration of the storage leases (`APELORA_SANLOCK_HOSTS`).
     pub leases: LeaseConfig,
     /// Whether to tell sanlock that a switched-off member is dead (`APELORA_SANLOCK_TAKEOVER`).
@@ -154,6 +157,15 @@ impl Supervisor {
     /// Whether this worker may still act as the leader.
     pub(crate) fn is_leading(&self, now: BootTime) -> bool {
         !self.stepped_down && now < self.leadership.deadline
+    }
+
+    /// Whether this leader switches nothing off and restarts nothing, by the switch that its latest pass has read.
+    pub fn is_dry_run(&self) -> bool {
+        self.is_dry_run_with(self.latest.as_ref().and_then(|latest| latest.stored.enabled))
+    }
+
+    pub(crate) fn is_dry_run_with(&self, enabled: Option<bool>) -> bool {
+        OwnMode::new(self.settings.dry_run, self.settings.dry_run_setting).is_dry_run(enabled)
     }
 
     /// The decision of the latest pass.

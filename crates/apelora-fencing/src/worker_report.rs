@@ -2,6 +2,7 @@
 //!
 //! The reports show who would lead after a failure. They affect no decision. Fields may be added.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -19,14 +20,18 @@ pub const REPORT_LIFETIME: Duration = Duration::from_secs(35);
 pub struct WorkerReport {
     /// The host that the worker runs on.
     pub host: Host,
-    /// Whether the worker runs with `--dry-run`.
+    /// Whether the worker was in a dry run when it reported.
     pub dry_run: bool,
+    /// What the worker was started with; `None` if it is too old to follow `apelora enable` and `disable`.
+    pub own_mode: Option<crate::dry_run::OwnMode>,
     /// Whether the worker competes for the leader lease.
     pub competes: bool,
     /// Whether the worker gets the member lists that the guards ask for.
     pub reads_cluster: bool,
     /// The members for which the worker has an entry in its BMC map, and that entry's passwords.
     pub bmcs: Vec<MemberName>,
+    /// The [digest](crate::bmc_map::MapEntry::digest) of each entry of its BMC map; `None` from an older worker.
+    pub bmc_entries: Option<BTreeMap<MemberName, String>>,
     /// The host of the database server that the worker is connected to.
     pub database: Host,
     /// How many Galera servers have the data. It is 1 for any other database.

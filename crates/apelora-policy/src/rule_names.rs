@@ -29,6 +29,8 @@ pub const MEMBER_TRUST: &str = "apelora:member:trust";
 pub const MEMBER_END_BOOT: &str = "apelora:member:end_boot";
 /// Take the power lock of a member that shuts down.
 pub const MEMBER_SHUTDOWN_LOCK: &str = "apelora:member:shutdown_lock";
+pub const CLUSTER_ENABLE: &str = "apelora:cluster:enable";
+pub const CLUSTER_DISABLE: &str = "apelora:cluster:disable";
 pub const AUDIT_GET: &str = "apelora:audit:get";
 pub const SETTINGS_GET: &str = "apelora:settings:get";
 pub const TARGET_GET: &str = "apelora:target:get";

@@ -15,9 +15,10 @@ use crate::error::ApiError;
 /// The name of a policy rule.
 pub(crate) type RuleName = &'static str;
 
-/// The rules for overriding a safeguard of fencing. Each needs a person who has looked at the server, so no
-/// policy file can grant them to a machine account.
-const FOR_PEOPLE_ONLY: [RuleName; 3] = [MEMBER_CONFIRM_OFF, MEMBER_TRUST, MEMBER_END_BOOT];
+/// The rules for overriding a safeguard of fencing, and for the switch of protection. Each needs a person who has
+/// looked at the servers, so no policy file can grant them to a machine account.
+const FOR_PEOPLE_ONLY: [RuleName; 5] =
+    [MEMBER_CONFIRM_OFF, MEMBER_TRUST, MEMBER_END_BOOT, CLUSTER_ENABLE, CLUSTER_DISABLE];
 
 /// The policy rules that a request about a node needs.
 #[derive(Debug, Clone, Copy)]

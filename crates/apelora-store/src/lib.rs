@@ -13,6 +13,7 @@
 mod adopt;
 mod backfill;
 mod config;
+mod copy;
 mod deadline;
 mod deletion;
 mod engine;
@@ -40,6 +41,7 @@ mod windows;
 pub use adopt::{IronicDatabase, Removal};
 pub use backfill::{BackfillProgress, BackfillReport};
 pub use config::{DatabaseUrl, Engine, StoreConfig};
+pub use copy::{CopyError, CopyProgress, CopyReport};
 pub use deadline::with_deadline;
 pub use error::{ChangeError, Conflict, ConnectError, DatabaseMessage, Outage, StoreError, Unstorable};
 pub use leader::{

@@ -52,6 +52,9 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         let down: Names = on_planned.filter(waits).map(Placed::label).collect();
         sentences.extend((!down.is_empty()).then(|| format!("{down} {} down meanwhile.", down.is())));
     }
+    if has_code("bmc_maps_differ") {
+        sentences.push("The workers' BMC maps differ.".to_owned());
+    }
     if has_code("target_failing") {
         sentences.push("Messages do not reach a target.".to_owned());
     }

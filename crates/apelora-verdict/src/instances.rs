@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use apelora_api::{Activity, OpenEnum};
 use apelora_fencing::MemberName;
+use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::InstanceStatus;
@@ -57,8 +58,8 @@ pub(crate) fn has_activity(status: &InstanceStatus, activity: Activity) -> bool 
 /// The instance's name for people. It includes the project, unless that is `default`.
 pub(crate) fn label(status: &InstanceStatus) -> String {
     match status.project.as_str() {
-        "default" => status.name.clone(),
-        project => format!("{project}/{}", status.name),
+        "default" => quotable(&status.name),
+        project => quotable(&format!("{project}/{}", status.name)),
     }
 }
 

@@ -5,6 +5,7 @@
 //! the leader cannot know, such as who would lead next, and puts the result into words. `docs/status.md` lists
 //! the findings.
 
+mod bmc_maps;
 mod facts;
 mod failures;
 mod findings;
@@ -32,6 +33,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             let causes = protection::causes(facts, leading, &placed);
             findings.extend(failures::findings(facts, &placed));
             findings.extend(protection::findings(facts, leading, &causes));
+            findings.extend(bmc_maps::findings(facts, leading));
             findings.extend(notes::about_cluster(facts, leading, &placed));
             (Some(causes), None)
         }

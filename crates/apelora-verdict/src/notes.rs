@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use apelora_api::{Finding, Level};
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::status::Health;
 
 use crate::facts::{CurrentPass, Facts, Server};
@@ -42,8 +43,10 @@ pub(crate) fn about_messages(facts: &Facts<'_>) -> Option<Finding> {
         return Some(note.with_command("apelora notify add --help".to_owned()).into());
     }
     (!facts.failing_targets.is_empty()).then(|| {
-        let sentence =
-            format!("Messages do not arrive: {}.", facts.failing_targets.join("; ").trim_end_matches('.'));
+        let sentence = format!(
+            "Messages do not arrive: {}.",
+            quotable(facts.failing_targets.join("; ").trim_end_matches('.'))
+        );
         let draft = finding("target_failing", Level::AtRisk, sentence).needing_person();
         draft.with_command("apelora notify list".to_owned()).into()
     })

@@ -10,6 +10,7 @@ use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::MapCondition;
 use apelora_fencing::{MemberName, ReasonCode};
 
+use crate::bmc_maps::{ALIGN, ALIGN_COMMAND};
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::finding;
 use crate::instances::Placed;
@@ -29,7 +30,10 @@ pub(crate) enum Cause {
     Refused(ReasonCode),
     /// The leader does not know enough.
     Doubt(Doubt),
+    /// A worker runs with the flag `--dry-run`.
     DryRun,
+    /// A worker is in a dry run that `apelora enable` would end.
+    NotEnabled,
     /// No worker would be left.
     OnlyWorker,
     /// The workers that are left would have no database.
@@ -163,6 +167,7 @@ impl Cause {
             Self::Doubt(Doubt::OtherFailure) => "another server's failure is not dealt with yet",
             Self::Doubt(Doubt::MayBeSwapped) => "its BMC could be that of a server that does not answer",
             Self::DryRun => "a worker runs with --dry-run",
+            Self::NotEnabled => "Apelora is in a dry run",
             Self::OnlyWorker => "no other worker could lead",
             Self::Database => "it runs Apelora's database",
             Self::SuccessorLacksBmc(worker) => {
@@ -188,7 +193,7 @@ impl Cause {
             Self::LeaderChanges => "leader_changes",
             Self::Refused(reason) => reason.as_str(),
             Self::Doubt(doubt) => doubt.into(),
-            Self::DryRun => ReasonCode::DryRun.as_str(),
+            Self::DryRun | Self::NotEnabled => ReasonCode::DryRun.as_str(),
             Self::OnlyWorker => "only_worker",
             Self::Database => "only_database",
             Self::SuccessorLacksBmc(_) => "successor_lacks_bmc",
@@ -235,8 +240,12 @@ impl Cause {
                  the BMC map if it has left the cluster.",
                 Some("apelora bmc check".into()),
             ),
+            Self::NotEnabled => person(
+                "It switches nothing off and restarts nothing until an administrator enables protection.",
+                Some("apelora enable".into()),
+            ),
             Self::DryRun => person(
-                "Such a worker switches nothing off. When `apelora bmc check` passes, start every worker without \
+                "Such a worker switches nothing off, even after `apelora enable`. When `apelora bmc check` passes, start every worker without \
                  --dry-run.",
                 Some("apelora bmc check".into()),
             ),
@@ -268,10 +277,8 @@ impl Cause {
                 None,
             ),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(
-                format!(
-                    "Give {worker} the same BMC map and passwords as the leading worker, and try them there."
-                ),
-                Some(format!("apelora bmc check {member}")),
+                format!("Give {worker} the same BMC map and passwords as the leading worker. {ALIGN}"),
+                Some(ALIGN_COMMAND.to_owned()),
             ),
             Self::Stays(reason, _) => {
                 let advice = match reason {
@@ -304,11 +311,14 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
             None,
         ),
         R::NotMapped if map.condition == MapCondition::None => Remedy::Person(
-            "There is no BMC map. Write one, and name it in APELORA_BMC_MAP.".into(),
-            Some("apelora bmc map".into()),
+            "There is no BMC map. `apelora setup` makes one, and `apelora bmc add` fills it.".into(),
+            Some("apelora setup".into()),
         ),
         R::NotMapped => {
-            Remedy::Person("Add an entry to the BMC map, and try it on the worker's host.".into(), check())
+            Remedy::Person("Add its BMC on the worker's host.".into(), Some("apelora bmc add".into()))
+        }
+        R::SecretMissing => {
+            Remedy::Person("Store the password on the worker's host.".into(), Some("apelora bmc add".into()))
         }
         R::MappingInvalid => {
             let problem = map.problem.as_deref().unwrap_or("see its log").trim_end_matches('.');

@@ -44,12 +44,12 @@ pub(crate) fn obstacle(
         _ => !is_database_lost,
     };
     if !leader.hosts.contains(member) && has_database(leader) {
-        return leader.report.dry_run.then_some(Cause::DryRun);
+        return dry_run(leader.report);
     }
     let elsewhere =
         || workers.iter().filter(|worker| worker.report.competes && !worker.hosts.contains(member));
     let weakness = |report: &WorkerReport| match () {
-        () if report.dry_run => Some(Cause::DryRun),
+        () if report.dry_run => dry_run(report),
         () if !report.reads_cluster => Some(Cause::SuccessorLacksCluster(report.host.name.clone())),
         () if leader.report.bmcs.contains(member) && !report.bmcs.contains(member) => {
             Some(Cause::SuccessorLacksBmc(report.host.name.clone()))
@@ -61,6 +61,10 @@ pub(crate) fn obstacle(
         () if !elsewhere().any(has_database) => Some(Cause::Database),
         () => elsewhere().filter(|worker| has_database(worker)).find_map(|worker| weakness(worker.report)),
     }
+}
+
+fn dry_run(report: &WorkerReport) -> Option<Cause> {
+    report.dry_run.then(|| if report.is_dry_run(Some(true)) { Cause::DryRun } else { Cause::NotEnabled })
 }
 
 /// Returns the member that a host is, or those that run an instance of the host's name.

@@ -197,7 +197,7 @@ fn servers_that_the_map_lacks_are_counted_and_get_a_command() {
     cluster.assert(1, true, "1 of 4 servers is protected.");
     let status = cluster.verdict();
     assert_eq!(cluster.findings(), ["not_mapped s2,s3,s4"]);
-    assert_eq!(status.findings[0].command.as_deref(), Some("apelora bmc check s2"));
+    assert_eq!(status.findings[0].command.as_deref(), Some("apelora bmc add"));
     assert_eq!(status.servers[1].cause.as_deref(), Some("the BMC map does not name it"));
 }
 
@@ -254,6 +254,34 @@ fn the_worker_and_its_database_must_outlive_a_member() {
         cluster.member("s2").status.instances = vec![instance("tools", "s2")];
         assert_eq!(cluster.findings(), expected, "{:?}", cluster.workers);
     }
+}
+
+#[test]
+fn workers_whose_bmc_maps_differ_are_named() {
+    let mapped = |on, entries: &[(&str, &str)], passwords: &[&str]| WorkerReport {
+        bmc_entries: Some(
+            entries.iter().map(|&(member, digest)| (member.into(), digest.to_owned())).collect(),
+        ),
+        bmcs: passwords.iter().map(|&member| member.into()).collect(),
+        ..worker(on, "db", 1)
+    };
+    let entries = [("s1", "a"), ("s2", "b"), ("s3", "c"), ("s4", "d")];
+    let mut cluster = Cluster::new();
+    let (same, older) = (mapped("ops2", &entries, &NAMES), worker("ops3", "db", 1));
+    cluster.workers = vec![mapped("ops", &entries, &NAMES), same, older];
+    cluster.assert(0, false, "4 of 4 servers are protected. Nothing is needed from you.");
+
+    cluster.workers[1] = mapped("ops2", &[("s1", "a"), ("s2", "x"), ("s3", "c"), ("s5", "e")], &["s1", "s2"]);
+    cluster.assert(1, true, "4 of 4 servers are protected. The workers' BMC maps differ.");
+    assert_eq!(cluster.findings(), ["bmc_maps_differ s2,s3,s4,s5"]);
+    let found = cluster.verdict().findings.remove(0);
+    let differences = "ops and ops2 differ: they have different entries for s2; ops2 has no password for s3; ops2 has no \
+                       entry for s4; ops has no entry for s5.";
+    assert!(found.sentence.contains(differences), "{}", found.sentence);
+    assert_eq!(found.command.as_deref(), Some("apelora setup --join join.json"));
+
+    cluster.workers[1].competes = false;
+    assert!(cluster.findings().is_empty());
 }
 
 #[test]
@@ -419,6 +447,23 @@ fn notes_leave_the_cluster_protected_and_a_failing_target_does_not() {
     assert_eq!(cluster.verdict().findings[0].command.as_deref(), Some(offer));
     cluster.failing_targets.push("ntfy at ntfy.example.org: HTTP 403".to_owned());
     cluster.assert(1, true, "4 of 4 servers are protected. Messages do not reach a target.");
+}
+
+#[test]
+fn other_peoples_text_cannot_reverse_the_verdict_or_pose_as_a_command() {
+    let text = "a\u{202e}`apelora disable`\u{1b}[2J\n";
+    let mut cluster = Cluster { failing_targets: vec![text.to_owned()], ..Cluster::new() };
+    let down =
+        InstanceStatus { project: text.to_owned(), activity: Some("down".into()), ..instance("db", "s3") };
+    cluster.fail("s3", MemberState::NotProvenOff, true).status.instances.push(down);
+    let status = cluster.verdict();
+    assert!(status.headline.contains("a'apelora disable' [2J /db is down."), "{}", status.headline);
+    let sentences: String = status.findings.iter().map(|finding| finding.sentence.as_str()).collect();
+    assert!(sentences.contains("arrive: a'apelora disable' [2J"), "{sentences}");
+    assert!(
+        !sentences.contains("`apelora disable") && !sentences.contains(['\u{202e}', '\u{1b}']),
+        "{sentences}"
+    );
 }
 
 #[test]

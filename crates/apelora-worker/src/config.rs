@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::Limits;
+use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::limits::LimitError;
 use apelora_fencing::status::SettingStatus;
 use apelora_fencing::storage_lease::LeaseConfig;
@@ -49,6 +50,8 @@ pub struct WorkerConfig {
     pub take_over_locks: bool,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
+    /// Whether to do the same until somebody has used `apelora enable` or `disable` (`APELORA_DRY_RUN`).
+    pub dry_run_setting: bool,
     /// The settings in effect, to be shown in the status document. Secrets are listed by name only.
     pub effective_settings: Vec<SettingStatus>,
     /// Intervals that are not part of the fencing protocol.
@@ -154,6 +157,10 @@ impl ClusterAccess {
 }
 
 impl WorkerConfig {
+    pub(crate) const fn own_mode(&self) -> OwnMode {
+        OwnMode::new(self.dry_run, self.dry_run_setting)
+    }
+
     /// Returns the default configuration for a worker named `host`.
     #[must_use]
     pub fn new(host: impl Into<String>) -> Self {
@@ -172,6 +179,7 @@ impl WorkerConfig {
             sanlock_socket: apelora_sanlock::DEFAULT_SOCKET.into(),
             take_over_locks: false,
             dry_run: false,
+            dry_run_setting: false,
             effective_settings: Vec::new(),
             intervals: Intervals::default(),
         }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::{MapEntry, MapState};
 use apelora_fencing::cluster_view::{ClusterView, SecondView};
 use apelora_fencing::condition::{Condition, PowerLock, Situation};
+use apelora_fencing::dry_run::{SETTING, SWITCH_SOURCE};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::status::{
     CheckStatus, InProgress, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus, PowerStatus,
-    StatusDocument,
+    SettingStatus, StatusDocument, ValueSource,
 };
 use apelora_fencing::stored_rows::{RecordStatus, StoredState};
 use apelora_fencing::{BootTime, MemberName, OpenEnum, ReasonCode, Recovery, Supervisor, World};
@@ -128,7 +129,7 @@ impl StatusBuilder {
         let in_progress = supervisor.in_progress();
         StatusDocument {
             worker: config.host.clone(),
-            dry_run: config.dry_run,
+            dry_run: supervisor.is_dry_run(),
             pass: supervisor
                 .world()
                 .zip(supervisor.decided_at())
@@ -136,7 +137,7 @@ impl StatusBuilder {
             in_progress: in_progress.map(|(member, record)| InProgress { member: member.clone(), record }),
             map: self.map_status(),
             members,
-            settings: config.effective_settings.clone(),
+            settings: settings(config, input.stored.enabled),
             lease_problems: supervisor.lease_problems(),
         }
     }
@@ -160,13 +161,17 @@ impl StatusBuilder {
             age: supervisor.decided_at().map(|at| now.since(at)).unwrap_or_default(),
             heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(member)?.heartbeat?.age)),
             power_off,
-            last_failure: self.failures.get(member).copied(),
+            last_failure: self
+                .failures
+                .get(member)
+                .copied()
+                .filter(|it| *it != ReasonCode::DryRun || supervisor.is_dry_run()),
             retries: supervisor.retries(member),
             obstacle: obstacle.as_ref(),
             instances: &status.instances,
             check: status.check.as_ref(),
             lock: self.power_locks.get(member),
-            dry_run: input.config.dry_run,
+            dry_run: supervisor.is_dry_run(),
             now: input.wall_clock,
         };
         Some(situation.condition())
@@ -241,6 +246,20 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Returns the worker's settings, with the value of `dry_run` that is in force while the switch is `enabled`.
+fn settings(config: &WorkerConfig, enabled: Option<bool>) -> Vec<SettingStatus> {
+    let (mut settings, mode) = (config.effective_settings.clone(), config.own_mode());
+    if let Some(setting) = settings.iter_mut().find(|setting| setting.name == SETTING) {
+        setting.value = u8::from(mode.is_dry_run(enabled)).to_string();
+        if config.dry_run {
+            setting.source = OpenEnum::Known(ValueSource::Flag);
+        } else if mode.is_overridden(enabled) {
+            setting.source = SWITCH_SOURCE.into();
+        }
+    }
+    settings
+}
+
 /// Returns a string that changes whenever `status` changes in a way that operators should see at once.
 ///
 /// Fields that only measure elapsed time are left out.
@@ -252,7 +271,11 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
             let _ = write!(change_key, "{} {:?} {:?};", member.name, member.status, member.proof);
         }
     }
-    let _ = write!(change_key, "{:?};{:?};", status.in_progress, status.map);
+    let _ = write!(
+        change_key,
+        "{};{:?};{:?};{:?};",
+        status.dry_run, status.settings, status.in_progress, status.map
+    );
     for member in &status.members {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));

@@ -67,7 +67,7 @@ impl Recovery {
         let mut blocked: BTreeMap<&MemberName, (Clearance, usize)> = BTreeMap::new();
         for (key, restart) in self.restarts.iter().filter(|(_, restart)| !restart.row.step.is_final()) {
             let clearance = self.clearance((cx.now, cx.supervisor), restart);
-            if cx.supervisor.settings.dry_run
+            if cx.supervisor.is_dry_run()
                 || matches!(clearance, Clearance::Blocked(_) | Clearance::AwaitsBoot)
             {
                 blocked.entry(&key.member).or_insert((clearance, 0)).1 += 1;
@@ -88,7 +88,7 @@ impl Recovery {
                 continue;
             }
             let reason = match clearance {
-                _ if cx.supervisor.settings.dry_run => "this worker runs with --dry-run and changes nothing".to_owned(),
+                _ if cx.supervisor.is_dry_run() => "the worker is in a dry run and changes nothing".to_owned(),
                 Clearance::Blocked(obstacle) => obstacle.clause(member),
                 _ => "it is coming back; what was moved already starts once its uptime shows a boot after the move".to_owned(),
             };

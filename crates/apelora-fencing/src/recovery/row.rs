@@ -84,6 +84,13 @@ pub struct RecoveryRow {
 }
 
 impl RecoveryRow {
+    /// Whether the database takes this row while the switch is `enabled`.
+    ///
+    /// A move or a start is stored before it is requested, so none begins after `apelora disable`.
+    pub const fn may_be_stored(&self, enabled: Option<bool>) -> bool {
+        !matches!((self.step, enabled), (RestartStep::Moving | RestartStep::Starting, Some(false)))
+    }
+
     /// Creates the row of a restart that has no target yet.
     pub fn new(member: MemberName, incarnation: Incarnation, project: &str, instance: &str) -> Self {
         Self {

@@ -187,7 +187,8 @@ impl Recovery {
     fn progress_sentence(&self, at: (BootTime, &Supervisor), key: &RestartKey, restart: &Restart) -> String {
         let row = &restart.row;
         let target = row.target.as_ref().map_or("another member", MemberName::as_str);
-        let detail = row.detail.trim_end_matches('.');
+        // It may quote an error of Incus, with names that a user of Incus chose.
+        let detail = crate::foreign_text::quotable(row.detail.trim_end_matches('.'));
         let last_error = match row.attempts {
             _ if detail.is_empty() => String::new(),
             0 => format!(" Last error: {detail}."),

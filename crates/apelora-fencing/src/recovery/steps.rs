@@ -109,7 +109,7 @@ impl Recovery {
         needs_list
     }
 
-    /// Whether the instance cannot be running on any server that it was taken from.
+    /// Whether the instance cannot be running on any server that it was taken from. False in a dry run.
     ///
     /// Also requests the probes and uptimes that decide this.
     fn check_old_servers(&mut self, cx: &mut RecoveryContext<'_>, key: &RestartKey) -> bool {
@@ -118,7 +118,7 @@ impl Recovery {
         let earlier: Vec<_> =
             self.earlier_servers(at, key).map(|(member, state)| (member.clone(), state)).collect();
         let Some(restart) = self.restarts.get_mut(key) else { return false };
-        if matches!(own, Clearance::Blocked(_) | Clearance::AwaitsBoot) {
+        if matches!(own, Clearance::Blocked(_) | Clearance::AwaitsBoot) || cx.supervisor.is_dry_run() {
             // All restarts of the member wait, so this one keeps its place in the order.
             restart.trouble_since = None;
         }
@@ -139,6 +139,9 @@ impl Recovery {
             };
             restart.note_trouble(cx.now, &reason);
             restart.report_problem(cx, &reason);
+        }
+        if cx.supervisor.is_dry_run() {
+            return false;
         }
         let mut is_clear = true;
         for (member, state) in
@@ -250,7 +253,8 @@ impl Recovery {
                 return false;
             }
             _ if !restart.is_stored() => {
-                if !may_save || !cx.has_reached(restart.save_from) {
+                let is_allowed = restart.row.may_be_stored(Some(!cx.supervisor.is_dry_run()));
+                if !may_save || !is_allowed || !cx.has_reached(restart.save_from) {
                     return false;
                 }
                 (Pending::Save(Box::new(restart.row.clone())), RecoveryEffect::Save(restart.row.clone()))

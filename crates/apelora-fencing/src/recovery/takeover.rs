@@ -80,7 +80,7 @@ impl Takeover {
 
     /// Returns the next lease to declare dead, if the member's proof and all its leases allow that.
     fn due(&self, cx: &RecoveryContext<'_>, member: &MemberName, server: &OldServer) -> Option<LockTakeover> {
-        let proof = server.uncontradicted_power_off()?;
+        let proof = server.uncontradicted_power_off().filter(|_| !cx.supervisor.is_dry_run())?;
         let (supervisor, incarnation) = (cx.supervisor, proof.row.incarnation);
         let recorded = supervisor.latest.as_ref()?.stored.own_leases(member);
         let leases = supervisor.lease_watch.abandoned_leases(

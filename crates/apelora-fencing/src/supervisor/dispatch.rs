@@ -234,14 +234,8 @@ impl Supervisor {
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
         self.sessions.close(&mut cx, &target.member);
         self.tracker.member_mut(&target.member).watch = None;
-        self.power_off = Some(PowerOff::new(
-            intent.record,
-            target,
-            intent.incarnation,
-            self.settings.dry_run,
-            was_off,
-            now,
-        ));
+        self.power_off =
+            Some(PowerOff::new(intent.record, target, intent.incarnation, self.is_dry_run(), was_off, now));
     }
 
     /// Requests an early renewal of the leader lease if the lease might expire before the power-off permit

@@ -177,6 +177,12 @@ impl Supervisor {
         effects: &mut Vec<Effect>,
     ) {
         self.remember_locks(now, &stored);
+        if !self.is_dry_run_with(stored.enabled) {
+            // The pause only kept a dry run from repeating its audit row.
+            for tracked in self.tracker.members.values_mut() {
+                tracked.bmc_pause.take_if(|(reason, _)| *reason == ReasonCode::DryRun);
+            }
+        }
         self.withdraw_proofs_of_running_servers(&mut stored);
         if let Ok(view) = &pass.view {
             self.detect_boots(&pass, view, &mut stored);

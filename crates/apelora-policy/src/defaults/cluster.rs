@@ -53,6 +53,20 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
         &[("POST", "/apelora/v1/members/{member}/shutdown-lock")],
     )
     .with_deprecated(DEPRECATED_ADMIN),
+    rule(
+        rule_names::CLUSTER_ENABLE,
+        SYSTEM_ADMIN,
+        "Enable protection. Failed members are then switched off, and their instances restarted.",
+        &[("POST", "/apelora/v1/enable")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
+    rule(
+        rule_names::CLUSTER_DISABLE,
+        SYSTEM_ADMIN,
+        "Disable protection. No member is then switched off, and no instance restarted.",
+        &[("POST", "/apelora/v1/disable")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
     rule(rule_names::AUDIT_GET, SYSTEM_READER, "Read the audit trail.", &[("GET", "/apelora/v1/audit")])
         .with_deprecated(DEPRECATED_READER),
     rule(

@@ -96,6 +96,8 @@ fn contract_default_rules() {
             "apelora:member:trust",
             "apelora:member:end_boot",
             "apelora:member:shutdown_lock",
+            "apelora:cluster:enable",
+            "apelora:cluster:disable",
             "apelora:audit:get",
             "apelora:settings:get",
             "apelora:target:get",
@@ -111,7 +113,7 @@ fn nothing_of_the_cluster_is_for_a_project() {
     let cluster: Vec<_> = defaults::all()
         .filter(|rule| rule.name.starts_with("apelora:") && !rule.name.starts_with("apelora:maintenance:"))
         .collect();
-    assert_eq!(cluster.len(), 11);
+    assert_eq!(cluster.len(), 13);
     for rule in cluster {
         assert!(!rule.check.contains("project_id"), "{}", rule.name);
         for part in rule.check.split(" or ") {

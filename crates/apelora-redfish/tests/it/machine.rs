@@ -85,6 +85,7 @@ pub(crate) async fn fence(entry: &Value, dial: Arc<dyn Dial>, password: &str, li
         failure_domain_rule: false,
         allow_lab: false,
         dry_run: false,
+        dry_run_setting: false,
         leases: apelora_fencing::storage_lease::LeaseConfig::default(),
     };
     let (events, mut incoming) = mpsc::unbounded_channel();

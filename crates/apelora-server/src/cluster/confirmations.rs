@@ -200,12 +200,12 @@ pub(super) async fn trust(call: AllowedRequest, Path(name): Path<String>) -> Res
 }
 
 /// Returns the caller's authority, which is `system` or none. Unlike nodes, members have no owner or lessee.
-fn authority(call: &AllowedRequest) -> Authority {
+pub(super) fn authority(call: &AllowedRequest) -> Authority {
     authorise::authority(&call.caller, &NodeFacts::default())
 }
 
 /// Parses the body, which must be a JSON object with only the fields in `allowed`.
-fn parse_body(call: &AllowedRequest, allowed: &[&str]) -> Result<Map<String, Value>, ApiError> {
+pub(super) fn parse_body(call: &AllowedRequest, allowed: &[&str]) -> Result<Map<String, Value>, ApiError> {
     let members = call.request.strict_object()?;
     match members.keys().find(|name| !allowed.contains(&name.as_str())) {
         Some(unknown) => Err(ApiError::bad_request(format!(
@@ -248,7 +248,7 @@ fn parse_incarnation(body: &Map<String, Value>) -> Result<Incarnation, ApiError>
 }
 
 /// Reads and validates the `reason` field of the request body.
-fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError> {
+pub(super) fn parse_reason(body: &Map<String, Value>) -> Result<String, ApiError> {
     let text = string_field(body, "reason")?.trim();
     // A reason needs at least one letter or digit.
     if !text.chars().any(char::is_alphanumeric) {
@@ -276,17 +276,24 @@ fn conflict_error(member: &MemberName, incarnation: Incarnation, code: ReasonCod
 }
 
 fn database_error(failure: &OperatorWriteError, member: &MemberName) -> ApiError {
+    write_error(failure, Some(member))
+}
+
+/// Converts the failure of an operator's write. `member` is `None` if the write is about the whole cluster.
+pub(super) fn write_error(failure: &OperatorWriteError, member: Option<&MemberName>) -> ApiError {
     match failure {
         OperatorWriteError::Unavailable(cause) => {
             error!(?cause, "the database is not available");
             ApiError::unavailable(failure.to_string(), RETRY_AFTER)
         }
         OperatorWriteError::Unknown(cause) => {
-            error!(?cause, member = ?member.as_str(), "the database did not answer the commit of a confirmation");
+            let name = member.map(MemberName::as_str).unwrap_or_default();
+            error!(?cause, member = ?name, "the database did not answer the commit of a confirmation");
+            let subject = member.map_or("the status".to_owned(), |member| format!("member {member}"));
             ApiError::resource(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!(
-                    "The database did not confirm the change. It was made completely or not at all: look at member {member} \
+                    "The database did not confirm the change. It was made completely or not at all: look at {subject} \
                      before you retry"
                 ),
             )

@@ -20,6 +20,7 @@ mod routes;
 mod settings;
 mod snapshot;
 mod status;
+mod switch;
 mod targets;
 
 pub(crate) use metrics::ClusterGauges;

@@ -14,7 +14,8 @@ use utoipa_axum::routes;
 
 use super::extractors::RouteAccess;
 use super::{
-    audit, confirmations, fence_records, gate, maintenance, members, past_states, settings, status, targets,
+    audit, confirmations, fence_records, gate, maintenance, members, past_states, settings, status, switch,
+    targets,
 };
 use crate::app::App;
 use crate::auth::Caller;
@@ -39,6 +40,8 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
         .add(authorise::MEMBER_GET, routes!(fence_records::list))
         .add(authorise::MEMBER_GET, routes!(fence_records::show))
         .add(authorise::MEMBER_GET, routes!(fence_records::world))
+        .add(authorise::CLUSTER_ENABLE, routes!(switch::enable))
+        .add(authorise::CLUSTER_DISABLE, routes!(switch::disable))
         .add(authorise::AUDIT_GET, routes!(audit::list))
         .add(authorise::SETTINGS_GET, routes!(settings::show))
         .add(authorise::TARGET_GET, routes!(targets::list))

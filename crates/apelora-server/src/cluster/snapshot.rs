@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use apelora_api::{Leader, LeaderState, OpenEnum};
 use apelora_fencing::cluster_view::ListedStatus;
+use apelora_fencing::dry_run;
 use apelora_fencing::ids::{HolderId, MemberName};
-use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument};
+use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource};
 use apelora_fencing::time::format_duration;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_store::{
@@ -64,7 +65,11 @@ impl App {
         let open = store.fence_records(&open).await.map_err(store_error)?.pop();
         let stored = store.stored_members().await.map_err(store_error)?;
         let nodes = store.member_nodes().await.map_err(store_error)?;
-        let workers = store.worker_reports().await.map_err(store_error)?;
+        let mut workers = store.worker_reports().await.map_err(store_error)?;
+        for (_, report) in &mut workers {
+            // A worker reports less often than it acts on the switch.
+            report.dry_run = report.is_dry_run(lease.enabled);
+        }
         let targets = store.targets().await.map_err(store_error)?;
         let has_end =
             nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
@@ -297,7 +302,12 @@ impl ClusterSnapshot {
             ),
         };
         if report.dry_run {
-            sentence.push_str(" It runs with --dry-run and switches nothing off.");
+            // A worker that lacks the setting has only the flag.
+            let setting = report.settings.iter().find(|setting| setting.name == dry_run::SETTING);
+            sentence.push_str(match setting.is_none_or(|setting| setting.source == ValueSource::Flag) {
+                true => " It runs with --dry-run and switches nothing off.",
+                false => " It is in a dry run and switches nothing off, until `apelora enable`.",
+            });
         }
         if let Some(problem) = self.pass().and_then(|pass| pass.problem.as_ref()) {
             sentence.push_str(" The members could not be read: ");
@@ -344,6 +354,7 @@ mod tests {
             host: "w1".to_owned(),
             epoch: Epoch(3),
             expires_in: has_leader.then_some(Duration::from_secs(20)),
+            enabled: None,
         };
         let row = StatusRow { age, holder: HOLDER, epoch: Epoch(report_epoch), document: text.to_string() };
         ClusterSnapshot::new(Vec::new(), None, lease, Some(row))

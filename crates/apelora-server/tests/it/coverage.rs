@@ -37,6 +37,8 @@ fn test_call(cloud: &Cloud, method: &str, operation: &str) -> TestCall {
             changes(body, &["cluster.member.confirmed_off", "cluster.member.fenced"])
         }
         "EndMemberBoot" => changes(json!({"reason": "r"}), &["cluster.member.boot_ended"]),
+        "EnableProtection" => changes(json!({}), &["cluster.enabled"]),
+        "DisableProtection" => changes(json!({}), &["cluster.disabled"]),
         "TakeShutdownLock" => changes(json!({}), &["cluster.member.shutdown_began"]),
         "TrustMember" => changes(json!({"reason": "r"}), &["cluster.bmc.trusted"]),
         "AddTarget" => changes(new_target(cloud), &["notify.target.added"]),

@@ -35,6 +35,7 @@ mod rbac;
 mod roles;
 mod scenarios;
 mod scopes;
+mod switch;
 mod tls;
 mod tokens;
 mod trail;

@@ -59,6 +59,8 @@ fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Acces
         get("audit", "apelora:audit:get"),
         get("audit?format=csv", "apelora:audit:get"),
         get("settings", "apelora:settings:get"),
+        ("POST", "/apelora/v1/disable".to_owned(), json!({}), "apelora:cluster:disable", Access::Confirm),
+        ("POST", "/apelora/v1/enable".to_owned(), json!({}), "apelora:cluster:enable", Access::Confirm),
         (
             "POST",
             "/apelora/v1/members/s2/confirm-off".to_owned(),

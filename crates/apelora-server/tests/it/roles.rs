@@ -140,6 +140,20 @@ async fn no_policy_lets_a_machine_account_override_a_safeguard() {
 }
 
 #[tokio::test]
+async fn only_administrators_who_are_people_may_enable_and_disable() {
+    let site = Site::start("", |_| {}).await;
+    let open = Site::start("apelora:cluster:enable: '@'\napelora:cluster:disable: '@'\n", |_| {}).await;
+    for path in ["/apelora/v1/disable", "/apelora/v1/enable"] {
+        for (user, status) in [("reader", 403), ("operator", 403), ("bot", 403), ("administrator", 200)] {
+            site.call(user, "POST", path, &json!({})).await.expect(status);
+        }
+        open.call("operator", "POST", path, &json!({})).await.expect(200);
+        let fault = open.call("bot", "POST", path, &json!({})).await.expect(403).fault();
+        assert!(fault.contains("machine_accounts"), "{fault}");
+    }
+}
+
+#[tokio::test]
 async fn a_policy_file_applies_to_every_account() {
     let policy = "apelora:member:confirm_off: '!'\napelora:member:end_boot: role:operator\n";
     let site = Site::start(policy, |_| {}).await;

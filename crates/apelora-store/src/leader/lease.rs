@@ -122,11 +122,11 @@ pub(super) async fn read(conn: &mut Conn, clock_offset: i64) -> Result<LeaseStat
     let engine = conn.engine();
     let select = Query::select()
         .expr(engine.now(clock_offset))
-        .columns(["holder", "host", "epoch", "expires_at"])
+        .columns(["holder", "host", "epoch", "expires_at", "enabled"])
         .from(LEASE)
         .and_where(Expr::col("name").eq(LEASE_NAME))
         .take();
-    let kinds = [CellKind::Int, CellKind::Text, CellKind::Text, CellKind::Int, CellKind::Int];
+    let kinds = [CellKind::Int, CellKind::Text, CellKind::Text, CellKind::Int, CellKind::Int, CellKind::Bool];
     let mut rows = conn.fetch_rows(LEASE, &select, &kinds).await?;
     let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
     let now = DbTime(row.int()?);
@@ -134,11 +134,12 @@ pub(super) async fn read(conn: &mut Conn, clock_offset: i64) -> Result<LeaseStat
     let host = row.text()?;
     let epoch = Epoch(u64::try_from(row.int()?).unwrap_or(0));
     let remaining = DbTime(row.int()?).since(now);
+    let enabled = row.opt_bool();
     let holder = holder
         .map(|text| {
             Uuid::parse_str(&text).map_err(|e| DbError::corrupt(format!("{LEASE}: holder '{text}': {e}")))
         })
         .transpose()?;
     let expires_in = (!remaining.is_zero()).then_some(remaining);
-    Ok(LeaseState { holder: holder.map(HolderId), host, epoch, expires_in })
+    Ok(LeaseState { holder: holder.map(HolderId), host, epoch, expires_in, enabled })
 }

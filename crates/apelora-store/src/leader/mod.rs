@@ -34,6 +34,7 @@ mod row_types;
 mod run_under_lease;
 mod shutdown_lock;
 mod status_tables;
+mod switch;
 mod transaction;
 mod workers;
 mod write_steps;

@@ -41,6 +41,7 @@ impl Store {
                 model.records = sent.iter().chain(unsent).map(StoredRecord::to_model).collect();
                 model.history_gap_at = status_tables::history_gap(&mut conn).await?.map(DbTime::as_duration);
                 model.cluster = lease::cluster(&mut conn).await?;
+                model.enabled = lease::read(&mut conn, self.clock_offset()).await?.enabled;
                 Ok(model.read(now.as_duration()))
             };
             let result = read.await;

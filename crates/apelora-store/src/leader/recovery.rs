@@ -1,8 +1,9 @@
 //! Stores instance restarts (`apelora_recovery`).
 
+use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
-use apelora_fencing::write::RecordOutcome;
+use apelora_fencing::write::{CommitError, RecordOutcome};
 use sea_query::{Cond, Expr, ExprTrait, OnConflict, Order, Query, SelectStatement};
 use serde_json::json;
 use uuid::Uuid;
@@ -106,6 +107,9 @@ impl LeaderWrite for StoreRecovery<'_> {
 
     async fn run(&self, tx: &mut LeaderTx<'_>, ids: &mut IdGenerator) -> Result<(), LeaderAbort> {
         let Self { row, identity } = self;
+        if !row.may_be_stored(tx.enabled()) {
+            return Err(LeaderAbort::Refused(CommitError::Refused(ReasonCode::DryRun)));
+        }
         let before = store(tx, row).await?;
         let at = tx.now().utc_seconds();
         if row.step.is_final() && !before.is_some_and(RestartStep::is_final) {

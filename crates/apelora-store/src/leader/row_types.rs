@@ -27,6 +27,8 @@ pub struct LeaseState {
     pub epoch: Epoch,
     /// The remaining time; `None` if the lease has expired.
     pub expires_in: Option<Duration>,
+    /// The switch that `apelora enable` and `disable` set; `None` if nobody has used them.
+    pub enabled: Option<bool>,
 }
 
 /// The last published status document.

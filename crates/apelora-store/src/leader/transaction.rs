@@ -124,12 +124,22 @@ impl<'a> FencingTx<'a> {
 pub(super) struct LeaderTx<'a> {
     tx: FencingTx<'a>,
     expires_at: DbTime,
+    enabled: Option<bool>,
 }
 
 impl<'a> LeaderTx<'a> {
     /// Wraps a transaction that has already locked the row of the leader lease.
     pub(super) fn new(conn: &'a mut Conn, lease: LockedLease) -> Self {
-        Self { tx: FencingTx::without_lease(conn, lease.now), expires_at: lease.expires_at }
+        Self {
+            tx: FencingTx::without_lease(conn, lease.now),
+            expires_at: lease.expires_at,
+            enabled: lease.enabled,
+        }
+    }
+
+    /// The switch, which nobody can change while the leader lease's row is locked.
+    pub(super) fn enabled(&self) -> Option<bool> {
+        self.enabled
     }
 
     /// When the leader lease expires, as read from its locked row.
@@ -157,6 +167,7 @@ impl DerefMut for LeaderTx<'_> {
 pub(super) struct LockedLease {
     now: DbTime,
     expires_at: DbTime,
+    enabled: Option<bool>,
 }
 
 /// Locks the leader lease by writing to its row. Returns `None` if the lease is lost.
@@ -187,13 +198,14 @@ pub(super) async fn lock_lease(
     }
     let select = Query::select()
         .expr(engine.now(clock_offset))
-        .column("expires_at")
+        .columns(["expires_at", "enabled"])
         .from(LEASE)
         .and_where(Expr::col("name").eq(LEASE_NAME))
         .take();
-    let mut rows = conn.fetch_rows(LEASE, &select, &[CellKind::Int, CellKind::Int]).await?;
+    let mut rows = conn.fetch_rows(LEASE, &select, &[CellKind::Int, CellKind::Int, CellKind::Bool]).await?;
     let mut row = rows.next().ok_or_else(|| DbError::corrupt(format!("{LEASE} has no row")))?;
-    let lease = LockedLease { now: DbTime(row.int()?), expires_at: DbTime(row.int()?) };
+    let lease =
+        LockedLease { now: DbTime(row.int()?), expires_at: DbTime(row.int()?), enabled: row.opt_bool() };
     Ok((lease.expires_at > lease.now).then_some(lease))
 }
 

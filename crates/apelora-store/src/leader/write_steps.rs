@@ -95,6 +95,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         let (epoch, holder) = identity.author();
         model.lease =
             LeaderLeaseRow { holder: Some(holder), epoch, expires_at: tx.expires_at().as_duration() };
+        model.enabled = tx.enabled();
         Self {
             tx,
             ids,

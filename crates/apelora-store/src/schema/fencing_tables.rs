@@ -120,6 +120,12 @@ pub(super) fn add_kept_node(engine: Engine) -> String {
     add_column(engine, "apelora_member", &ColumnDef::nullable("kept_node_uuid", Varchar(36)))
 }
 
+/// Returns the statement of migration 14. The switch is in the leader lease's row, which each write of the leader
+/// locks. It is null until somebody sets it.
+pub(super) fn add_switch(engine: Engine) -> String {
+    add_column(engine, "apelora_leader_lease", &ColumnDef::nullable("enabled", Bool))
+}
+
 /// One row for each running worker, whether or not it leads.
 pub(super) fn worker() -> TableDef {
     let columns = vec![

@@ -132,6 +132,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         usable_from: 12,
         statements: |engine| [compatibility::add_columns(engine), former_nodes::carry_over(engine)].concat(),
     },
+    Migration {
+        version: 14,
+        name: "the switch that enables and disables protection",
+        usable_from: 13,
+        statements: |engine| vec![fencing_tables::add_switch(engine)],
+    },
 ];
 
 /// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.
@@ -222,6 +228,7 @@ mod tests {
             "fb874081be13",
             "9a786b77b82b",
             "cf62ce3cf78b",
+            "33b891660197",
         ];
         let present: Vec<_> =
             MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();

@@ -12,12 +12,12 @@ mod migrations;
 mod table_sql;
 mod upgrade;
 
-pub(crate) use compatibility::status;
+pub(crate) use compatibility::{UNFINISHED_COPY, status};
 pub(crate) use core_tables::MAINTENANCE_INDEX;
 pub(crate) use emptied_file::warn_if_emptied;
 pub(crate) use fencing_tables::LEASE_NAME;
 pub(crate) use migrations::REPAIRS_SINCE;
-pub(crate) use upgrade::{check_server, own_tables, upgrade};
+pub(crate) use upgrade::{check_server, own_tables, seeded_tables, upgrade};
 
 pub(crate) use ironic_database::{
     AdoptedTables, adopted_tables, check_tables, columns, has_ironics_entry_table, ironic_url,

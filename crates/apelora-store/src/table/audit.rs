@@ -18,6 +18,8 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "cluster.bmc.checked",
     "cluster.bmc.distrusted",
     "cluster.bmc.trusted",
+    "cluster.disabled",
+    "cluster.enabled",
     "cluster.member.boot_ended",
     "cluster.member.confirmed_off",
     "cluster.member.fenced",

@@ -27,6 +27,9 @@ pub(crate) const TARGET: &str = "target";
 /// Kind of feed row: the database was restored from a backup. The row's subject is empty.
 pub(crate) const RESTORE: &str = "restore";
 
+/// Kind of feed row: protection was enabled or disabled. The row's subject is empty.
+pub(crate) const SWITCH: &str = "switch";
+
 /// Inserts a row into the change feed.
 pub(crate) async fn insert(
     conn: &mut Conn,

@@ -9,6 +9,7 @@ mod basics;
 mod beside_ironic;
 mod commit;
 mod concurrency;
+mod copy;
 mod foreign_rows;
 mod ironic_releases;
 mod lab;

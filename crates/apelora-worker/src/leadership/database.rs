@@ -51,6 +51,8 @@ pub(crate) trait DatabaseReader: Send + Sync {
         &'a self,
         members: &'a BTreeSet<MemberName>,
     ) -> ReadFuture<'a, BTreeSet<MemberName>>;
+    /// Reads the switch that `apelora enable` and `disable` set.
+    fn enabled(&self) -> ReadFuture<'_, Option<bool>>;
     /// Asks the database server where it runs.
     fn site(&self) -> ReadFuture<'_, DatabaseSite>;
     /// Replaces the worker's report about itself. `None` deletes it.
@@ -162,6 +164,10 @@ impl DatabaseReader for StoreDatabase {
         members: &'a BTreeSet<MemberName>,
     ) -> ReadFuture<'a, BTreeSet<MemberName>> {
         async move { self.store.members_in_maintenance(members).await.map_err(|e| e.to_string()) }.boxed()
+    }
+
+    fn enabled(&self) -> ReadFuture<'_, Option<bool>> {
+        async move { self.store.lease().await.map(|lease| lease.enabled).map_err(|e| e.to_string()) }.boxed()
     }
 
     fn site(&self) -> ReadFuture<'_, DatabaseSite> {

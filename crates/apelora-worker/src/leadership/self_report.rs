@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::worker_report::{Host, REPORT_INTERVAL, WorkerReport};
 use apelora_fencing::{HolderId, MemberName};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::debug;
+use tracing::{debug, info, warn};
 
 use super::cluster::{is_own_address, read_cluster};
 use super::context::WorkerContext;
@@ -41,14 +42,20 @@ pub(super) async fn run(
     let reports = async {
         // This also deletes the old rows of workers that were killed.
         let _ = timed_read(DATABASE_TIMEOUT, context.database.report(holder, None)).await;
+        let mut enabled = None;
         loop {
             tokio::select! {
                 Ok(()) = state.changed() => {}
                 () = sleep(REPORT_INTERVAL) => {}
             }
             let state = state.borrow_and_update().clone();
+            if let Ok(read) = timed_read(DATABASE_TIMEOUT, context.database.enabled()).await
+                && std::mem::replace(&mut enabled, read) != read
+            {
+                log_switch(context.config.own_mode(), enabled);
+            }
             // The election and the passes already tell operators that the database is away.
-            if let Err(problem) = report(&context, holder, state).await {
+            if let Err(problem) = report(&context, holder, state, enabled).await {
                 debug!(problem, "the worker's report about itself was not stored");
             }
         }
@@ -61,16 +68,42 @@ pub(super) async fn run(
     let _ = timed_read(DELETE_TIMEOUT, context.database.report(holder, None)).await;
 }
 
-async fn report(context: &WorkerContext, holder: HolderId, state: ElectionState) -> Result<(), String> {
+/// Says what a new value of the switch means for this worker.
+fn log_switch(mode: OwnMode, enabled: Option<bool>) {
+    match (enabled, mode) {
+        (Some(true), OwnMode::Act) => info!("protection is enabled"),
+        (Some(true), OwnMode::DryRun) => {
+            info!("protection is enabled: `apelora enable` overrides this worker's setting dry_run = 1");
+        }
+        (Some(true), OwnMode::NeverAct) => {
+            warn!("protection is enabled, but this worker runs with --dry-run and never acts");
+        }
+        (Some(false), OwnMode::Act) => warn!(
+            "protection is disabled: `apelora disable` overrides this worker's setting dry_run = 0, until `apelora enable`"
+        ),
+        (Some(false), _) => warn!("protection is disabled until `apelora enable`"),
+        (None, _) => {
+            warn!("the database has lost `apelora enable` and `disable`: the setting dry_run counts again");
+        }
+    }
+}
+
+async fn report(
+    context: &WorkerContext,
+    holder: HolderId,
+    state: ElectionState,
+    enabled: Option<bool>,
+) -> Result<(), String> {
     let config = &context.config;
     let reads_cluster = state.is_leading || reads_cluster(context).await;
-    let bmcs = match context.bmc_map.load().await.state {
-        MapState::Valid(map) => {
-            let usable = map.iter().filter(|(_, entry)| context.bmcs.has_access(entry));
-            usable.map(|(member, _)| member.clone()).collect()
-        }
+    let map = context.bmc_map.load().await.state;
+    let entries: Vec<_> = match &map {
+        MapState::Valid(map) => map.iter().collect(),
         MapState::Absent | MapState::Invalid => Vec::new(),
     };
+    let usable = entries.iter().filter(|(_, entry)| context.bmcs.has_access(entry));
+    let bmcs = usable.map(|&(member, _)| member.clone()).collect();
+    let bmc_entries = Some(entries.iter().map(|&(member, entry)| (member.clone(), entry.digest())).collect());
     let host = Host { name: config.host.clone(), member: state.own_host };
     let site = timed_read(DATABASE_TIMEOUT, context.database.site()).await?;
     let is_local =
@@ -83,10 +116,12 @@ async fn report(context: &WorkerContext, holder: HolderId, state: ElectionState)
     };
     let report = WorkerReport {
         host,
-        dry_run: config.dry_run,
+        dry_run: config.own_mode().is_dry_run(enabled),
+        own_mode: Some(config.own_mode()),
         competes: state.competes,
         reads_cluster,
         bmcs,
+        bmc_entries,
         database,
         database_copies: site.copies,
         is_database_attested: config.database_runs_on.is_some(),

@@ -1,4 +1,4 @@
-//! Options of `status` and `instance`.
+//! Options of `status`, `enable`, `disable` and `instance`.
 
 use clap::{Args, Subcommand};
 
@@ -10,6 +10,16 @@ pub(crate) struct StatusArgs {
     /// Keep running, and print the verdict again whenever it changes
     #[arg(long)]
     pub(crate) watch: bool,
+    #[command(flatten)]
+    pub(crate) common: ClientArgs,
+}
+
+/// Options of `enable` and `disable`.
+#[derive(Debug, Args)]
+pub(crate) struct SwitchArgs {
+    /// Why. It is written to the audit trail
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub(crate) reason: Option<String>,
     #[command(flatten)]
     pub(crate) common: ClientArgs,
 }

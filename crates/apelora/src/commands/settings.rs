@@ -1,6 +1,7 @@
 //! `apelora settings show`: prints the effective settings.
 
 use apelora_client::api::{Setting, Settings};
+use apelora_fencing::dry_run::SWITCH_SOURCE;
 
 use super::api_client;
 use crate::cli::SettingsCommand;
@@ -8,7 +9,7 @@ use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{print, terminal_width};
 use crate::printable::printable;
-use crate::table::{Fit, Table};
+use crate::table::{Fit, Table, render_fields};
 
 pub(super) fn run(command: SettingsCommand, environment: EnvVars) -> Result<(), CommandError> {
     let SettingsCommand::Show(common) = command;
@@ -21,6 +22,10 @@ fn render(settings: &Settings) -> String {
     let mut text = format!("{}\n\nServer\n{}", printable(&settings.leader.sentence), table(&settings.server));
     if !settings.worker.is_empty() {
         text.push_str(&format!("\n\nWorker\n{}", table(&settings.worker)));
+    }
+    if let Some(setting) = settings.worker.iter().find(|setting| setting.source.as_str() == SWITCH_SOURCE) {
+        let (verb, own) = if setting.value == "0" { ("enable", 1) } else { ("disable", 0) };
+        text.push_str(&format!("\n`apelora {verb}` overrides this worker's own setting dry_run = {own}."));
     }
     if let Some(map) = &settings.map {
         text.push_str(&format!("\n\nBMC map: {}", printable(&map.condition.to_string())));
@@ -35,7 +40,18 @@ fn render(settings: &Settings) -> String {
             .column("Target", Fit::Truncate, |entry| &entry.target)
             .optional("UUID", Fit::Full, |entry| entry.uuid.as_ref())
             .column("Secrets", Fit::Truncate, |entry| entry.secrets.join(", "));
-        text.push_str(&format!("\n{}", table.render(terminal_width())));
+        let narrow = || {
+            let entries = settings.map_entries.iter().map(|entry| {
+                let uuid = entry.uuid.as_ref().map(|uuid| format!(", UUID {uuid}")).unwrap_or_default();
+                let secrets = entry.secrets.join(", ");
+                (
+                    entry.member.as_str(),
+                    format!("{} at {}{uuid}, secrets {secrets}", entry.provider, entry.target),
+                )
+            });
+            render_fields(entries, terminal_width())
+        };
+        text.push_str(&format!("\n{}", table.render_if_it_fits(terminal_width()).unwrap_or_else(narrow)));
     }
     text
 }
@@ -43,7 +59,7 @@ fn render(settings: &Settings) -> String {
 fn table(settings: &[Setting]) -> String {
     Table::new(settings)
         .column("Setting", Fit::Full, |setting| &setting.name)
-        .column("Value", Fit::Truncate, |setting| &setting.value)
+        .column("Value", Fit::Wrap, |setting| &setting.value)
         .column("Source", Fit::Full, |setting| &setting.source)
         .render(terminal_width())
 }

@@ -87,7 +87,7 @@ async fn watch(client: &Client, format: Format) -> Result<Level, CommandError> {
     }
 }
 
-fn render(status: &Status, max_width: Option<usize>) -> String {
+pub(super) fn render(status: &Status, max_width: Option<usize>) -> String {
     let mut parts = vec![hanging_indent("", &status.headline, max_width)];
     if !status.servers.is_empty() {
         parts.push(server_table(&status.servers, max_width));

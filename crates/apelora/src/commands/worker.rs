@@ -7,7 +7,7 @@ use apelora_fencing::bmc_map::{MapState, SecretName};
 use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_store::{Engine, Store, StoreConfig};
 use apelora_worker::bmc_map::MapFile;
-use apelora_worker::secret::{EnvironmentSecrets, SecretSource};
+use apelora_worker::secret::{EnvironmentSecrets, Passwords, SecretSource};
 use apelora_worker::storage_leases::load_hosts;
 use apelora_worker::{Dependencies, Notice, ProviderSettings, Worker, WorkerConfig, WorkerError};
 use tokio::sync::mpsc::UnboundedSender;
@@ -28,13 +28,15 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Command
         tracing::warn!("{warning}");
     }
     let providers = provider_settings(&settings.bmcs, environment);
+    // Without a BMC map, no password is asked for.
+    let secrets = Arc::new(passwords(&settings.bmcs.bmc_map.clone().unwrap_or_default()).logging());
     let runtime = tokio::runtime::Runtime::new()?;
     let result = runtime.block_on(async {
         let stop = signals::shutdown_signal()?;
         log_warnings(&settings, &provenance).await;
         let store = connect(&settings).await?;
         let config = worker_config(settings, providers, leases, args.dry_run, provenance);
-        let worker = bind(config, store.clone(), secrets(), None).await?;
+        let worker = bind(config, store.clone(), secrets, None).await?;
         tracing::info!("the worker's health and metrics are at {}", worker.url());
         let stop = systemd::ready_until(stop);
         let mut was_requested = false;
@@ -109,9 +111,9 @@ pub(super) fn lease_hosts(file: Option<&Path>) -> Result<LeaseConfig, UsageError
     file.map_or_else(|| Ok(LeaseConfig::default()), |path| load_hosts(path).map_err(UsageError::new))
 }
 
-/// Returns a secret source that reads each BMC password from the environment on demand.
-pub(super) fn secrets() -> Arc<EnvironmentSecrets> {
-    Arc::new(EnvironmentSecrets::from_lookup(system::bmc_secret))
+/// Returns a source that reads each password on demand: from the file beside the BMC map, or the environment.
+pub(super) fn passwords(bmc_map: &Path) -> Passwords {
+    Passwords::beside(bmc_map, EnvironmentSecrets::from_lookup(system::bmc_secret))
 }
 
 /// Builds the worker's configuration from its settings.
@@ -136,6 +138,7 @@ pub(super) fn worker_config(
         sanlock_socket: settings.sanlock.sanlock_socket,
         take_over_locks: settings.leases.sanlock_takeover,
         dry_run,
+        dry_run_setting: settings.worker.dry_run,
         effective_settings: provenance.effective,
         ..WorkerConfig::new(settings.database.host.unwrap_or_else(system::host_name))
     }

@@ -466,7 +466,7 @@ fn the_trail_is_read_whole_in_every_form() {
     }
     let newest = server.ok(&["audit", "list", "--newest-first", "--limit", "1", "--format", "json"]).json();
     assert_eq!(newest[0]["summary"], "row 2499");
-    assert!(server.refused(&["audit", "list", "--from", "yesterday"]).contains("from"));
+    assert!(server.refused(&["audit", "list", "--from", "lately"]).contains("from"));
 }
 
 pub(crate) fn sql(server: &TestServer, statement: &str) {

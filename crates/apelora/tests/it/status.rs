@@ -10,7 +10,7 @@ use crate::nodes::TestServer;
 use crate::running::{TIMEOUT, request};
 
 /// Waits until `apelora status` prints all of `texts` and ends with `code`. Returns what it printed.
-fn await_status(cluster: &Cluster, code: i32, texts: &[&str]) -> String {
+pub(crate) fn await_status(cluster: &Cluster, code: i32, texts: &[&str]) -> String {
     let began = Instant::now();
     loop {
         let status = cluster.server.run(&["status"]);
@@ -47,7 +47,7 @@ fn only_the_servers_in_the_bmc_map_are_protected() {
     let status =
         await_status(&cluster, 1, &["1 of 4 servers is protected.\n", "s2, s3 and s4 are not protected"]);
     assert!(
-        status.contains("no: the BMC map does not name it") && status.contains("apelora bmc check s2"),
+        status.contains("no: the BMC map does not name it") && status.contains("apelora bmc add"),
         "{status}"
     );
     let list = cluster.server.ok(&["member", "list"]).out;

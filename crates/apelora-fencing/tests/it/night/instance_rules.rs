@@ -108,6 +108,9 @@ impl Night {
         self.invariants.check("STORED-FIRST", step == Some(expected) || is_deposed, || {
             format!("{id} at {now}: {step:?}")
         });
+        let is_dry_run =
+            self.workers[w].supervisor.as_ref().is_some_and(apelora_fencing::Supervisor::is_dry_run);
+        self.invariants.check("DRY-RUN", !is_dry_run, || format!("{id} at {now}"));
         if is_start {
             self.invariants.restarted.entry(key.member.clone()).or_insert(now);
         }
@@ -237,7 +240,7 @@ impl Night {
             instances: &instances,
             check: None,
             lock: None,
-            dry_run: false,
+            dry_run: supervisor.is_dry_run(),
             now: ms(self.now),
         };
         Some((situation.condition(), instances))

@@ -363,6 +363,29 @@ fn nights_with_a_long_false_off() {
     }
 }
 
+/// Simulates `apelora disable` at any moment of the random nights' first failure, and `apelora enable` later.
+#[test]
+fn nights_in_which_a_person_disables_protection() {
+    let mut tally = Tally::default();
+    for seed in 0..300 {
+        let (mut night, mut script, _) = prepare(seed, false);
+        let first = script.iter().map(|(at, _)| *at).min().unwrap_or_default();
+        let (at, duration) = (first + night.rng.range(30_000..100_000), night.rng.range(1_000..300_000));
+        script.push((at, ScriptEvent::Fault(Fault::Disable(duration), 0)));
+        night.is_single_fault = false;
+        play(&mut night, script);
+        let store = night.store.clone();
+        night.invariants.check_at_end(&store);
+        check_instances_at_end(&mut night);
+        tally.violations.extend(night.invariants.violations.iter().map(|broken| (seed, broken.clone())));
+        tally.counts.extend(night.invariants.counts);
+    }
+    assert!(tally.violations.is_empty(), "broken: {:#?}", tally.violations);
+    for situation in ["a permit was refused after disable", "a step was refused after disable", "restarted"] {
+        assert!(tally.counts.contains_key(situation), "`{situation}` never happened");
+    }
+}
+
 /// Simulates a short power cut during a database outage, in a cluster that reports no heartbeats.
 #[test]
 fn nights_with_an_off_that_cannot_be_stored() {

@@ -147,6 +147,10 @@ impl Night {
                     self.on_resumed(&key);
                 }
                 let is_stored = self.write(w, |night| {
+                    if !row.may_be_stored(night.store.enabled) {
+                        night.invariants.count("a step was refused after disable");
+                        return false;
+                    }
                     let db_now = night.clocks().1;
                     let key = RestartKey::from(&row);
                     let moved_at = night.tables.restarts.get(&key).and_then(|(_, _, moved_at)| *moved_at);

@@ -47,6 +47,8 @@ pub(crate) enum Fault {
         reboots: bool,
     },
     DisablePowerOff,
+    /// A person runs `apelora disable`, and `apelora enable` after the given number of milliseconds.
+    Disable(u64),
     /// The cluster lists the server with this status. Its instances stay where they are.
     Marked(EvacuationStatus),
     Evacuated,
@@ -77,6 +79,7 @@ pub(crate) enum ScriptEvent {
     Unlock(usize),
     DaemonBack(usize),
     MapBack,
+    Enable,
     Boot(usize),
     Confirm { target: usize, checks_power: bool },
 }
@@ -147,6 +150,10 @@ pub(super) fn apply_event(night: &mut Night, event: ScriptEvent) -> Vec<(u64, Sc
         }
         ScriptEvent::DaemonBack(target) => {
             night.site.servers[target].daemon = Daemon::Up;
+            Vec::new()
+        }
+        ScriptEvent::Enable => {
+            night.store.enabled = Some(true);
             Vec::new()
         }
         ScriptEvent::MapBack => {
@@ -236,6 +243,10 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
         Fault::Daemon(..) | Fault::Shutdown { .. } => {}
         Fault::DisablePowerOff => {
             night.store.members.entry(server.name.clone()).or_default().disable_power_off = true;
+        }
+        Fault::Disable(duration) => {
+            night.store.enabled = Some(false);
+            follow_ups.push((now + duration, ScriptEvent::Enable));
         }
         Fault::Marked(status) => (server.evacuated, server.evacuation) = (true, status),
         Fault::Evacuated => {

@@ -539,7 +539,12 @@ impl Night {
             }
             result = if lost { Err(CommitError::Unknown) } else { answer };
         }
+        if let (Write::Permit(_), Err(CommitError::Refused(ReasonCode::DryRun))) = (write, &result) {
+            self.invariants.count("a permit was refused after disable");
+        }
         if let (Write::Permit(request), Ok(_)) = (write, &result) {
+            let (now, is_enabled) = (self.now, self.store.enabled != Some(false));
+            self.invariants.check("DRY-RUN", is_enabled, || format!("a permit at {now}"));
             #[expect(clippy::disallowed_methods, reason = "this is the leader of the simulation")]
             let permit = request.clone().committed();
             self.workers[w].permit = Some(permit);

@@ -15,6 +15,7 @@ mod rows;
 mod shutdown;
 mod states;
 mod storm;
+mod switch;
 mod takeover;
 mod upgraded;
 mod workers;

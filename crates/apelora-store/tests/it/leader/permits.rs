@@ -47,6 +47,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
         failure_domain_rule: false,
         allow_lab: true,
         dry_run: false,
+        dry_run_setting: false,
         leases: LeaseConfig::default(),
     };
     let map = MapState::Valid(Arc::new(map(other_map)));

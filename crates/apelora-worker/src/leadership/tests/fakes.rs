@@ -152,6 +152,10 @@ impl DatabaseReader for Arc<FakeDatabase> {
         .boxed()
     }
 
+    fn enabled(&self) -> ReadFuture<'_, Option<bool>> {
+        async move { Ok(self.store.lock().unwrap().enabled) }.boxed()
+    }
+
     fn site(&self) -> ReadFuture<'_, apelora_store::DatabaseSite> {
         async move { Ok(apelora_store::DatabaseSite { host: None, copies: 1 }) }.boxed()
     }
@@ -306,6 +310,9 @@ impl LeaderLease for FakeLease {
             let lease = self.database.store.lock().unwrap().lease;
             if (lease.epoch, lease.holder) != (self.epoch, Some(self.holder)) {
                 return Err(CommitError::Deposed);
+            }
+            if !row.may_be_stored(self.database.store.lock().unwrap().enabled) {
+                return Err(CommitError::Refused(ReasonCode::DryRun));
             }
             self.database.restart_log.lock().unwrap().push(row.clone());
             let (now, mut times) = (self.database.now(), self.database.restart_times.lock().unwrap());

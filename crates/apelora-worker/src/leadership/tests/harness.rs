@@ -147,6 +147,11 @@ impl Harness {
         self.cluster.set(member, ListedStatus::Online);
     }
 
+    /// Does what `apelora enable` or `disable` does.
+    pub(crate) fn set_enabled(&self, enabled: bool) {
+        self.database.store.lock().unwrap().enabled = Some(enabled);
+    }
+
     pub(crate) fn power_off_count(&self) -> usize {
         self.bmcs.sends.lock().unwrap().len()
     }

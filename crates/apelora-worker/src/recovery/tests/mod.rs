@@ -14,5 +14,6 @@ mod outcomes;
 mod random_faults;
 mod shared_volumes;
 mod start_order;
+mod switch;
 mod targets;
 mod with_database;

@@ -1,0 +1,75 @@
+//! Handlers that enable and disable protection for the whole cluster.
+
+use apelora_api::{ContraryWorker, SetSwitch, Switch};
+use apelora_fencing::worker_report::WorkerReport;
+use tracing::warn;
+
+use super::confirmations::{authority, parse_body, parse_reason, write_error};
+use super::extractors::{AllowedRequest, Json};
+use crate::app::store_error;
+use crate::error::ApiError;
+
+/// Ends the dry run of all workers, except those that run with `--dry-run`. The leader follows with its next pass.
+#[utoipa::path(
+    post,
+    path = "/apelora/v1/enable",
+    operation_id = "EnableProtection",
+    request_body = SetSwitch,
+    responses((status = 200, description = "Protection is enabled", body = Switch))
+)]
+pub(super) async fn enable(call: AllowedRequest) -> Result<Json<Switch>, ApiError> {
+    set(&call, true).await.map(Json)
+}
+
+/// Puts all workers into a dry run. After the answer, no power-off is permitted and no move or start begins.
+#[utoipa::path(
+    post,
+    path = "/apelora/v1/disable",
+    operation_id = "DisableProtection",
+    request_body = SetSwitch,
+    responses((status = 200, description = "Protection is disabled", body = Switch))
+)]
+pub(super) async fn disable(call: AllowedRequest) -> Result<Json<Switch>, ApiError> {
+    set(&call, false).await.map(Json)
+}
+
+async fn set(call: &AllowedRequest, enabled: bool) -> Result<Switch, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let body = parse_body(call, &["reason"])?;
+    let reason =
+        body.get("reason").filter(|reason| !reason.is_null()).map(|_| parse_reason(&body)).transpose()?;
+    let (store, operator) = (call.app.store(), authority(call));
+    // These come first, so that no error follows a change.
+    let leader = store.lease().await.map_err(store_error)?;
+    let workers = store.worker_reports().await.map_err(store_error)?;
+    let changed = store.set_enabled(enabled, &operator, reason.as_deref(), &call.app.stamp()).await;
+    let changed = changed.map_err(|error| write_error(&error, None))?;
+    if changed {
+        warn!(user = ?operator.user, "protection is {}", if enabled { "enabled" } else { "disabled" });
+    }
+    let leader = leader.holder.filter(|_| leader.expires_in.is_some());
+    let contrary = workers.iter().filter(|(_, report)| report.is_dry_run(Some(enabled)) == enabled);
+    let not_following = contrary.map(|(holder, report)| describe(report, leader == Some(*holder), enabled));
+    Ok(Switch { enabled, changed, not_following: not_following.collect() })
+}
+
+fn describe(report: &WorkerReport, leads: bool, enabled: bool) -> ContraryWorker {
+    let worker = report.host.name.clone();
+    let when = if leads { "It leads, and" } else { "If it leads, it" };
+    let (cause, sentence) = match enabled {
+        true => (
+            "flag",
+            format!(
+                "Worker {worker} runs with --dry-run. {when} switches nothing off: start it without that flag."
+            ),
+        ),
+        false => (
+            "older_version",
+            format!(
+                "Worker {worker} is of an older version, which knows no `apelora disable`. {when} still switches servers \
+                 off: upgrade it, or stop it."
+            ),
+        ),
+    };
+    ContraryWorker { worker, leads, cause: cause.to_owned(), sentence }
+}

@@ -1,0 +1,80 @@
+//! Sets the switch that enables and disables protection for the whole cluster.
+//!
+//! The switch is in the row of the leader lease. A write of the leader therefore commits either before the switch
+//! changes, or has seen its new value.
+
+use apelora_fencing::ReasonCode;
+use apelora_maintenance::{Authority, Stamp};
+use futures_util::future::BoxFuture;
+use sea_query::{Expr, ExprTrait};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::operator_writes::row_id;
+use super::transaction::{LEASE, update};
+use super::{OperatorWriteError, lease};
+use crate::Store;
+use crate::engine::{Conn, DbError};
+use crate::retry::{Abort, RetryableWrite};
+use crate::schema::LEASE_NAME;
+use crate::table::audit::{self, NewAuditRow};
+use crate::table::change_feed;
+
+impl Store {
+    /// Enables or disables protection. Returns whether that has changed the switch; only then is it audited.
+    ///
+    /// Do not reuse `stamp` for another change.
+    pub fn set_enabled<'a>(
+        &'a self,
+        enabled: bool,
+        actor: &'a Authority,
+        reason: Option<&'a str>,
+        stamp: &'a Stamp,
+    ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
+        Box::pin(async move { Ok(self.transact(&mut SetSwitch { enabled, actor, reason, stamp }).await?) })
+    }
+}
+
+/// The transaction of [`Store::set_enabled`].
+struct SetSwitch<'a> {
+    enabled: bool,
+    actor: &'a Authority,
+    reason: Option<&'a str>,
+    stamp: &'a Stamp,
+}
+
+impl RetryableWrite for SetSwitch<'_> {
+    /// The switch before the change.
+    type Locked = Option<bool>;
+    type Output = bool;
+    type Refusal = ReasonCode;
+
+    fn change_id(&self) -> Uuid {
+        self.stamp.change
+    }
+
+    async fn lock(&mut self, conn: &mut Conn) -> Result<Option<bool>, DbError> {
+        update(conn, LEASE, ("name", LEASE_NAME.into()), [("touched", Expr::col("touched").add(1))]).await?;
+        Ok(lease::read(conn, 0).await?.enabled)
+    }
+
+    async fn write(&mut self, conn: &mut Conn, before: Option<bool>) -> Result<bool, Abort<ReasonCode>> {
+        let Self { enabled, actor, reason, stamp } = *self;
+        if before == Some(enabled) {
+            return Ok(false);
+        }
+        update(conn, LEASE, ("name", LEASE_NAME.into()), [("enabled", enabled.into())]).await?;
+        let (action, summary) = match enabled {
+            true => ("cluster.enabled", "enables protection: failed servers are switched off"),
+            false => ("cluster.disabled", "disables protection: nothing is switched off or restarted"),
+        };
+        let row = NewAuditRow {
+            summary: format!("{} {summary}.", actor.user),
+            evidence: json!({ "reason": reason, "was_enabled": before }).to_string(),
+            ..NewAuditRow::new(row_id(stamp, action), stamp.at, actor, action)
+        };
+        audit::insert_rows(conn, vec![row]).await?;
+        change_feed::insert(conn, stamp.change, change_feed::SWITCH, "", stamp.at).await?;
+        Ok(true)
+    }
+}

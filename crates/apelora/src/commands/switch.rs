@@ -1,0 +1,115 @@
+//! Implements `apelora enable` and `apelora disable`.
+
+use std::time::Duration;
+
+use apelora_client::api::{Leader, LeaderState, Status, Switch};
+use apelora_client::{Client, ClientError};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::{api_client, status};
+use crate::cli::SwitchArgs;
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::output::{print, terminal_width};
+use crate::table::hanging_indent;
+
+/// How long `enable` waits for the leader. That covers three of the slowest passes.
+const WAIT: Duration = Duration::from_secs(30);
+/// The time between two looks at the leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The result of `enable`.
+#[derive(Serialize)]
+struct Enabled {
+    #[serde(flatten)]
+    switch: Switch,
+    /// Whether a leader has said that it acts.
+    leader_follows: bool,
+    status: Status,
+}
+
+/// The result of `disable`.
+#[derive(Serialize)]
+struct Disabled {
+    #[serde(flatten)]
+    switch: Switch,
+    /// `None` if the verdict cannot be read.
+    status: Option<Status>,
+}
+
+pub(super) fn enable(args: SwitchArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    let outcome = api_client::block_on(async {
+        let switch = client.set_enabled(true, args.reason.as_deref()).await?;
+        Ok(await_leader(&client, switch).await)
+    })?;
+    let enabled = outcome.map_err(|error| {
+        CommandError::Failed(format!("protection is enabled, but the verdict cannot be read: {error}"))
+    })?;
+    let first = match (enabled.leader_follows, enabled.switch.changed) {
+        (true, true) => "Protection is enabled.",
+        (true, false) => "Protection was enabled already.",
+        (false, _) => "Protection is enabled, but no leading worker follows yet, so nothing is switched off.",
+    };
+    let text = format!(
+        "{}\n\n{}",
+        render(first, &enabled.switch),
+        status::render(&enabled.status, terminal_width())
+    );
+    print(format, &text, &enabled)?;
+    if enabled.leader_follows { Ok(()) } else { Err(CommandError::AlreadyReported) }
+}
+
+pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let (client, format) = api_client::create(args.common, environment)?;
+    let (switch, status) = api_client::block_on(async {
+        let switch = client.set_enabled(false, args.reason.as_deref()).await?;
+        Ok((switch, client.status().await))
+    })?;
+    let is_followed = switch.not_following.is_empty();
+    let first = format!(
+        "Protection {}{}",
+        if switch.changed { "is disabled" } else { "was disabled already" },
+        match is_followed {
+            true => ". Until `apelora enable`, no power-off and no restart begins, and a failure needs you.",
+            false => ", but not every worker follows.",
+        }
+    );
+    let verdict = match &status {
+        Ok(status) => status::render(status, terminal_width()),
+        Err(error) => hanging_indent("", &format!("The verdict cannot be read: {error}"), terminal_width()),
+    };
+    let text = format!("{}\n\n{verdict}", render(&first, &switch));
+    print(format, &text, &Disabled { switch, status: status.ok() })?;
+    if is_followed { Ok(()) } else { Err(CommandError::AlreadyReported) }
+}
+
+/// Waits until the leader acts, unless it never will. Then reads the verdict.
+async fn await_leader(client: &Client, switch: Switch) -> Result<Enabled, ClientError> {
+    let never = switch.not_following.iter().any(|worker| worker.leads);
+    let deadline = Instant::now() + WAIT;
+    let mut leader_follows = false;
+    while !never && Instant::now() < deadline {
+        leader_follows = acts(&client.members().await?.leader);
+        if leader_follows {
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(Enabled { switch, leader_follows, status: client.status().await? })
+}
+
+/// Whether the present leader has reported that it is in no dry run.
+fn acts(leader: &Leader) -> bool {
+    leader.state == LeaderState::Leading
+        && leader.current
+        && leader.status_epoch == leader.epoch
+        && leader.dry_run == Some(false)
+}
+
+fn render(first: &str, switch: &Switch) -> String {
+    let others = switch.not_following.iter().map(|worker| worker.sentence.as_str());
+    let lines = std::iter::once(first).chain(others).map(|line| hanging_indent("", line, terminal_width()));
+    lines.collect::<Vec<_>>().join("\n")
+}

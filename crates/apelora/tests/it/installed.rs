@@ -1,0 +1,73 @@
+//! Tests that commands find the configuration which the package has installed.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use crate::command::{folder, run};
+use crate::nodes::TestServer;
+
+/// Makes the package's directories below `root`, and the `files` in its /etc/apelora.
+fn install(root: &Path, files: &[(&str, &str)]) {
+    for directory in ["etc/apelora", "var/lib/apelora"] {
+        fs::create_dir_all(root.join(directory)).unwrap();
+    }
+    for (name, text) in files {
+        fs::write(root.join("etc/apelora").join(name), text).unwrap();
+    }
+}
+
+#[test]
+fn a_command_opens_the_database_of_the_services_unless_it_is_given_another() {
+    let (toml, variable) = ("database_url = \"sqlite://t.db\"\n", "APELORA_DATABASE_URL=sqlite://e.db\n");
+    let own = [("APELORA_DATABASE_URL", "sqlite://own.db")];
+    for (files, environment, flags, expected) in [
+        (&[("apelora.toml", "")][..], &[][..], &[][..], "var/lib/apelora/apelora.db"),
+        (&[("apelora.toml", toml)], &[], &[], "var/lib/apelora/t.db"),
+        (&[("apelora.toml", toml), ("server.env", variable)], &[], &[], "var/lib/apelora/e.db"),
+        (&[("apelora.toml", ""), ("worker.env", variable)], &[], &[], "var/lib/apelora/e.db"),
+        (&[("apelora.toml", toml), ("server.env", variable)], &own, &[], "own.db"),
+        (&[("apelora.toml", toml)], &[], &["--database-url", "sqlite://flag.db"], "flag.db"),
+        (&[("apelora.toml", toml), ("server.env", variable)], &[], &["--config", "other.toml"], "apelora.db"),
+        (&[], &[], &[], "apelora.db"),
+    ] {
+        let dir = folder();
+        install(dir.path(), files);
+        fs::write(dir.path().join("other.toml"), "").unwrap();
+        let output = run(dir.path(), environment, &[&["db", "upgrade"], flags].concat());
+        assert!(output.code == 0 && dir.path().join(expected).exists(), "{files:?} {flags:?}: {output:?}");
+    }
+}
+
+#[test]
+fn root_opens_the_database_as_the_user_of_the_service() {
+    let dir = folder();
+    install(dir.path(), &[("apelora.toml", "")]);
+    fs::write(dir.path().join("etc/passwd"), "apelora:x:65534:65534::/:/bin/false\n").unwrap();
+    for path in ["", "var", "var/lib", "var/lib/apelora"] {
+        fs::set_permissions(dir.path().join(path), fs::Permissions::from_mode(0o777)).unwrap();
+    }
+    let output = run(dir.path(), &[], &["db", "upgrade"]);
+    assert_eq!(output.code, 0, "{output:?}");
+    let owner = |path: &str| dir.path().join(path).metadata().unwrap().uid();
+    assert_eq!(owner("var/lib/apelora/apelora.db"), if owner("") == 0 { 65_534 } else { owner("") });
+}
+
+#[test]
+fn a_mistake_in_an_environment_file_is_named_with_that_file() {
+    let dir = folder();
+    install(dir.path(), &[("apelora.toml", ""), ("server.env", "APELORA_DATABASE_URL=nonsense\n")]);
+    let output = run(dir.path(), &[], &["db", "status"]);
+    assert!(output.code == 2 && output.err.contains("etc/apelora/server.env"), "{output:?}");
+}
+
+#[test]
+fn a_client_finds_the_installed_server_and_survives_a_broken_file() {
+    let (server, dir) = (TestServer::start(&[]), folder());
+    install(dir.path(), &[("apelora.toml", &format!("endpoint = \"{}\"\n", server.url))]);
+    assert_eq!(run(dir.path(), &[], &["node", "list"]).code, 0);
+
+    install(dir.path(), &[("apelora.toml", "endpoint = \n")]);
+    let output = run(dir.path(), &[("APELORA_ENDPOINT", &server.url)], &["disable"]);
+    assert!(output.code == 0 && output.err.contains("installed configuration is left out"), "{output:?}");
+}
