@@ -8,7 +8,7 @@ use apelora_http::{
     ClientIdentity, ConnectionId, ConnectionLimits, ConnectionPool, Dial, Endpoint, HttpError, Network, Peer,
     TimeoutPhase, Trust,
 };
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -20,7 +20,7 @@ use crate::operation::RawOperation;
 use crate::project::RawProject;
 use crate::request::{ApiRequest, MAX_BODY};
 use crate::resources::{RawMemory, RawResources};
-use crate::server::RawServer;
+use crate::server::{RawCertificate, RawServer};
 use crate::storage_pool::RawVolume;
 use crate::strict_json::JsonObject;
 use crate::{
@@ -95,6 +95,33 @@ impl Client {
     /// is [`RefusalKind::Untrusted`].
     pub async fn server(&self, deadline: Instant) -> Result<ServerInfo, IncusError> {
         Ok(self.server_with_connection(deadline).await?.0)
+    }
+
+    /// Reads the certificate that the daemon presents, as PEM. All members of a cluster have the same one.
+    pub async fn certificate(&self, deadline: Instant) -> Result<String, IncusError> {
+        Ok(self.get_object::<RawCertificate>(ApiRequest::Server, deadline).await?.0.environment.0.certificate)
+    }
+
+    /// Adds a client certificate (its DER form in base64) to the trust store, unless it is there already.
+    ///
+    /// Call this only at an operator's request.
+    pub async fn trust_certificate(
+        &self,
+        name: &str,
+        certificate: &str,
+        deadline: Instant,
+    ) -> Result<(), IncusError> {
+        match self.get_sync::<IgnoredAny>(ApiRequest::Trust { name, certificate }, deadline).await {
+            Err(error) if error.code() == Some(409) => Ok(()),
+            answer => answer.map(drop),
+        }
+    }
+
+    /// Has this client's own certificate trusted, with a token of `incus config trust add`.
+    ///
+    /// Call this only at an operator's request.
+    pub async fn redeem_token(&self, token: &str, deadline: Instant) -> Result<(), IncusError> {
+        self.get_sync::<IgnoredAny>(ApiRequest::Redeem { token }, deadline).await.map(drop)
     }
 
     /// Reads the member list, as the answering member sees it.
@@ -389,7 +416,7 @@ impl Client {
         request: ApiRequest<'_>,
         deadline: Instant,
     ) -> Result<OperationId, IncusError> {
-        match self.send::<serde::de::IgnoredAny>(request, deadline).await?.0 {
+        match self.send::<IgnoredAny>(request, deadline).await?.0 {
             Content::Async(operation) => Ok(operation),
             Content::Sync(_) => {
                 Err(self.error(request, invalid_answer("type", "sync, where async was expected")))

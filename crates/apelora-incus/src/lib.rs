@@ -1,4 +1,4 @@
-//! An Incus client with only the calls that fencing and recovery need.
+//! An Incus client with only the calls that setup, fencing and recovery need.
 //!
 //! It is written for Incus 6.0 and 7.0, over HTTPS or the server's Unix socket. `tests/data/incus/README.md`
 //! documents the answers and how they were recorded. The tests of this crate use the recordings.
@@ -7,7 +7,7 @@
 //!
 //! | Call | Request | Largest answer |
 //! |---|---|---|
-//! | [`Client::server`] | `GET /1.0` | 1 MiB |
+//! | [`Client::server`], [`Client::certificate`] | `GET /1.0` | 1 MiB |
 //! | [`Client::members`] | `GET /1.0/cluster/members?recursion=1` | 8 MiB |
 //! | [`Client::view`] | the two above, over one connection | |
 //! | [`Client::member_state`] | `GET /1.0/cluster/members/{name}/state` | 1 MiB |
@@ -21,11 +21,12 @@
 //! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
 //! | [`Client::start_instance`], [`Client::stop_instance`] | `PUT /1.0/instances/{name}/state?project={project}` with `start`, `stop` | 1 MiB |
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
+//! | [`Client::trust_certificate`], [`Client::redeem_token`] | `POST /1.0/certificates` | 1 MiB |
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
 //! The client cannot send other requests: it never kills, deletes or configures anything. Apelora evacuates
-//! or restores a member, and stops or live-migrates an instance, only at an operator's request; `clippy.toml`
-//! forbids these four calls elsewhere.
+//! or restores a member, stops or live-migrates an instance, and adds a certificate only at an operator's
+//! request; `clippy.toml` forbids these calls elsewhere.
 //!
 //! In the recordings, an instance adds about 2 KB to the instance list. The limit of 64 MiB therefore fits
 //! ten thousand instances even at 6 KB each. A larger list fails with an explicit error. Large answers are

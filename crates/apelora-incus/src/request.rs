@@ -3,6 +3,7 @@
 use apelora_http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use apelora_http::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::json;
 
 use crate::error::{NameProblem, Problem};
 use crate::operation::OperationId;
@@ -36,6 +37,8 @@ pub(crate) enum ApiRequest<'a> {
     Stop { project: &'a str, name: &'a str, seconds: u64 },
     Evacuate { member: &'a str },
     Restore { member: &'a str },
+    Trust { name: &'a str, certificate: &'a str },
+    Redeem { token: &'a str },
     Operation(&'a OperationId),
     Wait { operation: &'a OperationId, seconds: u64 },
 }
@@ -44,6 +47,7 @@ impl ApiRequest<'_> {
     pub(crate) fn method(self) -> Method {
         match self {
             Self::Move { .. } | Self::Evacuate { .. } | Self::Restore { .. } => Method::Post,
+            Self::Trust { .. } | Self::Redeem { .. } => Method::Post,
             Self::Start { .. } | Self::Stop { .. } => Method::Put,
             _ => Method::Get,
         }
@@ -98,6 +102,10 @@ impl ApiRequest<'_> {
             }
             Self::Evacuate { .. } => r#"{"action":"evacuate"}"#.to_owned(),
             Self::Restore { .. } => r#"{"action":"restore"}"#.to_owned(),
+            Self::Trust { name, certificate } => {
+                json!({"type": "client", "name": name, "certificate": certificate}).to_string()
+            }
+            Self::Redeem { token } => json!({"type": "client", "trust_token": token}).to_string(),
             _ => return Ok(request),
         };
         Ok(request.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).body(body))
@@ -161,6 +169,7 @@ impl ApiRequest<'_> {
             Self::Start { project, name, .. } | Self::Stop { project, name, .. } => {
                 format!("/1.0/instances/{}/state?project={}", encode(name), encode(project))
             }
+            Self::Trust { .. } | Self::Redeem { .. } => "/1.0/certificates".to_owned(),
             Self::Operation(operation) => operation.as_str().to_owned(),
             Self::Wait { operation, seconds } => format!("{operation}/wait?timeout={seconds}"),
         }

@@ -73,6 +73,17 @@ pub(crate) struct RawServer {
     environment: Option<JsonObject<Environment>>,
 }
 
+/// The part of the same answer that only setup needs.
+#[derive(Deserialize)]
+pub(crate) struct RawCertificate {
+    pub(crate) environment: JsonObject<CertificateField>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct CertificateField {
+    pub(crate) certificate: String,
+}
+
 #[derive(Deserialize)]
 struct Environment {
     server_name: String,

@@ -9,6 +9,7 @@ pub mod bmc_check;
 pub mod bmc_map;
 mod cluster_view;
 mod config;
+pub mod enrolment;
 pub mod evacuation;
 mod hardware_health;
 mod health;

@@ -12,8 +12,8 @@ use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Account {
     name: &'static str,
-    user: u32,
-    group: u32,
+    pub(crate) user: u32,
+    pub(crate) group: u32,
     groups: Vec<u32>,
 }
 

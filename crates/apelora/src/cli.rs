@@ -5,11 +5,13 @@ mod common_args;
 #[cfg(feature = "demo")]
 mod demo;
 mod examples;
+mod groups;
 mod member;
 mod node;
 mod notify;
 mod parser;
 mod policy;
+mod setup;
 mod status;
 mod user;
 mod worker;
@@ -35,10 +37,12 @@ pub(crate) use node::{
 pub(crate) use notify::{NotifyAddArgs, NotifyCommand};
 pub(crate) use parser::{public_command, try_parse};
 pub(crate) use policy::{CallerArgs, PolicyCheckArgs, PolicyCommand};
-pub(crate) use status::{InstanceCommand, StatusArgs};
+pub(crate) use setup::SetupArgs;
+pub(crate) use status::{InstanceCommand, StatusArgs, SwitchArgs};
 pub(crate) use user::{LoginArgs, UserCommand, UserFileArgs};
 pub(crate) use worker::{
-    BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, LeaseCommand, MapProvider, WorkerArgs,
+    BmcAddArgs, BmcAnswerArgs, BmcCertificateArgs, BmcCheckArgs, BmcMapArgs, LeaseCommand, MapProvider,
+    WorkerArgs,
 };
 
 use crate::config::{GatewayOptions, ServerOptions};
@@ -58,6 +62,19 @@ pub(crate) enum Command {
     ///
     /// Exit codes: 0 protected, 1 at risk, 2 something is down or a person is needed, 3 it cannot tell.
     Status(StatusArgs),
+    /// End the dry run: from now on, switch failed servers off and restart their instances.
+    ///
+    /// It applies to all workers, waits until the leader has followed, and prints the verdict. A server that has
+    /// failed already is dealt with at once. The exit code is 1 if the leader does not follow.
+    Enable(SwitchArgs),
+    /// Go back to a dry run: switch nothing off and restart nothing, until `apelora enable`.
+    ///
+    /// A power-off, move or start that is under way is finished. It prints the verdict. The exit code is 1 if a worker is too old to follow.
+    Disable(SwitchArgs),
+    /// Set this host up to protect an Incus cluster, or join it to a host that is set up.
+    ///
+    /// It lists its steps and asks before it changes anything. It only adds what is missing, so it can be repeated.
+    Setup(Box<SetupArgs>),
     /// Serve the Bare Metal API and the cluster API.
     Server(ConfigArgs<ServerOptions>),
     /// Add typed maintenance to the API of a running Ironic, as a proxy in front of it.
@@ -153,6 +170,21 @@ pub(crate) enum DbCommand {
     /// Record that the database was just restored from a backup. Stored proofs that members are off become
     /// invalid.
     Restored(DbArgs),
+    /// Copy all data into a new database, on any engine, and verify every row.
+    ///
+    /// Stop every server and worker first. The source stays unchanged. After a failure, run it again.
+    Copy(DbCopyArgs),
+}
+
+/// Options of `db copy`.
+#[derive(Debug, Args)]
+pub(crate) struct DbCopyArgs {
+    /// URL of the target, which must have no data. With -, it is read from standard input, which keeps a password
+    /// out of the process list
+    #[arg(long, value_name = "URL")]
+    pub(crate) to: String,
+    #[command(flatten)]
+    pub(crate) source: DbArgs,
 }
 
 /// Options of `adopt`.

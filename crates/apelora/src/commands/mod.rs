@@ -3,6 +3,7 @@
 mod adopt;
 mod api_client;
 mod audit;
+mod bmc_add;
 mod bmc_certificate;
 mod bmc_check;
 mod bmc_map;
@@ -36,7 +37,9 @@ mod package_files;
 mod policy;
 mod server;
 mod settings;
+mod setup;
 mod status;
+mod switch;
 mod user;
 mod version;
 mod worker;
@@ -49,7 +52,10 @@ use crate::config::EnvVars;
 pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
     match cli.command {
         Command::Status(args) => status::run(args, environment),
+        Command::Enable(args) => switch::enable(args, environment),
+        Command::Disable(args) => switch::disable(args, environment),
         Command::Instance(command) => status::run_instance(command, environment),
+        Command::Setup(args) => setup::run(&args, &environment),
         Command::Server(args) => server::run(args, environment),
         Command::Gateway(args) => gateway::run(args, environment),
         Command::Worker(args) => worker::run(*args, &environment),
@@ -70,8 +76,9 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Member(command) => member::run(*command, environment),
         Command::Notify(command) => notify::run(*command, environment),
         Command::Bmc(command) => match *command {
+            BmcCommand::Add(args) => bmc_add::run(*args, &environment),
             BmcCommand::Check(args) => bmc_check::run(args, &environment),
-            BmcCommand::Certificate(args) => bmc_certificate::run(args, environment),
+            BmcCommand::Certificate(args) => bmc_certificate::run(args, &environment),
             BmcCommand::Map(args) => bmc_map::run(args, environment),
             BmcCommand::Trust(args) => member::trust(args, environment),
         },

@@ -1,0 +1,127 @@
+//! Gets the worker's certificate trusted by an Incus cluster, for `apelora setup`.
+
+use std::time::Duration;
+
+use apelora_fencing::bmc_map::parse_fingerprint;
+use apelora_http::{Endpoint, Trust, pem};
+use apelora_incus::{Client, IncusError, RefusalKind, endpoint};
+pub use apelora_incus::{HealingSetting, Member, View};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use futures_util::future::join_all;
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use crate::config::IncusConfig;
+
+/// The name of the certificate in Incus' trust store.
+pub const CERTIFICATE_NAME: &str = "apelora-worker";
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What `incus config trust add` prints. It admits one certificate.
+#[derive(Deserialize)]
+pub struct Token {
+    #[serde(skip)]
+    text: String,
+    /// The digest of the cluster's certificate.
+    fingerprint: String,
+    addresses: Vec<String>,
+}
+
+/// A cluster that trusts the worker.
+pub struct Enrolled {
+    /// The cluster, as one member sees it.
+    pub view: View,
+    /// The certificate that all members present, as PEM.
+    pub certificate: String,
+}
+
+impl Token {
+    /// Finds the token in `text`, which may have the line that Incus prints before it.
+    ///
+    /// # Errors
+    /// Fails if there is none. The message does not repeat the text.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let word = text.split_whitespace().next_back().unwrap_or_default();
+        let json = BASE64_STANDARD.decode(word).unwrap_or_default();
+        let token = serde_json::from_slice::<Self>(&json).map_err(|_| {
+            "this is no token; give the whole last line of `incus config trust add apelora`".to_owned()
+        })?;
+        Ok(Self { text: word.to_owned(), ..token })
+    }
+}
+
+fn deadline() -> Instant {
+    Instant::now() + TIMEOUT
+}
+
+/// Reads the cluster through each endpoint of `config`, in their order.
+///
+/// # Errors
+/// Fails if `config` or one of its files cannot be used.
+pub async fn views(config: &IncusConfig) -> Result<Vec<Result<View, IncusError>>, String> {
+    let clients = config.access().map_err(|error| error.to_string())?.into_clients();
+    Ok(join_all(clients.map(|client| async move { client.view(deadline()).await })).await)
+}
+
+/// Makes the cluster trust the client certificate of `config`. It may do so already.
+///
+/// Without a token, an endpoint of `config` must admit this process, as the Unix socket admits root. With a
+/// token, its addresses are tried after those of `config`, and only the cluster that issued it is accepted.
+///
+/// # Errors
+/// Fails if no endpoint takes the certificate. The message has the cause for each.
+pub async fn enrol(config: &IncusConfig, token: Option<&Token>) -> Result<Enrolled, String> {
+    let mut config = config.clone();
+    config.urls.extend(token.iter().flat_map(|token| &token.addresses).map(|host| format!("https://{host}")));
+    // A token may list addresses that cannot be written as a URL, such as link-local ones.
+    config.urls.retain(|url| endpoint(url).is_ok());
+    let mut access = config.access().map_err(|error| error.to_string())?;
+    if let Some(token) = token {
+        let pin = parse_fingerprint(&token.fingerprint).ok_or("the token names no certificate")?;
+        access.trust = Trust::PinnedLeaf(vec![pin]);
+    }
+    let file = config.client_cert.and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
+    let chain = pem::certificates(&file).map_err(|problem| format!("the client certificate: {problem}"))?;
+    let certificate = chain.first().map(|leaf| BASE64_STANDARD.encode(leaf)).unwrap_or_default();
+    let mut causes = Vec::new();
+    for client in access.into_clients() {
+        match enrol_at(&client, &certificate, token).await {
+            Ok(enrolled) => return Ok(enrolled),
+            Err(error) => causes.push(error.to_string()),
+        }
+    }
+    Err(causes.join("; "))
+}
+
+#[expect(clippy::disallowed_methods, reason = "a person runs `apelora setup`")]
+async fn enrol_at(client: &Client, certificate: &str, token: Option<&Token>) -> Result<Enrolled, IncusError> {
+    if let Some(token) = token {
+        match client.server(deadline()).await {
+            Err(error) if error.refusal() == Some(RefusalKind::Untrusted) => {
+                client.redeem_token(&token.text, deadline()).await?;
+            }
+            answer => drop(answer?),
+        }
+    } else if matches!(client.endpoint(), Endpoint::Unix(_)) {
+        client.trust_certificate(CERTIFICATE_NAME, certificate, deadline()).await?;
+    }
+    Ok(Enrolled { view: client.view(deadline()).await?, certificate: client.certificate(deadline()).await? })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_found_in_what_incus_prints_and_nothing_else_is_one() {
+        let json =
+            r#"{"client_name":"apelora","fingerprint":"ab","addresses":["10.0.0.1:8443"],"secret":"s"}"#;
+        let text = BASE64_STANDARD.encode(json);
+        let token = Token::parse(&format!("Client apelora certificate add token:\r\n{text}\r\n")).unwrap();
+        assert_eq!((token.text, token.addresses), (text.clone(), vec!["10.0.0.1:8443".to_owned()]));
+        for wrong in ["", "hunter2", &text[..text.len() - 8]] {
+            assert!(Token::parse(wrong).err().unwrap().starts_with("this is no token"));
+        }
+    }
+}

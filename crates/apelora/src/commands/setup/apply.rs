@@ -1,0 +1,231 @@
+//! Carries out the steps of a plan.
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use apelora_server::Role;
+use apelora_server::user_file::{self, PasswordHash};
+use apelora_text::env_file;
+use apelora_worker::enrolment::Token;
+
+use super::files::{Files, Readers, at, optional};
+use super::host::{Host, Services, UNFINISHED, Unfinished};
+use super::incus::Connection;
+use super::join_file::JoinFile;
+use super::programs::{self, SERVER, WORKER, command, run, systemctl};
+use super::settings::{DATABASE_URL, NAMES};
+use super::step::{BACKUP_SUFFIX, MARIADB_PACKAGES, Step, list};
+use super::{plan, say};
+use crate::command_error::CommandError;
+use crate::config::{
+    self, Configuration, EnvVars, Flags, SavedAccount, SavedLogin, ServerOptions, Sources, WorkerOptions,
+};
+use crate::file_update::update_file;
+
+const GALERA: &str = "/usr/sbin/apelora-galera";
+const GALERA_PORT: u16 = 4567;
+
+/// What the steps need besides their own values.
+pub(super) struct Work<'a> {
+    pub(super) files: &'a Files,
+    pub(super) connection: &'a Connection,
+    pub(super) environment: &'a EnvVars,
+    pub(super) token: Option<Token>,
+    pub(super) admin: Option<(SavedAccount, PasswordHash)>,
+    pub(super) unfinished: Unfinished,
+}
+
+/// Refuses steps that this host's network would let fail half-way, or wait for ever.
+pub(super) fn check_network(steps: &[Step]) -> Result<(), CommandError> {
+    for step in steps {
+        let (Step::CreateGalera(hosts) | Step::JoinGalera(hosts) | Step::RejoinGalera(hosts)) = step else {
+            continue;
+        };
+        let (own, others): (Vec<Ipv4Addr>, Vec<_>) =
+            hosts.iter().partition(|host| UdpSocket::bind((**host, 0)).is_ok());
+        let is_first = matches!(step, Step::CreateGalera(_));
+        if own.len() != 1 {
+            let remedy = match is_first {
+                true => "name exactly one of its addresses in --hosts",
+                false => "Apelora runs only on those hosts, and protects this one from there",
+            };
+            return Err(CommandError::escaped(format_args!(
+                "this host is not one of the database's hosts, {}; {remedy}",
+                list(hosts)
+            )));
+        }
+        let answers = |host: &Ipv4Addr| {
+            TcpStream::connect_timeout(&(*host, GALERA_PORT).into(), Duration::from_secs(3)).is_ok()
+        };
+        match (is_first, others.iter().find(|host| answers(host))) {
+            (true, Some(other)) => {
+                return Err(CommandError::escaped(format_args!(
+                    "{other} has a replicated database already; copy its /etc/apelora/join.json to this host, and run \
+                     `apelora setup --join join.json`"
+                )));
+            }
+            (false, None) => {
+                return Err(CommandError::escaped(format_args!(
+                    "no database answers on port {GALERA_PORT} of {}; see `apelora-galera status` on the first host, and \
+                     open the TCP ports 4444, 4567 and 4568 between the hosts",
+                    list(others)
+                )));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl Work<'_> {
+    pub(super) fn apply(&mut self, step: &Step) -> Result<(), CommandError> {
+        let files = self.files;
+        match step {
+            Step::ConnectIncus => {
+                let cluster = self.connection.connect(files, self.token.as_ref())?;
+                // Without a token, the cluster was described before the plan.
+                let lines = self.token.iter().flat_map(|_| plan::describe(&cluster));
+                lines.into_iter().try_for_each(|line| say("", &line))
+            }
+            Step::AddAdministrator(path) => self.add_administrator(path),
+            Step::StoreLogin(account) => self.store_login(account),
+            Step::Write { path, file, keeps_old } => {
+                if let Some(old) = optional(fs::read(path)).map_err(at(path))?.filter(|_| *keeps_old) {
+                    let mut backup = path.clone().into_os_string();
+                    backup.push(BACKUP_SUFFIX);
+                    files.write(Path::new(&backup), &old, Readers::Nobody)?;
+                }
+                files.write(path, &file.content, file.readers)
+            }
+            Step::Set(values) => files.change_settings(|settings| {
+                values.iter().for_each(|(name, value)| settings.set(name, value));
+            }),
+            Step::InstallMariadb => install_mariadb(),
+            Step::PrepareDatabase(url) => self.db(url, &["upgrade"], ""),
+            Step::StopServices { moving_from } => {
+                self.unfinished.moving_from.clone_from(moving_from);
+                self.note_unfinished()?;
+                systemctl(&["disable", "--now", WORKER, SERVER])
+            }
+            Step::CreateGalera(hosts) => {
+                files.change_settings(|settings| settings.set_variable(DATABASE_URL, None))?;
+                run(command(&[GALERA, "init"]).args(hosts.iter().map(ToString::to_string)), "")
+            }
+            Step::JoinGalera(_) => run(&mut command(&[GALERA, "join"]), ""),
+            Step::RejoinGalera(_) => systemctl(&["restart", "mariadb"]),
+            Step::UseDatabase(url) => {
+                files.change_settings(|settings| settings.set_variable(DATABASE_URL, Some(url)))
+            }
+            Step::CopyData(source) => self.copy_data(source),
+            Step::StartServices => self.start_services(),
+            Step::WriteJoinFile(_) => write_join_file(files, self.environment),
+        }
+    }
+
+    /// Leaves what a repeat needs to know if this run does not reach [`Step::StartServices`].
+    pub(super) fn note_unfinished(&self) -> Result<(), CommandError> {
+        let json = serde_json::to_vec(&self.unfinished).map_err(|error| CommandError::from_error(&error))?;
+        self.files.write(&self.files.installation.file(UNFINISHED), &json, Readers::Nobody)
+    }
+
+    fn host(&self) -> Result<Host, CommandError> {
+        Host::read(self.files, Services::default(), self.environment)
+    }
+
+    fn add_administrator(&self, path: &Path) -> Result<(), CommandError> {
+        let Some((account, hash)) = &self.admin else { return Ok(()) };
+        let host = self.host()?;
+        if host.accounts.is_empty() && !host.has_foreign_login() {
+            self.store_login(account)?;
+        }
+        if !path.exists() {
+            self.files.write(path, b"", Readers::Services)?;
+        }
+        update_file(path, |text| {
+            user_file::with_account(text, &account.user, Some((hash, Role::Administrator)))
+                .map_err(CommandError::escaped)
+        })
+    }
+
+    fn store_login(&self, account: &SavedAccount) -> Result<(), CommandError> {
+        // Without a home directory there is no place for a login, and `apelora status` says how to get one.
+        let Some(path) = SavedLogin::path(self.environment) else { return Ok(()) };
+        let host = self.host()?;
+        let (endpoint, account) = (host.endpoint(), Some(account.clone()));
+        let (ca_file, plain_http) = host.login.map_or((None, false), |old| (old.ca_file, old.plain_http));
+        SavedLogin { endpoint, account, ca_file, plain_http }.write(&path).map_err(at(&path))
+    }
+
+    /// Runs `apelora db` on `url` as the server's user, who owns the database.
+    fn db(&self, url: &str, arguments: &[&str], input: &str) -> Result<(), CommandError> {
+        let Files { installation, server, .. } = self.files;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg("db").args(arguments).args(["--log", "warn"]).uid(server.user).gid(server.group);
+        // Unlike an argument, a variable is hidden from other users.
+        command.env_clear().env("APELORA_DATABASE_URL", url).env("APELORA_CONFIG", "/dev/null");
+        run(command.current_dir(installation.state_folder()), input)
+    }
+
+    fn copy_data(&mut self, source: &str) -> Result<(), CommandError> {
+        let target = self.host()?.database_url();
+        self.db(source, &["upgrade"], "")
+            .and_then(|()| self.db(source, &["copy", "--to", "-"], &target))
+            .map_err(|error| {
+                CommandError::Failed(format!(
+                    "{error}\nTo go on with the old database instead: apelora setup --database-url {source}"
+                ))
+            })?;
+        self.unfinished.moving_from = None;
+        self.note_unfinished()
+    }
+
+    fn start_services(&self) -> Result<(), CommandError> {
+        let host = self.host()?;
+        // A mistake in the settings must not stop services that run.
+        std::env::set_current_dir(host.installation.state_folder())?;
+        check::<ServerOptions>(&host, &host.settings.server)?;
+        check::<WorkerOptions>(&host, &host.settings.worker)?;
+        if host.uses_galera() {
+            systemctl(&["enable", "mariadb"])?;
+            systemctl(&["enable", "--now", "apelora-galera-backup.timer", "apelora-galera-watchdog"])?;
+        }
+        systemctl(&["enable", SERVER, WORKER])?;
+        [SERVER, WORKER].into_iter().try_for_each(programs::restart)?;
+        let marker = host.installation.file(UNFINISHED);
+        optional(fs::remove_file(&marker)).map(drop).map_err(at(&marker))
+    }
+}
+
+/// Loads the settings as the service with the environment file `variables` will.
+fn check<C: Configuration>(host: &Host, variables: &str) -> Result<(), CommandError> {
+    let variables = env_file::parse(variables).variables.into_iter();
+    let environment = variables.map(|(name, value)| (name.into(), value.into())).collect();
+    let file = Some(host.installation.file(NAMES[0]));
+    config::load(&Sources::<C> { file, environment, flags: Flags::new(Vec::new()) })?;
+    Ok(())
+}
+
+fn install_mariadb() -> Result<(), CommandError> {
+    let apt = |arguments: &[&str]| {
+        let mut apt = command(&["apt-get", "--yes", "--option", "DPkg::Lock::Timeout=120"]);
+        run(apt.args(arguments).env("DEBIAN_FRONTEND", "noninteractive"), "")
+    };
+    let install = [["install", "--no-remove"].as_slice(), &MARIADB_PACKAGES].concat();
+    apt(&install).or_else(|_| {
+        // The package lists may be old. If they cannot be renewed, the installation's error says more.
+        drop(apt(&["update"]));
+        apt(&install)
+    })
+}
+
+/// Writes the join file for this host's present state, if other hosts can share its database.
+pub(super) fn write_join_file(files: &Files, environment: &EnvVars) -> Result<(), CommandError> {
+    let Some(text) = JoinFile::text(&Host::read(files, Services::default(), environment)?) else {
+        return Ok(());
+    };
+    files.write(&JoinFile::path(&files.installation), text.as_bytes(), Readers::Nobody)
+}

@@ -1,0 +1,187 @@
+//! What setup finds on this host.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use apelora_server::user_file;
+use apelora_store::DatabaseUrl;
+use serde::{Deserialize, Serialize};
+
+use super::files::{Files, StoredFile, at, optional};
+use super::programs::{SERVER, WORKER, property};
+use super::settings::{DATABASE_URL, Settings};
+use crate::command_error::CommandError;
+use crate::config::{EnvVars, Installation, SavedLogin};
+use crate::system::host_name;
+
+/// The file in `/etc/apelora` that holds [`Unfinished`].
+pub(super) const UNFINISHED: &str = "setup-unfinished";
+/// The files of `apelora-galera`, below `/`.
+pub(super) const GALERA_PEM: &str = "etc/mysql/apelora.pem";
+pub(super) const GALERA_CONFIG: &str = "etc/mysql/mariadb.conf.d/90-apelora.cnf";
+const MARIADB_FILES: [&str; 4] =
+    ["usr/sbin/mariadbd", "usr/bin/mariadb-backup", "usr/bin/socat", "usr/lib/galera/libgalera_smm.so"];
+
+/// What a run that was interrupted leaves for the next one.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Unfinished {
+    /// [`Host::is_live`] before the services were stopped.
+    pub(super) was_live: bool,
+    /// The SQLite database whose data are still to be copied.
+    pub(super) moving_from: Option<String>,
+}
+
+/// The state of this host.
+pub(super) struct Host {
+    pub(super) installation: Installation,
+    pub(super) name: String,
+    pub(super) settings: Settings,
+    /// The files in `/etc/apelora`.
+    pub(super) files: BTreeMap<PathBuf, StoredFile>,
+    /// The names in the user file.
+    pub(super) accounts: Vec<String>,
+    pub(super) login: Option<SavedLogin>,
+    /// Whether the settings name an SQLite file that is not empty.
+    pub(super) has_sqlite_data: bool,
+    pub(super) has_mariadb: bool,
+    /// The certificate of the replicated database, if this host is configured for one.
+    pub(super) galera: Option<String>,
+    pub(super) services: Services,
+    pub(super) unfinished: Option<Unfinished>,
+}
+
+/// What systemd says about the server and the worker.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Services {
+    /// Both are enabled and active.
+    pub(super) are_running: bool,
+    /// One of them is enabled or active.
+    pub(super) are_used: bool,
+    pub(super) is_worker_used: bool,
+    pub(super) has_dry_run_flag: bool,
+}
+
+impl Services {
+    pub(super) fn read() -> Result<Self, CommandError> {
+        let states =
+            [SERVER, WORKER].map(|unit| (property(unit, "UnitFileState"), property(unit, "ActiveState")));
+        if states.iter().any(|(_, active)| active.is_empty()) {
+            return Err(CommandError::escaped(
+                "systemd does not answer; run the command on a host that it has booted",
+            ));
+        }
+        let is_used =
+            |(enabled, active): &(String, String)| enabled == "enabled" || active.starts_with("activ");
+        Ok(Self {
+            are_running: states.iter().all(|(enabled, active)| enabled == "enabled" && active == "active"),
+            are_used: states.iter().any(is_used),
+            is_worker_used: is_used(&states[1]),
+            has_dry_run_flag: property(WORKER, "ExecStart").contains("--dry-run"),
+        })
+    }
+}
+
+impl Host {
+    pub(super) fn read(
+        files: &Files,
+        services: Services,
+        environment: &EnvVars,
+    ) -> Result<Self, CommandError> {
+        let (installation, settings) = (files.installation.clone(), files.settings()?);
+        let below_root = |path| installation.root().join(path);
+        let (marker, pem) = (installation.file(UNFINISHED), below_root(GALERA_PEM));
+        let unfinished = optional(fs::read(&marker).and_then(|json| Ok(serde_json::from_slice(&json)?)));
+        let galera = below_root(GALERA_CONFIG).exists().then(|| fs::read_to_string(&pem));
+        let mut host = Self {
+            name: host_name(),
+            files: files.read_all()?,
+            accounts: Vec::new(),
+            // A login that cannot be read is replaced.
+            login: SavedLogin::read(environment).ok().flatten(),
+            has_sqlite_data: false,
+            has_mariadb: MARIADB_FILES.iter().all(|path| below_root(path).exists()),
+            galera: galera.transpose().map_err(at(&pem))?,
+            services,
+            unfinished: unfinished.map_err(at(&marker))?,
+            installation,
+            settings,
+        };
+        let users = host.user_file();
+        if host.auth_strategy() == "http_basic" && users.exists() {
+            host.accounts = user_file::read(&users).map_err(CommandError::escaped)?.into_keys().collect();
+        }
+        let sqlite = DatabaseUrl::parse(&host.database_url()).ok().and_then(|url| url.file());
+        let sqlite = sqlite.and_then(|file| fs::metadata(host.installation.state_folder().join(file)).ok());
+        host.has_sqlite_data = sqlite.is_some_and(|metadata| metadata.len() > 0);
+        Ok(host)
+    }
+
+    /// The file that a setting names, or else the file `default` in `/etc/apelora`.
+    pub(super) fn path(&self, setting: &str, default: &str) -> PathBuf {
+        let named = self.settings.get(setting).map(|path| self.installation.state_folder().join(path));
+        named.unwrap_or_else(|| self.installation.file(default))
+    }
+
+    pub(super) fn user_file(&self) -> PathBuf {
+        self.path("http_basic_user_file", "users")
+    }
+
+    pub(super) fn map_file(&self) -> PathBuf {
+        self.path("bmc_map", "bmc.json")
+    }
+
+    /// The strategy after setup.
+    pub(super) fn auth_strategy(&self) -> String {
+        self.settings.get("auth_strategy").map_or_else(|| "http_basic".to_owned(), |name| name.to_lowercase())
+    }
+
+    pub(super) fn database_url(&self) -> String {
+        self.settings.get(DATABASE_URL).unwrap_or_else(|| "sqlite://apelora.db".to_owned())
+    }
+
+    /// Whether the services use the replicated database of this host.
+    pub(super) fn uses_galera(&self) -> bool {
+        self.galera.is_some() && self.database_url().contains("socket=/run/mysqld/")
+    }
+
+    /// Whether this host has a worker that its unit allows to act.
+    pub(super) fn is_live(&self) -> bool {
+        let was_live = self.unfinished.as_ref().is_some_and(|unfinished| unfinished.was_live);
+        was_live || self.services.is_worker_used && !self.services.has_dry_run_flag
+    }
+
+    /// The address at which commands on this host reach its server.
+    pub(super) fn endpoint(&self) -> String {
+        let has_tls = self.settings.get("tls_cert").is_some();
+        // A certificate rarely names the loopback address.
+        let public = || self.settings.get("public_endpoint").filter(|_| has_tls);
+        self.settings.get("endpoint").or_else(public).unwrap_or_else(|| {
+            let listen = self.settings.get("listen").and_then(|listen| listen.parse::<SocketAddr>().ok());
+            let mut address = listen.unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 6385).into());
+            if address.ip().is_unspecified() {
+                address.set_ip(Ipv4Addr::LOCALHOST.into());
+            }
+            format!("{}://{address}", if has_tls { "https" } else { "http" })
+        })
+    }
+
+    /// Whether root has logged in to another server. Setup leaves that login alone.
+    pub(super) fn has_foreign_login(&self) -> bool {
+        let endpoint = self.endpoint();
+        self.login
+            .as_ref()
+            .is_some_and(|login| login.endpoint.trim_end_matches('/') != endpoint.trim_end_matches('/'))
+    }
+}
+
+pub(super) fn is_sqlite(url: &str) -> bool {
+    url.starts_with("sqlite:")
+}
+
+/// The hosts of the replicated database, which `apelora-galera` notes in its certificate's file.
+pub(super) fn galera_hosts(pem: &str) -> Vec<Ipv4Addr> {
+    let line = pem.lines().find_map(|line| line.strip_prefix("Hosts: ")).unwrap_or_default();
+    line.split_whitespace().filter_map(|address| address.parse().ok()).collect()
+}

@@ -1,0 +1,217 @@
+//! Looks at the Incus cluster, and connects the worker to it.
+
+use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
+use std::path::PathBuf;
+
+use apelora_worker::enrolment::{self, HealingSetting, Member, Token, View};
+use apelora_worker::{IncusConfig, incus_endpoint};
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P384_SHA384};
+use serde_json::json;
+
+use super::files::{Files, Readers};
+use super::host::Host;
+use crate::command_error::CommandError;
+use crate::system::single_thread_runtime;
+
+/// Where the packages of Incus put its socket, below `/`.
+const SOCKETS: [&str; 2] = ["var/lib/incus/unix.socket", "run/incus/unix.socket"];
+/// The worker asks every endpoint in every pass, and two answers are enough.
+const ENDPOINTS_MAX: usize = 5;
+
+/// The cluster as this host sees it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Cluster {
+    /// Empty until a host outside the cluster is trusted.
+    pub(super) servers: Vec<Server>,
+    /// The member that this host is.
+    pub(super) own: Option<String>,
+    pub(super) is_healing_on: bool,
+    /// Whether the worker's settings reach enough members over HTTPS.
+    pub(super) is_connected: bool,
+    /// Whether this host has neither the socket nor a certificate that the cluster trusts.
+    pub(super) needs_token: bool,
+}
+
+/// A member of the cluster.
+#[derive(Debug, Clone)]
+pub(super) struct Server {
+    pub(super) name: String,
+    pub(super) status: String,
+    pub(super) failure_domain: String,
+    pub(super) address: Option<Ipv4Addr>,
+}
+
+/// How this host reaches Incus.
+pub(super) struct Connection {
+    socket: Option<IncusConfig>,
+    /// The files for HTTPS, which need not exist, and the URLs of the flag or else of the settings.
+    https: IncusConfig,
+    are_urls_given: bool,
+}
+
+impl Cluster {
+    fn new(view: &View, is_member: bool) -> Self {
+        let server = |member: &Member| Server {
+            name: member.name.clone(),
+            status: member.status.clone(),
+            failure_domain: member.failure_domain.clone(),
+            address: ipv4_address(&member.url),
+        };
+        let mut servers: Vec<_> = view.members.iter().map(server).collect();
+        servers.sort_by(|a, b| a.name.cmp(&b.name));
+        Self {
+            servers,
+            own: is_member.then(|| view.server.name.clone()),
+            is_healing_on: matches!(view.server.healing, HealingSetting::On(_)),
+            ..Self::default()
+        }
+    }
+}
+
+fn ipv4_address(url: &str) -> Option<Ipv4Addr> {
+    url.strip_prefix("https://")?.to_socket_addrs().ok()?.find_map(|address| match address.ip() {
+        // A host's own name often stands for a loopback address.
+        IpAddr::V4(address) if !address.is_loopback() => Some(address),
+        _ => None,
+    })
+}
+
+/// The views through the endpoints of `config`, in their order.
+fn views(config: &IncusConfig) -> Result<Vec<Result<View, String>>, CommandError> {
+    let views = single_thread_runtime()?.block_on(enrolment::views(config)).map_err(CommandError::escaped)?;
+    Ok(views.into_iter().map(|view| view.map_err(|error| error.to_string())).collect())
+}
+
+/// Whether two members answer, so that one can confirm the other. A cluster may have only one that is Online.
+fn are_enough(views: &[Result<View, String>]) -> bool {
+    let online = |view: &View| view.members.iter().filter(|member| member.status != "Offline").count();
+    let mut answers = views.iter().flatten();
+    answers
+        .next()
+        .is_some_and(|first| online(first) < 2 || answers.any(|other| other.server.name != first.server.name))
+}
+
+impl Connection {
+    pub(super) fn new(host: &Host, is_outside: bool, given: &[String]) -> Result<Self, CommandError> {
+        let is_https = |url: &String| !url.starts_with("unix:") && incus_endpoint(url).is_ok();
+        let given: Vec<_> = given.iter().map(|url| url.trim().to_owned()).collect();
+        if let Some(url) = given.iter().find(|url| !is_https(url)) {
+            return Err(CommandError::usage(format_args!("--incus-url: {url:?} is not https://HOST[:PORT]")));
+        }
+        let named = host.settings.get("incus_url").unwrap_or_default();
+        let named = named.split([',', ' ', '\n', '[', ']', '"', '\'']).map(str::to_owned).filter(is_https);
+        let mut sockets = SOCKETS.iter().map(|path| host.installation.root().join(path));
+        let socket = sockets.find(|path| !is_outside && path.exists());
+        let is_pinned = host.settings.get("incus_server_cert").as_deref() != Some("system");
+        Ok(Self {
+            socket: socket.map(|path| IncusConfig {
+                urls: vec![format!("unix://{}", path.display())],
+                ..IncusConfig::default()
+            }),
+            are_urls_given: !given.is_empty(),
+            https: IncusConfig {
+                urls: if given.is_empty() { named.collect() } else { given },
+                client_cert: Some(host.path("incus_client_cert", "incus-client.crt")),
+                client_key: Some(host.path("incus_client_key", "incus-client.key")),
+                server_cert: is_pinned.then(|| host.path("incus_server_cert", "incus-cluster.crt")),
+                ..IncusConfig::default()
+            },
+        })
+    }
+
+    /// Reads the cluster through this host's socket, if it has one.
+    pub(super) fn local_view(&self) -> Result<Option<Result<View, String>>, CommandError> {
+        Ok(self.socket.as_ref().map(views).transpose()?.and_then(|mut views| views.pop()))
+    }
+
+    /// Looks at the cluster without changing anything.
+    pub(super) fn survey(&self, host: &Host) -> Result<Cluster, CommandError> {
+        let local = self.local_view()?.transpose().map_err(|cause| {
+            CommandError::escaped(format_args!(
+                "this host is not a working member of an Incus cluster: {cause}. If the cluster is elsewhere, add --outside"
+            ))
+        })?;
+        // Files that are missing or broken are what `connect` mends.
+        let remote = views(&self.https).unwrap_or_default();
+        let Some(view) = local.as_ref().or_else(|| remote.iter().flatten().next()) else {
+            return Ok(Cluster { needs_token: true, ..Cluster::default() });
+        };
+        let is_stored = host.settings.get("incus_client_cert").is_some()
+            && (!self.are_urls_given || host.settings.get("incus_url") == Some(self.https.urls.join(",")));
+        Ok(Cluster { is_connected: is_stored && are_enough(&remote), ..Cluster::new(view, local.is_some()) })
+    }
+
+    /// Makes what is missing of certificate, trust and pin, and stores the settings once they work.
+    pub(super) fn connect(&self, files: &Files, token: Option<&Token>) -> Result<Cluster, CommandError> {
+        let IncusConfig { client_cert, client_key, server_cert, .. } = self.https.clone();
+        if let (Some(certificate), Some(key)) = (&client_cert, &client_key)
+            && !(certificate.exists() && key.exists())
+        {
+            let (certificate_pem, key_pem) =
+                new_identity().map_err(|error| CommandError::from_error(&error))?;
+            files.write(key, key_pem.as_bytes(), Readers::Worker)?;
+            files.write(certificate, certificate_pem.as_bytes(), Readers::Worker)?;
+        }
+        let mut door = self.https.clone();
+        if let Some(socket) = &self.socket {
+            door.urls.clone_from(&socket.urls);
+        }
+        if self.socket.is_some() || token.is_some() {
+            door.server_cert = None;
+        }
+        let enrolled =
+            single_thread_runtime()?.block_on(enrolment::enrol(&door, token)).map_err(|causes| {
+                let remedy = token
+                    .map(|_| ". A token works only once. --incus-url names other addresses of the members");
+                CommandError::escaped(format_args!(
+                    "Incus has not taken the certificate: {causes}{}",
+                    remedy.unwrap_or_default()
+                ))
+            })?;
+        if let Some(pin) = &server_cert {
+            files.write(pin, enrolled.certificate.as_bytes(), Readers::Worker)?;
+        }
+        let urls = self.working_urls(&enrolled.view)?;
+        files.change_settings(|settings| {
+            let text =
+                |path: Option<PathBuf>| path.map_or(json!("system"), |path| json!(path.to_string_lossy()));
+            settings.set("incus_url", &json!(urls.join(",")));
+            settings.set("incus_client_cert", &text(client_cert));
+            settings.set("incus_client_key", &text(client_key));
+            settings.set("incus_server_cert", &text(server_cert));
+            if urls.len() > 1 {
+                settings.unset("incus_single_view");
+            }
+        })?;
+        Ok(Cluster::new(&enrolled.view, self.socket.is_some()))
+    }
+
+    /// Returns the known URLs if they work, or else those of the members.
+    fn working_urls(&self, view: &View) -> Result<Vec<String>, CommandError> {
+        let mut config = self.https.clone();
+        if !self.are_urls_given && (config.urls.is_empty() || !are_enough(&views(&config)?)) {
+            let mut members: Vec<_> = view.members.iter().collect();
+            members.sort_by_key(|member| (member.status == "Offline", &member.name));
+            config.urls = members.iter().take(ENDPOINTS_MAX).map(|member| member.url.clone()).collect();
+        }
+        let views = views(&config)?;
+        if are_enough(&views) {
+            return Ok(config.urls);
+        }
+        let causes: String =
+            views.iter().filter_map(|view| view.as_ref().err()).map(|e| format!(" {e}.")).collect();
+        Err(CommandError::escaped(format_args!(
+            "the worker must reach two members over HTTPS, and fewer answer.{causes} Open the way to them, or name \
+             addresses that this host reaches: --incus-url https://A:8443,https://B:8443"
+        )))
+    }
+}
+
+/// Makes a self-signed client certificate that does not expire. Returns it and its key as PEM.
+fn new_identity() -> Result<(String, String), rcgen::Error> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384)?;
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, enrolment::CERTIFICATE_NAME);
+    params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+    Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
+}

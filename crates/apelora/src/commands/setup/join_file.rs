@@ -1,0 +1,204 @@
+//! The file with everything that a further host needs, and the steps that make a host agree with it.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use apelora_fencing::bmc_map::parse_fingerprint;
+use apelora_http::{CertificateSummary, pem};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::files::{Readers, StoredFile, settings_readers};
+use super::host::{GALERA_PEM, Host, galera_hosts, is_sqlite};
+use super::plan::finish;
+use super::settings::{DATABASE_URL, NAMES, Settings};
+use super::step::{Plan, Step, list};
+use crate::config::{Installation, SavedAccount};
+
+/// The version of the format. A reader refuses any other.
+const VERSION: u32 = 1;
+/// The settings that belong to one host.
+const OWN_SETTINGS: [&str; 10] = [
+    "host",
+    "listen",
+    "worker_listen",
+    "public_endpoint",
+    "endpoint",
+    "tls_cert",
+    "tls_key",
+    "gateway_listen",
+    "gateway_ironic_url",
+    "gateway_apelora_url",
+];
+
+/// The content of `join.json`. It has no `Debug`, because it holds every secret.
+#[derive(Serialize, Deserialize)]
+pub(super) struct JoinFile {
+    apelora_join: u32,
+    settings: Settings,
+    /// The files by their paths in `/etc/apelora`.
+    files: BTreeMap<PathBuf, CarriedFile>,
+    /// The certificate and key of the replicated database.
+    galera: Option<String>,
+    login: Option<SavedAccount>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct CarriedFile {
+    readers: Readers,
+    base64: String,
+}
+
+impl JoinFile {
+    pub(super) fn path(installation: &Installation) -> PathBuf {
+        installation.file("join.json")
+    }
+
+    /// Returns the file's text for `host`, or `None` if no other host can use its database.
+    pub(super) fn text(host: &Host) -> Option<String> {
+        if is_sqlite(&host.database_url()) {
+            return None;
+        }
+        let mut settings = host.settings.clone();
+        OWN_SETTINGS.iter().for_each(|name| settings.unset(name));
+        // A file is carried if a setting or the map names it.
+        let (folder, map) = (host.installation.file(""), host.map_file());
+        let mut names: Vec<_> = settings.values().into_iter().flat_map(BTreeMap::into_values).collect();
+        names.extend(host.files.get(&map).and_then(|map| apelora_text::decode(&map.content).ok()));
+        names.push(map.with_file_name("bmc-passwords.json").to_string_lossy().into_owned());
+        let files = host.files.iter().filter_map(|(path, file)| {
+            path.to_str().filter(|path| names.iter().any(|text| mentions(text, path)))?;
+            let carried =
+                CarriedFile { readers: file.readers, base64: BASE64_STANDARD.encode(&file.content) };
+            Some((path.strip_prefix(&folder).ok()?.to_owned(), carried))
+        });
+        let login = host.login.as_ref().filter(|_| !host.has_foreign_login());
+        let file = Self {
+            apelora_join: VERSION,
+            files: files.collect(),
+            settings,
+            galera: host.galera.clone().filter(|_| host.uses_galera()),
+            login: login.and_then(|login| login.account.clone()),
+        };
+        serde_json::to_string_pretty(&file).ok()
+    }
+
+    pub(super) fn is_current(host: &Host) -> bool {
+        let stored = host.files.get(&Self::path(&host.installation));
+        stored.map(|file| file.content.as_slice()) == Self::text(host).as_ref().map(String::as_bytes)
+    }
+
+    /// Parses the file. An error quotes nothing from it.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let remedy = "copy /etc/apelora/join.json again from a host on which `apelora setup` has run";
+        let damaged = || format!("it is no join file, or not the whole of one; {remedy}");
+        let value: serde_json::Value = serde_json::from_str(text).map_err(|_| damaged())?;
+        if value["apelora_join"].as_u64().is_some_and(|version| version > VERSION.into()) {
+            return Err("a newer Apelora has written it; install that version here too".to_owned());
+        }
+        let file: Self = serde_json::from_value(value).map_err(|_| damaged())?;
+        let is_inside = |path: &Path| path.components().all(|part| matches!(part, Component::Normal(_)));
+        let is_whole = file.files.iter().all(|(path, file)| is_inside(path) && file.stored().is_some())
+            && file.settings.check().is_ok()
+            && file.settings.get(DATABASE_URL).is_some_and(|url| !is_sqlite(&url));
+        if is_whole { Ok(file) } else { Err(damaged()) }
+    }
+
+    /// Whether the file may be for the cluster that presents the certificate with this SHA-256 digest.
+    pub(super) fn is_for(&self, fingerprint: &str, installation: &Installation) -> bool {
+        let pins = || {
+            let path = PathBuf::from(self.settings.get("incus_server_cert")?);
+            let pinned = self.files.get(path.strip_prefix(installation.file("")).ok()?)?.stored()?;
+            let (pinned, presented) =
+                (pem::certificates(&pinned.content).ok()?, parse_fingerprint(fingerprint)?);
+            Some(pinned.iter().any(|der| CertificateSummary::from_der(der).sha256 == presented))
+        };
+        pins().unwrap_or(true)
+    }
+
+    /// Plans `setup --join`. `member` is the member that this host is.
+    pub(super) fn plan(&self, host: &Host, member: Option<&str>) -> Result<Plan, String> {
+        let mut plan = Plan::default();
+        let mut settings = self.settings.clone();
+        OWN_SETTINGS.iter().for_each(|name| settings.copy_from(&host.settings, name));
+        if let Some(member) = member.filter(|member| *member != host.name && settings.get("host").is_none()) {
+            settings.set("host", &json!(member));
+        }
+        let is_new_database = settings.get(DATABASE_URL) != Some(host.database_url());
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        match (&self.galera, &host.galera) {
+            (Some(pem), None) => {
+                plan.steps.extend((!host.has_mariadb).then_some(Step::InstallMariadb));
+                // `apelora-galera` names the database itself, once it has joined.
+                settings.set_variable(DATABASE_URL, None);
+                let file = StoredFile { content: pem.clone().into_bytes(), readers: Readers::Nobody };
+                after.push(Step::Write {
+                    path: host.installation.root().join(GALERA_PEM),
+                    file,
+                    keeps_old: false,
+                });
+                after.push(Step::JoinGalera(galera_hosts(pem)));
+            }
+            (Some(pem), Some(own)) if pem != own => {
+                return Err(format!(
+                    "this host belongs to another replicated database, on {}. `apelora setup` is for one host only, and \
+                     the others join it. See 'Replace a host' in three-servers.md for how to start again here",
+                    list(galera_hosts(own))
+                ));
+            }
+            (Some(pem), Some(_)) if is_new_database => before.push(Step::RejoinGalera(galera_hosts(pem))),
+            _ => {}
+        }
+        if is_new_database && host.services.are_used {
+            plan.steps.push(Step::StopServices { moving_from: None });
+        }
+        if is_new_database && host.has_sqlite_data {
+            plan.notes.push(format!(
+                "This host has data of its own in {}. The file stays, but its holds and locks no longer count.",
+                host.database_url()
+            ));
+        }
+        plan.steps.extend(before);
+
+        // The package's own files are not worth a copy.
+        let is_configured = host.settings.values().iter().map(BTreeMap::len).sum::<usize>() > 1;
+        for (name, carried) in &self.files {
+            let (path, file) = (host.installation.file("").join(name), carried.stored());
+            let old = host.files.get(&path);
+            if let Some(file) = file.filter(|file| old.is_none_or(|old| old.content != file.content)) {
+                plan.steps.push(Step::Write { path, file, keeps_old: old.is_some() });
+            }
+        }
+        let (old, new) = (host.settings.values(), settings.values());
+        for index in (0..NAMES.len()).filter(|index| old[*index] != new[*index]) {
+            let file =
+                StoredFile { content: settings.texts()[index].into(), readers: settings_readers(index) };
+            plan.steps.push(Step::Write {
+                path: host.installation.file(NAMES[index]),
+                file,
+                keeps_old: is_configured,
+            });
+        }
+        plan.steps.extend(after);
+        let needs_restart = !plan.steps.is_empty();
+        let own_login = host.login.as_ref().and_then(|login| login.account.as_ref());
+        if !host.has_foreign_login() && own_login != self.login.as_ref() {
+            plan.steps.extend(self.login.clone().map(Step::StoreLogin));
+        }
+        Ok(finish(plan, host, needs_restart, true))
+    }
+}
+
+impl CarriedFile {
+    fn stored(&self) -> Option<StoredFile> {
+        Some(StoredFile { content: BASE64_STANDARD.decode(&self.base64).ok()?, readers: self.readers })
+    }
+}
+
+/// Whether `text` has the whole of `path`, and not only a longer one that begins with it.
+fn mentions(text: &str, path: &str) -> bool {
+    let continues = |c: char| c.is_alphanumeric() || "-_./".contains(c);
+    text.match_indices(path).any(|(at, _)| !text[at + path.len()..].starts_with(continues))
+}

@@ -1,0 +1,246 @@
+//! Decides which steps a host needs. Nothing here has an effect.
+
+use std::net::Ipv4Addr;
+
+use serde_json::json;
+
+use super::files::{Readers, StoredFile};
+use super::host::{GALERA_CONFIG, Host, galera_hosts, is_sqlite};
+use super::incus::{Cluster, Server};
+use super::join_file::JoinFile;
+use super::settings::DATABASE_URL;
+use super::step::{Plan, Step, list, shown};
+
+const EMPTY_MAP: &str = "{\n  \"members\": {}\n}\n";
+
+/// The database that the person asks for.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Database {
+    Replicated(Vec<Ipv4Addr>),
+    Url(String),
+}
+
+/// Plans `setup` without `--join`. `admin` is the value of `--admin`.
+pub(super) fn first_host(
+    host: &Host,
+    cluster: &Cluster,
+    database: Option<Database>,
+    admin: Option<&str>,
+) -> Result<Plan, String> {
+    let mut plan = Plan::default();
+    if !cluster.is_connected {
+        plan.steps.push(Step::ConnectIncus);
+    }
+    let mut values = Vec::new();
+    let mut add = |name, value| {
+        if host.settings.get(name).is_none() {
+            values.push((name, value));
+        }
+    };
+    match host.auth_strategy().as_str() {
+        "http_basic" => {
+            let is_missing = |name| host.accounts.iter().all(|account| account != name);
+            if admin.map_or(host.accounts.is_empty(), is_missing) {
+                plan.steps.push(Step::AddAdministrator(host.user_file()));
+            }
+            add("auth_strategy", json!("http_basic"));
+            add("http_basic_user_file", json!(host.user_file().to_string_lossy()));
+        }
+        other if admin.is_some() => {
+            return Err(format!("--admin has no effect, because auth_strategy is {other}; leave one of them out"));
+        }
+        "noauth" => plan.notes.push(
+            "auth_strategy is noauth, so every user of this host can do everything. Remove that setting and repeat \
+             `apelora setup` to get accounts."
+                .to_owned(),
+        ),
+        _ => {}
+    }
+    let map = host.map_file();
+    if map.starts_with(host.installation.file("")) && !host.files.contains_key(&map) {
+        if host.settings.get("bmc_map").is_some() {
+            return Err(format!(
+                "the BMC map {} is missing; restore it, or remove the setting bmc_map",
+                map.display()
+            ));
+        }
+        let file = StoredFile { content: EMPTY_MAP.into(), readers: Readers::Worker };
+        plan.steps.push(Step::Write { path: map.clone(), file, keeps_old: false });
+    }
+    add("bmc_map", json!(map.to_string_lossy()));
+    if !host.is_live() {
+        add("dry_run", json!(true));
+    }
+    if let Some(own) = cluster.own.as_ref().filter(|own| **own != host.name) {
+        add("host", json!(own));
+    }
+    if !values.is_empty() {
+        plan.steps.push(Step::Set(values));
+    }
+    let is_shared = plan_database(&mut plan, host, cluster, database)?;
+    if host.is_live() && host.settings.get("dry_run").is_none() {
+        plan.notes.push(
+            "The worker of this host has no dry run, and keeps none. Unless `apelora disable` was run, a failed server \
+             can be switched off as soon as it has a BMC."
+                .to_owned(),
+        );
+    }
+    let needs_restart = !plan.steps.is_empty();
+    Ok(finish(plan, host, needs_restart, is_shared))
+}
+
+/// Adds the last steps and notes, which are the same for every host.
+pub(super) fn finish(mut plan: Plan, host: &Host, needs_restart: bool, is_shared: bool) -> Plan {
+    if needs_restart || host.unfinished.is_some() || !host.services.are_running {
+        plan.steps.push(Step::StartServices);
+    }
+    if is_shared && (!plan.steps.is_empty() || !JoinFile::is_current(host)) {
+        plan.steps.push(Step::WriteJoinFile(JoinFile::path(&host.installation)));
+    }
+    if host.services.has_dry_run_flag {
+        plan.notes.push(
+            "The worker of this host is started with --dry-run, so `apelora enable` will not reach it. Remove the flag \
+             with `systemctl edit apelora-worker` after this setup, and restart the worker."
+                .to_owned(),
+        );
+    }
+    plan
+}
+
+/// Adds the steps for the database. Returns whether other hosts can share it afterwards.
+fn plan_database(
+    plan: &mut Plan,
+    host: &Host,
+    cluster: &Cluster,
+    wish: Option<Database>,
+) -> Result<bool, String> {
+    let named = host.database_url();
+    let moving_from = host.unfinished.as_ref().and_then(|unfinished| unfinished.moving_from.clone());
+    let is_chosen = !is_sqlite(&named) || host.settings.variable(DATABASE_URL).is_some();
+    let wish = match wish {
+        None if !is_chosen => replicas(cluster)?.map(Database::Replicated),
+        wish => wish,
+    };
+    let origin = moving_from.clone().unwrap_or_else(|| named.clone());
+    let source = moving_from.or_else(|| host.has_sqlite_data.then(|| named.clone()));
+    let stop = (host.services.are_used || source.is_some())
+        .then(|| Step::StopServices { moving_from: source.clone() });
+    let check_movable = || {
+        if is_sqlite(&origin) {
+            return Ok(());
+        }
+        Err(format!(
+            "this host uses {}, and other hosts may do so too. They must all change at once, so setup leaves it: see \
+             'Move to another database' in databases.md",
+            shown(&origin)
+        ))
+    };
+    let target = match wish {
+        Some(Database::Replicated(hosts)) => {
+            if ![3, 5].contains(&hosts.len())
+                || hosts.iter().enumerate().any(|(i, host)| hosts[..i].contains(host))
+            {
+                return Err(
+                    "--hosts needs three or five different addresses, one of them this host's".to_owned()
+                );
+            }
+            match host.galera.as_deref().map(galera_hosts) {
+                None => {
+                    check_movable()?;
+                    plan.steps.extend((!host.has_mariadb).then_some(Step::InstallMariadb));
+                    plan.steps.extend(stop);
+                    plan.steps.push(Step::CreateGalera(hosts));
+                }
+                Some(_) if is_sqlite(&named) => return Err(half_made_database()),
+                Some(old) if old.len() == hosts.len() && old.iter().all(|old| hosts.contains(old)) => {}
+                Some(old) => {
+                    return Err(format!(
+                        "the database is replicated on {} already; leave --hosts out",
+                        list(old)
+                    ));
+                }
+            }
+            None
+        }
+        Some(Database::Url(url)) if url != named => {
+            check_movable()?;
+            plan.steps.push(Step::PrepareDatabase(url.clone()));
+            plan.steps.extend(stop);
+            plan.steps.push(Step::UseDatabase(url.clone()));
+            Some(url)
+        }
+        // The variable records the choice, so that a later run without the flag keeps it.
+        Some(Database::Url(url)) if !is_chosen => {
+            plan.steps.push(Step::UseDatabase(url));
+            Some(named)
+        }
+        _ => Some(named),
+    };
+    plan.steps.extend(source.filter(|source| Some(source) != target.as_ref()).map(Step::CopyData));
+    let is_shared = !target.as_deref().is_some_and(is_sqlite);
+    if !is_shared {
+        plan.notes.push(
+            "The database is a file on this host: no other host can join, and while this one is down, so is Apelora. \
+             --hosts or --database-url changes that, also later."
+                .to_owned(),
+        );
+    }
+    Ok(is_shared)
+}
+
+fn half_made_database() -> String {
+    format!(
+        "the replicated database of this host is only half set up. If the host was joining, repeat `apelora setup --join \
+         FILE`. If it is the first one, run `systemctl stop mariadb && rm /{GALERA_CONFIG}`, and repeat this command"
+    )
+}
+
+/// Chooses the members for the replicated database: this one, then Online ones in other failure domains.
+fn replicas(cluster: &Cluster) -> Result<Option<Vec<Ipv4Addr>>, String> {
+    let (mut chosen, mut others): (Vec<&Server>, Vec<_>) =
+        cluster.servers.iter().partition(|server| Some(&server.name) == cluster.own.as_ref());
+    if chosen.is_empty() || others.len() < 2 {
+        return Ok(None);
+    }
+    for _ in 0..if others.len() < 4 { 2 } else { 4 } {
+        others.sort_by_key(|server| {
+            let neighbours =
+                chosen.iter().filter(|other| other.failure_domain == server.failure_domain).count();
+            (server.status != "Online", neighbours, server.name.clone())
+        });
+        chosen.push(others.remove(0));
+    }
+    let address = |server: &&Server| {
+        server.address.ok_or_else(|| {
+            format!(
+                "the replicated database needs IPv4, and no such address of {} is known; name the addresses with --hosts \
+                 A,B,C, or another database with --database-url",
+                server.name
+            )
+        })
+    };
+    chosen.iter().map(address).collect::<Result<_, _>>().map(Some)
+}
+
+/// Says what the cluster is, and what about it will limit the protection.
+pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
+    if cluster.servers.is_empty() {
+        return Vec::new();
+    }
+    let names = list(cluster.servers.iter().map(|server| &server.name));
+    let own = cluster.own.as_deref().unwrap_or("outside it");
+    let mut lines = vec![format!("The cluster has {names}. This host is {own}.")];
+    let absent = cluster.servers.iter().filter(|server| server.status != "Online");
+    lines.extend(absent.map(|server| format!("{} is {}.", server.name, server.status)));
+    if cluster.servers.len() < 3 {
+        lines.push("With fewer than three members, Incus itself can stop working when one fails.".to_owned());
+    }
+    if cluster.is_healing_on {
+        lines.push(
+            "Incus' own healing is on. It restarts instances without proof, so Apelora will not act beside it. Before \
+             `apelora enable`, run `incus config unset cluster.healing_threshold`."
+                .to_owned(),
+        );
+    }
+    lines
+}

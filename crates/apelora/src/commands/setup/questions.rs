@@ -1,0 +1,101 @@
+//! Gets setup's answers from flags, or else from the person at the terminal.
+
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+
+use apelora_server::user_file::{self, PasswordHash};
+use apelora_store::DatabaseUrl;
+use apelora_worker::enrolment::Token;
+
+use super::files::at;
+use super::plan::Database;
+use crate::cli::SetupArgs;
+use crate::command_error::CommandError;
+use crate::config::SavedAccount;
+use crate::output::print_message;
+use crate::prompt::{self, ANSWER_MAX};
+
+fn require_terminal(flag: &str) -> Result<(), CommandError> {
+    match io::stdin().is_terminal() {
+        true => Ok(()),
+        false => Err(CommandError::usage(format_args!(
+            "standard input is not a terminal, and nothing was changed; give {flag}"
+        ))),
+    }
+}
+
+/// Repeats a question until its answer can be used.
+fn insist<T>(ask: impl Fn() -> Result<Result<T, String>, CommandError>) -> Result<T, CommandError> {
+    loop {
+        match ask()? {
+            Ok(answer) => return Ok(answer),
+            Err(problem) => print_message(&crate::printable::printable(&problem)),
+        }
+    }
+}
+
+/// Reads a file with one line.
+fn read_line(path: &Path) -> Result<String, CommandError> {
+    let text = apelora_text::read_file(path, ANSWER_MAX).map_err(at(path))?;
+    let line = text.trim_end_matches('\n');
+    if line.is_empty() || line.contains('\n') {
+        return Err(CommandError::usage(format_args!("{} must have exactly one line", path.display())));
+    }
+    Ok(line.to_owned())
+}
+
+pub(super) fn confirm(args: &SetupArgs) -> Result<(), CommandError> {
+    if args.yes {
+        return Ok(());
+    }
+    require_terminal("--yes")?;
+    match prompt::ask("Type yes to go on:")?.trim().to_lowercase().as_str() {
+        "yes" | "y" => Ok(()),
+        _ => Err(CommandError::Failed("nothing was changed".to_owned())),
+    }
+}
+
+pub(super) fn database(args: &SetupArgs) -> Result<Option<Database>, CommandError> {
+    let from_file = args.database_url_file.as_deref().map(read_line).transpose()?;
+    let Some(url) = from_file.or_else(|| args.database_url.clone()) else {
+        return Ok((!args.hosts.is_empty()).then(|| Database::Replicated(args.hosts.clone())));
+    };
+    DatabaseUrl::parse(url.trim()).map_err(CommandError::usage)?;
+    Ok(Some(Database::Url(url.trim().to_owned())))
+}
+
+pub(super) fn token(given: &str) -> Result<Token, CommandError> {
+    if !given.is_empty() {
+        return Token::parse(given)
+            .map_err(|problem| CommandError::usage(format_args!("--outside: {problem}")));
+    }
+    require_terminal("--outside TOKEN")?;
+    print_message("Run `incus config trust add apelora` on the cluster, and paste its last line.");
+    insist(|| Ok(Token::parse(&prompt::secret("Token")?)))
+}
+
+pub(super) fn administrator(args: &SetupArgs) -> Result<(SavedAccount, PasswordHash), CommandError> {
+    let checked = |name: &str| user_file::check_new_name(name).map(|()| name.to_owned());
+    let user = if let Some(name) = &args.admin {
+        checked(name).map_err(|problem| CommandError::usage(format_args!("--admin: {problem}")))?
+    } else {
+        require_terminal("--admin NAME")?;
+        insist(|| {
+            let answer = prompt::ask("Name of the administrator [admin]:")?;
+            Ok(checked(Some(answer.trim()).filter(|name| !name.is_empty()).unwrap_or("admin")))
+        })?
+    };
+    let hashed = |password: String| PasswordHash::new(&password).map(|hash| (password, hash));
+    let (password, hash) = if let Some(path) = &args.admin_password_file {
+        hashed(read_line(path)?)
+            .map_err(|problem| CommandError::usage(format_args!("{}: {problem}", path.display())))?
+    } else {
+        require_terminal("--admin-password-file FILE")?;
+        insist(|| {
+            let password = prompt::secret("Password")?;
+            let is_same = prompt::secret("Password again")? == password;
+            Ok(if is_same { hashed(password) } else { Err("The passwords differ.".to_owned()) })
+        })?
+    };
+    Ok((SavedAccount { user, password }, hash))
+}

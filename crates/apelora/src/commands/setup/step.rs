@@ -1,0 +1,92 @@
+//! The changes that setup can make, and how each is announced.
+
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use apelora_store::DatabaseUrl;
+use apelora_worker::enrolment::CERTIFICATE_NAME;
+
+use super::files::StoredFile;
+use crate::config::SavedAccount;
+
+/// The ending of the copy of a file that `--join` replaces.
+pub(super) const BACKUP_SUFFIX: &str = ".before-join";
+pub(super) const MARIADB_PACKAGES: [&str; 4] = ["mariadb-server", "mariadb-backup", "galera-4", "socat"];
+
+/// What setup will do, and what the person should know about the rest.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) steps: Vec<Step>,
+    pub(super) notes: Vec<String>,
+}
+
+/// One change. Each can be repeated after a failure.
+pub(super) enum Step {
+    ConnectIncus,
+    AddAdministrator(PathBuf),
+    StoreLogin(SavedAccount),
+    Write {
+        path: PathBuf,
+        file: StoredFile,
+        keeps_old: bool,
+    },
+    Set(Vec<(&'static str, serde_json::Value)>),
+    InstallMariadb,
+    /// Creates the schema, and so proves that the URL works.
+    PrepareDatabase(String),
+    /// The services stay disabled until their database is complete. Otherwise a reboot would start them without
+    /// the holds and locks.
+    StopServices {
+        moving_from: Option<String>,
+    },
+    CreateGalera(Vec<Ipv4Addr>),
+    JoinGalera(Vec<Ipv4Addr>),
+    /// Completes a `JoinGalera` that failed after it had configured MariaDB.
+    RejoinGalera(Vec<Ipv4Addr>),
+    UseDatabase(String),
+    CopyData(String),
+    StartServices,
+    WriteJoinFile(PathBuf),
+}
+
+pub(super) fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// A database URL without its password.
+pub(super) fn shown(url: &str) -> String {
+    DatabaseUrl::parse(url).map_or_else(|_| "***".to_owned(), |url| url.to_string())
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ConnectIncus => {
+                write!(f, "Have Incus trust a certificate of this host, as {CERTIFICATE_NAME}")
+            }
+            Self::AddAdministrator(file) => write!(f, "Add an administrator to {}", file.display()),
+            Self::StoreLogin(account) => write!(f, "Log root in as {}", account.user),
+            Self::Write { path, keeps_old: false, .. } => write!(f, "Write {}", path.display()),
+            Self::Write { path, .. } => {
+                write!(f, "Replace {0}, and keep the old one as {0}{BACKUP_SUFFIX}", path.display())
+            }
+            Self::Set(values) => {
+                write!(f, "Set {}", list(values.iter().map(|(name, value)| format!("{name} = {value}"))))
+            }
+            Self::InstallMariadb => write!(f, "Install the packages {}", list(MARIADB_PACKAGES)),
+            Self::PrepareDatabase(url) => write!(f, "Create or upgrade Apelora's tables in {}", shown(url)),
+            Self::StopServices { .. } => {
+                write!(f, "Stop Apelora on this host until its new database is ready")
+            }
+            Self::CreateGalera(hosts) => write!(f, "Create a database that is replicated on {}", list(hosts)),
+            Self::JoinGalera(hosts) | Self::RejoinGalera(hosts) => {
+                write!(f, "Join the database that is replicated on {}", list(hosts))
+            }
+            Self::UseDatabase(url) => write!(f, "Use the database {}", shown(url)),
+            Self::CopyData(source) => write!(f, "Copy all data from {source}, which is kept"),
+            Self::StartServices => write!(f, "Enable and start the server and the worker, or restart them"),
+            Self::WriteJoinFile(path) => write!(f, "Write {} for the other hosts", path.display()),
+        }
+    }
+}

@@ -1,0 +1,283 @@
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use super::files::{Readers, StoredFile};
+use super::incus::Server;
+use super::plan::{Database, first_host};
+use super::settings::{DATABASE_URL, Settings};
+use super::*;
+use crate::config::{SavedAccount, SavedLogin};
+
+const SQLITE: &str = "sqlite:///var/lib/apelora/apelora.db";
+const GALERA: &str = "mysql://apelora@localhost/apelora?socket=/run/mysqld/mysqld.sock";
+const POSTGRES: &str = "postgresql://apelora:hunter2@db/apelora";
+const PEM: &str = "Hosts: 10.0.0.1 10.0.0.2 10.0.0.3\nkey\n";
+const RUNNING: Services =
+    Services { are_running: true, are_used: true, is_worker_used: true, has_dry_run_flag: false };
+
+/// A host on which the package has just been installed.
+fn new_host(name: &str) -> Host {
+    Host {
+        installation: Installation::new(&Vec::new()),
+        name: name.to_owned(),
+        settings: Settings { toml: format!("database_url = \"{SQLITE}\"\n"), ..Settings::default() },
+        files: BTreeMap::new(),
+        accounts: Vec::new(),
+        login: None,
+        has_sqlite_data: false,
+        has_mariadb: false,
+        galera: None,
+        services: Services::default(),
+        unfinished: None,
+    }
+}
+
+fn put(host: &mut Host, name: &str, content: &str) {
+    host.files.insert(
+        host.installation.file(name),
+        StoredFile { content: content.into(), readers: Readers::Worker },
+    );
+}
+
+/// A cluster of `size` members, seen from s1.
+fn cluster(size: u8) -> Cluster {
+    let server = |number| Server {
+        name: format!("s{number}"),
+        status: "Online".to_owned(),
+        failure_domain: "default".to_owned(),
+        address: Some(Ipv4Addr::new(10, 0, 0, number)),
+    };
+    Cluster { servers: (1..=size).map(server).collect(), own: Some("s1".to_owned()), ..Cluster::default() }
+}
+
+fn connected() -> Cluster {
+    Cluster { is_connected: true, ..cluster(3) }
+}
+
+/// Changes `host` as the steps would.
+fn follow(host: &mut Host, steps: &[Step]) {
+    for step in steps {
+        match step {
+            Step::ConnectIncus | Step::PrepareDatabase(_) | Step::RejoinGalera(_) => {}
+            Step::AddAdministrator(_) => host.accounts.push("ada".to_owned()),
+            Step::StoreLogin(account) => {
+                let account = Some(account.clone());
+                host.login =
+                    Some(SavedLogin { endpoint: host.endpoint(), account, ca_file: None, plain_http: false });
+            }
+            Step::Write { path, file, .. } => {
+                let text = String::from_utf8(file.content.clone()).unwrap();
+                match path.file_name().unwrap().to_str().unwrap() {
+                    "apelora.toml" => host.settings.toml = text,
+                    "server.env" => host.settings.server = text,
+                    "worker.env" => host.settings.worker = text,
+                    _ => drop(host.files.insert(path.clone(), file.clone())),
+                }
+            }
+            Step::Set(values) => values.iter().for_each(|(name, value)| host.settings.set(name, value)),
+            Step::InstallMariadb => host.has_mariadb = true,
+            Step::StopServices { moving_from } => {
+                host.unfinished =
+                    Some(Unfinished { was_live: host.is_live(), moving_from: moving_from.clone() });
+                host.services = Services::default();
+            }
+            Step::CreateGalera(_) | Step::JoinGalera(_) => {
+                host.galera = Some(PEM.to_owned());
+                host.settings.set_variable(DATABASE_URL, Some(GALERA));
+            }
+            Step::UseDatabase(url) => host.settings.set_variable(DATABASE_URL, Some(url)),
+            Step::CopyData(_) => host.unfinished.as_mut().unwrap().moving_from = None,
+            Step::StartServices => (host.services, host.unfinished) = (RUNNING, None),
+            Step::WriteJoinFile(_) => put(host, "join.json", &JoinFile::text(host).unwrap()),
+        }
+        host.has_sqlite_data &= host.database_url() == SQLITE;
+    }
+}
+
+fn sentences(plan: &Plan) -> Vec<String> {
+    plan.steps.iter().map(ToString::to_string).collect()
+}
+
+fn has(plan: &Plan, words: &str) -> bool {
+    sentences(plan).iter().any(|sentence| sentence.contains(words))
+}
+
+fn set_up(database: Option<Database>) -> Host {
+    let mut host = new_host("s1");
+    let plan = first_host(&host, &cluster(3), database, None).unwrap();
+    follow(&mut host, &plan.steps);
+    host
+}
+
+fn join_file(host: &Host) -> JoinFile {
+    JoinFile::parse(&JoinFile::text(host).unwrap()).unwrap()
+}
+
+#[test]
+fn a_new_host_gets_everything_in_a_dry_run_and_a_repeat_changes_nothing() {
+    let mut host = new_host("s1.example.org");
+    let plan = first_host(&host, &cluster(3), None, None).unwrap();
+    assert_eq!(
+        sentences(&plan),
+        [
+            "Have Incus trust a certificate of this host, as apelora-worker",
+            "Add an administrator to /etc/apelora/users",
+            "Write /etc/apelora/bmc.json",
+            "Set auth_strategy = \"http_basic\", http_basic_user_file = \"/etc/apelora/users\", bmc_map = \
+             \"/etc/apelora/bmc.json\", dry_run = true, host = \"s1\"",
+            "Install the packages mariadb-server, mariadb-backup, galera-4, socat",
+            "Create a database that is replicated on 10.0.0.1, 10.0.0.2, 10.0.0.3",
+            "Enable and start the server and the worker, or restart them",
+            "Write /etc/apelora/join.json for the other hosts",
+        ]
+    );
+    follow(&mut host, &plan.steps);
+    let hosts = Database::Replicated([3, 1, 2].map(|number| Ipv4Addr::new(10, 0, 0, number)).to_vec());
+    for database in [None, Some(hosts)] {
+        assert_eq!(sentences(&first_host(&host, &connected(), database, Some("ada")).unwrap()), [""; 0]);
+    }
+}
+
+#[test]
+fn the_database_follows_the_size_of_the_cluster_and_its_failure_domains() {
+    let replicated = |cluster: &Cluster| {
+        let plan = first_host(&new_host("s1"), cluster, None, None).unwrap();
+        plan.steps.iter().find_map(|step| match step {
+            Step::CreateGalera(hosts) => Some(hosts.iter().map(|host| host.octets()[3]).collect::<Vec<_>>()),
+            _ => None,
+        })
+    };
+    assert_eq!(replicated(&cluster(2)), None);
+    assert_eq!(replicated(&Cluster { own: None, ..cluster(3) }), None);
+    assert_eq!(replicated(&cluster(4)), Some(vec![1, 2, 3]));
+    let mut racks = cluster(9);
+    for (index, server) in racks.servers.iter_mut().enumerate() {
+        server.failure_domain = format!("rack{}", index / 3);
+    }
+    racks.servers[3].status = "Offline".to_owned();
+    assert_eq!(replicated(&racks), Some(vec![1, 5, 7, 2, 6]));
+    racks.servers[0].address = None;
+    assert!(first_host(&new_host("s1"), &racks, None, None).err().unwrap().contains("--hosts"));
+}
+
+#[test]
+fn data_are_copied_and_a_live_worker_stays_live_wherever_the_run_is_interrupted() {
+    let in_use = || Host { has_sqlite_data: true, services: RUNNING, ..new_host("s1") };
+    for database in [None, Some(Database::Url(POSTGRES.to_owned()))] {
+        let plan = first_host(&in_use(), &cluster(3), database.clone(), None).unwrap();
+        assert!(!has(&plan, "hunter2"));
+        let copy = plan.steps.iter().position(|step| matches!(step, Step::CopyData(_))).unwrap();
+        for done in 0..plan.steps.len() {
+            let mut host = in_use();
+            follow(&mut host, &plan.steps[..done]);
+            let is_incomplete = host.database_url() != SQLITE && done <= copy;
+            assert!(
+                !(is_incomplete && host.services.are_used),
+                "a reboot after {done} steps would lose the locks"
+            );
+            let rest = first_host(&host, &cluster(3), database.clone(), None).unwrap();
+            assert_eq!(
+                has(&rest, &format!("Copy all data from {SQLITE}")),
+                done <= copy,
+                "after {done} steps"
+            );
+            assert!(!has(&rest, "dry_run"), "after {done} steps");
+        }
+    }
+}
+
+#[test]
+fn a_move_that_failed_can_be_taken_back() {
+    let mut host = Host { has_sqlite_data: true, services: RUNNING, ..new_host("s1") };
+    let plan = first_host(&host, &connected(), Some(Database::Url(POSTGRES.to_owned())), None).unwrap();
+    let copy = plan.steps.iter().position(|step| matches!(step, Step::CopyData(_))).unwrap();
+    follow(&mut host, &plan.steps[..copy]);
+    let back = first_host(&host, &connected(), Some(Database::Url(SQLITE.to_owned())), None).unwrap();
+    assert!(!has(&back, "Copy"));
+    follow(&mut host, &back.steps);
+    assert_eq!(host.database_url(), SQLITE);
+    assert_eq!(sentences(&first_host(&host, &connected(), None, None).unwrap()), [""; 0]);
+}
+
+#[test]
+fn a_dry_run_by_flag_becomes_a_setting_so_that_joining_hosts_have_it_too() {
+    let host = Host { services: Services { has_dry_run_flag: true, ..RUNNING }, ..new_host("s1") };
+    let plan = first_host(&host, &cluster(3), None, None).unwrap();
+    assert!(has(&plan, "dry_run = true"));
+    assert!(plan.notes.iter().any(|note| note.contains("systemctl edit apelora-worker")));
+}
+
+#[test]
+fn a_database_that_other_hosts_may_share_is_never_left() {
+    let other = Some(Database::Url("postgresql://elsewhere/apelora".to_owned()));
+    for database in [None, Some(Database::Url(POSTGRES.to_owned()))] {
+        let refusal = first_host(&set_up(database), &connected(), other.clone(), None).err().unwrap();
+        assert!(refusal.contains("all change at once") && !refusal.contains("hunter2"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_joined_host_has_the_shared_files_and_keeps_its_own_settings() {
+    let mut first = set_up(None);
+    first.settings.toml.push_str("host = 's1'\ntls_key = '/etc/apelora/tls.key'\n");
+    first.settings.worker.push_str("APELORA_BMC_SECRET_S9='a b'\nAPELORA_WORKER_LISTEN=10.0.0.1:9642\n");
+    put(&mut first, "bmc.json", r#"{"s1": {"ca_file": "/etc/apelora/ca/bmc.pem"}}"#);
+    for name in ["bmc-passwords.json", "ca/bmc.pem", "ca/bmc", "tls.key", "notes.txt"] {
+        put(&mut first, name, name);
+    }
+    follow(
+        &mut first,
+        &[Step::StoreLogin(SavedAccount { user: "ada".to_owned(), password: "pw".to_owned() })],
+    );
+    let file = join_file(&first);
+
+    let mut second = new_host("s2.example.org");
+    second.settings.server.push_str("APELORA_LISTEN=0.0.0.0:7000\n");
+    let plan = file.plan(&second, Some("s2")).unwrap();
+    follow(&mut second, &plan.steps);
+    let names: Vec<_> = second.files.keys().map(|path| path.file_name().unwrap()).collect();
+    assert_eq!(names, ["bmc-passwords.json", "bmc.json", "bmc.pem", "join.json", "apelora.pem"]);
+    let values = ["host", "listen", "worker_listen", "tls_key", "dry_run", "bmc_secret_s9", DATABASE_URL];
+    assert_eq!(
+        values.map(|name| second.settings.get(name).unwrap_or_default()),
+        ["s2", "0.0.0.0:7000", "", "", "true", "a b", GALERA]
+    );
+    assert_eq!(second.login.as_ref().unwrap().endpoint, "http://127.0.0.1:7000");
+    assert_eq!(sentences(&file.plan(&second, Some("s2")).unwrap()), [""; 0]);
+
+    put(&mut first, "bmc.json", "{}");
+    let aligned = join_file(&first).plan(&second, Some("s2")).unwrap();
+    assert_eq!(
+        sentences(&aligned)[0],
+        "Replace /etc/apelora/bmc.json, and keep the old one as /etc/apelora/bmc.json.before-join"
+    );
+}
+
+#[test]
+fn a_half_finished_join_is_completed_and_another_database_is_not_overwritten() {
+    let file = join_file(&set_up(None));
+    let mut second = Host { galera: Some(PEM.to_owned()), ..new_host("s2") };
+    let plan = file.plan(&second, None).unwrap();
+    assert!(matches!(plan.steps[0], Step::RejoinGalera(_)));
+    assert!(first_host(&second, &cluster(3), None, None).err().unwrap().contains("half set up"));
+    second.galera = Some("Hosts: 10.0.0.2 10.0.0.1 10.0.0.3\nanother key\n".to_owned());
+    assert!(file.plan(&second, None).err().unwrap().contains("another replicated database"));
+}
+
+#[test]
+fn a_damaged_join_file_is_refused_without_quoting_it() {
+    let text = JoinFile::text(&set_up(Some(Database::Url(POSTGRES.to_owned())))).unwrap();
+    let wrong = [
+        text[..text.len() - 9].to_owned(),
+        text.replace("\"bmc.json\"", "\"../cron.d/x\""),
+        text.replace("\"bmc.json\"", "\"/etc/cron.d/x\""),
+        text.replace("\"base64\": \"", "\"base64\": \"!"),
+        r#"{"s1": "hunter2"}"#.to_owned(),
+    ];
+    for wrong in wrong {
+        let refusal = JoinFile::parse(&wrong).err().unwrap();
+        assert!(refusal.starts_with("it is no join file") && !refusal.contains("hunter2"), "{refusal}");
+    }
+    let newer = JoinFile::parse(&text.replace("\"apelora_join\": 1", "\"apelora_join\": 2"));
+    assert!(newer.err().unwrap().contains("newer"));
+}
