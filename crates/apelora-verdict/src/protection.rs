@@ -272,8 +272,9 @@ impl Cause {
                 None,
             ),
             Self::Database => person(
-                "Move the database to a host outside the cluster, or run it on three servers with Galera. If it runs \
-                 elsewhere or fails over by itself, set APELORA_DATABASE_RUNS_ON=none.",
+                "If the database is replicated, join or repair its other hosts. Otherwise, replicate it with `apelora \
+                 setup`, or move it to a host outside the cluster. If it runs elsewhere or fails over by itself, \
+                 set APELORA_DATABASE_RUNS_ON=none.",
                 None,
             ),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(

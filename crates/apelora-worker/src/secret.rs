@@ -2,7 +2,7 @@
 
 mod file;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 
@@ -10,7 +10,7 @@ use apelora_fencing::bmc_map::SecretName;
 use secrecy::SecretString;
 use zeroize::{Zeroize as _, Zeroizing};
 
-pub use file::{Passwords, WORKER_GROUP};
+pub use file::{FILE_NAME as PASSWORDS_FILE, Passwords, WORKER_GROUP};
 
 /// The prefix of every environment variable that contains a BMC secret.
 pub const SECRET_PREFIX: &str = SecretName::PREFIX;
@@ -25,6 +25,12 @@ pub trait SecretSource: Send + Sync {
     /// # Errors
     /// Fails if the secret is missing or invalid. The error never contains the secret's value.
     fn reveal(&self, name: &SecretName) -> Result<SecretString, SecretError>;
+
+    /// Returns those of `names` that can be revealed.
+    fn usable<'a>(&self, mut names: BTreeSet<&'a SecretName>) -> BTreeSet<&'a SecretName> {
+        names.retain(|name| self.reveal(name).is_ok());
+        names
+    }
 }
 
 /// Why a secret cannot be used. The error contains the secret's name, but not its value.

@@ -1,6 +1,7 @@
 //! Asks the user for input on the terminal.
 
 use std::io::{self, IsTerminal as _, Write as _};
+use std::path::Path;
 
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
@@ -21,6 +22,21 @@ pub(crate) fn reason(argument: Option<String>, question: &str) -> Result<String,
 /// The error for a missing `--reason` when there is no terminal to ask for it.
 pub(crate) fn missing_reason_error() -> CommandError {
     CommandError::usage("standard input is not a terminal; give the reason as --reason TEXT")
+}
+
+/// Reads the only line of the file that `flag` names. `-` is standard input.
+pub(crate) fn only_line(flag: &str, file: &Path) -> Result<String, CommandError> {
+    let invalid = |problem: &str| CommandError::usage(format_args!("{flag} {}: {problem}", file.display()));
+    let text = if file == Path::new("-") {
+        apelora_text::read(io::stdin().lock(), ANSWER_MAX)
+    } else {
+        apelora_text::read_file(file, ANSWER_MAX)
+    };
+    match text.map_err(|error| invalid(&error.to_string()))?.trim_end_matches('\n') {
+        "" => Err(invalid("it is empty")),
+        lines if lines.contains('\n') => Err(invalid("it has several lines; give only one")),
+        line => Ok(line.to_owned()),
+    }
 }
 
 /// Asks a question and returns the answer, which is empty at the end of the input.

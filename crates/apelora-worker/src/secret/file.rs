@@ -1,5 +1,6 @@
 //! The file `bmc-passwords.json` beside the BMC map: a JSON object from the name of a secret to its value.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ use crate::shared_state::lock;
 
 /// The group of the packaged worker. The server's user is not in it.
 pub const WORKER_GROUP: &str = "apelora-worker";
-const FILE_NAME: &str = "bmc-passwords.json";
+/// The name of the file, in the folder of the map.
+pub const FILE_NAME: &str = "bmc-passwords.json";
 const MAX_BYTES: u64 = 4 << 20;
 
 /// The names and values in the file, in its order.
@@ -132,10 +134,9 @@ impl Passwords {
         };
         entries.map_err(|problem| format!("{} ({problem})", self.path.display()))
     }
-}
 
-impl SecretSource for Passwords {
-    fn reveal(&self, name: &SecretName) -> Result<SecretString, SecretError> {
+    /// Reads the file, and logs the warnings that are new.
+    fn read_and_warn(&self) -> Result<Entries, String> {
         let entries = self.read();
         if let Some(logged) = &self.logged {
             let warnings = self.warnings_about(&entries);
@@ -145,6 +146,22 @@ impl SecretSource for Passwords {
             }
             *logged = warnings;
         }
+        entries
+    }
+}
+
+impl SecretSource for Passwords {
+    /// Reads the file once for all names.
+    fn usable<'a>(&self, mut names: BTreeSet<&'a SecretName>) -> BTreeSet<&'a SecretName> {
+        let stored: BTreeMap<_, _> = self.read_and_warn().unwrap_or_default().into_iter().collect();
+        names.retain(|name| {
+            stored.get(name.as_str()).map_or_else(|| self.environment.reveal(name).is_ok(), Result::is_ok)
+        });
+        names
+    }
+
+    fn reveal(&self, name: &SecretName) -> Result<SecretString, SecretError> {
+        let entries = self.read_and_warn();
         let error = |problem| SecretError { name: name.as_str().to_owned(), problem };
         match entries.map(|entries| find(entries, name)) {
             Ok(Some(stored)) => stored.map_err(error),
@@ -268,6 +285,23 @@ mod tests {
             let said = format!("{} {:?}", reveal(&passwords, S1).unwrap_err(), passwords.warnings());
             assert!(said.contains(expected) && !said.contains("hunter2"), "{content}: {said}");
             assert_eq!(reveal(&passwords, S2).unwrap(), "from the environment");
+        }
+    }
+
+    #[test]
+    fn the_usable_names_are_those_that_can_be_revealed() {
+        let folder = tempfile::tempdir().unwrap();
+        let passwords = passwords(folder.path());
+        let names = [S1, S2].map(|name| SecretName::new(name).unwrap());
+        for (content, expected) in [
+            (format!(r#"{{"{S1}": "a"}}"#), &[S1, S2][..]),
+            (format!(r#"{{"{S1}": "a", "{S2}": ""}}"#), &[S1]),
+            ("broken".to_owned(), &[S2]),
+        ] {
+            write(&passwords, content);
+            let usable = passwords.usable(names.iter().collect());
+            assert_eq!(usable.into_iter().map(SecretName::as_str).collect::<Vec<_>>(), expected);
+            assert!([S1, S2].iter().all(|name| reveal(&passwords, name).is_ok() == expected.contains(name)));
         }
     }
 

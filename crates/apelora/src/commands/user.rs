@@ -37,6 +37,7 @@ struct UserFile {
     options: UserOptions,
     /// The configuration file, if there is one. The server can read it, so a new user file gets its group.
     config: Option<PathBuf>,
+    environment: EnvVars,
     format: Format,
 }
 
@@ -54,8 +55,8 @@ impl UserFile {
     fn new(args: UserFileArgs, environment: EnvVars) -> Result<Self, CommandError> {
         let from_variable = environment.iter().find(|(name, _)| name == CONFIG_FILE_ENV);
         let config = args.config.config.clone().or_else(|| from_variable.map(|(_, path)| path.into()));
-        let (options, _) = args.config.load(environment)?;
-        Ok(Self { options, config, format: args.output.format })
+        let (options, _) = args.config.load(environment.clone())?;
+        Ok(Self { options, config, environment, format: args.output.format })
     }
 
     fn path(&self) -> &Path {
@@ -169,6 +170,7 @@ impl UserFile {
             let account = account.as_ref().map(|(hash, role)| (hash, *role));
             user_file::with_account(text, name, account).map_err(|problem| self.error(problem))
         })?;
+        super::setup::refresh_join_file(self.path(), &self.environment)?;
         let may_confirm = |(name, account): (&String, &Account)| {
             account.role == Role::Administrator && !self.options.machine_accounts.contains(name)
         };

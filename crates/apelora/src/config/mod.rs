@@ -89,6 +89,11 @@ static SETTINGS: LazyLock<Vec<&'static SettingSpec>> = LazyLock::new(|| {
     all
 });
 
+/// The names of the settings whose values are files.
+pub(crate) fn file_settings() -> impl Iterator<Item = &'static str> {
+    SETTINGS.iter().filter(|setting| setting.placeholder == "FILE").map(|setting| setting.name)
+}
+
 /// Loads the configuration of a process from its sources, without looking for an installed one.
 ///
 /// # Errors

@@ -106,7 +106,10 @@ impl Flags {
             fingerprints: args.fingerprint.iter().map(fingerprint).collect::<Result<_, _>>()?,
             ca_file: ca_file.map(|path| path.to_string_lossy().into_owned()),
             uuid: args.uuid.as_ref().map(uuid).transpose()?,
-            password: file.map(read_password).transpose()?,
+            password: file
+                .map(|file| prompt::only_line("--password-file", file))
+                .transpose()?
+                .map(Into::into),
             args,
         })
     }
@@ -125,22 +128,6 @@ impl Flags {
             }
             () => Ok(()),
         }
-    }
-}
-
-/// Reads a password that is the only line of a file, or of standard input.
-fn read_password(file: &Path) -> Result<SecretString, CommandError> {
-    let invalid =
-        |problem: &str| CommandError::usage(format_args!("--password-file {}: {problem}", file.display()));
-    let text = if file == Path::new("-") {
-        apelora_text::read(io::stdin().lock(), prompt::ANSWER_MAX)
-    } else {
-        apelora_text::read_file(file, prompt::ANSWER_MAX)
-    };
-    match text.map_err(|error| invalid(&error.to_string()))?.trim_end_matches('\n') {
-        "" => Err(invalid("it is empty")),
-        lines if lines.contains('\n') => Err(invalid("it has several lines; give only the password")),
-        password => Ok(password.into()),
     }
 }
 

@@ -11,14 +11,15 @@ use apelora_server::Role;
 use apelora_server::user_file::{self, PasswordHash};
 use apelora_text::env_file;
 use apelora_worker::enrolment::Token;
+use serde::Deserialize;
 
 use super::files::{Files, Readers, at, optional};
-use super::host::{Host, Services, UNFINISHED, Unfinished};
+use super::host::{Host, Services, UNFINISHED, Unfinished, is_sqlite};
 use super::incus::Connection;
 use super::join_file::JoinFile;
 use super::programs::{self, SERVER, WORKER, command, run, systemctl};
 use super::settings::{DATABASE_URL, NAMES};
-use super::step::{BACKUP_SUFFIX, MARIADB_PACKAGES, Step, list};
+use super::step::{MARIADB_PACKAGES, Step, list};
 use super::{plan, say};
 use crate::command_error::CommandError;
 use crate::config::{
@@ -37,6 +38,13 @@ pub(super) struct Work<'a> {
     pub(super) token: Option<Token>,
     pub(super) admin: Option<(SavedAccount, PasswordHash)>,
     pub(super) unfinished: Unfinished,
+}
+
+/// The part of `apelora db status` that setup reads.
+#[derive(Deserialize)]
+struct Schema {
+    usable: bool,
+    found: u32,
 }
 
 /// Refuses steps that this host's network would let fail half-way, or wait for ever.
@@ -93,11 +101,9 @@ impl Work<'_> {
             }
             Step::AddAdministrator(path) => self.add_administrator(path),
             Step::StoreLogin(account) => self.store_login(account),
-            Step::Write { path, file, keeps_old } => {
-                if let Some(old) = optional(fs::read(path)).map_err(at(path))?.filter(|_| *keeps_old) {
-                    let mut backup = path.clone().into_os_string();
-                    backup.push(BACKUP_SUFFIX);
-                    files.write(Path::new(&backup), &old, Readers::Nobody)?;
+            Step::Write { path, file, backup } => {
+                if let Some(backup) = backup {
+                    files.write(backup, &fs::read(path).map_err(at(path))?, Readers::Nobody)?;
                 }
                 files.write(path, &file.content, file.readers)
             }
@@ -105,8 +111,11 @@ impl Work<'_> {
                 values.iter().for_each(|(name, value)| settings.set(name, value));
             }),
             Step::InstallMariadb => install_mariadb(),
-            Step::PrepareDatabase(url) => self.db(url, &["upgrade"], ""),
+            Step::PrepareDatabase(url) => self.db(url, &["upgrade"], "").map(drop),
             Step::StopServices { moving_from } => {
+                if moving_from.is_some() {
+                    check_settings(&self.host()?)?;
+                }
                 self.unfinished.moving_from.clone_from(moving_from);
                 self.note_unfinished()?;
                 systemctl(&["disable", "--now", WORKER, SERVER])
@@ -115,8 +124,10 @@ impl Work<'_> {
                 files.change_settings(|settings| settings.set_variable(DATABASE_URL, None))?;
                 run(command(&[GALERA, "init"]).args(hosts.iter().map(ToString::to_string)), "")
             }
-            Step::JoinGalera(_) => run(&mut command(&[GALERA, "join"]), ""),
-            Step::RejoinGalera(_) => systemctl(&["restart", "mariadb"]),
+            Step::JoinGalera(_) => {
+                run(&mut command(&[GALERA, "join"]), "").map_err(|error| name_ports(&error))
+            }
+            Step::RejoinGalera(_) => systemctl(&["restart", "mariadb"]).map_err(|error| name_ports(&error)),
             Step::UseDatabase(url) => {
                 files.change_settings(|settings| settings.set_variable(DATABASE_URL, Some(url)))
             }
@@ -161,34 +172,43 @@ impl Work<'_> {
     }
 
     /// Runs `apelora db` on `url` as the server's user, who owns the database.
-    fn db(&self, url: &str, arguments: &[&str], input: &str) -> Result<(), CommandError> {
+    fn db(&self, url: &str, arguments: &[&str], input: &str) -> Result<String, CommandError> {
         let Files { installation, server, .. } = self.files;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("db").args(arguments).args(["--log", "warn"]).uid(server.user).gid(server.group);
         // Unlike an argument, a variable is hidden from other users.
         command.env_clear().env("APELORA_DATABASE_URL", url).env("APELORA_CONFIG", "/dev/null");
-        run(command.current_dir(installation.state_folder()), input)
+        programs::output(command.current_dir(installation.state_folder()), input)
     }
 
     fn copy_data(&mut self, source: &str) -> Result<(), CommandError> {
         let target = self.host()?.database_url();
-        self.db(source, &["upgrade"], "")
-            .and_then(|()| self.db(source, &["copy", "--to", "-"], &target))
-            .map_err(|error| {
-                CommandError::Failed(format!(
-                    "{error}\nTo go on with the old database instead: apelora setup --database-url {source}"
-                ))
-            })?;
+        self.db(source, &["upgrade"], "")?;
+        self.db(source, &["copy", "--to", "-"], &target)?;
         self.unfinished.moving_from = None;
         self.note_unfinished()
     }
 
+    /// Creates the tables of an empty database, but upgrades none: that concerns every host that uses it.
+    fn check_schema(&self, url: &str) -> Result<(), CommandError> {
+        if is_sqlite(url) {
+            return Ok(());
+        }
+        let status = self.db(url, &["status", "--format", "json"], "")?;
+        match serde_json::from_str::<Schema>(&status).map_err(|error| CommandError::from_error(&error))? {
+            Schema { usable: true, .. } => Ok(()),
+            Schema { found: 0, .. } => self.db(url, &["upgrade"], "").map(drop),
+            _ => Err(CommandError::escaped(
+                "this version of Apelora cannot use the database's schema; `apelora db status` says what to do",
+            )),
+        }
+    }
+
     fn start_services(&self) -> Result<(), CommandError> {
         let host = self.host()?;
-        // A mistake in the settings must not stop services that run.
-        std::env::set_current_dir(host.installation.state_folder())?;
-        check::<ServerOptions>(&host, &host.settings.server)?;
-        check::<WorkerOptions>(&host, &host.settings.worker)?;
+        // Services that run are not stopped unless they can start again.
+        check_settings(&host)?;
+        self.check_schema(&host.database_url())?;
         if host.uses_galera() {
             systemctl(&["enable", "mariadb"])?;
             systemctl(&["enable", "--now", "apelora-galera-backup.timer", "apelora-galera-watchdog"])?;
@@ -200,6 +220,18 @@ impl Work<'_> {
     }
 }
 
+fn check_settings(host: &Host) -> Result<(), CommandError> {
+    // systemd provides these files only while the service runs.
+    let is_credential =
+        |name| host.settings.get(name).is_some_and(|path| path.starts_with("/run/credentials/"));
+    if config::file_settings().any(is_credential) {
+        return Ok(());
+    }
+    std::env::set_current_dir(host.installation.state_folder())?;
+    check::<ServerOptions>(host, &host.settings.server)?;
+    check::<WorkerOptions>(host, &host.settings.worker)
+}
+
 /// Loads the settings as the service with the environment file `variables` will.
 fn check<C: Configuration>(host: &Host, variables: &str) -> Result<(), CommandError> {
     let variables = env_file::parse(variables).variables.into_iter();
@@ -207,6 +239,12 @@ fn check<C: Configuration>(host: &Host, variables: &str) -> Result<(), CommandEr
     let file = Some(host.installation.file(NAMES[0]));
     config::load(&Sources::<C> { file, environment, flags: Flags::new(Vec::new()) })?;
     Ok(())
+}
+
+fn name_ports(error: &CommandError) -> CommandError {
+    CommandError::Failed(format!(
+        "{error}\nThe other hosts must reach the TCP ports 4444, 4567 and 4568 of this one. `journalctl -u mariadb` says more."
+    ))
 }
 
 fn install_mariadb() -> Result<(), CommandError> {

@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use apelora_text::env_file;
 use serde::{Deserialize, Serialize};
 
 use super::settings::{NAMES, Settings};
@@ -73,8 +74,10 @@ impl Files {
     pub(super) fn settings(&self) -> Result<Settings, CommandError> {
         let [toml, server, worker] = NAMES.map(|name| self.installation.file(name));
         // systemd reads these as they are.
-        let raw =
-            |path: &Path| optional(fs::read_to_string(path)).map(Option::unwrap_or_default).map_err(at(path));
+        let raw = |path: &Path| {
+            let text = env_file::read_file(path, FILE_MAX).and_then(|_| fs::read_to_string(path));
+            optional(text).map(Option::unwrap_or_default).map_err(at(path))
+        };
         let toml = apelora_text::read_file(&toml, FILE_MAX).map_err(at(&toml))?;
         let settings = Settings { toml, server: raw(&server)?, worker: raw(&worker)? };
         settings.check().map_err(CommandError::usage)?;
@@ -115,7 +118,10 @@ impl Files {
     fn readers(&self, metadata: &Metadata) -> Readers {
         if metadata.uid() == self.worker.user || metadata.gid() == self.worker.group {
             Readers::Worker
-        } else if metadata.uid() == self.server.user || metadata.mode() & 0o044 != 0 {
+        } else if metadata.uid() == self.server.user
+            || metadata.gid() == self.server.group
+            || metadata.mode() & 0o004 != 0
+        {
             Readers::Services
         } else {
             Readers::Nobody

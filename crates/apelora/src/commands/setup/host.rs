@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::files::{Files, StoredFile, at, optional};
 use super::programs::{SERVER, WORKER, property};
-use super::settings::{DATABASE_URL, Settings};
+use super::settings::{DATABASE_URL, NAMES, Settings};
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation, SavedLogin};
 use crate::system::host_name;
@@ -72,6 +72,16 @@ impl Services {
                 "systemd does not answer; run the command on a host that it has booted",
             ));
         }
+        for unit in [SERVER, WORKER] {
+            let [command, variables, files] =
+                ["ExecStart", "Environment", "EnvironmentFiles"].map(|name| property(unit, name));
+            if let Some(setting) = setting_in_unit(&command, &variables, &files) {
+                return Err(CommandError::escaped(format_args!(
+                    "the unit {unit} has {setting}, which setup would neither see nor pass on to other hosts; move that \
+                     to the files in /etc/apelora, and remove it with `systemctl edit {unit}`"
+                )));
+            }
+        }
         let is_used =
             |(enabled, active): &(String, String)| enabled == "enabled" || active.starts_with("activ");
         Ok(Self {
@@ -81,6 +91,19 @@ impl Services {
             has_dry_run_flag: property(WORKER, "ExecStart").contains("--dry-run"),
         })
     }
+}
+
+/// Finds a setting in the properties `ExecStart`, `Environment` and `EnvironmentFiles` of a unit. Returns its name.
+pub(super) fn setting_in_unit<'a>(command: &'a str, variables: &'a str, files: &'a str) -> Option<&'a str> {
+    let arguments = command.split(" ; ").find_map(|field| field.strip_prefix("argv[]=")).unwrap_or_default();
+    let words = |text: &'a str| text.split([' ', '=', '"', '\n']);
+    let flag =
+        words(arguments).find(|word| word.starts_with("--") && !["--config", "--dry-run"].contains(word));
+    let variable = words(variables).find(|word| word.starts_with("APELORA_"));
+    let is_own = |path: &str| path.strip_prefix("/etc/apelora/").is_some_and(|name| NAMES.contains(&name));
+    let file =
+        words(arguments).skip(1).chain(words(files)).find(|word| word.starts_with('/') && !is_own(word));
+    flag.or(variable).or(file)
 }
 
 impl Host {

@@ -1,10 +1,11 @@
 //! The file with everything that a further host needs, and the steps that make a host agree with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use apelora_fencing::bmc_map::parse_fingerprint;
+use apelora_fencing::bmc_map::{Access, BmcMap, parse_fingerprint};
 use apelora_http::{CertificateSummary, pem};
+use apelora_worker::secret::PASSWORDS_FILE;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
@@ -12,10 +13,10 @@ use serde_json::json;
 
 use super::files::{Readers, StoredFile, settings_readers};
 use super::host::{GALERA_PEM, Host, galera_hosts, is_sqlite};
-use super::plan::finish;
+use super::plan::{NO_DRY_RUN, finish};
 use super::settings::{DATABASE_URL, NAMES, Settings};
 use super::step::{Plan, Step, list};
-use crate::config::{Installation, SavedAccount};
+use crate::config::{self, Installation, SavedAccount};
 
 /// The version of the format. A reader refuses any other.
 const VERSION: u32 = 1;
@@ -67,11 +68,12 @@ impl JoinFile {
         let (folder, map) = (host.installation.file(""), host.map_file());
         let mut names: Vec<_> = settings.values().into_iter().flat_map(BTreeMap::into_values).collect();
         names.extend(host.files.get(&map).and_then(|map| apelora_text::decode(&map.content).ok()));
-        names.push(map.with_file_name("bmc-passwords.json").to_string_lossy().into_owned());
+        let passwords = map.with_file_name(PASSWORDS_FILE);
+        names.push(passwords.to_string_lossy().into_owned());
         let files = host.files.iter().filter_map(|(path, file)| {
             path.to_str().filter(|path| names.iter().any(|text| mentions(text, path)))?;
-            let carried =
-                CarriedFile { readers: file.readers, base64: BASE64_STANDARD.encode(&file.content) };
+            let readers = if *path == passwords { Readers::Worker } else { file.readers };
+            let carried = CarriedFile { readers, base64: BASE64_STANDARD.encode(&file.content) };
             Some((path.strip_prefix(&folder).ok()?.to_owned(), carried))
         });
         let login = host.login.as_ref().filter(|_| !host.has_foreign_login());
@@ -106,16 +108,40 @@ impl JoinFile {
         if is_whole { Ok(file) } else { Err(damaged()) }
     }
 
+    /// The carried file that has `path` on a host.
+    fn carried(&self, path: &Path, installation: &Installation) -> Option<StoredFile> {
+        self.files.get(path.strip_prefix(installation.file("")).ok()?)?.stored()
+    }
+
+    fn named_by(&self, setting: &str, installation: &Installation) -> Option<StoredFile> {
+        self.carried(Path::new(&self.settings.get(setting)?), installation)
+    }
+
     /// Whether the file may be for the cluster that presents the certificate with this SHA-256 digest.
     pub(super) fn is_for(&self, fingerprint: &str, installation: &Installation) -> bool {
         let pins = || {
-            let path = PathBuf::from(self.settings.get("incus_server_cert")?);
-            let pinned = self.files.get(path.strip_prefix(installation.file("")).ok()?)?.stored()?;
-            let (pinned, presented) =
-                (pem::certificates(&pinned.content).ok()?, parse_fingerprint(fingerprint)?);
+            let pinned =
+                pem::certificates(&self.named_by("incus_server_cert", installation)?.content).ok()?;
+            let presented = parse_fingerprint(fingerprint)?;
             Some(pinned.iter().any(|der| CertificateSummary::from_der(der).sha256 == presented))
         };
         pins().unwrap_or(true)
+    }
+
+    /// The files that the settings or the map need, and that are not carried.
+    pub(super) fn left_out(&self, installation: &Installation) -> BTreeSet<PathBuf> {
+        let mut paths: BTreeSet<_> =
+            config::file_settings().filter_map(|name| self.settings.get(name)).collect();
+        paths.remove("system");
+        let map =
+            self.named_by("bmc_map", installation).and_then(|map| BmcMap::parse(&map.content, &[]).ok());
+        for entry in map.iter().flat_map(BmcMap::iter).flat_map(|(_, entry)| entry.with_fallback()) {
+            if let Access::Redfish { ca_file, .. } | Access::Maas { ca_file, .. } = &entry.access {
+                paths.extend(ca_file.clone());
+            }
+        }
+        let paths = paths.into_iter().map(|path| installation.state_folder().join(path));
+        paths.filter(|path| self.carried(path, installation).is_none()).collect()
     }
 
     /// Plans `setup --join`. `member` is the member that this host is.
@@ -137,7 +163,7 @@ impl JoinFile {
                 after.push(Step::Write {
                     path: host.installation.root().join(GALERA_PEM),
                     file,
-                    keeps_old: false,
+                    backup: None,
                 });
                 after.push(Step::JoinGalera(galera_hosts(pem)));
             }
@@ -160,6 +186,16 @@ impl JoinFile {
                 host.database_url()
             ));
         }
+        let is_dry = |settings: &Settings| {
+            settings.get("dry_run").is_some_and(|value| ["true", "1"].contains(&&*value))
+        };
+        match (host.is_live() && !is_dry(&host.settings), is_dry(&settings)) {
+            (false, false) => plan.notes.push(NO_DRY_RUN.to_owned()),
+            (true, true) => plan.notes.push(
+                "The worker of this host will be in a dry run like the others, unless `apelora enable` was run.".to_owned(),
+            ),
+            _ => {}
+        }
         plan.steps.extend(before);
 
         // The package's own files are not worth a copy.
@@ -168,17 +204,18 @@ impl JoinFile {
             let (path, file) = (host.installation.file("").join(name), carried.stored());
             let old = host.files.get(&path);
             if let Some(file) = file.filter(|file| old.is_none_or(|old| old.content != file.content)) {
-                plan.steps.push(Step::Write { path, file, keeps_old: old.is_some() });
+                plan.steps.push(Step::Write { backup: backup(host, &path), path, file });
             }
         }
         let (old, new) = (host.settings.values(), settings.values());
         for index in (0..NAMES.len()).filter(|index| old[*index] != new[*index]) {
             let file =
                 StoredFile { content: settings.texts()[index].into(), readers: settings_readers(index) };
+            let path = host.installation.file(NAMES[index]);
             plan.steps.push(Step::Write {
-                path: host.installation.file(NAMES[index]),
+                backup: backup(host, &path).filter(|_| is_configured),
+                path,
                 file,
-                keeps_old: is_configured,
             });
         }
         plan.steps.extend(after);
@@ -195,6 +232,13 @@ impl CarriedFile {
     fn stored(&self) -> Option<StoredFile> {
         Some(StoredFile { content: BASE64_STANDARD.decode(&self.base64).ok()?, readers: self.readers })
     }
+}
+
+/// A free name for the copy of a file that is replaced, if the host has that file.
+fn backup(host: &Host, path: &Path) -> Option<PathBuf> {
+    let endings = std::iter::once(String::new()).chain((2..).map(|number: u32| format!("-{number}")));
+    let mut names = endings.map(|ending| path.with_added_extension(format!("before-join{ending}")));
+    names.find(|name| !host.files.contains_key(name)).filter(|_| host.files.contains_key(path))
 }
 
 /// Whether `text` has the whole of `path`, and not only a longer one that begins with it.

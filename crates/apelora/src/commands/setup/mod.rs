@@ -59,6 +59,7 @@ pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), Command
     if args.dry_run {
         return Ok(());
     }
+    let next = next_steps(args, &host, &cluster, &plan);
     let has = |wanted: fn(&Step) -> bool| plan.steps.iter().any(wanted);
     let restarts = has(|step| matches!(step, Step::StartServices));
     if !plan.steps.is_empty() {
@@ -77,13 +78,13 @@ pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), Command
         carry_out(&mut work, &plan.steps)?;
     }
     show_verdict(restarts, args.join.is_some())?;
-    next_steps(args, &host, &cluster, &plan).iter().try_for_each(|line| print_raw("\n").and(say("", line)))
+    next.iter().try_for_each(|line| print_raw("\n").and(say("", line)))
 }
 
-/// Rewrites the join file after a change of the map at `map`. Does nothing on a host without one.
-pub(super) fn refresh_join_file(map: &Path, environment: &EnvVars) -> Result<(), CommandError> {
+/// Rewrites the join file after a change of `file`. Does nothing on a host without one.
+pub(super) fn refresh_join_file(file: &Path, environment: &EnvVars) -> Result<(), CommandError> {
     let installation = Installation::new(environment);
-    if !map.starts_with(installation.file("")) || !JoinFile::path(&installation).exists() {
+    if !file.starts_with(installation.file("")) || !JoinFile::path(&installation).exists() {
         return Ok(());
     }
     apply::write_join_file(&Files::open(installation)?, environment)
@@ -111,6 +112,15 @@ fn plan_join(path: &Path, host: &Host, connection: &Connection) -> Result<Plan, 
     let text = apelora_text::read_file(path, JOIN_FILE_MAX).map_err(at(path))?;
     let refuse = |problem: &str| CommandError::escaped(format_args!("{}: {problem}", path.display()));
     let file = JoinFile::parse(&text).map_err(|problem| refuse(&problem))?;
+    let missing: Vec<_> =
+        file.left_out(&host.installation).into_iter().filter(|path| !path.exists()).collect();
+    if !missing.is_empty() {
+        return Err(refuse(&format!(
+            "it carries only files in /etc/apelora; copy these from the other host too, with their owners and \
+             permissions: {}",
+            list(missing.iter().map(|path| path.display()))
+        )));
+    }
     // A host outside the cluster may run an Incus of its own.
     let member = connection.local_view()?.and_then(Result::ok).map(|view| view.server);
     if member.as_ref().is_some_and(|member| !file.is_for(&member.certificate_fingerprint, &host.installation))
@@ -145,9 +155,12 @@ fn carry_out(work: &mut Work<'_>, steps: &[Step]) -> Result<(), CommandError> {
         say(&format!("[{}/{}] ", index + 1, steps.len()), &step.to_string())?;
         work.apply(step).map_err(|error| {
             let is_stopped = steps[..index].iter().any(|step| matches!(step, Step::StopServices { .. }));
-            let state = if is_stopped { ", and Apelora is stopped on this host" } else { "" };
+            let source = work.unfinished.moving_from.as_ref();
+            let state = if is_stopped || source.is_some() { ", and Apelora is stopped on this host" } else { "" };
+            let way_back = source.map(|url| format!("\nOr go back to the old database: apelora setup --database-url {url}"));
             CommandError::Failed(format!(
-                "{error}\nThe setup is not finished{state}. Mend the cause and repeat the command: it goes on from here."
+                "{error}\nThe setup is not finished{state}. Mend the cause and repeat the command: it goes on from here.{}",
+                way_back.unwrap_or_default()
             ))
         })?;
     }

@@ -13,6 +13,9 @@ use super::step::{Plan, Step, list, shown};
 
 const EMPTY_MAP: &str = "{\n  \"members\": {}\n}\n";
 
+pub(super) const NO_DRY_RUN: &str = "The worker of this host will not be in a dry run. Unless `apelora disable` was run, \
+    it can switch a failed server off as soon as that has a BMC.";
+
 /// The database that the person asks for.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Database {
@@ -65,7 +68,7 @@ pub(super) fn first_host(
             ));
         }
         let file = StoredFile { content: EMPTY_MAP.into(), readers: Readers::Worker };
-        plan.steps.push(Step::Write { path: map.clone(), file, keeps_old: false });
+        plan.steps.push(Step::Write { path: map.clone(), file, backup: None });
     }
     add("bmc_map", json!(map.to_string_lossy()));
     if !host.is_live() {
@@ -78,12 +81,8 @@ pub(super) fn first_host(
         plan.steps.push(Step::Set(values));
     }
     let is_shared = plan_database(&mut plan, host, cluster, database)?;
-    if host.is_live() && host.settings.get("dry_run").is_none() {
-        plan.notes.push(
-            "The worker of this host has no dry run, and keeps none. Unless `apelora disable` was run, a failed server \
-             can be switched off as soon as it has a BMC."
-                .to_owned(),
-        );
+    if host.is_live() && host.settings.get("dry_run").is_none() && !plan.steps.is_empty() {
+        plan.notes.push(NO_DRY_RUN.to_owned());
     }
     let needs_restart = !plan.steps.is_empty();
     Ok(finish(plan, host, needs_restart, is_shared))

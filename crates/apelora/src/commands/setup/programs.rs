@@ -22,6 +22,11 @@ pub(super) fn command(words: &[&str]) -> Command {
 
 /// Runs a program with `input`. Its output is shown only if it fails.
 pub(super) fn run(command: &mut Command, input: &str) -> Result<(), CommandError> {
+    output(command, input).map(drop)
+}
+
+/// Like [`run`], and returns the standard output.
+pub(super) fn output(command: &mut Command, input: &str) -> Result<String, CommandError> {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let name = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -33,7 +38,7 @@ pub(super) fn run(command: &mut Command, input: &str) -> Result<(), CommandError
     let output =
         output.map_err(|error| CommandError::escaped(format_args!("`{name}` cannot be run: {error}")))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     Err(CommandError::Failed(format!("`{}` failed:{}", printable(&name), last_lines(&text))))

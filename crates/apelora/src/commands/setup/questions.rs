@@ -1,19 +1,17 @@
 //! Gets setup's answers from flags, or else from the person at the terminal.
 
 use std::io::{self, IsTerminal as _};
-use std::path::Path;
 
 use apelora_server::user_file::{self, PasswordHash};
 use apelora_store::DatabaseUrl;
 use apelora_worker::enrolment::Token;
 
-use super::files::at;
 use super::plan::Database;
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
 use crate::config::SavedAccount;
 use crate::output::print_message;
-use crate::prompt::{self, ANSWER_MAX};
+use crate::prompt;
 
 fn require_terminal(flag: &str) -> Result<(), CommandError> {
     match io::stdin().is_terminal() {
@@ -34,16 +32,6 @@ fn insist<T>(ask: impl Fn() -> Result<Result<T, String>, CommandError>) -> Resul
     }
 }
 
-/// Reads a file with one line.
-fn read_line(path: &Path) -> Result<String, CommandError> {
-    let text = apelora_text::read_file(path, ANSWER_MAX).map_err(at(path))?;
-    let line = text.trim_end_matches('\n');
-    if line.is_empty() || line.contains('\n') {
-        return Err(CommandError::usage(format_args!("{} must have exactly one line", path.display())));
-    }
-    Ok(line.to_owned())
-}
-
 pub(super) fn confirm(args: &SetupArgs) -> Result<(), CommandError> {
     if args.yes {
         return Ok(());
@@ -56,7 +44,11 @@ pub(super) fn confirm(args: &SetupArgs) -> Result<(), CommandError> {
 }
 
 pub(super) fn database(args: &SetupArgs) -> Result<Option<Database>, CommandError> {
-    let from_file = args.database_url_file.as_deref().map(read_line).transpose()?;
+    let from_file = args
+        .database_url_file
+        .as_deref()
+        .map(|file| prompt::only_line("--database-url-file", file))
+        .transpose()?;
     let Some(url) = from_file.or_else(|| args.database_url.clone()) else {
         return Ok((!args.hosts.is_empty()).then(|| Database::Replicated(args.hosts.clone())));
     };
@@ -87,7 +79,7 @@ pub(super) fn administrator(args: &SetupArgs) -> Result<(SavedAccount, PasswordH
     };
     let hashed = |password: String| PasswordHash::new(&password).map(|hash| (password, hash));
     let (password, hash) = if let Some(path) = &args.admin_password_file {
-        hashed(read_line(path)?)
+        hashed(prompt::only_line("--admin-password-file", path)?)
             .map_err(|problem| CommandError::usage(format_args!("{}: {problem}", path.display())))?
     } else {
         require_terminal("--admin-password-file FILE")?;

@@ -10,8 +10,6 @@ use apelora_worker::enrolment::CERTIFICATE_NAME;
 use super::files::StoredFile;
 use crate::config::SavedAccount;
 
-/// The ending of the copy of a file that `--join` replaces.
-pub(super) const BACKUP_SUFFIX: &str = ".before-join";
 pub(super) const MARIADB_PACKAGES: [&str; 4] = ["mariadb-server", "mariadb-backup", "galera-4", "socat"];
 
 /// What setup will do, and what the person should know about the rest.
@@ -29,7 +27,7 @@ pub(super) enum Step {
     Write {
         path: PathBuf,
         file: StoredFile,
-        keeps_old: bool,
+        backup: Option<PathBuf>,
     },
     Set(Vec<(&'static str, serde_json::Value)>),
     InstallMariadb,
@@ -63,13 +61,16 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ConnectIncus => {
-                write!(f, "Have Incus trust a certificate of this host, as {CERTIFICATE_NAME}")
+                write!(
+                    f,
+                    "Have Incus trust this host as {CERTIFICATE_NAME}, and pin the cluster's certificate"
+                )
             }
             Self::AddAdministrator(file) => write!(f, "Add an administrator to {}", file.display()),
             Self::StoreLogin(account) => write!(f, "Log root in as {}", account.user),
-            Self::Write { path, keeps_old: false, .. } => write!(f, "Write {}", path.display()),
-            Self::Write { path, .. } => {
-                write!(f, "Replace {0}, and keep the old one as {0}{BACKUP_SUFFIX}", path.display())
+            Self::Write { path, backup: None, .. } => write!(f, "Write {}", path.display()),
+            Self::Write { path, backup: Some(backup), .. } => {
+                write!(f, "Replace {}, and keep the old one as {}", path.display(), backup.display())
             }
             Self::Set(values) => {
                 write!(f, "Set {}", list(values.iter().map(|(name, value)| format!("{name} = {value}"))))

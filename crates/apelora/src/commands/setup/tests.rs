@@ -120,7 +120,7 @@ fn a_new_host_gets_everything_in_a_dry_run_and_a_repeat_changes_nothing() {
     assert_eq!(
         sentences(&plan),
         [
-            "Have Incus trust a certificate of this host, as apelora-worker",
+            "Have Incus trust this host as apelora-worker, and pin the cluster's certificate",
             "Add an administrator to /etc/apelora/users",
             "Write /etc/apelora/bmc.json",
             "Set auth_strategy = \"http_basic\", http_basic_user_file = \"/etc/apelora/users\", bmc_map = \
@@ -251,6 +251,8 @@ fn a_joined_host_has_the_shared_files_and_keeps_its_own_settings() {
         sentences(&aligned)[0],
         "Replace /etc/apelora/bmc.json, and keep the old one as /etc/apelora/bmc.json.before-join"
     );
+    put(&mut second, "bmc.json.before-join", "");
+    assert!(has(&join_file(&first).plan(&second, Some("s2")).unwrap(), "bmc.json.before-join-2"));
 }
 
 #[test]
@@ -280,4 +282,57 @@ fn a_damaged_join_file_is_refused_without_quoting_it() {
     }
     let newer = JoinFile::parse(&text.replace("\"apelora_join\": 1", "\"apelora_join\": 2"));
     assert!(newer.err().unwrap().contains("newer"));
+}
+
+#[test]
+fn a_join_says_when_it_changes_whether_the_host_acts() {
+    let (mut first, live) = (set_up(None), Host { services: RUNNING, ..new_host("s2") });
+    let notes = |first: &Host, host: &Host| join_file(first).plan(host, None).unwrap().notes.concat();
+    assert_eq!(notes(&first, &new_host("s2")), "");
+    assert!(notes(&first, &live).contains("will be in a dry run"));
+    first.settings.unset("dry_run");
+    assert!(notes(&first, &new_host("s2")).contains("will not be in a dry run"));
+    assert_eq!(notes(&first, &live), "");
+}
+
+#[test]
+fn files_that_cannot_be_carried_are_named_and_only_the_worker_gets_the_passwords() {
+    let mut first = set_up(None);
+    first.settings.toml.push_str("policy_file = '/srv/policy.yaml'\nincus_server_cert = 'system'\n");
+    put(&mut first, "users", "");
+    let map = r#"{"members": {"s1": {"provider": "redfish", "address": "10.1.0.1", "user": "u", "ca_file": "/root/ca.pem",
+        "secret": "APELORA_BMC_SECRET_S1", "uuid": "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27"}}}"#;
+    put(&mut first, "bmc.json", map);
+    let passwords = first.installation.file("bmc-passwords.json");
+    first.files.insert(passwords.clone(), StoredFile { content: b"{}".to_vec(), readers: Readers::Services });
+    let (file, mut second) = (join_file(&first), new_host("s2"));
+    assert_eq!(
+        Vec::from_iter(file.left_out(&first.installation)),
+        ["/root/ca.pem", "/srv/policy.yaml"].map(Path::new)
+    );
+    let plan = file.plan(&second, None).unwrap();
+    follow(&mut second, &plan.steps);
+    assert_eq!(second.files[&passwords].readers, Readers::Worker);
+}
+
+#[test]
+fn settings_in_a_unit_are_found_by_name() {
+    let command = |flags| {
+        format!("{{ path=/usr/bin/apelora ; argv[]=/usr/bin/apelora worker {flags} ; ignore_errors=no }}")
+    };
+    let (packaged, files) = (
+        command("--config /etc/apelora/apelora.toml --dry-run"),
+        "/etc/apelora/worker.env (ignore_errors=yes)",
+    );
+    assert_eq!(host::setting_in_unit(&packaged, "LANG=C", files), None);
+    assert_eq!(
+        host::setting_in_unit(&packaged, "A=b APELORA_DATABASE_URL=secret", files),
+        Some("APELORA_DATABASE_URL")
+    );
+    assert_eq!(
+        host::setting_in_unit(&packaged, "", &format!("{files}\n/srv/db.env (ignore_errors=no)")),
+        Some("/srv/db.env")
+    );
+    assert_eq!(host::setting_in_unit(&command("--database-url=secret"), "", files), Some("--database-url"));
+    assert_eq!(host::setting_in_unit(&command("--config /srv/a.toml"), "", files), Some("/srv/a.toml"));
 }
