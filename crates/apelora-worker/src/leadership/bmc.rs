@@ -24,9 +24,9 @@ pub(crate) trait BmcConnector: Send + Sync {
     fn unverified(&self, _target: &Target) -> Vec<(Unverified, String)> {
         Vec::new()
     }
-    /// Whether the worker has what it needs to log in with `entry`. The BMC is not asked.
-    fn has_access(&self, _entry: &MapEntry) -> bool {
-        true
+    /// Says for each entry whether the worker has what it needs to log in. No BMC is asked.
+    fn have_access(&self, entries: &[&MapEntry]) -> Vec<bool> {
+        vec![true; entries.len()]
     }
 }
 
@@ -69,8 +69,8 @@ impl BmcConnector for Providers {
         Self::unverified(self, target)
     }
 
-    fn has_access(&self, entry: &MapEntry) -> bool {
-        Self::has_access(self, entry)
+    fn have_access(&self, entries: &[&MapEntry]) -> Vec<bool> {
+        Self::have_access(self, entries)
     }
 }
 

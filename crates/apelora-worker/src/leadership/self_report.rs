@@ -101,8 +101,9 @@ async fn report(
         MapState::Valid(map) => map.iter().collect(),
         MapState::Absent | MapState::Invalid => Vec::new(),
     };
-    let usable = entries.iter().filter(|(_, entry)| context.bmcs.has_access(entry));
-    let bmcs = usable.map(|&(member, _)| member.clone()).collect();
+    let access = context.bmcs.have_access(&entries.iter().map(|&(_, entry)| &**entry).collect::<Vec<_>>());
+    let usable = entries.iter().zip(access).filter(|(_, has_access)| *has_access);
+    let bmcs = usable.map(|(&(member, _), _)| member.clone()).collect();
     let bmc_entries = Some(entries.iter().map(|&(member, entry)| (member.clone(), entry.digest())).collect());
     let host = Host { name: config.host.clone(), member: state.own_host };
     let site = timed_read(DATABASE_TIMEOUT, context.database.site()).await?;

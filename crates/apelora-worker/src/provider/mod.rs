@@ -92,9 +92,10 @@ impl Providers {
         }
     }
 
-    /// Whether the password of the entry's first provider is at hand.
-    pub(crate) fn has_access(&self, entry: &MapEntry) -> bool {
-        entry.access.secrets().all(|name| self.secrets.reveal(name).is_ok())
+    /// Says for each entry whether the password of its first provider is at hand.
+    pub(crate) fn have_access(&self, entries: &[&MapEntry]) -> Vec<bool> {
+        let usable = self.secrets.usable(entries.iter().flat_map(|entry| entry.access.secrets()).collect());
+        entries.iter().map(|entry| entry.access.secrets().all(|name| usable.contains(name))).collect()
     }
 
     /// Opens a session with a BMC. The password is zeroed when the session ends.
