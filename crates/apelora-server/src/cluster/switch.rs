@@ -40,17 +40,28 @@ async fn set(call: &AllowedRequest, enabled: bool) -> Result<Switch, ApiError> {
         body.get("reason").filter(|reason| !reason.is_null()).map(|_| parse_reason(&body)).transpose()?;
     let (store, operator) = (call.app.store(), authority(call));
     // These come first, so that no error follows a change.
-    let leader = store.lease().await.map_err(store_error)?;
+    let lease = store.lease().await.map_err(store_error)?;
     let workers = store.worker_reports().await.map_err(store_error)?;
     let changed = store.set_enabled(enabled, &operator, reason.as_deref(), &call.app.stamp()).await;
     let changed = changed.map_err(|error| write_error(&error, None))?;
     if changed {
         warn!(user = ?operator.user, "protection is {}", if enabled { "enabled" } else { "disabled" });
     }
-    let leader = leader.holder.filter(|_| leader.expires_in.is_some());
+    let leader = lease.holder.filter(|_| lease.expires_in.is_some());
     let contrary = workers.iter().filter(|(_, report)| report.is_dry_run(Some(enabled)) == enabled);
     let not_following = contrary.map(|(holder, report)| describe(report, leader == Some(*holder), enabled));
-    Ok(Switch { enabled, changed, not_following: not_following.collect() })
+    let has_no_report = leader.is_some_and(|leader| workers.iter().all(|(holder, _)| *holder != leader));
+    let unknown = (has_no_report && !enabled).then(|| describe_unknown_leader(lease.host));
+    Ok(Switch { enabled, changed, not_following: not_following.chain(unknown).collect() })
+}
+
+/// Only a worker's report shows that it follows `disable`.
+fn describe_unknown_leader(worker: String) -> ContraryWorker {
+    let sentence = format!(
+        "Worker {worker} leads, and has not reported whether it knows `apelora disable`. It may still switch servers \
+         off. Repeat the command; if this stays, upgrade that worker, or stop it."
+    );
+    ContraryWorker { worker, leads: true, cause: "no_report".to_owned(), sentence }
 }
 
 fn describe(report: &WorkerReport, leads: bool, enabled: bool) -> ContraryWorker {

@@ -5,6 +5,7 @@ use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 use serde_json::{Value, json};
 
+use crate::fake_worker::{FakeWorker, WORKER};
 use crate::lab::{Lab, new_id};
 
 #[tokio::test]
@@ -39,4 +40,16 @@ async fn the_answer_names_the_workers_that_do_the_opposite() {
         lab.call("POST", "/apelora/v1/enable", Some(body)).await.expect(400);
     }
     assert_eq!(lab.store.lease().await.unwrap().enabled, Some(false));
+}
+
+#[tokio::test]
+async fn a_leader_without_a_report_is_not_taken_to_follow_disable() {
+    let lab = Lab::sqlite().await;
+    let worker = FakeWorker::start(&lab.store).await;
+    let answer = lab.call("POST", "/apelora/v1/disable", Some(json!({}))).await.expect(200).json();
+    let named = &answer["not_following"][0];
+    assert_eq!(json!([named["worker"], named["leads"], named["cause"]]), json!([WORKER, true, "no_report"]));
+    worker.resign().await;
+    let answer = lab.call("POST", "/apelora/v1/disable", Some(json!({}))).await.expect(200).json();
+    assert_eq!(answer["not_following"], json!([]));
 }
