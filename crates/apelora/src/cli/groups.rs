@@ -20,17 +20,19 @@ const GROUPS: [(&str, &[&str]); 7] = [
 
 /// Replaces the list of commands in the help screen of `program`.
 pub(super) fn apply(program: Command) -> Command {
-    let (header, mut lists) = (*program.get_styles().get_header(), String::new());
+    let (header, mut lists) = (*program.get_styles().get_header(), Vec::new());
     for (task, names) in GROUPS {
-        lists.push_str(&format!("{header}{task}:{header:#}\n"));
+        let mut list = format!("  {:<12}-- {header}{task}{header:#} --\n", "");
         let commands = names.iter().filter_map(|name| program.find_subcommand(name));
         for command in commands.filter(|command| !command.is_hide_set()) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            lists += &hanging_indent(&format!("  {:<12}", command.get_name()), &about, Some(WIDTH));
-            lists.push('\n');
+            list += &hanging_indent(&format!("  {:<12}", command.get_name()), &about, Some(WIDTH));
+            list.push('\n');
         }
-        lists.push('\n');
+        lists.push(list);
     }
+    // Scripts read the indented lines after `Commands:`, and take a word in the third column for a command.
+    let lists = format!("{header}Commands:{header:#}\n{}\n", lists.join("  \n"));
     program.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{header}Options:{header:#}\n{{options}}{{after-help}}"
     ))
@@ -44,12 +46,14 @@ mod tests {
     #[test]
     fn the_first_screen_lists_every_command_once_within_80_columns() {
         let screen = command().render_help().to_string();
+        let (_, list) = screen.split_once("\nCommands:").unwrap();
+        let (list, _) = list.split_once("\n\n").unwrap();
         for command in command().get_subcommands() {
             let name = command.get_name();
-            let lines = screen.matches(&format!("\n  {name} ")).count();
+            let lines = list.matches(&format!("\n  {name} ")).count();
             assert_eq!(lines, usize::from(!command.is_hide_set()), "add {name} to GROUPS:\n{screen}");
         }
-        assert!(screen.contains("\nWork on servers:\n  member      Show "), "{screen}");
+        assert!(screen.contains("   -- Work on servers --\n  member      Show "), "{screen}");
         assert!(screen.lines().all(|line| line.chars().count() <= WIDTH), "{screen}");
     }
 }
