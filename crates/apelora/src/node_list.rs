@@ -1,5 +1,7 @@
 //! Finds the nodes in a list: one in each line, or a table from a spreadsheet or from another command.
 
+use std::collections::HashSet;
+
 use crate::command_error::CommandError;
 
 /// What may separate columns. If several occur in as many lines, the later one does.
@@ -71,19 +73,8 @@ pub(crate) fn parse(
     let rows = rows(text)?;
     let first_words = |rows: &[Row]| rows.iter().map(|row| row.words()[0].to_owned()).collect();
     let Some((at, column)) = find_header(&rows, &find)? else {
+        check_one_node_per_row(&rows, &find)?;
         let wide = rows.iter().find(|row| row.words().len() > 1);
-        if let Some(row) = wide
-            && let [first, second, ..] = row.words()[..]
-            && let Some(other) = find(second)?
-            // A UUID before a name is that node's own, even if the node was created anew since.
-            && find(first)?.map_or(uuid::Uuid::try_parse(first).is_err(), |own| own != other)
-        {
-            return Err(problem(format_args!(
-                "line {} has the node {second} after {first}; put each node in a line of its own, or give the column of \
-                 the nodes the heading Node",
-                row.line
-            )));
-        }
         let note = wide.map(|row| format!("only the first column is used, as in line {}", row.line));
         return Ok(NodeList { nodes: first_words(&rows), note });
     };
@@ -104,6 +95,31 @@ pub(crate) fn parse(
         nodes,
         note: Some(format!("the nodes are those below the heading {name} in line {}", header.line)),
     })
+}
+
+/// Fails if the second word of a row names another node than the first.
+fn check_one_node_per_row(
+    rows: &[Row],
+    find: impl Fn(&str) -> Result<Option<String>, CommandError>,
+) -> Result<(), CommandError> {
+    let mut remarks = HashSet::new();
+    for row in rows {
+        let [first, second, ..] = row.words()[..] else { continue };
+        let other = if remarks.contains(second) { None } else { find(second)? };
+        let Some(other) = other else {
+            remarks.insert(second);
+            continue;
+        };
+        // A UUID before a name is that node's own, even if the node was created anew since.
+        if first != other && find(first)?.map_or(uuid::Uuid::try_parse(first).is_err(), |own| own != other) {
+            return Err(problem(format_args!(
+                "line {} has the node {second} after {first}; put each node in a line of its own, or give the column of \
+                 the nodes the heading Node",
+                row.line
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Finds the row of the headings, and the column of the nodes. Without a column, each row's first word is its node.
@@ -254,6 +270,7 @@ mod tests {
     #[test]
     fn a_list_in_which_a_node_could_be_missed_is_refused() {
         for (text, cause) in [
+            ("host spare\nn1 n2", "line 2 has the node n2 after n1"),
             ("n1 n2", "line 1 has the node n2 after n1"),
             ("\n1,n1\n2,n2\n", "line 2 has the node n1 after 1"),
             ("Rack,Name\n1,n1\n\n2,\n", "line 4 has no node in the column Name"),
