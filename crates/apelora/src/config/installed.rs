@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use apelora_fencing::status::ValueSource;
 use apelora_text::env_file;
 use apelora_worker::IncusConfig;
 
@@ -128,7 +129,7 @@ impl Installation {
 }
 
 /// The last value of a variable, unless it is empty.
-fn variable<'a>(environment: &'a EnvVars, name: &str) -> Option<&'a OsString> {
+pub(super) fn variable<'a>(environment: &'a [(OsString, OsString)], name: &str) -> Option<&'a OsString> {
     environment.iter().rfind(|(n, _)| n == name).map(|(_, value)| value).filter(|value| !value.is_empty())
 }
 
@@ -195,11 +196,12 @@ fn load_with<C: Configuration>(
             return plain(&sources);
         }
         // A mistake in the services' file must not keep anybody from `status` or `disable`.
-        let with_file = Sources {
+        let mut with_file = Sources {
             file: Some(file),
             flags: super::Flags::new(sources.flags.values().to_vec()),
             environment: sources.environment.clone(),
         };
+        resolve_paths(&mut with_file, &[], &installation.state_folder());
         return plain(&with_file).or_else(|error| {
             let loaded = plain(&sources)?;
             print_message(&format!("warning: the installed configuration is left out: {error}"));
@@ -210,8 +212,11 @@ fn load_with<C: Configuration>(
         warn_of_denied(&file, needs_database && !sources.names_database())?;
         return plain(&sources);
     }
-    sources.file = Some(file);
-    let Some(service) = Service::of::<C>() else { return plain(&sources) };
+    sources.file = Some(file.clone());
+    let Some(service) = Service::of::<C>() else {
+        let resolved = resolve_paths(&mut sources, &[], &installation.state_folder());
+        return plain(&sources).map_err(|error| name_env_file(&error, &resolved, &file));
+    };
     let (service, variables) = installation.environment_of::<C>(service);
     let (env_file, names_database) = (installation.file(service.env_file()), sources.names_database());
     let mut variables = match variables {
@@ -228,7 +233,9 @@ fn load_with<C: Configuration>(
     variables.retain(|(name, _)| sources.environment.iter().all(|(own, _)| own != name));
     let names: Vec<String> = variables.iter().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
     sources.environment.extend(set_secrets_aside(variables));
-    let mut loaded = plain(&sources).map_err(|error| name_env_file(&error, &names, &env_file))?;
+    let resolved = resolve_paths(&mut sources, &names, &installation.state_folder());
+    let mut loaded = plain(&sources)
+        .map_err(|error| name_env_file(&name_env_file(&error, &names, &env_file), &resolved, &file))?;
 
     let Some(url) = database_url(&loaded.provenance) else { return Ok(loaded) };
     let (path, folder) = (url.strip_prefix("sqlite://").map(Path::new), installation.state_folder());
@@ -244,6 +251,34 @@ fn load_with<C: Configuration>(
         loaded.account = Account::find(&installation.root, service.user());
     }
     Ok(loaded)
+}
+
+/// Makes the relative paths in the installed files mean what they mean to the services, which run in `folder`.
+///
+/// `installed` names the variables that come from an environment file. Returns the variables that it has added.
+fn resolve_paths<C: Configuration>(
+    sources: &mut Sources<C>,
+    installed: &[String],
+    folder: &Path,
+) -> Vec<String> {
+    // Loading the configuration reports the error.
+    let Ok(values) = super::raw_values(sources) else {
+        return Vec::new();
+    };
+    let mut added = Vec::new();
+    for setting in C::settings().into_iter().filter(|setting| ["FILE", "PATH"].contains(&setting.placeholder))
+    {
+        let (name, Some(value)) = (setting.env(), values.get(setting)) else { continue };
+        let is_installed = value.origin == ValueSource::File
+            || (value.origin == ValueSource::Environment && installed.contains(&name));
+        let is_no_path =
+            value.text.is_empty() || (setting.name == "incus_server_cert" && value.text == "system");
+        if is_installed && !is_no_path && Path::new(&value.text).is_relative() {
+            sources.environment.push((name.clone().into(), folder.join(&value.text).into()));
+            added.push(name);
+        }
+    }
+    added
 }
 
 /// Says that an installed file is left out. Fails instead if the command would then use the wrong database.

@@ -100,12 +100,15 @@ pub(crate) fn file_settings() -> impl Iterator<Item = &'static str> {
 /// Fails on the first setting that is unknown, out of range or in conflict with another. The message is one
 /// line.
 pub(crate) fn load<C: Configuration>(sources: &Sources<C>) -> Result<(C, Provenance), UsageError> {
-    let Sources { file, environment, flags } = sources;
-    let environment: EnvVars =
-        environment.iter().filter(|(name, _)| name != installed::ROOT_ENV).cloned().collect();
-    let values = RawValues::new(&SETTINGS, file.as_deref(), &environment, flags.values())?;
+    let values = raw_values(sources)?;
     let config = C::build(&values)?;
     Ok((config, values.into_provenance(&C::settings())))
+}
+
+fn raw_values<C>(Sources { file, environment, flags }: &Sources<C>) -> Result<RawValues, UsageError> {
+    let environment: EnvVars =
+        environment.iter().filter(|(name, _)| name != installed::ROOT_ENV).cloned().collect();
+    RawValues::new(&SETTINGS, file.as_deref(), &environment, flags.values())
 }
 
 #[cfg(test)]

@@ -40,6 +40,24 @@ fn a_command_opens_the_database_of_the_services_unless_it_is_given_another() {
 }
 
 #[test]
+fn a_relative_path_in_an_installed_file_starts_where_the_services_run() {
+    let (toml, variable) = ("bmc_map = \"map.json\"\n", "APELORA_BMC_MAP=map.json\n");
+    for (files, environment, source, path) in [
+        (&[("apelora.toml", toml)][..], &[][..], "apelora.toml)", "var/lib/apelora/map.json"),
+        (&[("apelora.toml", ""), ("worker.env", variable)], &[], "worker.env)", "var/lib/apelora/map.json"),
+        (&[("apelora.toml", toml)], &[("APELORA_BMC_MAP", "own.json")], "(environment)", "own.json"),
+    ] {
+        let dir = folder();
+        install(dir.path(), files);
+        let missing = run(dir.path(), environment, &["bmc", "check"]);
+        assert!(missing.code == 2 && missing.err.contains(source), "{missing:?}");
+        fs::write(dir.path().join(path), r#"{"members": {}, "stray": 1}"#).unwrap();
+        let found = run(dir.path(), environment, &["bmc", "check"]);
+        assert!(found.err.contains("stray") || found.out.contains("stray"), "{found:?}");
+    }
+}
+
+#[test]
 fn root_opens_the_database_as_the_user_of_the_service() {
     let dir = folder();
     install(dir.path(), &[("apelora.toml", "")]);
