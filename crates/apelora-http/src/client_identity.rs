@@ -41,7 +41,7 @@ pub enum IdentityProblem {
     #[error("it is not valid PEM: {0}")]
     Pem(String),
     /// The input contains no certificate.
-    #[error("it holds no certificate in PEM or DER form")]
+    #[error("it holds no certificate; give one in PEM or DER form")]
     NoCertificate,
     /// The input is something similar, which the text names.
     #[error("it is {0}")]
@@ -50,7 +50,7 @@ pub enum IdentityProblem {
     #[error("the certificate in it cannot be used: {0}")]
     Certificate(String),
     /// The input contains no private key.
-    #[error("it holds no private key in PEM or DER form")]
+    #[error("it holds no private key; give the certificate's key in PEM or DER form")]
     NoKey,
     /// The input contains several keys, and it is unclear which one to use.
     #[error("it holds several private keys; leave the one that belongs to the client certificate")]

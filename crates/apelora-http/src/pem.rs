@@ -40,7 +40,10 @@ pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Identi
 pub fn private_keys(bytes: &[u8]) -> Result<Zeroizing<Vec<PrivateKeyDer<'static>>>, IdentityProblem> {
     let mut keys = Zeroizing::new(Vec::new());
     let Some(text) = pem_text(bytes) else {
-        let key = PrivateKeyDer::try_from(bytes).map_err(|_| IdentityProblem::OtherForm(OTHER_BINARY))?;
+        // PKCS #12 begins like a key, but with the version 3.
+        let key =
+            PrivateKeyDer::try_from(bytes).ok().filter(|_| !matches!(bytes, [_, 0x82, _, _, 2, 1, 3, ..]));
+        let key = key.ok_or(IdentityProblem::OtherForm(OTHER_BINARY))?;
         keys.push(key.clone_key());
         return Ok(keys);
     };
@@ -161,5 +164,6 @@ mod tests {
         let binary = IdentityProblem::OtherForm(OTHER_BINARY);
         assert_eq!(certificates(&pair.signing_key.serialize_der()).unwrap_err(), binary);
         assert_eq!(private_keys(pair.cert.der()).unwrap_err(), binary);
+        assert_eq!(private_keys(b"\x30\x82\x00\x05\x02\x01\x03\x30\x00").unwrap_err(), binary);
     }
 }

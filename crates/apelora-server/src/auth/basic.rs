@@ -71,7 +71,8 @@ impl BasicAuth {
         let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
         let earlier = std::mem::replace(&mut *current, Arc::clone(&users));
         drop(current);
-        for (user, account) in users.iter().filter(|(_, account)| !account.ignored_lines.is_empty()) {
+        let changed = users.iter().filter(|(user, account)| earlier.get(*user) != Some(*account));
+        for (user, account) in changed.filter(|(_, account)| !account.ignored_lines.is_empty()) {
             warn!(
                 user,
                 ignored_lines = ?account.ignored_lines,

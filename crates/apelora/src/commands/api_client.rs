@@ -1,6 +1,6 @@
 //! Helpers shared by the client commands, which call the HTTP API.
 
-use apelora_client::{Client, ClientError};
+use apelora_client::{Client, ClientConfig, ClientError};
 use serde::Serialize;
 
 use crate::cli::ClientArgs;
@@ -12,9 +12,18 @@ use crate::system::single_thread_runtime;
 
 /// Creates the client for a command. Also returns the output format.
 pub(super) fn create(common: ClientArgs, environment: EnvVars) -> Result<(Client, Format), CommandError> {
-    let user = ClientUser::read(&environment)?;
+    let (config, format) = configure(common, environment)?;
+    Ok((Client::new(config)?, format))
+}
+
+/// Like [`create`], for a command that needs to know the client's configuration.
+pub(super) fn configure(
+    common: ClientArgs,
+    environment: EnvVars,
+) -> Result<(ClientConfig, Format), CommandError> {
+    let variables = environment.clone();
     let (settings, _) = common.config.load(environment)?;
-    Ok((Client::new(user.config(settings))?, common.output.format))
+    Ok((ClientUser::config_or_cloud(&variables, settings)?, common.output.format))
 }
 
 /// Runs client requests to completion, blocking the current thread.

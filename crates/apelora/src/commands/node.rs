@@ -12,7 +12,7 @@ use crate::cli::{
     NodeSetArgs,
 };
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, openstack_env};
+use crate::config::EnvVars;
 use crate::long_list;
 use crate::output::{Format, print, terminal_width};
 use crate::printable::printable;
@@ -167,8 +167,9 @@ fn create(args: NodeCreateArgs, environment: EnvVars) -> Result<(), CommandError
     for (name, members) in object_fields(args.fields) {
         fields.insert(name.to_owned(), members.into());
     }
-    let has_no_project = matches!(openstack_env(&environment)?.auth, Auth::None | Auth::HttpBasic { .. });
-    let (client, format) = api_client::create(args.common, environment)?;
+    let (config, format) = api_client::configure(args.common, environment)?;
+    let has_no_project = matches!(config.auth, Auth::None | Auth::HttpBasic { .. });
+    let client = Client::new(config)?;
     let node = single_thread_runtime()?.block_on(async {
         match client.create_node(&fields).await {
             Err(ClientError::Refused(refusal)) if has_no_project && refusal.is_foreign_owner() => {

@@ -29,7 +29,7 @@ pub(super) fn run(command: PolicyCommand, environment: EnvVars) -> Result<(), Co
 }
 
 fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), CommandError> {
-    let user = ClientUser::read(&environment);
+    let variables = environment.clone();
     let (config, _) = args.common.config.load(environment)?;
     let rules = compile(&config.policy)?;
     if let Some(unknown) = args.rules.iter().find(|name| rules.rule(name).is_none()) {
@@ -38,7 +38,7 @@ fn check(args: PolicyCheckArgs, environment: EnvVars) -> Result<(), CommandError
     let (owner, lessee) = match &args.node {
         None => (args.owner, args.lessee),
         Some(node) => {
-            let client = Client::new(user?.config(config.client))?;
+            let client = Client::new(ClientUser::config_or_cloud(&variables, config.client)?)?;
             let node = api_client::block_on(client.node(node))?;
             let text = |name| node.text(name).map(str::to_owned);
             (text("owner"), text("lessee"))

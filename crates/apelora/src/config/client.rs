@@ -4,12 +4,12 @@ mod clouds;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::sync::Once;
 use std::time::Duration;
 
-use apelora_client::{Auth, ClientConfig, OpenStackEnv, Trust, parse_openstack_env};
+use apelora_client::{Auth, ClientConfig, OpenStackEnv, Trust, api_address, parse_openstack_env};
 
 use super::error::UsageError;
+use super::installed::variable;
 use super::login::SavedLogin;
 use super::parse::number;
 use super::resolve::RawValues;
@@ -46,11 +46,53 @@ impl ClientUser {
     /// Fails if the variables or the stored login are invalid.
     pub(crate) fn read(environment: &[(OsString, OsString)]) -> Result<Self, UsageError> {
         let variables = openstack_env(environment)?;
-        let has_auth_type = environment
-            .iter()
-            .any(|(name, value)| (name == "OS_AUTH_TYPE" || name == "OS_CLOUD") && !value.is_empty());
+        let has_auth_type = variable(environment, "OS_AUTH_TYPE").is_some();
         let has_own_way = has_auth_type || !matches!(variables.auth, Auth::None);
         Ok(Self { variables, login: if has_own_way { None } else { SavedLogin::read(environment)? } })
+    }
+
+    /// Like [`Self::config`], but with the entry of `clouds.yaml` that `OS_CLOUD` names.
+    ///
+    /// A shell often has `OS_CLOUD` for other programs. So it does not replace a stored login, and its account is
+    /// not sent to another server that the setting `endpoint` names.
+    ///
+    /// # Errors
+    /// Fails if what counts is invalid.
+    pub(crate) fn config_or_cloud(
+        environment: &[(OsString, OsString)],
+        settings: ClientSettings,
+    ) -> Result<ClientConfig, UsageError> {
+        let user = Self::read(environment);
+        let Some(name) = variable(environment, "OS_CLOUD") else { return Ok(user?.config(settings)) };
+        let warn = |warning: &str| print_message(&format!("warning: {}", printable(warning)));
+        let cloud = clouds::read(&name.to_string_lossy(), environment);
+        let address = |url: &str| api_address("endpoint", url, true).ok().map(|address| address.to_string());
+        let has_login = user.as_ref().is_ok_and(|user| {
+            let named = settings.endpoint.as_deref().or(user.variables.endpoint.as_deref());
+            let is_meant =
+                |login: &SavedLogin| named.is_none_or(|url| address(url) == address(&login.endpoint));
+            user.login.as_ref().is_some_and(is_meant)
+        });
+        let has_account = user.as_ref().is_ok_and(|user| !matches!(user.variables.auth, Auth::None));
+        let of_cloud = cloud.as_ref().ok().and_then(|(cloud, _)| cloud.endpoint.as_deref());
+        match settings.endpoint.as_deref() {
+            _ if has_login => {
+                warn("OS_CLOUD is not used, because a login is stored; unset it, or run `apelora logout`");
+            }
+            Some(url) if has_account || of_cloud.and_then(address) != address(url) => {
+                warn(
+                    "OS_CLOUD is not used, because the setting endpoint names the server; unset one of them",
+                );
+            }
+            _ => {
+                let (variables, warnings) = cloud.map_err(UsageError::new)?;
+                for warning in &warnings {
+                    warn(warning);
+                }
+                return Ok(settings.into_config(variables));
+            }
+        }
+        Ok(user?.config(settings))
     }
 
     /// Returns the configuration of this user's client.
@@ -78,7 +120,7 @@ impl ClientSettings {
     }
 }
 
-/// Parses the `OS_*` variables, or the entry of `clouds.yaml` that `OS_CLOUD` names.
+/// Parses the `OS_*` variables.
 ///
 /// # Errors
 /// Fails if a variable is missing, contradicts another one, or is not UTF-8.
@@ -95,14 +137,5 @@ pub(crate) fn openstack_env(environment: &[(OsString, OsString)]) -> Result<Open
         let (_, value) = os_vars().find(|(name, _)| name == key)?;
         value.to_str().map(str::to_owned)
     };
-    let Some(name) = get("OS_CLOUD").filter(|name| !name.is_empty()) else {
-        return parse_openstack_env(&get).map_err(UsageError::new);
-    };
-    let (variables, warnings) = clouds::read(&name, environment).map_err(UsageError::new)?;
-    // Some commands ask twice.
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        warnings.iter().for_each(|warning| print_message(&format!("warning: {}", printable(warning))));
-    });
-    Ok(variables)
+    parse_openstack_env(&get).map_err(UsageError::new)
 }

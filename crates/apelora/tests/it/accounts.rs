@@ -187,4 +187,15 @@ fn files_from_windows_are_read_and_what_has_no_effect_is_named() {
     let listed = host.run_with(&[("OS_CLOUD", "lab"), ("OS_ENDPOINT", "http://127.0.0.1:1")], "node list");
     expect(&listed, 0, "not OS_ENDPOINT of this shell");
     expect(&host.run_with(&[("OS_CLOUD", "lob")], "node list"), 2, "no cloud 'lob'; it has lab");
+
+    let listed = host.run_with(&[("OS_CLOUD", "lab")], &format!("node list --endpoint {endpoint}/"));
+    assert_eq!((listed.code, listed.err.as_str()), (0, ""), "{listed:?}");
+    // The account would work there too, but is not sent to a server that is not the cloud's.
+    let other = host.serve();
+    let line = format!("node list --endpoint http://{}", address(&other.err("http://")));
+    expect(&host.run_with(&[("OS_CLOUD", "lab")], &line), 1, "the setting endpoint names the server");
+    expect(&host.with_password(&format!("login {endpoint} --user ada"), "pw"), 0, "Logged in");
+    for cloud in ["lab", "lob"] {
+        expect(&host.run_with(&[("OS_CLOUD", cloud)], "node list"), 0, "because a login is stored");
+    }
 }

@@ -12,6 +12,7 @@ use apelora_client::{Auth, OpenStackEnv, parse_openstack_env};
 use apelora_text::yaml::{self, Yaml, YamlLimits, YamlProblem, YamlValue};
 use apelora_text::{Position, look_alike};
 
+use crate::config::installed::variable;
 use crate::config::resolve::truth;
 
 /// Maximum size of a file in bytes.
@@ -196,10 +197,6 @@ fn with_keys(message: &str) -> String {
         .split(' ')
         .map(|word| word.strip_prefix("OS_").map_or_else(|| word.to_owned(), str::to_lowercase));
     words.collect::<Vec<_>>().join(" ")
-}
-
-fn variable<'a>(environment: &'a Environment, name: &str) -> Option<&'a OsString> {
-    environment.iter().find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value)
 }
 
 /// The folders in which the files are looked for, in this order.

@@ -116,7 +116,7 @@ fn contradictions_about_the_cluster_are_refused() {
     for (url, expected) in [
         ("https://s1,https://S1:8443", "https://s1:8443 is given twice"),
         ("unix:///a,unix:///a", "'unix:///a' is given twice"),
-        ("unix:///a,", "has an empty item"),
+        ("unix:///a,,unix:///b", "has an empty item"),
         ("unix://a", "names no socket"),
         ("https://s1/1.0", "is not a bare address"),
         ("https://s1:0", "no valid port"),
