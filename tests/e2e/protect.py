@@ -1,0 +1,236 @@
+"""Follows docs/protect.md word by word on three hosts with real Incus, then cuts a host off and waits for the message.
+
+    protect.py PACKAGE.deb 12|13 [SCENARIO...]
+
+The scenarios run one after the other on one cluster, the page first. `page` is the default, and `whole-page` goes on
+after the repair. protect_setup.py has the others.
+"""
+
+import functools
+import pathlib
+import re
+import shutil
+import sys
+import time
+from collections.abc import Callable
+
+import protect_page as page
+from harness import ROOT, equal, report
+from incus_cluster import MEMBERS, ran_once
+from protect_lab import Answers, Host, Lab, at_once
+from protect_setup import (
+    ADMIN,
+    ADMIN_PASSWORD,
+    SCENARIOS,
+    Cases,
+    findings,
+    is_protected,
+    knows_it_runs,
+    leader,
+    repeating_changes_nothing,
+    wait,
+)
+from receivers import Request
+
+NUMBERS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"]
+
+
+def the_page_is_short() -> None:
+    commands, words = page.commands(), page.words()
+    print(f"# {commands} commands, {words} words")
+    assert commands <= 10 and words <= 600
+    assert f"these {NUMBERS[commands]} commands" in page.TEXT, "the page gives another number of commands"
+
+
+class Reader:
+    """A person who knows only the page, and the addresses and accounts of the BMCs."""
+
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.screens: dict[str, str] = {}
+        self.began = 0.0
+
+    def answers(self, command: str) -> Answers:
+        def member(screen: str) -> str:
+            return re.findall(r"^BMC of (\S+)", screen, re.M)[-1]
+
+        def compare(screen: str) -> str:
+            shown = re.sub(r"[:\s]", "", screen.rpartition("BMC of ")[2]).lower()
+            assert self.lab.bmc_fingerprint(member(screen)) in shown, f"this is not the BMC's fingerprint:\n{screen}"
+            return "yes"
+
+        if command.startswith("apt "):
+            return {r"\[Y/n\] $": lambda _: ""}
+        if command.startswith("apelora bmc add"):
+            # No pattern matches the question that follows a failure.
+            return {
+                r"^Address \(": lambda screen: self.lab.bmc_addresses[member(screen)],
+                r"Type yes": compare,
+                r"^User name": lambda screen: self.lab.bmc_account(member(screen))[0],
+                r"^Password": lambda screen: self.lab.bmc_account(member(screen))[1],
+            }
+        return {
+            r"\byes\b.*[:?] $": lambda _: page.quoted("yes"),
+            r"(?i)(password|again).*: $": lambda _: ADMIN_PASSWORD,
+            r"(?i)name.*: $": lambda _: ADMIN,
+        }
+
+    def message(self, title: str) -> Request | None:
+        return next((request for request in self.lab.receiver.accepted if title in request.json["title"]), None)
+
+    def follow(self, step: page.Step) -> None:
+        self.began = self.began or time.monotonic()
+
+        def type_on(host: Host) -> None:
+            if step.copied:
+                self.lab.members[0].run(f"scp {step.copied} {host.name}:")
+            screen = self.screens[step.command] = host.type(step.command, self.answers(step.command))
+            self.lab.keep(f"{host.name}.screen", f"{host.name}# {step.command}\n{screen}")
+            if step.copied:
+                host.run(f"rm {pathlib.Path(step.copied).name}")
+
+        hosts = [self.lab.members[position] for position in step.servers]
+        if step.command.startswith("apt "):
+            at_once(type_on, hosts)
+        else:
+            for host in hosts:
+                type_on(host)
+        self.check(step.command, hosts[-1])
+
+    def check(self, command: str, host: Host) -> None:
+        """What the page says about the result of a command."""
+        screen = self.screens[command]
+        if command == "apelora setup":
+            assert re.search(r"(?i)\b(0 of 3 servers|none of the 3 servers|no server)\b.* protected", screen), screen
+        elif command.startswith("apelora bmc add"):
+            assert "Every member has a BMC" in screen, screen
+        elif command.startswith("apelora notify add"):
+            equal(self.lab.receiver.wait_for("Messages are set up").json["topic"], command.rpartition("/")[2])
+            assert "dry_run" in findings(host), "protection is on before the last command"
+            host.run(page.quoted("apelora audit list"))
+        elif command == "apelora enable":
+            print(f"# protected {time.monotonic() - self.began:.0f} s after the first command")
+            assert page.quoted("3 of 3") in screen, screen
+
+    def every_server_shows_the_verdict(self) -> None:
+        for host in self.lab.members:
+            wait(functools.partial(is_protected, host), f"{host.name} calls all servers protected")
+            assert page.quoted("3 of 3") in host.run(page.quoted("apelora status"))
+
+    def passwords_stay_private(self) -> None:
+        passwords = [self.lab.bmc_account(member)[1] for member in MEMBERS]
+        for host in self.lab.members:
+            places = {
+                "the screens": "".join(self.screens.values()),
+                "the journal": host.run("journalctl --no-pager --all"),
+                "the database": host.run("mariadb-dump --skip-lock-tables apelora"),
+                "the files that the server can read": host.attempt(
+                    "runuser -u apelora -- grep -rh '' /etc/apelora"
+                ).stdout,
+            }
+            assert "auth_strategy" in places["the files that the server can read"]
+            assert "apelora_member" in places["the database"]
+            for place, text in places.items():
+                for password in [*passwords, ADMIN_PASSWORD]:
+                    assert password not in text, f"a password is in {place} of {host.name}"
+            equal(host.run("stat -c '%U %a' /etc/apelora/join.json"), "root 600\n")
+            stranger = host.attempt("runuser -u nobody -- env -C / HOME=/nonexistent apelora audit list")
+            assert stranger.returncode != 0, f"another user of {host.name} needs no account:\n{stranger.stdout}"
+
+    def setup_can_be_repeated(self) -> None:
+        first, second, _ = self.lab.members
+        repeating_changes_nothing(first, "apelora setup")
+        first.run(f"scp /etc/apelora/join.json {second.name}:")
+        repeating_changes_nothing(second, "apelora setup --join join.json")
+        wait(lambda: is_protected(first), "protection is still on")
+
+    def a_failure_is_handled_and_reported(self) -> None:
+        """The leader's host fails, so all that handles it has come from the join file or from the shared database."""
+        lab = self.lab
+        failed = leader(lab.members[0])
+        survivor = next(host for host in lab.members if host.name != failed)
+        instance = lab.cluster.make("web", failed)
+        wait(lambda: knows_it_runs(survivor, "web"), "Apelora knows the instance")
+        wait(lambda: is_protected(survivor), "the instance is protected")
+        equal(lab.bmcs.asked(), dict.fromkeys(MEMBERS, 0), "power-offs before the failure")
+
+        cut_at = time.monotonic()
+        lab.cluster.script("cut", failed, "all")
+        message = wait(lambda: self.message(f"Recovery of {failed} has ended"), "the summary arrives")
+        print(f"# {message.at - cut_at:.0f} s after the cut: {message.json['title']} | {message.json['message']!r}")
+        assert f"{failed} is off. web runs again" in message.json["message"]
+        equal(lab.bmcs.asked(), {member: int(member == failed) for member in MEMBERS}, "power-offs")
+        instance.counts(starts=2)
+        assert len(instance.where()) == 1 and instance.where() != [failed], instance.where()
+        equal(ran_once(instance.lines()), [])
+
+    def the_repaired_server_is_protected_again(self) -> None:
+        (failed,) = (member for member, count in self.lab.bmcs.asked().items() if count)
+        self.lab.switch_on(failed)
+        wait(lambda: is_protected(self.lab.hosts[failed]), "its services have started by themselves")
+        wait(lambda: self.message("All clear"), "the all-clear arrives")
+
+    def a_clean_reboot_takes_its_own_lock(self) -> None:
+        first, _, last = self.lab.members
+        last.attempt("systemctl poweroff")
+        locks = f"apelora audit list --member {last.name} --action cluster.member.shutdown_began --format json"
+        wait(lambda: "shutdown_began" in first.attempt(locks).stdout, "the lock is in the audit trail")
+
+
+def cases_of_the_page(lab: Lab, whole: bool) -> Cases:
+    reader = Reader(lab)
+    cases: Cases = [(f"{step.title}: {step.command}", functools.partial(reader.follow, step)) for step in page.steps()]
+    checks = [
+        reader.every_server_shows_the_verdict,
+        reader.passwords_stay_private,
+        reader.setup_can_be_repeated,
+        reader.a_failure_is_handled_and_reported,
+    ]
+    if whole:
+        checks += [reader.the_repaired_server_is_protected_again, reader.a_clean_reboot_takes_its_own_lock]
+    return cases + [(check.__name__.replace("_", " "), check) for check in checks]
+
+
+ALL = {
+    "page": functools.partial(cases_of_the_page, whole=False),
+    "whole-page": functools.partial(cases_of_the_page, whole=True),
+    **SCENARIOS,
+}
+
+
+def chained(lab: Lab, scenario: str, cases: Cases) -> Cases:
+    """Each case builds on those before it, so after a failure the others fail at once."""
+    broken: list[str] = []
+
+    def run(name: str, case: Callable[[], None]) -> None:
+        assert not broken, f"not tried, because this failed: {broken[0]}"
+        try:
+            case()
+        except Exception:
+            broken.append(name)
+            lab.keep_journals(scenario)
+            print(f"# screens and journals are in {lab.logs}")
+            raise
+
+    return [(name, functools.partial(run, name, case)) for name, case in cases]
+
+
+def main(package: str, debian: str, *scenarios: str) -> None:
+    logs = ROOT / f".work/protect-{debian}"
+    shutil.rmtree(logs, ignore_errors=True)
+    lab = Lab(debian, pathlib.Path(package), logs)
+    lab.end_at_signals()
+    try:
+        lab.start()
+        cases: Cases = [("the page has at most ten commands and 600 words", the_page_is_short)]
+        for name in scenarios or ["page"]:
+            cases += chained(lab, name, ALL[name](lab))
+        report(cases)
+    finally:
+        lab.end()
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 3 or not set(sys.argv[3:]) <= ALL.keys():
+        sys.exit(__doc__)
+    main(*sys.argv[1:])

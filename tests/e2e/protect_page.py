@@ -1,0 +1,59 @@
+"""Reads docs/protect.md as a person does: which commands are typed, on which servers, and which file is copied."""
+
+import dataclasses
+import re
+
+from harness import ROOT
+
+TEXT = (ROOT / "docs/protect.md").read_text()
+# The page's words for the servers, and their positions. "Any" is one that has only joined: it has the most to prove.
+PLACES = {
+    "each of the three servers": (0, 1, 2),
+    "the first server": (0,),
+    "both servers": (1, 2),
+    "any server": (2,),
+}
+
+
+@dataclasses.dataclass
+class Step:
+    title: str
+    command: str
+    servers: tuple[int, ...]
+    # A file that is copied from the first server to these servers before the command.
+    copied: str | None
+
+
+def steps() -> list[Step]:
+    """Returns a step for each line of a code block. A block that names no server is for those of the block before."""
+    found: list[Step] = []
+    for title, section in re.findall(r"^## (.*?)$(.*?)(?=^## |\Z)", TEXT, re.M | re.S):
+        for before, block in re.findall(r"(.*?)^```\w*\n(.*?)^```$", section, re.M | re.S):
+            words = " ".join(f"{title} {before}".split())
+            named = re.findall("|".join(PLACES), words)
+            servers = PLACES[named[-1]] if named else found[-1].servers
+            copied = re.search(r"Copy `(/[^`]+)`", words)
+            for line in block.splitlines():
+                assert not re.search(r"[;&|]|\$\(", line), f"more than one command in a line: {line}"
+                found.append(Step(title, line, servers, copied[1] if copied else None))
+    assert len(re.findall(r"^```", TEXT.partition("\n## ")[0], re.M)) == 0, "a command stands before the first step"
+    return found
+
+
+def commands() -> int:
+    """Returns how many commands are typed on all servers together."""
+    return sum(len(step.servers) for step in steps())
+
+
+def words() -> int:
+    """Counts everything that a reader sees and that has a letter or digit, the commands too."""
+    shown = re.sub(r"\]\([^)]*\)", "]", TEXT)
+    return sum(any(map(str.isalnum, word)) for word in shown.split())
+
+
+def quoted(start: str) -> str:
+    """Returns the first text in backticks that starts like this, outside the code blocks."""
+    prose = re.sub(r"^```.*?^```$", "", TEXT, flags=re.M | re.S)
+    found = [" ".join(text.split()) for text in re.findall(r"`([^`]+)`", prose) if text.startswith(start)]
+    assert found, f"the page does not mention `{start}`"
+    return found[0]
