@@ -216,7 +216,9 @@ removal_leaves_the_database() {
   before=$(sum)
   [[ ! -e $root/usr/bin/apelora ]] || { echo "the program is still there"; return 1; }
   [[ -z $(booted systemctl list-units --no-legend --state=active 'apelora-*') ]] || { echo "something still runs"; return 1; }
+  touch "$root"/etc/apelora/{join.json,bmc-passwords.json,worker.env.before-join}
   booted env DEBIAN_FRONTEND=noninteractive apt-get purge -y -q apelora || return 1
+  ! find "$root/etc" -path '*/apelora/*' | grep -E 'join|passwords' || { echo "secrets are left"; return 1; }
   [[ $(sum) = "$before" && -s $root/var/lib/apelora/apelora.db ]] || { echo "the database is not what it was"; return 1; }
 }
 the_database_is_found_again() {

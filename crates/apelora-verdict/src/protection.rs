@@ -272,9 +272,10 @@ impl Cause {
                 None,
             ),
             Self::Database => person(
-                "If the database is replicated, join or repair its other hosts. Otherwise, replicate it with `apelora \
-                 setup`, or move it to a host outside the cluster. If it runs elsewhere or fails over by itself, \
-                 set APELORA_DATABASE_RUNS_ON=none.",
+                "If the database is replicated, too few of its hosts are connected: `apelora-galera status` names \
+                 those to join or repair. Otherwise, replicate it with `apelora setup`, or move it to a host outside \
+                 the cluster. Only if it runs elsewhere, or another tool fails it over, set \
+                 APELORA_DATABASE_RUNS_ON=none.",
                 None,
             ),
             Self::SuccessorLacksBmc(worker) => Remedy::Person(

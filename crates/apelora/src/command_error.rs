@@ -4,7 +4,8 @@ use std::error::Error;
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use apelora_client::{ClientError, Refusal};
+use apelora_client::{ClientError, DEFAULT_ENDPOINT, Refusal};
+use apelora_http::{Cause, HttpError};
 use apelora_server::StartError;
 use apelora_store::{ConnectError, StoreError};
 
@@ -77,6 +78,19 @@ impl From<ClientError> for CommandError {
             // Text from the server is untrusted.
             ClientError::Refused(Refusal { status: 401, .. }) => Self::escaped(format_args!(
                 "{error}; run `apelora login`, or check the OS_* variables if you use them"
+            )),
+            ClientError::Unreachable { ref url, .. } if url == DEFAULT_ENDPOINT => {
+                Self::escaped(format_args!(
+                    "{}. If the server belongs on this host, see `systemctl status apelora-server`, or run `apelora setup`",
+                    error_chain(&error)
+                ))
+            }
+            ClientError::Unanswered {
+                ref url,
+                error: HttpError::MaybeSent { cause: Cause::Protocol(_), .. },
+            } if url.starts_with("http:") => Self::escaped(format_args!(
+                "{}. If it serves HTTPS, run `apelora login https://…`",
+                error_chain(&error)
             )),
             _ => Self::escaped(error_chain(&error)),
         }

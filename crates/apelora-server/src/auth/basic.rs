@@ -128,7 +128,7 @@ impl BasicAuth {
         };
         let matches = tokio::task::spawn_blocking(move || {
             let _slot = slot;
-            bcrypt::verify(password.as_slice(), hash.as_str()).unwrap_or(false)
+            hash.matches(password.as_slice())
         });
         let matches = matches.await.unwrap_or(false);
         let Some(account) = account.filter(|_| matches) else {

@@ -58,6 +58,11 @@ impl PasswordHash {
         }
     }
 
+    /// Whether this is the hash of `password`. It takes as long as hashing does.
+    pub fn matches(&self, password: &[u8]) -> bool {
+        bcrypt::verify(password, &self.0).unwrap_or(false)
+    }
+
     pub(super) fn as_str(&self) -> &str {
         &self.0
     }

@@ -43,7 +43,7 @@ pub(super) fn run(args: BmcAddArgs, environment: &EnvVars) -> Result<(), Command
 
     let members = if named.is_empty() { walk.without_bmc()? } else { walk.named(&named)? };
     flags.check_count(members.len())?;
-    let (mut previous, mut has_failed) = (None, false);
+    let (mut previous, mut reminder, mut has_failed) = (None, None, false);
     for (number, member) in (1..).zip(&members) {
         let (map, name) = (files.map()?, printable(member.as_str()));
         let existing = map.get(member).map(Arc::as_ref);
@@ -59,7 +59,7 @@ pub(super) fn run(args: BmcAddArgs, environment: &EnvVars) -> Result<(), Command
             match added {
                 Ok(account) => {
                     previous = Some(account);
-                    setup::refresh_join_file(&path, environment)?;
+                    reminder = setup::refresh_join_file(&path, environment)?;
                 }
                 Err(Stop::Skipped) => {}
                 Err(Stop::Fatal(error)) => return Err(error),
@@ -80,6 +80,7 @@ pub(super) fn run(args: BmcAddArgs, environment: &EnvVars) -> Result<(), Command
         [] => "Every member has a BMC.\n".to_owned(),
         left => format!("Without a BMC: {}. `apelora bmc add` asks for them.\n", printable(&left.join(", "))),
     })?;
+    reminder.as_deref().into_iter().for_each(print_message);
     if has_failed { Err(CommandError::AlreadyReported) } else { Ok(()) }
 }
 

@@ -83,8 +83,8 @@ pub(super) fn run(args: BmcCertificateArgs, environment: &EnvVars) -> Result<(),
         return Ok(());
     }
     write_pin(&path, &lab_vms, &name, entry, &certificate)?;
-    setup::refresh_join_file(&path, environment)?;
     print_message(&format!("Pinned in {}. Now check it: {check}", path.display()));
+    setup::refresh_join_file(&path, environment)?.as_deref().into_iter().for_each(print_message);
     Ok(())
 }
 

@@ -65,8 +65,7 @@ pub(super) fn run(args: ShutdownLockArgs, environment: EnvVars) -> Result<(), Co
     let target = match member {
         Some(member) => Target::Named(member.as_str().into()),
         None => {
-            let hardware = hardware_uuid
-                .and_then(|text| SystemUuid::from_any_spelling(&text).ok());
+            let hardware = hardware_uuid.and_then(|text| SystemUuid::from_any_spelling(&text).ok());
             Target::ThisHost { name: host.clone(), hardware }
         }
     };

@@ -11,9 +11,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::api_client::print_result;
+use super::setup;
 use crate::cli::{UserCommand, UserFileArgs};
 use crate::command_error::CommandError;
-use crate::config::{CONFIG_FILE_ENV, EnvVars, UserOptions};
+use crate::config::{CONFIG_FILE_ENV, EnvVars, SavedLogin, UserOptions};
 use crate::file_update::update_file;
 use crate::output::{Format, print, print_message, terminal_width};
 use crate::prompt;
@@ -77,26 +78,27 @@ impl UserFile {
         if !is_new {
             check_free(&self.read()?)?;
         }
-        let hash = new_password()?;
+        let (_, hash) = new_password()?;
         if is_new {
             self.create().map_err(|error| self.error(format_args!("it cannot be created: {error}")))?;
         }
         self.change(name, |accounts| check_free(accounts).map(|()| Some((hash, role))))?;
         let sentence = format!("Added {name} with the role {role}.");
-        print_result(self.format, &sentence, &json!({"name": name, "role": role.as_str()}))
+        self.report(&sentence, &json!({"name": name, "role": role.as_str()}))
     }
 
     fn set_role(&self, name: &str, role: Role) -> Result<(), CommandError> {
         self.change(name, |accounts| Ok(Some((self.find(accounts, name)?.hash, role))))?;
         let sentence = format!("{name} has the role {role}.");
-        print_result(self.format, &sentence, &json!({"name": name, "role": role.as_str()}))
+        self.report(&sentence, &json!({"name": name, "role": role.as_str()}))
     }
 
     fn set_password(&self, name: &str) -> Result<(), CommandError> {
-        self.find(&self.read()?, name)?;
-        let hash = new_password()?;
+        let old = self.find(&self.read()?, name)?.hash;
+        let (password, hash) = new_password()?;
         self.change(name, |accounts| Ok(Some((hash, self.find(accounts, name)?.role))))?;
-        print_result(self.format, &format!("Changed the password of {name}."), &json!({"name": name}))
+        self.renew_login(name, &old, password)?;
+        self.report(&format!("Changed the password of {name}."), &json!({"name": name}))
     }
 
     fn remove(&self, name: &str) -> Result<(), CommandError> {
@@ -108,8 +110,7 @@ impl UserFile {
             }
             Ok(None)
         })?;
-        print_result(
-            self.format,
+        self.report(
             &format!(
                 "Removed {name}. Its holds and power locks stay: `apelora node maintenance list --all-nodes` shows them."
             ),
@@ -147,6 +148,31 @@ impl UserFile {
         print(self.format, &table.render(terminal_width()), &json!({"users": users}))
     }
 
+    /// Prints the result of a change, and prepares it for the other hosts.
+    fn report(&self, sentence: &str, json: &serde_json::Value) -> Result<(), CommandError> {
+        let reminder = setup::refresh_join_file(self.path(), &self.environment)?;
+        print_result(self.format, sentence, json)?;
+        reminder.as_deref().into_iter().for_each(print_message);
+        Ok(())
+    }
+
+    /// Gives the caller's stored login the new password, if it has the old one.
+    fn renew_login(&self, name: &str, old: &PasswordHash, password: String) -> Result<(), CommandError> {
+        // A login that cannot be read does not work now either.
+        let (Ok(Some(mut login)), Some(path)) =
+            (SavedLogin::read(&self.environment), SavedLogin::path(&self.environment))
+        else {
+            return Ok(());
+        };
+        match &mut login.account {
+            Some(account) if account.user == name && old.matches(account.password.as_bytes()) => {
+                account.password = password;
+            }
+            _ => return Ok(()),
+        }
+        login.write(&path).map_err(|error| CommandError::escaped(format_args!("{}: {error}", path.display())))
+    }
+
     fn find(&self, accounts: &Accounts, name: &str) -> Result<Account, CommandError> {
         let missing = || self.error(format_args!("there is no account {name}; see `apelora user list`"));
         accounts.get(name).cloned().ok_or_else(missing)
@@ -170,7 +196,7 @@ impl UserFile {
             let account = account.as_ref().map(|(hash, role)| (hash, *role));
             user_file::with_account(text, name, account).map_err(|problem| self.error(problem))
         })?;
-        super::setup::refresh_join_file(self.path(), &self.environment)?;
+
         let may_confirm = |(name, account): (&String, &Account)| {
             account.role == Role::Administrator && !self.options.machine_accounts.contains(name)
         };
@@ -207,11 +233,11 @@ impl UserFile {
 }
 
 /// Reads a new password. A person types it twice.
-fn new_password() -> Result<PasswordHash, CommandError> {
+fn new_password() -> Result<(String, PasswordHash), CommandError> {
     let password = prompt::secret("Password")?;
     let hash = PasswordHash::new(&password).map_err(CommandError::usage)?;
     if io::stdin().is_terminal() && prompt::secret("Password again")? != password {
         return Err(CommandError::Failed("the passwords differ, and nothing was changed".to_owned()));
     }
-    Ok(hash)
+    Ok((password, hash))
 }

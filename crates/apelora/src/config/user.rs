@@ -24,8 +24,8 @@ impl Configuration for UserOptions {
     fn build(values: &RawValues) -> Result<Self, UsageError> {
         let file = values.optional(ServerSettings::http_basic_user_file())?.ok_or_else(|| {
             UsageError::new(
-                "http_basic_user_file: not set; set it in the server's configuration file and give that with \
-                 --config, or give --http-basic-user-file FILE",
+                "http_basic_user_file: not set; run `apelora setup` as root, or set it in the server's configuration \
+                 file and give that with --config, or give --http-basic-user-file FILE",
             )
         })?;
         Ok(Self { file: file.into(), machine_accounts: values.list(PolicySettings::machine_accounts())? })

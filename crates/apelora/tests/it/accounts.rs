@@ -199,3 +199,20 @@ fn files_from_windows_are_read_and_what_has_no_effect_is_named() {
         expect(&host.run_with(&[("OS_CLOUD", cloud)], "node list"), 0, "because a login is stored");
     }
 }
+
+#[test]
+fn a_new_password_reaches_the_stored_login_of_that_account_alone() {
+    let host = Host::new();
+    for name in ["ada", "bob"] {
+        expect(&host.with_password(&format!("user add {name}"), PASSWORD), 0, "Added");
+    }
+    let server = host.serve();
+    let login = format!("login http://{} --user bob", address(&server.err("http://")));
+    expect(&host.with_password(&login, PASSWORD), 0, "as bob");
+    let stored = || fs::read_to_string(host.path().join(".config/apelora/login.json")).unwrap();
+    let before = stored();
+    expect(&host.with_password("user passwd ada", "renewed"), 0, "Changed");
+    assert_eq!(stored(), before);
+    expect(&host.with_password("user passwd bob", "renewed"), 0, "Changed");
+    assert!(stored().contains(r#""password": "renewed""#));
+}

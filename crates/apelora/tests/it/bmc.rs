@@ -297,7 +297,7 @@ fn what_cannot_be_checked_is_said() {
     let none = run(dir.path(), &[], &["bmc", "check"]);
     assert_eq!(
         (none.code, none.err.as_str()),
-        (2, "apelora: bmc_map: not set; set APELORA_BMC_MAP or --bmc-map\n"),
+        (2, "apelora: bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root\n"),
         "{none:?}"
     );
 }

@@ -17,7 +17,7 @@ use super::files::{Files, Readers, at, optional};
 use super::host::{Host, Services, UNFINISHED, Unfinished, is_sqlite};
 use super::incus::Connection;
 use super::join_file::JoinFile;
-use super::programs::{self, SERVER, WORKER, command, run, systemctl};
+use super::programs::{self, MARIADB, SERVER, WORKER, command, run, systemctl};
 use super::settings::{DATABASE_URL, NAMES};
 use super::step::{MARIADB_PACKAGES, Step, list};
 use super::{plan, say};
@@ -127,13 +127,15 @@ impl Work<'_> {
             Step::JoinGalera(_) => {
                 run(&mut command(&[GALERA, "join"]), "").map_err(|error| name_ports(&error))
             }
-            Step::RejoinGalera(_) => systemctl(&["restart", "mariadb"]).map_err(|error| name_ports(&error)),
+            Step::RejoinGalera(_) => systemctl(&["restart", MARIADB]).map_err(|error| name_ports(&error)),
             Step::UseDatabase(url) => {
                 files.change_settings(|settings| settings.set_variable(DATABASE_URL, Some(url)))
             }
             Step::CopyData(source) => self.copy_data(source),
             Step::StartServices => self.start_services(),
-            Step::WriteJoinFile(_) => write_join_file(files, self.environment),
+            Step::WriteJoinFile(_) => {
+                check_settings(&self.host()?).and_then(|()| write_join_file(files, self.environment))
+            }
         }
     }
 
@@ -208,11 +210,12 @@ impl Work<'_> {
         let host = self.host()?;
         // Services that run are not stopped unless they can start again.
         check_settings(&host)?;
-        self.check_schema(&host.database_url())?;
         if host.uses_galera() {
-            systemctl(&["enable", "mariadb"])?;
+            systemctl(&["enable", MARIADB])?;
+            programs::start(MARIADB)?;
             systemctl(&["enable", "--now", "apelora-galera-backup.timer", "apelora-galera-watchdog"])?;
         }
+        self.check_schema(&host.database_url())?;
         systemctl(&["enable", SERVER, WORKER])?;
         [SERVER, WORKER].into_iter().try_for_each(programs::restart)?;
         let marker = host.installation.file(UNFINISHED);

@@ -10,7 +10,7 @@ use apelora_store::DatabaseUrl;
 use serde::{Deserialize, Serialize};
 
 use super::files::{Files, StoredFile, at, optional};
-use super::programs::{SERVER, WORKER, property};
+use super::programs::{MARIADB, SERVER, WORKER, property};
 use super::settings::{DATABASE_URL, NAMES, Settings};
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation, SavedLogin};
@@ -20,7 +20,7 @@ use crate::system::host_name;
 pub(super) const UNFINISHED: &str = "setup-unfinished";
 /// The files of `apelora-galera`, below `/`.
 pub(super) const GALERA_PEM: &str = "etc/mysql/apelora.pem";
-pub(super) const GALERA_CONFIG: &str = "etc/mysql/mariadb.conf.d/90-apelora.cnf";
+const GALERA_CONFIG: &str = "etc/mysql/mariadb.conf.d/90-apelora.cnf";
 const MARIADB_FILES: [&str; 4] =
     ["usr/sbin/mariadbd", "usr/bin/mariadb-backup", "usr/bin/socat", "usr/lib/galera/libgalera_smm.so"];
 
@@ -61,6 +61,7 @@ pub(super) struct Services {
     pub(super) are_used: bool,
     pub(super) is_worker_used: bool,
     pub(super) has_dry_run_flag: bool,
+    pub(super) is_mariadb_active: bool,
 }
 
 impl Services {
@@ -89,6 +90,7 @@ impl Services {
             are_used: states.iter().any(is_used),
             is_worker_used: is_used(&states[1]),
             has_dry_run_flag: property(WORKER, "ExecStart").contains("--dry-run"),
+            is_mariadb_active: property(MARIADB, "ActiveState") == "active",
         })
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use apelora_fencing::bmc_map::{Access, BmcMap, parse_fingerprint};
 use apelora_http::{CertificateSummary, pem};
+use apelora_server::user_file;
 use apelora_worker::secret::PASSWORDS_FILE;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -144,6 +145,31 @@ impl JoinFile {
         paths.filter(|path| self.carried(path, installation).is_none()).collect()
     }
 
+    /// Says which BMCs and accounts the host has and the file has not, or not in the same form.
+    fn losses(&self, host: &Host) -> Option<String> {
+        let own = |path| host.files.get(&path).map(|file| file.content.as_slice()).unwrap_or_default();
+        let new = |setting| self.named_by(setting, &host.installation).map(|file| file.content);
+        let mut lost = Vec::new();
+        let map = |bytes: &[u8]| BmcMap::parse(bytes, &[]).ok();
+        if let (Some(own), Some(new)) = (map(own(host.map_file())), new("bmc_map").as_deref().and_then(map)) {
+            let members = own.iter().filter(|(member, entry)| new.get(member) != Some(entry));
+            lost.extend(members.map(|(member, _)| format!("the BMC of {member}")));
+        }
+        let accounts = |bytes: &[u8]| user_file::parse(&apelora_text::decode(bytes).ok()?).ok();
+        if let (Some(own), Some(new)) =
+            (accounts(own(host.user_file())), new("http_basic_user_file").as_deref().and_then(accounts))
+        {
+            let names = own.iter().filter(|(name, account)| new.get(*name) != Some(account));
+            lost.extend(names.map(|(name, _)| format!("the account {name}")));
+        }
+        (!lost.is_empty()).then(|| {
+            format!(
+                "The join file changes or removes {}. Go on only if it is newer than this host's files.",
+                list(lost)
+            )
+        })
+    }
+
     /// Plans `setup --join`. `member` is the member that this host is.
     pub(super) fn plan(&self, host: &Host, member: Option<&str>) -> Result<Plan, String> {
         let mut plan = Plan::default();
@@ -197,6 +223,8 @@ impl JoinFile {
             _ => {}
         }
         plan.steps.extend(before);
+
+        plan.notes.extend(self.losses(host));
 
         // The package's own files are not worth a copy.
         let is_configured = host.settings.values().iter().map(BTreeMap::len).sum::<usize>() > 1;

@@ -81,13 +81,18 @@ pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), Command
     next.iter().try_for_each(|line| print_raw("\n").and(say("", line)))
 }
 
-/// Rewrites the join file after a change of `file`. Does nothing on a host without one.
-pub(super) fn refresh_join_file(file: &Path, environment: &EnvVars) -> Result<(), CommandError> {
+/// Rewrites the join file after a change of `file`. Returns how to spread that change, if the host has a join file.
+pub(super) fn refresh_join_file(file: &Path, environment: &EnvVars) -> Result<Option<String>, CommandError> {
     let installation = Installation::new(environment);
-    if !file.starts_with(installation.file("")) || !JoinFile::path(&installation).exists() {
-        return Ok(());
+    let path = JoinFile::path(&installation);
+    if !file.starts_with(installation.file("")) || !path.exists() {
+        return Ok(None);
     }
-    apply::write_join_file(&Files::open(installation)?, environment)
+    apply::write_join_file(&Files::open(installation)?, environment)?;
+    Ok(Some(format!(
+        "This counts on this host only. Copy {} to the others, and run `apelora setup --join join.json` there.",
+        path.display()
+    )))
 }
 
 fn plan_first_host(

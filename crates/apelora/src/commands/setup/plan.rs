@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use serde_json::json;
 
 use super::files::{Readers, StoredFile};
-use super::host::{GALERA_CONFIG, Host, galera_hosts, is_sqlite};
+use super::host::{Host, galera_hosts, is_sqlite};
 use super::incus::{Cluster, Server};
 use super::join_file::JoinFile;
 use super::settings::DATABASE_URL;
@@ -15,6 +15,10 @@ const EMPTY_MAP: &str = "{\n  \"members\": {}\n}\n";
 
 pub(super) const NO_DRY_RUN: &str = "The worker of this host will not be in a dry run. Unless `apelora disable` was run, \
     it can switch a failed server off as soon as that has a BMC.";
+
+const UNNAMED_DATABASE: &str = "this host has a replicated database that its settings do not name. If other hosts have it \
+    too, run `apelora setup --join` with the join file of one of them. If none has ever joined, remove it as 'Replace a \
+    host' in three-servers.md says, and repeat this command";
 
 /// The database that the person asks for.
 #[derive(Clone, PartialEq, Eq)]
@@ -90,7 +94,8 @@ pub(super) fn first_host(
 
 /// Adds the last steps and notes, which are the same for every host.
 pub(super) fn finish(mut plan: Plan, host: &Host, needs_restart: bool, is_shared: bool) -> Plan {
-    if needs_restart || host.unfinished.is_some() || !host.services.are_running {
+    let lacks_database = host.uses_galera() && !host.services.is_mariadb_active;
+    if needs_restart || lacks_database || host.unfinished.is_some() || !host.services.are_running {
         plan.steps.push(Step::StartServices);
     }
     if is_shared && (!plan.steps.is_empty() || !JoinFile::is_current(host)) {
@@ -150,7 +155,7 @@ fn plan_database(
                     plan.steps.extend(stop);
                     plan.steps.push(Step::CreateGalera(hosts));
                 }
-                Some(_) if is_sqlite(&named) => return Err(half_made_database()),
+                Some(_) if is_sqlite(&named) => return Err(UNNAMED_DATABASE.to_owned()),
                 Some(old) if old.len() == hosts.len() && old.iter().all(|old| hosts.contains(old)) => {}
                 Some(old) => {
                     return Err(format!(
@@ -185,13 +190,6 @@ fn plan_database(
         );
     }
     Ok(is_shared)
-}
-
-fn half_made_database() -> String {
-    format!(
-        "the replicated database of this host is only half set up. If the host was joining, repeat `apelora setup --join \
-         FILE`. If it is the first one, run `systemctl stop mariadb && rm /{GALERA_CONFIG}`, and repeat this command"
-    )
 }
 
 /// Chooses the members for the replicated database: this one, then Online ones in other failure domains.

@@ -9,6 +9,7 @@ use crate::printable::printable;
 
 pub(super) const SERVER: &str = "apelora-server";
 pub(super) const WORKER: &str = "apelora-worker";
+pub(super) const MARIADB: &str = "mariadb";
 /// How many lines of a failed program's output are shown.
 const LINES_SHOWN: usize = 15;
 /// How long the services may take to start. They wait for their database without a limit.
@@ -68,6 +69,11 @@ pub(super) fn property(unit: &str, name: &str) -> String {
 /// Restarts a service, and waits until it is ready.
 pub(super) fn restart(unit: &str) -> Result<(), CommandError> {
     systemctl(&["stop", unit])?;
+    start(unit)
+}
+
+/// Starts a service unless it runs, and waits until it is ready.
+pub(super) fn start(unit: &str) -> Result<(), CommandError> {
     // Fails if the unit is not loaded, and then there is no failure to forget.
     drop(systemctl(&["reset-failed", unit]));
     systemctl(&["start", "--no-block", unit])?;

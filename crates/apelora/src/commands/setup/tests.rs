@@ -12,8 +12,13 @@ const SQLITE: &str = "sqlite:///var/lib/apelora/apelora.db";
 const GALERA: &str = "mysql://apelora@localhost/apelora?socket=/run/mysqld/mysqld.sock";
 const POSTGRES: &str = "postgresql://apelora:hunter2@db/apelora";
 const PEM: &str = "Hosts: 10.0.0.1 10.0.0.2 10.0.0.3\nkey\n";
-const RUNNING: Services =
-    Services { are_running: true, are_used: true, is_worker_used: true, has_dry_run_flag: false };
+const RUNNING: Services = Services {
+    are_running: true,
+    are_used: true,
+    is_worker_used: true,
+    has_dry_run_flag: false,
+    is_mariadb_active: true,
+};
 
 /// A host on which the package has just been installed.
 fn new_host(name: &str) -> Host {
@@ -261,7 +266,7 @@ fn a_half_finished_join_is_completed_and_another_database_is_not_overwritten() {
     let mut second = Host { galera: Some(PEM.to_owned()), ..new_host("s2") };
     let plan = file.plan(&second, None).unwrap();
     assert!(matches!(plan.steps[0], Step::RejoinGalera(_)));
-    assert!(first_host(&second, &cluster(3), None, None).err().unwrap().contains("half set up"));
+    assert!(first_host(&second, &cluster(3), None, None).err().unwrap().contains("its settings do not name"));
     second.galera = Some("Hosts: 10.0.0.2 10.0.0.1 10.0.0.3\nanother key\n".to_owned());
     assert!(file.plan(&second, None).err().unwrap().contains("another replicated database"));
 }
@@ -335,4 +340,22 @@ fn settings_in_a_unit_are_found_by_name() {
     );
     assert_eq!(host::setting_in_unit(&command("--database-url=secret"), "", files), Some("--database-url"));
     assert_eq!(host::setting_in_unit(&command("--config /srv/a.toml"), "", files), Some("/srv/a.toml"));
+}
+
+#[test]
+fn an_old_join_file_names_the_accounts_that_it_would_take_back() {
+    let account =
+        |name: &str, letter: &str| format!("{name}:$2y$10${}.{}.\n", letter.repeat(21), letter.repeat(30));
+    let (mut first, mut second) = (set_up(None), set_up(None));
+    put(&mut first, "users", &[account("ada", "a"), account("eve", "a")].concat());
+    put(&mut second, "users", &[account("ada", "b"), account("bob", "a"), account("eve", "a")].concat());
+    let notes = join_file(&first).plan(&second, None).unwrap().notes.concat();
+    assert!(notes.contains("changes or removes the account ada, the account bob. Go on"), "{notes}");
+}
+
+#[test]
+fn a_stopped_replicated_database_is_started() {
+    let mut host = set_up(None);
+    host.services.is_mariadb_active = false;
+    assert!(has(&first_host(&host, &connected(), None, None).unwrap(), "Enable and start"));
 }

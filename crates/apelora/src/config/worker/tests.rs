@@ -147,7 +147,7 @@ fn checks_need_their_file() {
     let sources =
         Sources::<BmcCheckOptions> { file: None, environment: none(), flags: Flags::new(Vec::new()) };
     let line = load(&sources).map(|_| ()).unwrap_err().to_string();
-    assert_eq!(line, "bmc_map: not set; set APELORA_BMC_MAP or --bmc-map");
+    assert_eq!(line, "bmc_map: not set; set APELORA_BMC_MAP or --bmc-map, or run `apelora setup` as root");
     let sources =
         Sources::<LeaseCheckOptions> { file: None, environment: none(), flags: Flags::new(Vec::new()) };
     let line = load(&sources).map(|_| ()).unwrap_err().to_string();
