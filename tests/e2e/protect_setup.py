@@ -68,6 +68,10 @@ def install(lab: Lab, hosts: list[Host]) -> None:
         host.run("cat >password", f"{ADMIN_PASSWORD}\n")
 
     at_once(Host.power_off, lab.hosts.values())
+    # A BMC that reads Off while its member runs is no longer trusted.
+    for member in MEMBERS:
+        if f"{member}=off" in lab.bmcs.tell("status"):
+            lab.bmcs.tell(f"on {member}")
     lab.cluster.recover()
     at_once(one, hosts)
 
