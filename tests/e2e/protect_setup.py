@@ -37,7 +37,7 @@ def is_protected(host: Host) -> bool:
 
 
 def knows_it_runs(host: Host, instance: str) -> bool:
-    """An instance that was last listed between its creation and its start would be moved and left stopped."""
+    """An instance whose settings no worker has read before the failure is left to a person."""
     listed = json.loads(host.run("apelora instance list --format json"))
     return any(one["name"] == instance and one["activity"] == "running" for one in listed["instances"])
 

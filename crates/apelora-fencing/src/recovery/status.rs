@@ -169,7 +169,8 @@ impl Recovery {
                         .restarts_of(&key.instance)
                         .all(|(_, other)| other.row.step.is_final() || !other.row.start)
             }
-            _ if !row.start => false,
+            // After a move, only the new member can say whether the instance ran.
+            _ if !row.start && (!row.moved || sighting.is_none_or(|seen| seen.problem.is_none())) => false,
             _ => {
                 let is_hopeless = |clearance: Clearance| match clearance {
                     Clearance::Blocked(obstacle) => obstacle.needs_person(),
@@ -213,6 +214,7 @@ impl Recovery {
             ),
             RestartStep::Planned => format!("It is going to be moved to {target}.{last_error}"),
             RestartStep::Moving => format!("It is being moved to {target}.{last_error}"),
+            RestartStep::Moved if !row.start => format!("It was moved to {target}.{last_error}"),
             RestartStep::Moved => format!("It was moved to {target} and is going to be started.{last_error}"),
             RestartStep::Starting => format!("It is on {target} and is being started.{last_error}"),
         }

@@ -67,8 +67,12 @@ impl Recovery {
             server.on_seen_alive(cx, &key.member);
         }
         // The new member reports the true last power state. A failed start can change that state, so it is not
-        // read again later.
-        restart.row.start = should_start.filter(|_| !restart.row.moved).unwrap_or(restart.row.start);
+        // read again once a start may have been sent.
+        let may_be_started = restart.row.moved && restart.row.start;
+        restart.row.start = should_start.filter(|_| !may_be_started).unwrap_or(restart.row.start);
+        let is_forbidden =
+            self.inventory.settings(&key.instance).is_some_and(|it| it.autostart == Some(false));
+        let stays_stopped = !restart.row.start && (is_forbidden || sighting.problem.is_none());
         restart.observe(cx, sighting);
         if restart.row.step == RestartStep::Moved && is_volume_left_behind {
             let old = &key.member;
@@ -78,7 +82,7 @@ impl Recovery {
             );
             // A stopped instance blocks the other one too, so this is a failure even if it need not run.
             restart.end(cx.now, RestartStep::GaveUp, detail);
-        } else if restart.row.step == RestartStep::Moved && !restart.row.start && !is_volume_split {
+        } else if restart.row.step == RestartStep::Moved && stays_stopped && !is_volume_split {
             let detail = format!("is on {}, left stopped, as configured", sighting.member);
             restart.end(cx.now, RestartStep::Done, detail);
         }
@@ -335,6 +339,10 @@ fn objection(
         // An earlier target has no proof, so it must say itself that the instance is stopped.
         Next::Move(_) => is_stopped && cx.supervisor.is_up(member),
         Next::Start => is_stopped,
+        Next::AwaitTurn if !restart.row.start => {
+            let (problem, _) = sighting.problem.as_ref()?;
+            return Some(format!("it is unknown whether it ran before the failure ({problem})"));
+        }
         _ => true,
     };
     (!is_allowed).then(|| format!("{member} does not say whether it runs"))

@@ -48,8 +48,9 @@ pub(crate) trait ClusterSource: Send + Sync {
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading>;
     /// Lists all instances with their configuration. The error text is human-readable.
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>>;
-    /// Converts an instance, using the pools and networks that were read with the latest list.
-    fn describe(&self, instance: &apelora_incus::Instance) -> ListedInstance;
+    /// Converts an instance, using the pools and networks that were read with the latest list. Reads them if they
+    /// are unknown, as they are to a new leader whose lists showed no settings.
+    fn describe<'a>(&'a self, instance: &'a apelora_incus::Instance) -> BoxFuture<'a, ListedInstance>;
     /// Asks the members of `view` for their hardware and uptime. With `request.probe_all`, also probes them.
     fn member_reports<'a>(
         &'a self,
@@ -276,8 +277,16 @@ impl ClusterSource for IncusCluster {
         .boxed()
     }
 
-    fn describe(&self, instance: &apelora_incus::Instance) -> ListedInstance {
-        lock(&self.catalog).describe(instance, &self.config.shared_pools)
+    fn describe<'a>(&'a self, instance: &'a apelora_incus::Instance) -> BoxFuture<'a, ListedInstance> {
+        async move {
+            let listed = lock(&self.catalog).describe(instance, &self.config.shared_pools);
+            let is_unknown = instance.config.is_some() && listed.settings.is_err();
+            let Some(client) = self.client().filter(|_| is_unknown) else { return listed };
+            let mut catalog = lock(&self.catalog).clone();
+            catalog.refresh(&client, std::slice::from_ref(instance)).await;
+            catalog.describe(instance, &self.config.shared_pools)
+        }
+        .boxed()
     }
 
     fn member_reports<'a>(

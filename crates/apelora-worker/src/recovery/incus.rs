@@ -38,7 +38,7 @@ pub(super) async fn locate(
 ) -> Result<Option<ListedInstance>, String> {
     let client = cluster.client().ok_or(NO_ENDPOINT)?;
     match client.instance(&id.project, &id.name, Instant::now() + INSTANCE_TIMEOUT).await {
-        Ok(instance) => Ok(Some(cluster.describe(&instance))),
+        Ok(instance) => Ok(Some(cluster.describe(&instance).await)),
         Err(err) if err.refusal() == Some(RefusalKind::NotFound) => Ok(None),
         Err(err) => Err(err.to_string()),
     }

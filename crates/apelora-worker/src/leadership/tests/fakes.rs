@@ -465,7 +465,7 @@ impl ClusterSource for Arc<FakeCluster> {
         .boxed()
     }
 
-    fn describe(&self, _instance: &apelora_incus::Instance) -> ListedInstance {
+    fn describe<'a>(&'a self, _instance: &'a apelora_incus::Instance) -> BoxFuture<'a, ListedInstance> {
         unreachable!("this cluster has no client that could return an instance")
     }
 

@@ -70,6 +70,39 @@ async fn a_start_or_stop_after_the_last_list_counts_because_the_move_reveals_it(
     lab.assert_moved_and_stopped("stopped");
 }
 
+/// A new leader knows no pools until it has seen the settings of an instance.
+#[tokio::test(start_paused = true)]
+async fn a_start_or_stop_after_the_last_list_also_counts_if_the_leader_failed_too() {
+    let lab = RecoveryHarness::new(&[container("started").stopped(), container("stopped")]).await;
+    let first = lab.start_settled_worker().await;
+    first.kill().await;
+    lab.cluster.start_instance("default", "started").await.unwrap();
+    lab.cluster.stop_instance("default", "stopped").await.unwrap();
+    lab.cluster.crash(FAILED).unwrap();
+    let _second = lab.start_worker();
+    lab.wait_running(180, "started").await;
+    wait_secs(20).await;
+    lab.assert_moved_and_stopped("stopped");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_is_not_left_stopped_until_its_new_member_has_said_that_it_was() {
+    let lab = RecoveryHarness::new(&[container("started").stopped()]).await;
+    let first = lab.start_settled_worker().await;
+    first.kill().await;
+    lab.cluster.start_instance("default", "started").await.unwrap();
+    lab.cluster.set_failing_path(Some("storage-pools"));
+    lab.cluster.crash(FAILED).unwrap();
+    let _second = lab.start_worker();
+    wait_secs(420).await;
+    let row = lab.row("default", "started");
+    assert!(row.moved && row.detail.contains("whether it ran"), "{row:?}");
+    assert!(lab.condition(FAILED).sentence.contains("started"), "{:?}", lab.condition(FAILED));
+    assert!(lab.condition(FAILED).needs_person);
+    lab.cluster.set_failing_path(None);
+    lab.wait_running(20, "started").await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_instance_that_was_created_after_the_last_list_is_named() {
     let lab = RecoveryHarness::new(&[container("web")]).await;
