@@ -65,11 +65,11 @@ impl RetryableWrite for SetSwitch<'_> {
         }
         update(conn, LEASE, ("name", LEASE_NAME.into()), [("enabled", enabled.into())]).await?;
         let (action, summary) = match enabled {
-            true => ("cluster.enabled", "enables protection: failed servers are switched off"),
-            false => ("cluster.disabled", "disables protection: nothing is switched off or restarted"),
+            true => ("cluster.enabled", "Protection enabled: failed servers are switched off."),
+            false => ("cluster.disabled", "Protection disabled: nothing is switched off or restarted."),
         };
         let row = NewAuditRow {
-            summary: format!("{} {summary}.", actor.user),
+            summary: summary.to_owned(),
             evidence: json!({ "reason": reason, "was_enabled": before }).to_string(),
             ..NewAuditRow::new(row_id(stamp, action), stamp.at, actor, action)
         };
