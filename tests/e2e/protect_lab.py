@@ -257,6 +257,8 @@ class Lab:
     def start_relays(self) -> None:
         hub = f"{self.tag}-hub"
         self.relays = Relays(hub)
+        # Otherwise the bridge takes the lowest address of its ports, which changes when a member loses its power.
+        call("ip", "-n", hub, "link", "set", "mbr", "address", "02:00:00:00:00:01")
 
         def new_address(number: int) -> str:
             call("ip", "-n", hub, "address", "add", f"{self.network}.{number}/24", "dev", "mbr")
