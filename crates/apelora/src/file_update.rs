@@ -1,12 +1,12 @@
 //! Replaces the content of a text file that other programs read and people edit.
 
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 /// Maximum size of the file in bytes. The services read no larger BMC map or user file.
-const SIZE_MAX: u64 = 4 << 20;
+pub(crate) const SIZE_MAX: u64 = 4 << 20;
 
 /// Changes a file atomically, preserving its owner, group and permissions.
 ///
@@ -26,27 +26,64 @@ pub(crate) fn update_file<E: From<io::Error>>(
     let old = open_locked(&target).map_err(with_path)?;
     let before = apelora_text::read_file(&target, SIZE_MAX).map_err(with_path)?;
     let after = change(&before)?;
-    Ok(replace(&target, &old, &before, &after).map_err(with_path)?)
+    // Text editors ignore the lock, so check that the file is unchanged.
+    let is_unchanged = || match apelora_text::read_file(&target, SIZE_MAX)? == before {
+        true => Ok(()),
+        false => Err(io::Error::other("somebody changed it just now; try again")),
+    };
+    let access = Access::of(&old).map_err(with_path)?;
+    Ok(replace(&target, access, after.as_bytes(), is_unchanged).map_err(with_path)?)
 }
 
-/// Replaces the file's content with `after`. Fails if the content no longer equals `before`.
+/// Replaces or creates a file atomically. It waits for [`update_file`].
 ///
-/// `old` is the open, locked file.
-fn replace(path: &Path, old: &File, before: &str, after: &str) -> io::Result<()> {
+/// With a `group`, a file that exists keeps its owner and permissions, and a new one is readable by that group.
+/// Without one, the file is for this user alone.
+pub(crate) fn write_file(path: &Path, content: &[u8], group: Option<u32>) -> io::Result<()> {
+    let (target, old) = match path.canonicalize() {
+        Ok(target) => (target.clone(), Some(open_locked(&target)?)),
+        Err(err) if err.kind() == io::ErrorKind::NotFound => (path.to_owned(), None),
+        Err(err) => return Err(err),
+    };
+    let access = match (group, &old) {
+        (None, _) => Access { user: None, group, mode: 0o600 },
+        (Some(_), None) => Access { user: None, group, mode: 0o640 },
+        (Some(_), Some(old)) => Access::of(old)?,
+    };
+    replace(&target, access, content, || Ok(()))
+}
+
+/// The owner and permissions of a file. `None` is this process's own id.
+#[derive(Clone, Copy)]
+struct Access {
+    user: Option<u32>,
+    group: Option<u32>,
+    mode: u32,
+}
+
+impl Access {
+    fn of(file: &File) -> io::Result<Self> {
+        file.metadata().map(|old| Self { user: Some(old.uid()), group: Some(old.gid()), mode: old.mode() })
+    }
+}
+
+/// Puts a new file in the place of `path`, unless `check` fails just before.
+fn replace(
+    path: &Path,
+    access: Access,
+    content: &[u8],
+    check: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let new = path.with_file_name(format!(".{name}.new"));
-    let written = write_new(&new, &old.metadata()?, after.as_bytes()).and_then(|()| {
-        // Text editors ignore the lock, so check that the file is unchanged.
-        if apelora_text::read_file(path, SIZE_MAX)? != before {
-            return Err(io::Error::other("somebody changed it just now; try again"));
-        }
-        fs::rename(&new, path)
-    });
+    let written =
+        write_new(&new, access, content).and_then(|()| check()).and_then(|()| fs::rename(&new, path));
     if written.is_err() {
         // Ignore a failed cleanup and report the original error.
         drop(fs::remove_file(&new));
     }
-    written
+    written?;
+    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// Opens a file and locks it, waiting for any other holder of the lock.
@@ -62,8 +99,7 @@ fn open_locked(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Writes a new file with the owner, group and permissions of an old one.
-fn write_new(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<()> {
+fn write_new(path: &Path, Access { user, group, mode }: Access, content: &[u8]) -> io::Result<()> {
     // Remove any temporary file that a killed process left behind.
     match fs::remove_file(path) {
         Err(err) if err.kind() != io::ErrorKind::NotFound => return Err(err),
@@ -71,18 +107,16 @@ fn write_new(path: &Path, old: &Metadata, content: &[u8]) -> io::Result<()> {
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let metadata = file.metadata()?;
-    if (metadata.uid(), metadata.gid()) != (old.uid(), old.gid()) {
-        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+    if user.is_some_and(|user| user != metadata.uid()) || group.is_some_and(|group| group != metadata.gid()) {
+        fchown(&file, user, group)?;
     }
-    file.set_permissions(old.permissions())?;
+    file.set_permissions(Permissions::from_mode(mode))?;
     file.write_all(content)?;
     file.sync_all()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     #[test]
@@ -90,7 +124,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (path, link) = (folder.path().join("map.json"), folder.path().join("link"));
         fs::write(&path, "old").unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();
         // Simulate a process that was killed while writing.
         fs::write(folder.path().join(".map.json.new"), "half").unwrap();
@@ -131,5 +165,19 @@ mod tests {
         let refused = update_file::<io::Error>(file.path(), |old| Ok(old.to_owned())).unwrap_err();
         assert!(refused.to_string().ends_with("it is larger than the limit of 4 MiB"), "{refused}");
         assert_eq!(fs::metadata(file.path()).unwrap().len(), 5 << 20);
+    }
+
+    #[test]
+    fn a_written_file_is_private_unless_a_group_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, group) = (dir.path().join("file"), fs::metadata(dir.path()).unwrap().gid());
+        let state = || (fs::read_to_string(&path).unwrap(), fs::metadata(&path).unwrap().mode() & 0o777);
+        write_file(&path, b"new", Some(group)).unwrap();
+        assert_eq!(state(), ("new".to_owned(), 0o640));
+        fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+        write_file(&path, b"kept", Some(group)).unwrap();
+        assert_eq!(state(), ("kept".to_owned(), 0o644));
+        write_file(&path, b"secret", None).unwrap();
+        assert_eq!(state(), ("secret".to_owned(), 0o600));
     }
 }

@@ -1,21 +1,19 @@
 //! The file in which `apelora login` keeps a server's address and an account.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use apelora_client::{Auth, ClientConfig, Trust, api_address};
 use serde::{Deserialize, Serialize};
 
 use super::error::UsageError;
-use crate::file_update::update_file;
+use crate::file_update::write_file;
 
 /// Maximum size of the file in bytes.
 const FILE_MAX: u64 = 64 << 10;
-/// The file's permissions: for its user alone.
-const PRIVATE: u32 = 0o600;
 
 /// What `apelora login` stores. It has no `Debug`, because it holds a password.
 #[derive(Serialize, Deserialize)]
@@ -77,9 +75,7 @@ impl SavedLogin {
         if let Some(folder) = path.parent() {
             DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         }
-        OpenOptions::new().append(true).create(true).mode(PRIVATE).open(path)?;
-        fs::set_permissions(path, Permissions::from_mode(PRIVATE))?;
-        update_file(path, |_| Ok(serde_json::to_string_pretty(self)?))
+        write_file(path, serde_json::to_string_pretty(self)?.as_bytes(), None)
     }
 
     /// Completes `config` with this login, unless `config` names another server: that must not get the password.

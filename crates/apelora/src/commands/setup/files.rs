@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use apelora_text::env_file;
@@ -13,9 +13,7 @@ use super::settings::{NAMES, Settings};
 use crate::account::Account;
 use crate::command_error::CommandError;
 use crate::config::Installation;
-
-/// Maximum size of a file in bytes. The services read no larger one.
-const FILE_MAX: u64 = 4 << 20;
+use crate::file_update::{SIZE_MAX, write_file};
 
 /// Who may read a file besides root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,10 +73,10 @@ impl Files {
         let [toml, server, worker] = NAMES.map(|name| self.installation.file(name));
         // systemd reads these as they are.
         let raw = |path: &Path| {
-            let text = env_file::read_file(path, FILE_MAX).and_then(|_| fs::read_to_string(path));
+            let text = env_file::read_file(path, SIZE_MAX).and_then(|_| fs::read_to_string(path));
             optional(text).map(Option::unwrap_or_default).map_err(at(path))
         };
-        let toml = apelora_text::read_file(&toml, FILE_MAX).map_err(at(&toml))?;
+        let toml = apelora_text::read_file(&toml, SIZE_MAX).map_err(at(&toml))?;
         let settings = Settings { toml, server: raw(&server)?, worker: raw(&worker)? };
         settings.check().map_err(CommandError::usage)?;
         Ok(settings)
@@ -106,7 +104,7 @@ impl Files {
                 let Some(metadata) = optional(fs::metadata(&path)).map_err(at(&path))? else { continue };
                 if metadata.is_dir() && !path.is_symlink() {
                     folders.push(path);
-                } else if metadata.is_file() && metadata.len() <= FILE_MAX {
+                } else if metadata.is_file() && metadata.len() <= SIZE_MAX {
                     let content = fs::read(&path).map_err(at(&path))?;
                     files.insert(path, StoredFile { content, readers: self.readers(&metadata) });
                 }
@@ -130,27 +128,17 @@ impl Files {
 
     /// Replaces a file atomically. One that exists keeps its owner and permissions, unless nobody may read it.
     pub(super) fn write(&self, path: &Path, content: &[u8], readers: Readers) -> Result<(), CommandError> {
+        let group = match readers {
+            Readers::Nobody => None,
+            Readers::Worker => Some(self.worker.group),
+            Readers::Services => Some(self.server.group),
+        };
         let write = || {
-            // The target of a link is replaced, not the link.
-            let path = optional(path.canonicalize())?.unwrap_or_else(|| path.to_owned());
-            let folder = path.parent().unwrap_or(&path);
-            if !folder.exists() {
+            if let Some(folder) = path.parent().filter(|folder| !folder.exists()) {
                 fs::create_dir_all(folder)?;
                 fs::set_permissions(folder, Permissions::from_mode(0o755))?;
             }
-            let (user, group, mode) = match (readers, optional(fs::metadata(&path))?) {
-                (Readers::Nobody, _) => (None, None, 0o600),
-                (_, Some(old)) => (Some(old.uid()), Some(old.gid()), old.mode()),
-                (Readers::Worker, None) => (None, Some(self.worker.group), 0o640),
-                (Readers::Services, None) => (None, Some(self.server.group), 0o640),
-            };
-            let mut new = tempfile::NamedTempFile::new_in(folder)?;
-            fchown(new.as_file(), user, group)?;
-            new.as_file().set_permissions(Permissions::from_mode(mode))?;
-            new.write_all(content)?;
-            new.as_file().sync_all()?;
-            new.persist(&path)?;
-            fs::File::open(folder)?.sync_all()
+            write_file(path, content, group)
         };
         write().map_err(at(path))
     }

@@ -213,7 +213,7 @@ impl JoinFile {
             ));
         }
         let is_dry = |settings: &Settings| {
-            settings.get("dry_run").is_some_and(|value| ["true", "1"].contains(&&*value))
+            settings.get("dry_run").and_then(|value| config::truth(&value)) == Some(true)
         };
         match (host.is_live() && !is_dry(&host.settings), is_dry(&settings)) {
             (false, false) => plan.notes.push(NO_DRY_RUN.to_owned()),

@@ -295,6 +295,8 @@ fn a_join_says_when_it_changes_whether_the_host_acts() {
     let notes = |first: &Host, host: &Host| join_file(first).plan(host, None).unwrap().notes.concat();
     assert_eq!(notes(&first, &new_host("s2")), "");
     assert!(notes(&first, &live).contains("will be in a dry run"));
+    first.settings.set("dry_run", &"Yes".into());
+    assert_eq!(notes(&first, &new_host("s2")), "");
     first.settings.unset("dry_run");
     assert!(notes(&first, &new_host("s2")).contains("will not be in a dry run"));
     assert_eq!(notes(&first, &live), "");
