@@ -6,7 +6,8 @@
 #   ironic.sh url DIR       prints its address
 #
 # IRONIC_PYTHON is the interpreter that has the packages of ironic.txt or ironic-oldest.txt (default: python3).
-# IRONIC_DATABASE is an empty MySQL database for the first start: mysql+pymysql://USER:PASSWORD@HOST:PORT/NAME.
+# IRONIC_DATABASE is an empty database for the first start: mysql+pymysql://USER:PASSWORD@HOST:PORT/NAME or sqlite:///PATH.
+# IRONIC_MEASURED=1 at the first start configures it for a benchmark: no authentication, and no polling of power states.
 # The users are `admin` and `robot`, both with the password `secret`. DIR/ironic.conf may be changed between two starts. DIR
 # keeps the port, which is a free one that was taken at the first start.
 set -euo pipefail
@@ -26,15 +27,18 @@ running() {
   tr '\0' ' ' <"/proc/$pid/cmdline" 2>/dev/null | grep -qF "$dir/ironic.conf" && echo "$pid"
 }
 
-# Short intervals, so that the conductor's own work on the maintenance flag can be seen.
 write_configuration() {
+  # A short interval, so that the conductor's own work on the maintenance flag can be seen.
+  local auth=http_basic intervals='power_failure_recovery_interval = 2'
+  # Polling 1,000 nodes would take a core from the requests for several seconds of every minute.
+  [[ -z ${IRONIC_MEASURED:-} ]] || auth=noauth intervals='sync_power_state_interval = 0'
   mkdir -p "$dir"/{state,lock,http,tftp}
   for user in admin robot; do
     echo "$user:\$2b\$05\$s2cUKv74ee1mKpoU3kRiqOKUQScwfzR13pSOplP0F3119A0G..Pbq"
   done >"$dir/htpasswd"
   cat >"$dir/ironic.conf" <<CONF
 [DEFAULT]
-auth_strategy = http_basic
+auth_strategy = $auth
 graceful_shutdown_timeout = 1
 http_basic_auth_user_file = $dir/htpasswd
 rpc_transport = none
@@ -63,7 +67,7 @@ host_ip = 127.0.0.1
 port = $port
 [conductor]
 automated_clean = false
-power_failure_recovery_interval = 2
+$intervals
 [database]
 connection = ${IRONIC_DATABASE:?}
 [deploy]

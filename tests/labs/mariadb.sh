@@ -7,8 +7,9 @@
 #
 # DIR/options.cnf, if there is one, has further options of the server.
 #
-# It does not wait for the disk: what a killed process leaves is complete all the same, and tests are quicker. Do not
-# measure against it. The server does not run as root: then it runs as the user `mysql` (the package makes it).
+# It does not wait for the disk: what a killed process leaves is complete all the same, and tests are quicker. To measure
+# against it, start it with MARIADB_DURABLE=1, which keeps InnoDB's defaults. The server does not run as root: then it runs
+# as the user `mysql` (the package makes it).
 set -eu
 
 usage() { sed -n '2,6s/^# \{0,1\}//p' "$0" >&2; exit 2; }
@@ -74,10 +75,12 @@ SQL
     certificate
     options=--no-defaults
     [ ! -f "$dir/options.cnf" ] || options=--defaults-file=$dir/options.cnf
+    innodb='--innodb-buffer-pool-size=64M --innodb-flush-log-at-trx-commit=2 --innodb-flush-method=nosync --innodb-doublewrite=0'
+    [ -z "${MARIADB_DURABLE:-}" ] || innodb=
+    # shellcheck disable=SC2086 # several options, or none
     as_server mariadbd "$options" --datadir="$dir/data" --bind-address=127.0.0.1 --port="$port" \
         --socket="$dir/server.sock" --pid-file="$dir/server.pid" --max-connections=300 --ssl-cert="$dir/server.crt" --ssl-key="$dir/server.key" --skip-name-resolve \
-        --innodb-buffer-pool-size=64M --innodb-flush-log-at-trx-commit=2 --innodb-flush-method=nosync \
-        --innodb-doublewrite=0 >"$dir/server.log" 2>&1 &
+        $innodb >"$dir/server.log" 2>&1 &
     for _ in $(seq 600); do
         if running && mariadb-admin --no-defaults --protocol=tcp -h 127.0.0.1 -P "$port" -u apelora ping >/dev/null 2>&1; then
             echo "mysql://apelora@127.0.0.1:$port/mysql" >"$dir/url"
