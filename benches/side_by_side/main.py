@@ -81,7 +81,9 @@ def measure(arguments: argparse.Namespace, from_memory: pathlib.Path | None, fol
                     work: limits.from_memory(from_memory, folder, pair.apelora, work, connections, rounds, brief)
                     for work in works
                 }
-                syncs = {size: [limits.sync_rate(folder, size, brief) for _ in range(rounds)] for size in limits.SYNC_SIZES}
+                syncs = {
+                    size: [limits.sync_rate(folder, size, brief) for _ in range(rounds)] for size in limits.SYNC_SIZES
+                }
                 tables.print_limits(engine, comparisons, answers, syncs)
 
 

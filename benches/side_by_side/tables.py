@@ -100,6 +100,8 @@ def print_limits(
     for each in comparisons:
         answer = answers[each.work]
         limit = answer.rates[each.connections]
-        rows.append([each.work.title, each.connections, f"{answer.body_size:,}", spread(limit), *multiples(limit, each)])
+        rows.append(
+            [each.work.title, each.connections, f"{answer.body_size:,}", spread(limit), *multiples(limit, each)]
+        )
     table(["work", "connections", "bytes of body", "from memory, requests/s", "times Ironic", "times Apelora"], rows)
     table(["written for each fdatasync", "syncs/s"], ([f"{size >> 10} KiB", spread(syncs[size])] for size in syncs))
