@@ -158,6 +158,16 @@ impl StoreConfig {
             commit_budget: Duration::from_secs(15),
         }
     }
+
+    /// Returns the error for a database that cannot be opened. `hint` says what to check.
+    pub(crate) fn unreachable(
+        &self,
+        hint: String,
+        cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    ) -> ConnectError {
+        let cause = crate::DatabaseMessage::new(cause);
+        ConnectError::Unreachable { database: self.url.to_string(), hint, cause }
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use apelora_maintenance::{Entry, Outcome, Plan, Stamp};
 use uuid::Uuid;
 
-use crate::engine::{Conn, DbError, ErrorClass};
+use crate::engine::{Commit, Conn, DbError, ErrorClass};
 use crate::messages::hold_events;
 use crate::optional_columns::AbsentColumns;
 use crate::retry::{Abort, RetryableWrite, WriteError};
@@ -39,6 +39,7 @@ pub(crate) struct ChangeNode<'a> {
 }
 
 impl RetryableWrite for ChangeNode<'_> {
+    const COMMIT: Commit = Commit::Shared;
     type Locked = Option<LockedRow>;
     type Output = ChangedNode;
     type Refusal = ChangeError<()>;

@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-use crate::engine::{Conn, DbError, ErrorClass, Pools};
+use crate::engine::{Commit, Conn, DbError, ErrorClass, Pools};
 use crate::error::Outage;
 use crate::table::change_feed;
 use crate::{DatabaseMessage, Retries, StoreError, deadline, random};
@@ -44,6 +44,9 @@ pub(crate) trait RetryableWrite: Send {
     const TAKES_LOCK: bool = true;
     /// Whether this is a transaction of the leader. Stricter time limits then apply.
     const UNDER_LEASE: bool = false;
+    /// How the first attempt is committed. Every later one has its own commit, so that no other transaction can make it
+    /// fail again, and so that it sees only stored changes when it looks for an unanswered commit.
+    const COMMIT: Commit = Commit::Own;
     /// The rows that are read under the lock.
     type Locked: Send;
     /// The result of the transaction.
@@ -202,7 +205,8 @@ pub(crate) async fn transact<W: RetryableWrite>(
     let mut unanswered: Option<UnansweredCommit<W::Output>> = None;
     let (mut retries, mut lookups, mut refusals) = (0, 0, 0);
     loop {
-        let attempt = attempt(pools, limits, deadline, counters, write, &mut unanswered);
+        let commit = if retries + lookups == 0 { W::COMMIT } else { Commit::Own };
+        let attempt = attempt(pools, limits, deadline, counters, commit, write, &mut unanswered);
         let (error, may_retry) = match attempt.await {
             Ok(output) => return Ok(output),
             Err(Abort::Refused(refusal)) => return Err(WriteError::Refused(refusal)),
@@ -275,13 +279,14 @@ async fn attempt<W: RetryableWrite>(
     limits: RetryLimits,
     deadline: Instant,
     counters: &RetryCounters,
+    commit: Commit,
     write: &mut W,
     unanswered: &mut Option<UnansweredCommit<W::Output>>,
 ) -> Result<W::Output, Abort<W::Refusal>> {
     // `deadline` cuts off attempts of the leader and of a client's request. A request's attempt is exempt
     // after an unanswered commit, because it has to find out that commit's result.
     let is_limited = W::UNDER_LEASE || (deadline::current().is_some() && unanswered.is_none());
-    let prepared = prepare(pools, limits, write, unanswered);
+    let prepared = prepare(pools, limits, commit, write, unanswered);
     let prepared = if is_limited {
         // A cancelled transaction closes its connection, and nothing is stored.
         let timeout_error = |_| DbError::new(ErrorClass::Timeout, "the transaction took too long");
@@ -323,10 +328,11 @@ enum Prepared<T> {
 async fn prepare<W: RetryableWrite>(
     pools: &Pools,
     limits: RetryLimits,
+    commit: Commit,
     write: &mut W,
     unanswered: &mut Option<UnansweredCommit<W::Output>>,
 ) -> Result<Prepared<W::Output>, Abort<W::Refusal>> {
-    let mut tx = pools.writer(Some(limits.statement)).await?;
+    let mut tx = pools.writer_for(commit, Some(limits.statement)).await?;
     tx.begin().await?;
     let locked = match write.lock(&mut tx).await {
         Ok(locked) => locked,
@@ -356,7 +362,7 @@ async fn prepare<W: RetryableWrite>(
         Ok(output) => Ok(Prepared::Open(tx, output)),
         Err(abort) => {
             match &abort {
-                Abort::Refused(_) | Abort::Duplicate(_) => tx.rollback().await,
+                Abort::Refused(_) | Abort::Duplicate(_) => tx.decline().await?,
                 Abort::Stale(error) | Abort::Database(error) => tx.abandon(error).await,
             }
             Err(abort)

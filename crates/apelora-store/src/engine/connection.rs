@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use sqlx::pool::PoolConnection;
-use sqlx::{AssertSqlSafe, Connection, Executor, MySql, Postgres, Sqlite};
+use sqlx::{AssertSqlSafe, Connection, Executor, MySql, Postgres};
 
+use super::sqlite::SqliteConn;
 use super::{DbError, ErrorClass, IntoSql, Sql, WriteWatch, values};
 use crate::optional_columns::ColumnCache;
 use crate::{Cell, CellKind, Engine, deadline};
@@ -15,9 +16,38 @@ use crate::{Cell, CellKind, Engine, deadline};
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) enum DriverConn {
-    Sqlite(PoolConnection<Sqlite>),
+    Sqlite(SqliteConn),
     Postgres(PoolConnection<Postgres>),
     MariaDb(PoolConnection<MySql>),
+}
+
+/// Whether a write transaction is committed by itself. Database servers combine commits on their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Commit {
+    Own,
+    /// On SQLite, the transactions that wait for the writer at the same time are committed as one, so that they wait
+    /// for the disk only once. If one of them fails after it has written, the others fail with a conflict.
+    Shared,
+}
+
+/// A statement that begins or ends a transaction. The first two are SQLite's.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Control {
+    BeginWrite,
+    BeginRead,
+    Commit,
+    Rollback,
+}
+
+impl Control {
+    pub(super) const fn sql(self) -> &'static str {
+        match self {
+            Self::BeginWrite => "BEGIN IMMEDIATE",
+            Self::BeginRead => "BEGIN",
+            Self::Commit => "COMMIT",
+            Self::Rollback => "ROLLBACK",
+        }
+    }
 }
 
 /// A connection from a pool.
@@ -38,27 +68,18 @@ pub(crate) struct Conn {
     watch: Arc<WriteWatch>,
 }
 
+/// Evaluates the first expression for SQLite, and the second for a database server.
 macro_rules! with_driver {
-    ($driver_conn:expr, $conn:ident => $body:expr) => {
+    ($driver_conn:expr, $conn:ident => $sqlite:expr, $($driver:ident =>)? $server:block) => {
         match $driver_conn {
-            DriverConn::Sqlite($conn) => $body,
-            DriverConn::Postgres($conn) => $body,
-            DriverConn::MariaDb($conn) => $body,
-        }
-    };
-    ($driver_conn:expr, $conn:ident, $driver:ident => $body:expr) => {
-        match $driver_conn {
-            DriverConn::Sqlite($conn) => {
-                use values::sqlite as $driver;
-                $body
-            }
+            DriverConn::Sqlite($conn) => $sqlite,
             DriverConn::Postgres($conn) => {
-                use values::postgres as $driver;
-                $body
+                $(use values::postgres as $driver;)?
+                $server
             }
             DriverConn::MariaDb($conn) => {
-                use values::mariadb as $driver;
-                $body
+                $(use values::mariadb as $driver;)?
+                $server
             }
         }
     };
@@ -103,7 +124,7 @@ impl Conn {
                 // A Galera node that is not ready still answers a ping, but refuses this statement.
                 DriverConn::MariaDb(conn) => (&mut **conn).execute(sqlx::raw_sql("DO 1")).await.map(drop),
                 DriverConn::Postgres(conn) => conn.ping().await,
-                DriverConn::Sqlite(conn) => conn.ping().await,
+                DriverConn::Sqlite(_) => Ok(()),
             }
         };
         let result = match tokio::time::timeout(PING_TIMEOUT, ping).await {
@@ -121,7 +142,7 @@ impl Conn {
     async fn execute_sql(&mut self, sql: Sql) -> Result<u64, DbError> {
         let was_idle = self.mark_busy();
         let result = with_timeout(self.timeout, async {
-            with_driver!(&mut self.driver_conn, conn, driver => {
+            with_driver!(&mut self.driver_conn, conn => conn.execute(sql).await, driver => {
                 let query = sqlx::query_with(AssertSqlSafe(sql.text), driver::arguments(sql.values)?);
                 Ok((&mut **conn).execute(query).await?.rows_affected())
             })
@@ -139,12 +160,19 @@ impl Conn {
     async fn run_text(&mut self, text: String) -> Result<(), DbError> {
         let was_idle = self.mark_busy();
         let result = with_timeout(self.timeout, async {
-            with_driver!(&mut self.driver_conn, conn => {
+            with_driver!(&mut self.driver_conn, conn => conn.run(text).await, {
                 (&mut **conn).execute(sqlx::raw_sql(AssertSqlSafe(text))).await?;
                 Ok(())
             })
         })
         .await;
+        self.restore_idle(was_idle, result)
+    }
+
+    async fn control(&mut self, control: Control) -> Result<(), DbError> {
+        let DriverConn::Sqlite(conn) = &mut self.driver_conn else { return self.run(control.sql()).await };
+        let was_idle = std::mem::replace(&mut self.is_idle, false);
+        let result = with_timeout(self.timeout, conn.control(control)).await;
         self.restore_idle(was_idle, result)
     }
 
@@ -160,7 +188,7 @@ impl Conn {
     async fn fetch_sql(&mut self, sql: Sql, kinds: &[CellKind]) -> Result<Vec<Vec<Cell>>, DbError> {
         let was_idle = self.mark_busy();
         let result = with_timeout(self.timeout, async {
-            with_driver!(&mut self.driver_conn, conn, driver => {
+            with_driver!(&mut self.driver_conn, conn => conn.fetch(sql, kinds).await, driver => {
                 let query = sqlx::query_with(AssertSqlSafe(sql.text), driver::arguments(sql.values)?);
                 let rows = (&mut **conn).fetch_all(query).await?;
                 rows.iter().map(|row| driver::cells(row, kinds)).collect::<Result<Vec<_>, DbError>>()
@@ -177,7 +205,7 @@ impl Conn {
     /// transaction, and [`Self::commit`] requires a savepoint that any rollback removes.
     pub(crate) async fn begin(&mut self) -> Result<(), DbError> {
         match self.engine() {
-            Engine::Sqlite => self.run("BEGIN IMMEDIATE").await?,
+            Engine::Sqlite => self.control(Control::BeginWrite).await?,
             Engine::Postgres => self.run("BEGIN ISOLATION LEVEL READ COMMITTED").await?,
             // The session's isolation level is READ COMMITTED.
             Engine::MariaDb => {
@@ -194,7 +222,7 @@ impl Conn {
     pub(crate) async fn begin_snapshot(&mut self) -> Result<(), DbError> {
         match self.engine() {
             // The first read takes the snapshot.
-            Engine::Sqlite => self.run("BEGIN").await?,
+            Engine::Sqlite => self.control(Control::BeginRead).await?,
             Engine::Postgres => self.run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY").await?,
             Engine::MariaDb => {
                 self.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
@@ -210,7 +238,7 @@ impl Conn {
         if self.has_savepoint {
             self.run("RELEASE SAVEPOINT whole").await?;
         }
-        self.run("COMMIT").await?;
+        self.control(Control::Commit).await?;
         if self.has_written {
             self.watch.committed();
         }
@@ -218,9 +246,23 @@ impl Conn {
         Ok(())
     }
 
+    /// Ends a transaction that has decided to store nothing.
+    ///
+    /// # Errors
+    /// Fails if the transaction has seen the changes of others, with which it would have shared its commit, and these
+    /// were not stored. The decision is then void.
+    pub(crate) async fn decline(self) -> Result<(), DbError> {
+        let has_joined = matches!(&self.driver_conn, DriverConn::Sqlite(conn) if conn.has_joined());
+        if has_joined && !self.has_written {
+            return self.commit().await;
+        }
+        self.rollback().await;
+        if has_joined { Err(SqliteConn::rolled_back()) } else { Ok(()) }
+    }
+
     /// Rolls back. If that fails, the connection is closed, which has the same effect.
     pub(crate) async fn rollback(mut self) {
-        if self.run("ROLLBACK").await.is_ok() {
+        if self.control(Control::Rollback).await.is_ok() {
             self.make_idle().await;
         }
     }
@@ -257,7 +299,7 @@ impl Conn {
 impl Drop for Conn {
     fn drop(&mut self) {
         if !self.is_idle || self.watch.is_retired(self.taken_at) {
-            with_driver!(&mut self.driver_conn, conn => conn.close_on_drop());
+            with_driver!(&mut self.driver_conn, conn => conn.close_on_drop(), { conn.close_on_drop() });
         }
     }
 }

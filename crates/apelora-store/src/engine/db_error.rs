@@ -2,7 +2,6 @@
 
 use sqlx::mysql::MySqlDatabaseError;
 use sqlx::postgres::PgDatabaseError;
-use sqlx::sqlite::SqliteError;
 
 use crate::error::Outage;
 use crate::{ConnectError, DatabaseMessage, StoreError};
@@ -55,6 +54,11 @@ impl DbError {
         Self { outage, ..self }
     }
 
+    /// Returns the same error for another transaction that it has ended.
+    pub(super) fn duplicate(&self) -> Self {
+        Self::new(self.class.clone(), self.error.to_string()).with_outage(self.outage)
+    }
+
     /// Creates an error for invalid data in the database.
     pub(crate) fn corrupt(message: String) -> Self {
         Self::new(ErrorClass::Other, message)
@@ -94,6 +98,20 @@ impl From<sqlx::Error> for DbError {
     fn from(error: sqlx::Error) -> Self {
         let (class, outage) = classify(&error);
         Self { class, outage, error: error.into() }
+    }
+}
+
+impl From<rusqlite::Error> for DbError {
+    fn from(error: rusqlite::Error) -> Self {
+        let (code, message) = match error {
+            rusqlite::Error::SqliteFailure(cause, message) => {
+                (cause.extended_code, message.unwrap_or_else(|| cause.to_string()))
+            }
+            rusqlite::Error::SqlInputError { error, msg, .. } => (error.extended_code, msg),
+            other => return Self::new(ErrorClass::Other, other),
+        };
+        let text = format!("error returned from database: (code: {code}) {message}");
+        Self::new(classify_sqlite(code, &message), text).with_outage(sqlite_outage(code))
     }
 }
 
@@ -146,10 +164,6 @@ fn classify(error: &sqlx::Error) -> (ErrorClass, Option<Outage>) {
                 (classify_mariadb(error.number(), error.message()), mariadb_outage(error.number()))
             } else if let Some(error) = error.try_downcast_ref::<PgDatabaseError>() {
                 (classify_postgres(error.code(), error.constraint()), postgres_outage(error.code()))
-            } else if let Some(error) = error.try_downcast_ref::<SqliteError>() {
-                use sqlx::error::DatabaseError;
-                let code = error.code().and_then(|code| code.parse().ok()).unwrap_or_default();
-                (classify_sqlite(code, error.message()), sqlite_outage(code))
             } else {
                 (ErrorClass::Other, None)
             }
@@ -246,6 +260,8 @@ fn classify_sqlite(code: i32, message: &str) -> ErrorClass {
         (_, 2067 | 1555) => ErrorClass::Unique(
             message.rsplit_once("UNIQUE constraint failed: ").map_or("", |(_, columns)| columns).to_owned(),
         ),
+        // Interrupted.
+        (9, _) => ErrorClass::Timeout,
         // Read-only. The connection stays so, even after the file has become writable.
         (8, _) => ErrorClass::Refusing,
         // Disk full, cannot open.

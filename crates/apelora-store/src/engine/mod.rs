@@ -5,11 +5,12 @@ mod connection;
 mod db_error;
 mod dialect;
 mod pools;
+mod sqlite;
 mod values;
 mod write_watch;
 
 pub(crate) use clock::DbTime;
-pub(crate) use connection::Conn;
+pub(crate) use connection::{Commit, Conn};
 pub(crate) use db_error::{DbError, ErrorClass};
 pub(crate) use dialect::after_marker;
 pub(crate) use pools::{Pools, open, open_for_upgrade};

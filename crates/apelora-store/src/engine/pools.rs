@@ -1,9 +1,5 @@
 //! Connection pools, and the settings of each connection.
 
-use std::fs::OpenOptions;
-use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,31 +8,26 @@ use futures_util::future::BoxFuture;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::pool::PoolOptions;
 use sqlx::postgres::PgConnectOptions;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{
     AssertSqlSafe, ConnectOptions, Connection, Database, Executor, MySqlConnection, MySqlPool, PgPool,
-    SqlitePool,
 };
 
 use super::connection::DriverConn;
-use super::{Conn, DbError, ErrorClass, WriteWatch};
-use crate::error::Outage;
+use super::sqlite::SqliteDatabase;
+use super::{Commit, Conn, DbError, ErrorClass, WriteWatch};
 use crate::optional_columns::ColumnCache;
-use crate::{ConnectError, DatabaseMessage, Engine, StoreConfig, deadline};
+use crate::{ConnectError, Engine, StoreConfig, deadline};
 
 /// How long the database waits for a lock, in seconds.
 ///
 /// It is shorter than Apelora's own timeout, so that Apelora receives the database's error.
-const LOCK_WAIT_SECS: u64 = 5;
+pub(super) const LOCK_WAIT_SECS: u64 = 5;
 /// Seconds after which the database server ends an idle transaction and frees its locks.
 const IDLE_IN_TRANSACTION_SECS: u64 = 10;
 /// How many connections may fail their ping before the request for one fails.
 const MAX_TESTS: u32 = 3;
-const SQLITE_READERS: u32 = 4;
 /// Maximum number of connections for stale reads from a Galera node that has lost quorum.
 const LAST_KNOWN_CONNECTIONS: u32 = 2;
-/// Number of rows that the SQLite driver reads ahead; enough for a full page of API results.
-const SQLITE_ROWS_AHEAD: usize = 1_000;
 
 /// The connection pools of one database.
 #[derive(Debug, Clone)]
@@ -50,47 +41,9 @@ pub(crate) struct Pools {
 
 #[derive(Debug, Clone)]
 enum Drivers {
-    /// SQLite. All writers queue for one connection in FIFO order, because SQLite's own locking is not fair.
-    Sqlite {
-        writer: SqlitePool,
-        readers: SqlitePool,
-        file: SqliteFile,
-    },
+    Sqlite(SqliteDatabase),
     Postgres(PgPool),
     MariaDb(MySqlPool),
-}
-
-/// Identifies the open SQLite file, to detect its removal or replacement.
-///
-/// SQLite keeps writing to a removed or replaced file. Such writes are lost at the next restart.
-#[derive(Debug, Clone)]
-struct SqliteFile {
-    path: PathBuf,
-    /// Device and inode numbers.
-    identity: (u64, u64),
-}
-
-impl SqliteFile {
-    fn new(path: PathBuf) -> io::Result<Self> {
-        let identity = Self::identity(&path)?;
-        Ok(Self { path, identity })
-    }
-
-    fn identity(path: &Path) -> io::Result<(u64, u64)> {
-        path.metadata().map(|meta| (meta.dev(), meta.ino()))
-    }
-
-    /// Fails if the path no longer leads to the open file.
-    fn check(&self) -> Result<(), DbError> {
-        if Self::identity(&self.path).is_ok_and(|identity| identity == self.identity) {
-            return Ok(());
-        }
-        let message = format!(
-            "{} was removed, replaced or made unreachable while it was open: put it right and restart this process",
-            self.path.display()
-        );
-        Err(DbError::new(ErrorClass::Unavailable, message).with_outage(Some(Outage::FileGone)))
-    }
 }
 
 impl Pools {
@@ -114,7 +67,7 @@ impl Pools {
 
     pub(crate) fn engine(&self) -> Engine {
         match &self.drivers {
-            Drivers::Sqlite { .. } => Engine::Sqlite,
+            Drivers::Sqlite(_) => Engine::Sqlite,
             Drivers::Postgres(_) => Engine::Postgres,
             Drivers::MariaDb(_) => Engine::MariaDb,
         }
@@ -122,7 +75,15 @@ impl Pools {
 
     /// Takes a connection for reads.
     pub(crate) fn reader(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Conn, DbError>> {
-        Box::pin(async move { acquire_before_deadline(self.acquire_reader(timeout)).await })
+        match &self.drivers {
+            // Apart, because the future for a database server has several kilobytes, which are copied.
+            Drivers::Sqlite(database) => Box::pin(async move {
+                Ok(self.conn(DriverConn::Sqlite(acquire_before_deadline(database.reader()).await?), timeout))
+            }),
+            Drivers::Postgres(_) | Drivers::MariaDb(_) => {
+                Box::pin(acquire_before_deadline(self.acquire_reader(timeout)))
+            }
+        }
     }
 
     async fn acquire_reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
@@ -154,7 +115,7 @@ impl Pools {
             }
         }
         match &self.drivers {
-            Drivers::Sqlite { .. } => {}
+            Drivers::Sqlite(_) => {}
             Drivers::Postgres(pool) => drain(pool),
             Drivers::MariaDb(pool) => drain(pool),
         }
@@ -162,10 +123,7 @@ impl Pools {
 
     async fn acquire_untested(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
         let driver_conn = match &self.drivers {
-            Drivers::Sqlite { readers, file, .. } => {
-                file.check()?;
-                DriverConn::Sqlite(readers.acquire().await?)
-            }
+            Drivers::Sqlite(database) => DriverConn::Sqlite(database.reader().await?),
             Drivers::Postgres(pool) => DriverConn::Postgres(pool.acquire().await?),
             Drivers::MariaDb(pool) => DriverConn::MariaDb(pool.acquire().await?),
         };
@@ -174,19 +132,29 @@ impl Pools {
 
     /// Takes a connection for writes.
     pub(crate) fn writer(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Conn, DbError>> {
+        self.writer_for(Commit::Own, timeout)
+    }
+
+    /// Takes a connection for one write transaction, which ends with the given kind of commit.
+    pub(crate) fn writer_for(
+        &self,
+        commit: Commit,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'_, Result<Conn, DbError>> {
         Box::pin(async move {
-            match &self.drivers {
-                Drivers::Sqlite { writer, file, .. } => {
-                    if self.watch.take_retirement() {
-                        self.release_file().await;
-                    }
-                    let conn = acquire_before_deadline(async { Ok(writer.acquire().await?) }).await?;
-                    // Checked after the wait for the writer, which may be long.
-                    file.check()?;
-                    Ok(self.conn(DriverConn::Sqlite(conn), timeout))
-                }
-                Drivers::Postgres(_) | Drivers::MariaDb(_) => self.reader(timeout).await,
+            let Drivers::Sqlite(database) = &self.drivers else { return self.reader(timeout).await };
+            if self.watch.take_retirement() {
+                database.release_file().await;
             }
+            let conn = acquire_before_deadline(async {
+                loop {
+                    // A failed commit of earlier transactions closes the connection.
+                    if let Some(conn) = database.writer().await?.prepare_for(commit).await {
+                        return Ok(conn);
+                    }
+                }
+            });
+            Ok(self.conn(DriverConn::Sqlite(conn.await?), timeout))
         })
     }
 
@@ -200,7 +168,7 @@ impl Pools {
     pub(crate) fn renewal_pool(&self, timeout: Duration) -> Self {
         let session = SessionSettings { statement: timeout, lock: timeout, last_known: false };
         match &self.drivers {
-            Drivers::Sqlite { .. } => self.clone(),
+            Drivers::Sqlite(_) => self.clone(),
             Drivers::Postgres(pool) => {
                 let options = with_session::<sqlx::Postgres>(persistent_pool(1, timeout), session.postgres());
                 self.with_drivers(Drivers::Postgres(
@@ -235,27 +203,11 @@ impl Pools {
     /// Returns the number of open connections and of idle ones.
     pub(crate) fn usage(&self) -> (u32, u32) {
         let (open, idle) = match &self.drivers {
-            Drivers::Sqlite { writer, readers, .. } => {
-                (writer.size() + readers.size(), writer.num_idle() + readers.num_idle())
-            }
+            Drivers::Sqlite(database) => database.usage(),
             Drivers::Postgres(pool) => (pool.size(), pool.num_idle()),
             Drivers::MariaDb(pool) => (pool.size(), pool.num_idle()),
         };
         (open, u32::try_from(idle).unwrap_or(u32::MAX))
-    }
-
-    /// Closes the idle connections to an SQLite file.
-    ///
-    /// The connections of a process share one mapping of the `-shm` file. If that is read-only, it stays so
-    /// until the last of them is closed.
-    async fn release_file(&self) {
-        let Drivers::Sqlite { writer, readers, .. } = &self.drivers else { return };
-        for pool in [writer, readers] {
-            for conn in std::iter::from_fn(|| pool.try_acquire()).collect::<Vec<_>>() {
-                // The connection is gone in any case.
-                let _ = conn.close().await;
-            }
-        }
     }
 
     /// Awaits `work`, then closes all connections, even if `work` failed.
@@ -268,10 +220,7 @@ impl Pools {
     /// Closes all connections.
     pub(crate) async fn close(&self) {
         match &self.drivers {
-            Drivers::Sqlite { writer, readers, .. } => {
-                readers.close().await;
-                writer.close().await;
-            }
+            Drivers::Sqlite(database) => database.close().await,
             Drivers::Postgres(pool) => pool.close().await,
             Drivers::MariaDb(pool) => pool.close().await,
         }
@@ -305,7 +254,7 @@ async fn open_pools(config: &StoreConfig, statement: Duration) -> Result<Pools, 
     let url = config.url.expose();
     config.url.warn_of_ignored_parameters();
     let drivers = match config.url.engine() {
-        Engine::Sqlite => open_sqlite(config).await?,
+        Engine::Sqlite => Drivers::Sqlite(SqliteDatabase::open(config).await?),
         Engine::Postgres => {
             let options = PgConnectOptions::from_str(url)
                 .map_err(|_| ConnectError::Url("it is not a valid postgresql:// URL".to_owned()))?
@@ -461,76 +410,8 @@ async fn try_server<T>(
     };
     tokio::time::timeout(config.acquire_timeout, attempt)
         .await
-        .map_err(|_| {
-            unreachable_error(config, hint(), format!("no answer within {:?}", config.acquire_timeout))
-        })?
-        .map_err(|error| unreachable_error(config, hint(), error))
-}
-
-fn unreachable_error(
-    config: &StoreConfig,
-    hint: String,
-    cause: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-) -> ConnectError {
-    ConnectError::Unreachable { database: config.url.to_string(), hint, cause: DatabaseMessage::new(cause) }
-}
-
-async fn open_sqlite(config: &StoreConfig) -> Result<Drivers, ConnectError> {
-    let path = config.url.path();
-    create_file(&path).map_err(|(hint, error)| unreachable_error(config, hint, error))?;
-    let file = SqliteConnectOptions::new()
-        .filename(&path)
-        .busy_timeout(Duration::from_secs(LOCK_WAIT_SECS))
-        .disable_statement_logging();
-    let writer_options = file
-        .clone()
-        .journal_mode(SqliteJournalMode::Wal)
-        // Committed changes survive a power loss.
-        .synchronous(SqliteSynchronous::Full)
-        .foreign_keys(true);
-    let hint = || "check that it is a SQLite database which this user may write".to_owned();
-    // Two processes that open a new file at once may collide while they switch it to WAL. SQLite's busy
-    // timeout does not cover this, so retry.
-    let mut retries = 0;
-    loop {
-        match writer_options.connect().await.map_err(DbError::from) {
-            Ok(conn) => {
-                conn.close().await.map_err(|error| unreachable_error(config, hint(), error))?;
-                break;
-            }
-            Err(error) if error.class == ErrorClass::LockWait && retries < 50 => {
-                retries += 1;
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            Err(error) => return Err(unreachable_error(config, hint(), error.into_cause())),
-        }
-    }
-    let writer = persistent_pool(1, config.acquire_timeout).connect_lazy_with(writer_options);
-    let readers = persistent_pool(SQLITE_READERS, config.acquire_timeout)
-        .connect_lazy_with(file.pragma("query_only", "1").row_buffer_size(SQLITE_ROWS_AHEAD));
-    let file = SqliteFile::new(path).map_err(|error| unreachable_error(config, hint(), error))?;
-    Ok(Drivers::Sqlite { writer, readers, file })
-}
-
-/// Creates the database file with owner-only permissions, if it is missing. SQLite's journal files inherit
-/// them.
-fn create_file(path: &Path) -> Result<(), (String, io::Error)> {
-    if path.is_dir() {
-        let error = io::Error::from(io::ErrorKind::IsADirectory);
-        return Err(("it is a directory; name a file in it".to_owned(), error));
-    }
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
-        let hint = format!("the directory {} does not exist; make it first", dir.display());
-        return Err((hint, io::Error::from(io::ErrorKind::NotFound)));
-    }
-    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
-        Ok(_) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Err(error) => {
-            Err(("the file cannot be made; check the directory's owner and mode".to_owned(), error))
-        }
-    }
+        .map_err(|_| config.unreachable(hint(), format!("no answer within {:?}", config.acquire_timeout)))?
+        .map_err(|error| config.unreachable(hint(), error))
 }
 
 #[cfg(test)]

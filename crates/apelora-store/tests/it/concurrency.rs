@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use apelora_maintenance::{Authority, Denial, LockedNode, Operation, Scope, Stamp, plan};
 use apelora_store::{
-    AuditQuery, ChangeError, Direction, HistoryColumn, HistoryQuery, NodeColumn, NodePatch, Store,
+    AuditQuery, ChangeError, Direction, HistoryColumn, HistoryQuery, LockedRow, NodeChange, NodeColumn,
+    NodePatch, Store,
 };
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -44,6 +45,48 @@ async fn of_64_identical_adds_one_succeeds_and_63_see_the_duplicate() {
         assert!(duplicates.iter().all(|uuid| *uuid == committed[0]));
         assert_eq!(lab.number("SELECT COUNT(*) FROM node_history").await, 1);
         assert_eq!(lab.number("SELECT COUNT(*) FROM apelora_audit").await, 1);
+    })
+    .await;
+}
+
+/// On SQLite these changes share commits, and a name that is taken shows only after the entry has been written.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_change_that_fails_halfway_takes_no_concurrent_change_with_it() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        make_node(&store, "taken").await;
+        let mut uuids = Vec::new();
+        for i in 0..32 {
+            uuids.push(make_node(&store, &format!("n{i}")).await);
+        }
+        let mut tasks = JoinSet::new();
+        for (i, uuid) in uuids.into_iter().enumerate() {
+            let store = store.clone();
+            tasks.spawn(async move {
+                let (name, stamp) =
+                    (if i % 4 == 1 { "taken".to_owned() } else { format!("new{i}") }, stamp());
+                let decide = |locked: &LockedRow| {
+                    let plan = plan(&set("work"), &locked.node, &system(), &mut |_| true, &stamp)?;
+                    let fields = NodePatch::new().with(NodeColumn::Name, name.as_str());
+                    Ok::<_, Denial>(NodeChange { fields, ..plan.into() })
+                };
+                let result = store.change_node(&by_uuid(&uuid), &stamp, decide).await;
+                let row = store.node(&by_uuid(&uuid), NodeColumn::ALL).await.unwrap().unwrap();
+                let stored =
+                    (row.text(NodeColumn::Name).unwrap(), row.bool(NodeColumn::Maintenance).unwrap());
+                match result {
+                    Ok(_) if name != "taken" => assert_eq!(stored, (name.as_str(), true)),
+                    Err(ChangeError::Conflict(_)) if name == "taken" => {
+                        assert_eq!(stored, (&*format!("n{i}"), false))
+                    }
+                    other => panic!("{name}: {other:?}"),
+                }
+            });
+        }
+        tasks.join_all().await;
+        for table in ["node_maintenance", "node_history", "apelora_audit"] {
+            assert_eq!(lab.number(&format!("SELECT COUNT(*) FROM {table}")).await, 24, "{table}");
+        }
     })
     .await;
 }

@@ -1,0 +1,189 @@
+//! One open connection to an SQLite file. All its methods block.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, OpenFlags, Statement};
+use tokio::sync::oneshot;
+
+use super::values;
+use crate::engine::pools::LOCK_WAIT_SECS;
+use crate::engine::{DbError, ErrorClass, Sql};
+use crate::{Cell, CellKind};
+
+/// How long a statement may keep a thread of the async runtime from other tasks.
+const QUICK: Duration = Duration::from_millis(2);
+/// After how many of its instructions SQLite looks at the time.
+const INSTRUCTIONS_PER_CHECK: i32 = 2_000;
+/// Maximum number of prepared statements, and of those that are remembered as slow.
+const STATEMENTS: usize = 100;
+
+/// What a connection may do.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
+/// What a statement does with the rows of its result, and what it returns.
+pub(super) trait Action: Send + 'static {
+    type Output: Send + 'static;
+
+    fn apply(&self, statement: &mut Statement<'_>) -> Result<Self::Output, DbError>;
+}
+
+/// Returns the number of rows that the statement matched.
+pub(super) struct Execute;
+
+impl Action for Execute {
+    type Output = u64;
+
+    fn apply(&self, statement: &mut Statement<'_>) -> Result<u64, DbError> {
+        Ok(statement.raw_execute()? as u64)
+    }
+}
+
+/// Returns the rows, which have columns of these types.
+pub(super) struct Fetch(pub(super) Vec<CellKind>);
+
+impl Action for Fetch {
+    type Output = Vec<Vec<Cell>>;
+
+    fn apply(&self, statement: &mut Statement<'_>) -> Result<Self::Output, DbError> {
+        let (mut rows, mut cells) = (statement.raw_query(), Vec::new());
+        while let Some(row) = rows.next()? {
+            cells.push(values::cells(row, &self.0)?);
+        }
+        Ok(cells)
+    }
+}
+
+/// An open connection. Dropping it closes it, which rolls its transaction back.
+#[derive(Debug)]
+pub(super) struct Session {
+    conn: Connection,
+    /// The statements that took longer than [`QUICK`] when they last ran.
+    slow: HashSet<String>,
+    /// Those who have written their changes into the open transaction, and wait for its commit. A sender is dropped
+    /// without an answer only if the transaction is rolled back.
+    pub(super) waiting: Vec<oneshot::Sender<Result<(), DbError>>>,
+}
+
+impl Session {
+    pub(super) fn open(path: &Path, access: Access) -> Result<Self, DbError> {
+        let conn = Connection::open_with_flags(
+            path,
+            OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX,
+        )?;
+        conn.set_prepared_statement_cache_capacity(STATEMENTS);
+        // Otherwise SQLite compiles a statement again whenever its `LIMIT` is bound.
+        conn.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
+        let session = Self { conn, slow: HashSet::new(), waiting: Vec::new() };
+        session.run(match access {
+            Access::Read => "PRAGMA query_only = 1",
+            // With FULL, committed changes survive a power loss.
+            Access::Write => "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON",
+        })?;
+        Ok(session)
+    }
+
+    /// Runs statements without parameters, and waits for locks.
+    pub(super) fn run(&self, text: &str) -> Result<(), DbError> {
+        self.waiting_for_locks(|| Ok(self.conn.execute_batch(text)?))
+    }
+
+    /// Runs a statement to its end, and waits for locks.
+    pub(super) fn patiently<A: Action>(&mut self, sql: &Sql, action: &A) -> Result<A::Output, DbError> {
+        let started_at = Instant::now();
+        let result = self.waiting_for_locks(|| {
+            let mut statement = self.conn.prepare_cached(&sql.text)?;
+            values::bind(&mut statement, &sql.values)?;
+            action.apply(&mut statement)
+        });
+        if started_at.elapsed() < QUICK {
+            self.slow.remove(&sql.text);
+        }
+        result
+    }
+
+    /// Runs a statement unless it would wait or take long. After `None`, it has changed nothing.
+    pub(super) fn quickly<A: Action>(&mut self, sql: &Sql, action: &A) -> Option<Result<A::Output, DbError>> {
+        if self.slow.contains(&sql.text) {
+            return None;
+        }
+        let until = Instant::now() + QUICK;
+        let result = self.attempt(sql, action, until);
+        if Instant::now() >= until {
+            if self.slow.len() == STATEMENTS {
+                self.slow.clear();
+            }
+            self.slow.insert(sql.text.clone());
+        }
+        result.transpose()
+    }
+
+    fn attempt<A: Action>(
+        &self,
+        sql: &Sql,
+        action: &A,
+        until: Instant,
+    ) -> Result<Option<A::Output>, DbError> {
+        let mut statement = match self.conn.prepare_cached(&sql.text).map_err(DbError::from) {
+            Err(error) if error.class == ErrorClass::LockWait => return Ok(None),
+            statement => statement?,
+        };
+        values::bind(&mut statement, &sql.values)?;
+        if !statement.readonly() {
+            // Outside a transaction, a write includes its commit. Inside, it has the lock, and to interrupt it would
+            // roll the transaction back.
+            return self.in_transaction().then(|| action.apply(&mut statement)).transpose();
+        }
+        self.conn.progress_handler(INSTRUCTIONS_PER_CHECK, Some(move || Instant::now() >= until))?;
+        let result = action.apply(&mut statement);
+        self.conn.progress_handler(0, None::<fn() -> bool>)?;
+        match result {
+            Err(error) if matches!(error.class, ErrorClass::LockWait | ErrorClass::Timeout) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// Runs a statement that begins a transaction or rolls one back. It fails if it would have to wait for a lock.
+    pub(super) fn control(&self, text: &str) -> Result<(), DbError> {
+        Ok(self.conn.prepare_cached(text)?.raw_execute().map(drop)?)
+    }
+
+    /// Commits for those who wait, and tells them the result. Returns whether the connection is still usable.
+    pub(super) fn commit_for_waiting(&mut self) -> bool {
+        if self.waiting.is_empty() {
+            return true;
+        }
+        let result = self.waiting_for_locks(|| self.control("COMMIT"));
+        for waiting in self.waiting.drain(..) {
+            // One who has stopped waiting looks the result up.
+            let _ = waiting.send(result.as_ref().copied().map_err(DbError::duplicate));
+        }
+        result.is_ok()
+    }
+
+    fn in_transaction(&self) -> bool {
+        !self.conn.is_autocommit()
+    }
+
+    fn waiting_for_locks<T>(&self, work: impl FnOnce() -> Result<T, DbError>) -> Result<T, DbError> {
+        self.conn.busy_handler(Some(wait_for_lock))?;
+        let result = work();
+        self.conn.busy_handler(None)?;
+        result
+    }
+}
+
+/// Pauses before the next attempt to take a lock, and returns whether to make it.
+///
+/// A busy server frees the file only for moments. SQLite's own pauses grow to 100 ms, so a worker could miss them all
+/// and lose its leader lease.
+fn wait_for_lock(attempts: i32) -> bool {
+    std::thread::sleep(Duration::from_millis(1));
+    u64::try_from(attempts).is_ok_and(|attempts| attempts < LOCK_WAIT_SECS * 1_000)
+}

@@ -1,0 +1,176 @@
+//! Tests of shared commits, and of statements that leave the caller's thread.
+
+use std::pin::{Pin, pin};
+use std::task::Poll;
+
+use futures_util::future::{BoxFuture, poll_fn};
+use tempfile::TempDir;
+
+use crate::engine::{Commit, Conn, DbError, ErrorClass, Pools, Sql, open};
+use crate::{CellKind, DatabaseUrl, StoreConfig};
+
+/// A value below zero makes the commit fail.
+const TABLES: &str = "CREATE TABLE parent (id INTEGER PRIMARY KEY); \
+    CREATE TABLE t (a INTEGER UNIQUE, bad INTEGER AS (iif(a < 0, a, NULL)) STORED \
+    REFERENCES parent (id) DEFERRABLE INITIALLY DEFERRED)";
+
+async fn open_in(dir: &TempDir) -> Pools {
+    let url = format!("sqlite://{}", dir.path().join("a.db").display());
+    open(&StoreConfig::new(DatabaseUrl::parse(&url).unwrap())).await.unwrap()
+}
+
+async fn database() -> (TempDir, Pools) {
+    let dir = tempfile::tempdir().unwrap();
+    let pools = open_in(&dir).await;
+    pools.writer(None).await.unwrap().run(TABLES).await.unwrap();
+    (dir, pools)
+}
+
+async fn insert(conn: &mut Conn, a: i64) -> Result<u64, DbError> {
+    conn.execute(Sql { text: "INSERT INTO t VALUES (?)".to_owned(), values: vec![a.into()] }).await
+}
+
+async fn seen_by(conn: &mut Conn) -> Vec<i64> {
+    conn.fetch_ints("t", Sql::plain("SELECT a FROM t ORDER BY a")).await.unwrap()
+}
+
+async fn stored(pools: &Pools) -> Vec<i64> {
+    seen_by(&mut pools.reader(None).await.unwrap()).await
+}
+
+async fn is_pending<F: Future + ?Sized>(mut future: Pin<&mut F>) -> bool {
+    poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx).is_pending())).await
+}
+
+/// Lets one transaction insert `a` and ask for its commit, while a second waits for the writer. Returns that commit,
+/// and the second transaction.
+async fn two_writers(
+    pools: &Pools,
+    a: i64,
+    second: Commit,
+) -> (BoxFuture<'static, Result<(), DbError>>, Conn) {
+    let mut first = pools.writer_for(Commit::Shared, None).await.unwrap();
+    let mut second = pools.writer_for(second, None);
+    assert!(is_pending(second.as_mut()).await);
+    first.begin().await.unwrap();
+    insert(&mut first, a).await.unwrap();
+    let mut commit = Box::pin(first.commit());
+    assert!(is_pending(commit.as_mut()).await);
+    let mut second = second.await.unwrap();
+    second.begin().await.unwrap();
+    (commit, second)
+}
+
+#[tokio::test]
+async fn a_shared_commit_is_answered_only_when_all_changes_are_stored() {
+    let (_dir, pools) = database().await;
+    let (mut first, mut second) = two_writers(&pools, 1, Commit::Shared).await;
+    insert(&mut second, 2).await.unwrap();
+    assert_eq!((seen_by(&mut second).await, stored(&pools).await), (vec![1, 2], vec![]));
+    assert!(is_pending(first.as_mut()).await);
+    second.commit().await.unwrap();
+    assert_eq!(stored(&pools).await, [1, 2]);
+    first.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_transaction_with_its_own_commit_sees_only_stored_changes() {
+    for (a, wanted) in [(1, vec![1]), (-1, vec![])] {
+        let (_dir, pools) = database().await;
+        let (first, mut second) = two_writers(&pools, a, Commit::Own).await;
+        assert_eq!(first.await.is_ok(), a > 0);
+        assert_eq!(seen_by(&mut second).await, wanted);
+        second.rollback().await;
+        assert_eq!(stored(&pools).await, wanted);
+    }
+}
+
+#[tokio::test]
+async fn a_failed_commit_fails_for_all_who_share_it() {
+    let (_dir, pools) = database().await;
+    let (first, mut second) = two_writers(&pools, 1, Commit::Shared).await;
+    insert(&mut second, -2).await.unwrap();
+    for error in [second.commit().await.unwrap_err(), first.await.unwrap_err()] {
+        assert!(error.to_string().contains("FOREIGN KEY"), "{error}");
+    }
+    insert(&mut pools.writer(None).await.unwrap(), 3).await.unwrap();
+    assert_eq!(stored(&pools).await, [3]);
+}
+
+#[tokio::test]
+async fn those_who_share_a_commit_with_a_broken_off_transaction_are_told_to_repeat() {
+    for end in ["drop", "rollback", "decline"] {
+        let (_dir, pools) = database().await;
+        let (first, mut second) = two_writers(&pools, 1, Commit::Shared).await;
+        insert(&mut second, 2).await.unwrap();
+        match end {
+            "drop" => drop(second),
+            "rollback" => second.rollback().await,
+            _ => assert!(second.decline().await.unwrap_err().is_transient()),
+        }
+        let error = first.await.unwrap_err();
+        assert!(error.proves_rollback() && error.is_transient(), "{end}: {error}");
+        assert_eq!(seen_by(&mut pools.writer(None).await.unwrap()).await, [0; 0], "{end}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_holds_only_if_the_changes_that_it_saw_are_stored() {
+    for (a, wanted) in [(1, vec![1]), (-1, vec![])] {
+        let (_dir, pools) = database().await;
+        let (first, mut second) = two_writers(&pools, a, Commit::Shared).await;
+        assert!(matches!(insert(&mut second, a).await.unwrap_err().class, ErrorClass::Unique(_)));
+        assert_eq!((second.decline().await.is_ok(), first.await.is_ok()), (a > 0, a > 0));
+        assert_eq!(stored(&pools).await, wanted);
+    }
+}
+
+#[tokio::test]
+async fn the_file_is_unlocked_although_nobody_waits_for_the_shared_commit() {
+    let (dir, pools) = database().await;
+    let (first, second) = two_writers(&pools, 1, Commit::Shared).await;
+    drop(first);
+    assert!(is_pending(pin!(second.commit())).await);
+    let other = open_in(&dir).await;
+    insert(&mut other.writer(None).await.unwrap(), 2).await.unwrap();
+    assert_eq!(stored(&other).await, [1, 2]);
+}
+
+/// The test's runtime has one thread, so a statement that waited on it would never get the lock.
+#[tokio::test]
+async fn other_tasks_run_while_a_statement_waits_for_a_lock() {
+    let (dir, pools) = database().await;
+    let other = open_in(&dir).await;
+    for (a, in_transaction) in [(1, true), (2, false)] {
+        let (mut holder, mut waiter) = (other.writer(None).await.unwrap(), pools.writer(None).await.unwrap());
+        holder.begin().await.unwrap();
+        let mut write = pin!(async move {
+            if in_transaction {
+                waiter.begin().await?;
+            }
+            insert(&mut waiter, a).await?;
+            if in_transaction { waiter.commit().await } else { Ok(()) }
+        });
+        assert!(is_pending(write.as_mut()).await);
+        holder.rollback().await;
+        write.await.unwrap();
+    }
+    assert_eq!(stored(&pools).await, [1, 2]);
+}
+
+#[tokio::test]
+async fn a_long_query_leaves_the_thread_and_keeps_its_transaction() {
+    let (_dir, pools) = database().await;
+    let mut conn = pools.writer(None).await.unwrap();
+    conn.begin().await.unwrap();
+    insert(&mut conn, 1).await.unwrap();
+    let long = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 500000) \
+                SELECT i FROM n WHERE i IN (1, 500000)";
+    for _ in 0..2 {
+        let mut rows = conn.fetch(Sql::plain(long), &[CellKind::Int]);
+        assert!(is_pending(rows.as_mut()).await);
+        assert_eq!(rows.await.unwrap(), [[1.into()], [500_000.into()]]);
+    }
+    conn.commit().await.unwrap();
+    assert_eq!(stored(&pools).await, [1]);
+}
