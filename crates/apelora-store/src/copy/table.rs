@@ -168,6 +168,6 @@ fn kind_of(sql_type: &str) -> Option<CellKind> {
 }
 
 fn quote(engine: Engine, name: &str) -> String {
-    let mark = if engine == Engine::MariaDb { "`" } else { "\"" };
+    let mark = engine.quote();
     format!("{mark}{}{mark}", name.replace(mark, &mark.repeat(2)))
 }

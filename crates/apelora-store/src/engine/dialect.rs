@@ -10,6 +10,14 @@ use crate::{Direction, Engine};
 const ESCAPE: char = '!';
 
 impl Engine {
+    /// Returns the mark that stands before and after the name of a table or column.
+    pub(crate) const fn quote(self) -> &'static str {
+        match self {
+            Self::Sqlite | Self::Postgres => "\"",
+            Self::MariaDb => "`",
+        }
+    }
+
     /// Builds the condition that `column` contains `substring`. Ignores ASCII case, like Ironic's default
     /// collations.
     pub(crate) fn contains(self, column: &'static str, substring: &str) -> SimpleExpr {
@@ -82,6 +90,17 @@ impl Engine {
         match self {
             Self::Sqlite => Expr::cust_with_values(format!(r#"+"{column}" = ?"#), [value]),
             Self::Postgres | Self::MariaDb => Expr::col(column).eq(value),
+        }
+    }
+
+    /// Builds the condition that `column` is null, if most rows meet it.
+    ///
+    /// SQLite and MariaDB would use the column's index for it, and then sort all rows. These forms prevent that.
+    pub(crate) fn usually_null(self, column: &'static str) -> SimpleExpr {
+        match self {
+            Self::Sqlite => Expr::cust(format!(r#"+"{column}" IS NULL"#)),
+            Self::MariaDb => Expr::cust(format!("COALESCE(`{column}`) IS NULL")),
+            Self::Postgres => Expr::col(column).is_null(),
         }
     }
 

@@ -159,8 +159,6 @@ fn quote_list(engine: Engine, columns: &[&str]) -> String {
 }
 
 fn quote(engine: Engine, name: &str) -> String {
-    match engine {
-        Engine::MariaDb => format!("`{name}`"),
-        Engine::Sqlite | Engine::Postgres => format!("\"{name}\""),
-    }
+    let mark = engine.quote();
+    format!("{mark}{name}{mark}")
 }

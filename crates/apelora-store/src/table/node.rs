@@ -1,10 +1,12 @@
 //! Nodes, table `nodes`.
 
 use apelora_maintenance::Plan;
-use sea_query::{Cond, Expr, ExprTrait, LockBehavior, LockType, Order, Query, SelectStatement, SimpleExpr};
+use sea_query::{
+    Cond, Expr, ExprTrait, JoinType, LockBehavior, LockType, Order, Query, SelectStatement, SimpleExpr,
+};
 use time::PrimitiveDateTime;
 
-use super::paging::{Position, SortKey, paginate};
+use super::paging::{Position, SortKey, ids_by_index, page_ids, paginate};
 use crate::engine::{Conn, DbError, ErrorClass, value};
 use crate::node_row::Layout;
 use crate::optional_columns::AbsentColumns;
@@ -18,12 +20,36 @@ const TABLE: &str = "nodes";
 /// Ironic refuses a row without a version, or with one that is newer than its own.
 const VERSION: &str = "1.40";
 
+/// The columns for which Ironic's table has an index.
+const INDEXED: [NodeColumn; 12] = [
+    NodeColumn::ConductorGroup,
+    NodeColumn::Driver,
+    NodeColumn::InstanceUuid,
+    NodeColumn::Lessee,
+    NodeColumn::Name,
+    NodeColumn::Owner,
+    NodeColumn::ParentNode,
+    NodeColumn::ProvisionState,
+    NodeColumn::Reservation,
+    NodeColumn::ResourceClass,
+    NodeColumn::Shard,
+    NodeColumn::Uuid,
+];
+
 fn col(column: NodeColumn) -> Expr {
     Expr::col(column.name())
 }
 
-fn select(columns: &[NodeColumn], absent: AbsentColumns) -> SelectStatement {
-    Query::select().exprs(columns.iter().map(|c| absent.expr(TABLE, c.name()))).from(TABLE).take()
+/// The columns are one text, because building 65 expressions takes longer than SQLite needs to find the node.
+fn select(engine: Engine, columns: &[NodeColumn], absent: AbsentColumns) -> SelectStatement {
+    let quote = engine.quote();
+    let mut list = String::with_capacity(columns.len() * 24);
+    for name in columns.iter().map(|column| column.name()) {
+        let separator = if list.is_empty() { "" } else { ", " };
+        let (quote, name) = if absent.contains(TABLE, name) { ("", "NULL") } else { (quote, name) };
+        list.extend([separator, quote, name, quote]);
+    }
+    Query::select().expr(Expr::cust(list)).from(TABLE).take()
 }
 
 fn has_key(key: &NodeKey) -> SimpleExpr {
@@ -54,21 +80,22 @@ pub(crate) async fn read(
     // SQL needs at least one column.
     let columns = if layout.columns().is_empty() { &[NodeColumn::Id] } else { layout.columns() };
     let absent = AbsentColumns::of(conn).await?;
-    let select = select(columns, absent).and_where(has_key(key)).take();
+    let select = select(conn.engine(), columns, absent).and_where(has_key(key)).take();
     Ok(fetch(conn, &select, columns).await?.pop())
 }
 
 /// Locks a node and reads every column.
 pub(crate) async fn lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<NodeRow>, DbError> {
     let absent = AbsentColumns::of(conn).await?;
-    let select = select(NodeColumn::ALL, absent).and_where(has_key(key)).lock(LockType::Update).take();
+    let select =
+        select(conn.engine(), NodeColumn::ALL, absent).and_where(has_key(key)).lock(LockType::Update).take();
     Ok(fetch(conn, &select, NodeColumn::ALL).await?.pop())
 }
 
 /// Like [`lock`], but returns `None` if another transaction holds the lock.
 pub(crate) async fn try_lock(conn: &mut Conn, key: &NodeKey) -> Result<Option<NodeRow>, DbError> {
     let absent = AbsentColumns::of(conn).await?;
-    let select = select(NodeColumn::ALL, absent)
+    let select = select(conn.engine(), NodeColumn::ALL, absent)
         .and_where(has_key(key))
         .lock_with_behavior(LockType::Update, LockBehavior::SkipLocked)
         .take();
@@ -84,7 +111,7 @@ pub(crate) async fn lock_all(
     skip_locked: bool,
 ) -> Result<Vec<NodeRow>, DbError> {
     let absent = AbsentColumns::of(conn).await?;
-    let mut select = select(NodeColumn::ALL, absent);
+    let mut select = select(conn.engine(), NodeColumn::ALL, absent);
     select
         .and_where(col(NodeColumn::Id).is_in(ids.iter().copied()))
         .order_by(NodeColumn::Id.name(), Order::Asc);
@@ -103,11 +130,30 @@ fn select_page(
     query: &NodeQuery,
     after: Option<&Position>,
 ) -> SelectStatement {
-    let mut select = select(&query.columns, absent);
-    for filter in &query.filters {
-        select.cond_where(condition(engine, absent, filter));
+    let filtered = |columns| {
+        let mut select = select(engine, columns, absent);
+        for filter in &query.filters {
+            select.cond_where(condition(engine, absent, filter));
+        }
+        select
+    };
+    let (sort, limit) = (sort_key(absent, query), query.limit);
+    if sort.column == NodeColumn::Id.name() {
+        let mut select = filtered(&query.columns);
+        paginate(engine, &mut select, sort, after, limit);
+        return select;
     }
-    paginate(engine, &mut select, sort_key(absent, query), after, query.limit);
+    // The database sorts ids, and reads whole rows only for the page.
+    let mut ids = filtered(&[NodeColumn::Id]);
+    let ids = if INDEXED.contains(&query.sort.0) {
+        ids_by_index(engine, &ids, sort, after, limit)
+    } else {
+        paginate(engine, &mut ids, sort, after, limit);
+        page_ids(ids)
+    };
+    let mut select = select(engine, &query.columns, absent);
+    select.join_subquery(JoinType::InnerJoin, ids, "page", col(NodeColumn::Id).eq(Expr::col("page_id")));
+    paginate(engine, &mut select, sort, None, limit);
     select
 }
 
@@ -151,6 +197,10 @@ pub(crate) async fn explain(conn: &mut Conn, query: &NodeQuery) -> Result<String
 fn condition(engine: Engine, absent: AbsentColumns, filter: &NodeFilter) -> Cond {
     let col = |column: NodeColumn| absent.expr(TABLE, column.name());
     match filter {
+        // Nearly every list has this filter, and nearly every node passes it.
+        NodeFilter::IsNull(column @ NodeColumn::ParentNode) => {
+            Cond::all().add(engine.usually_null(column.name()))
+        }
         NodeFilter::Equals(column, Cell::Null) | NodeFilter::IsNull(column) => {
             Cond::all().add(col(*column).is_null())
         }

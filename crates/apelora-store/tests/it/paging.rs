@@ -187,6 +187,33 @@ async fn filters_of_indexed_columns_use_their_indexes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_sorted_by_name_searches_the_index_of_names() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        seed(&lab).await;
+        for direction in [Direction::Ascending, Direction::Descending] {
+            let first = NodeQuery {
+                filters: vec![NodeFilter::IsNull(NodeColumn::ParentNode)],
+                sort: (NodeColumn::Name, direction),
+                ..NodeQuery::new(NodeColumn::ALL, 10)
+            };
+            let half = store.nodes(&NodeQuery { limit: 2_500, ..first.clone() }).await.unwrap();
+            let middle = half.last().and_then(|row| row.text(NodeColumn::Uuid)).map(str::to_owned);
+            for marker in [None, middle] {
+                let plan = store.explain(&NodeQuery { marker, ..first.clone() }).await.unwrap();
+                let (uses_names, reads_all) = match lab.engine {
+                    Engine::Sqlite => (plan.contains("(name>?)") || plan.contains("(name<?)"), "SCAN nodes"),
+                    Engine::Postgres => (plan.contains("using uniq_nodes0name"), "Seq Scan"),
+                    Engine::MariaDb => (plan.contains(r#""key": "uniq_nodes0name""#), "parent_node_idx"),
+                };
+                assert!(uses_names && !plan.contains(reads_all), "{} {direction:?}: {plan}", lab.engine);
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_filter_finds_what_it_says() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
