@@ -11,7 +11,6 @@ use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use serde_json::{Map, Value};
 use time::format_description::well_known::Iso8601;
-use time::macros::format_description;
 use time::{Date, OffsetDateTime, PrimitiveDateTime, UtcOffset};
 
 /// Serialises `value` to text. Maps keep their order.
@@ -95,14 +94,24 @@ impl Formatter for PythonFormatter {
 
 /// Formats a UTC time like the Bare Metal API. Microseconds are omitted if they are zero.
 pub fn format_iso(at: PrimitiveDateTime) -> String {
-    let text = if at.microsecond() == 0 {
-        at.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]+00:00"))
-    } else {
-        at.format(format_description!(
-            "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]+00:00"
-        ))
+    // A list of nodes has hundreds of times, and the library's general formatter is several times slower.
+    let mut text = String::with_capacity(32);
+    let mut push = |before: &str, number: u32, digits: u32| {
+        text.push_str(before);
+        for place in (0..digits).rev() {
+            text.extend(char::from_digit(number / 10_u32.pow(place) % 10, 10));
+        }
     };
-    text.unwrap_or_default()
+    let ((year, month, day), (hour, minute, second, microsecond)) =
+        (at.to_calendar_date(), at.as_hms_micro());
+    push(if year < 0 { "-" } else { "" }, year.unsigned_abs(), 4);
+    for (before, number) in [("-", month.into()), ("-", day), ("T", hour), (":", minute), (":", second)] {
+        push(before, u32::from(number), 2);
+    }
+    if microsecond != 0 {
+        push(".", microsecond, 6);
+    }
+    text + "+00:00"
 }
 
 /// Parses an ISO 8601 time or date. A time without an offset is taken as UTC, and a date alone as 00:00 on
@@ -174,5 +183,7 @@ mod tests {
     fn times() {
         assert_eq!(format_iso(datetime!(2026-11-29 23:49:18.299588)), "2026-11-29T23:49:18.299588+00:00");
         assert_eq!(format_iso(datetime!(2026-11-29 23:49:18)), "2026-11-29T23:49:18+00:00");
+        assert_eq!(format_iso(datetime!(0001-02-03 04:05:06.000007)), "0001-02-03T04:05:06.000007+00:00");
+        assert_eq!(format_iso(datetime!(9999-12-31 00:00:00.0000009)), "9999-12-31T00:00:00+00:00");
     }
 }

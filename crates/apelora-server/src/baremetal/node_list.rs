@@ -8,7 +8,7 @@ use crate::Microversion;
 use crate::args::{Args, PAGE_MAX};
 use crate::error::ApiError;
 use crate::node::fields::{self, Field};
-use crate::node::render::{self, Selection};
+use crate::node::render::{self, NodeWriter, Selection};
 use crate::node::state_rules;
 use crate::python_format;
 use crate::response::Success;
@@ -33,6 +33,9 @@ static TEXT_FILTERS: &[TextFilter] = &[
     text_filter("owner", NodeColumn::Owner, 50),
     text_filter("lessee", NodeColumn::Lessee, 65),
 ];
+
+/// The most bytes that are reserved for each node of a page before it is written.
+const NODE_SIZE_MAX: usize = 8_192;
 
 const CONDUCTOR_SINCE: Microversion = Microversion::new(49);
 const SHARD_SINCE: Microversion = Microversion::new(82);
@@ -309,13 +312,18 @@ async fn render_page(
     let query = NodeQuery { columns: selection.columns(), ..query };
     let rows = call.app.nodes(call.cx, query, project).await?;
     let render_context = call.render_context();
-    let mut out = Vec::with_capacity(64 + rows.len() * 512);
+    let writer = NodeWriter::new(selection, &render_context);
+    let mut out = Vec::with_capacity(4_096);
     out.extend_from_slice(b"{\"nodes\": [");
     for (i, row) in rows.iter().enumerate() {
+        if i == 1 {
+            // Nodes are of much the same size, so the buffer seldom has to move again.
+            out.reserve(out.len().min(NODE_SIZE_MAX) * rows.len());
+        }
         if i > 0 {
             out.extend_from_slice(b", ");
         }
-        render::write_node(&mut out, row, selection, &render_context);
+        writer.write(&mut out, row);
     }
     out.push(b']');
     // Ironic also adds a link if the last page is full.

@@ -6,7 +6,7 @@ use apelora_maintenance::json;
 use apelora_store::{Cell, NodeColumn, NodeRow};
 use serde::de::IgnoredAny;
 
-use super::fields::{self, FIELDS, Field, FieldFormat, FieldSource};
+use super::fields::{self, FIELDS, Field, FieldFormat, FieldSource, Redaction};
 use super::secret_mask;
 use crate::Microversion;
 use crate::auth::Caller;
@@ -71,61 +71,83 @@ impl Selection {
     }
 }
 
-/// Appends a node as a JSON object.
-pub(crate) fn write_node(
-    out: &mut Vec<u8>,
-    row: &NodeRow,
-    selection: &Selection,
-    render_context: &RenderContext<'_>,
-) {
-    let uuid = row.text(NodeColumn::Uuid).unwrap_or_default();
-    // In most lists no field depends on policy, so the rules need not be evaluated.
-    let visibility = selection.0.iter().any(|field| depends_on_policy(field)).then(|| {
-        FieldVisibility::new(render_context.caller, row.text(NodeColumn::Owner), row.text(NodeColumn::Lessee))
-    });
-    out.push(b'{');
-    for (i, field) in selection.0.iter().enumerate() {
-        if i > 0 {
-            out.extend_from_slice(b", ");
-        }
-        out.push(b'"');
-        out.extend_from_slice(field.name.as_bytes());
-        out.extend_from_slice(b"\": ");
-        if let (Some(redaction), Some(visibility)) = (field.redaction(), &visibility)
-            && !visibility.may_see(redaction.rule)
-        {
-            out.extend_from_slice(redaction.json.as_bytes());
-            continue;
-        }
-        match field.source {
-            FieldSource::Column(NodeColumn::Reservation) if render_context.show_own_reservation => {
-                write_text(out, render_context.host);
-            }
-            FieldSource::Column(column) => {
-                write_cell(out, row.get(column), field.format, render_context.version, visibility.as_ref());
-            }
-            FieldSource::Links => write_links(out, render_context.base, &["nodes", uuid]),
-            FieldSource::SubresourceLinks(part) => {
-                write_links(out, render_context.base, &["nodes", uuid, part]);
-            }
-            FieldSource::Conductor => write_text(out, render_context.host),
-            FieldSource::Constant(value) => out.extend_from_slice(value.as_bytes()),
-        }
+/// Renders nodes. It holds what is the same for all nodes of a response.
+pub(crate) struct NodeWriter<'a> {
+    context: &'a RenderContext<'a>,
+    fields: Vec<(&'static Field, Option<&'static Redaction>)>,
+    /// In most lists no field depends on policy, so the rules need not be evaluated.
+    depends_on_policy: bool,
+    /// The base URL, escaped for a JSON string.
+    base: Vec<u8>,
+}
+
+impl<'a> NodeWriter<'a> {
+    pub(crate) fn new(selection: &Selection, context: &'a RenderContext<'a>) -> Self {
+        let fields: Vec<_> = selection.0.iter().map(|field| (*field, field.redaction())).collect();
+        let depends_on_policy =
+            fields.iter().any(|(field, redaction)| redaction.is_some() || field.has_secrets());
+        Self { context, fields, depends_on_policy, base: escaped(context.base) }
     }
-    out.push(b'}');
+
+    /// Appends a node as a JSON object.
+    pub(crate) fn write(&self, out: &mut Vec<u8>, row: &NodeRow) {
+        let RenderContext { caller, version, host, show_own_reservation, .. } = *self.context;
+        let uuid = escaped(row.text(NodeColumn::Uuid).unwrap_or_default());
+        let visibility = self
+            .depends_on_policy
+            .then(|| FieldVisibility::new(caller, row.text(NodeColumn::Owner), row.text(NodeColumn::Lessee)));
+        out.push(b'{');
+        for (i, (field, redaction)) in self.fields.iter().enumerate() {
+            if i > 0 {
+                out.extend_from_slice(b", ");
+            }
+            out.push(b'"');
+            out.extend_from_slice(field.name.as_bytes());
+            out.extend_from_slice(b"\": ");
+            if let (Some(redaction), Some(visibility)) = (redaction, &visibility)
+                && !visibility.may_see(redaction.rule)
+            {
+                out.extend_from_slice(redaction.json.as_bytes());
+                continue;
+            }
+            match field.source {
+                FieldSource::Column(NodeColumn::Reservation) if show_own_reservation => write_text(out, host),
+                FieldSource::Column(column) => {
+                    write_cell(out, row.get(column), field.format, version, visibility.as_ref());
+                }
+                FieldSource::Links => self.write_links(out, &uuid, None),
+                FieldSource::SubresourceLinks(part) => self.write_links(out, &uuid, Some(part)),
+                FieldSource::Conductor => write_text(out, host),
+                FieldSource::Constant(value) => out.extend_from_slice(value.as_bytes()),
+            }
+        }
+        out.push(b'}');
+    }
+
+    /// Appends the `self` link (with `/v1`) and the `bookmark` link (without it) of a node, or of a part of it.
+    fn write_links(&self, out: &mut Vec<u8>, uuid: &[u8], part: Option<&str>) {
+        let write_url = |out: &mut Vec<u8>, nodes: &[u8]| {
+            out.extend_from_slice(&self.base);
+            out.extend_from_slice(nodes);
+            out.extend_from_slice(uuid);
+            if let Some(part) = part {
+                out.push(b'/');
+                out.extend_from_slice(part.as_bytes());
+            }
+        };
+        out.extend_from_slice(br#"[{"href": ""#);
+        write_url(out, b"/v1/nodes/");
+        out.extend_from_slice(br#"", "rel": "self"}, {"href": ""#);
+        write_url(out, b"/nodes/");
+        out.extend_from_slice(br#"", "rel": "bookmark"}]"#);
+    }
 }
 
 /// Returns a node as the body of a response.
 pub(crate) fn node(row: &NodeRow, selection: &Selection, render_context: &RenderContext<'_>) -> Vec<u8> {
     let mut out = Vec::with_capacity(4_096);
-    write_node(&mut out, row, selection, render_context);
+    NodeWriter::new(selection, render_context).write(&mut out, row);
     out
-}
-
-/// Whether policy rules affect how the field is shown.
-fn depends_on_policy(field: &Field) -> bool {
-    field.redaction().is_some()
-        || matches!(field.format, FieldFormat::SecretObject | FieldFormat::InstanceInfo)
 }
 
 fn write_cell(
@@ -138,18 +160,18 @@ fn write_cell(
     let may_see_secrets = |rule| visibility.is_some_and(|visibility| visibility.may_see_secrets(rule));
     match (format, cell) {
         (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, Cell::Json(text))
-            if is_object(text) =>
+            if text != "{}" && is_object(text) =>
         {
             let text = match format {
                 FieldFormat::SecretObject if !may_see_secrets(authorise::SHOW_PASSWORD) => {
-                    &secret_mask::secrets(text)
+                    secret_mask::secrets(text)
                 }
                 FieldFormat::InstanceInfo if !may_see_secrets(authorise::SHOW_INSTANCE_SECRETS) => {
-                    &secret_mask::instance_info(text)
+                    secret_mask::instance_info(text)
                 }
-                _ => text,
+                _ => text.into(),
             };
-            write_json(out, text);
+            write_json(out, &text);
         }
         (FieldFormat::Object | FieldFormat::SecretObject | FieldFormat::InstanceInfo, _) => {
             out.extend_from_slice(b"{}");
@@ -192,8 +214,11 @@ fn write_json(out: &mut Vec<u8>, text: &str) {
 
 /// Appends a JSON string.
 pub(crate) fn write_text(out: &mut Vec<u8>, text: &str) {
-    // Fast path: most strings need no escaping.
-    if text.bytes().all(|b| (b' '..=b'~').contains(&b) && b != b'"' && b != b'\\') {
+    // Fast path: most strings need no escaping. Without an early exit, many bytes are checked at once.
+    if text
+        .bytes()
+        .fold(true, |is_plain, b| is_plain & (b' '..=b'~').contains(&b) & (b != b'"') & (b != b'\\'))
+    {
         out.push(b'"');
         out.extend_from_slice(text.as_bytes());
         out.push(b'"');
@@ -207,14 +232,13 @@ fn write_bool(out: &mut Vec<u8>, value: bool) {
     out.extend_from_slice(if value { b"true" } else { b"false" });
 }
 
-/// Appends a resource's `self` link (with `/v1`) and `bookmark` link (without it).
-fn write_links(out: &mut Vec<u8>, base: &str, path: &[&str]) {
-    let path = path.join("/");
-    out.extend_from_slice(b"[{\"href\": ");
-    write_text(out, &format!("{base}/v1/{path}"));
-    out.extend_from_slice(b", \"rel\": \"self\"}, {\"href\": ");
-    write_text(out, &format!("{base}/{path}"));
-    out.extend_from_slice(b", \"rel\": \"bookmark\"}]");
+/// Returns a JSON string without its quotation marks.
+fn escaped(text: &str) -> Vec<u8> {
+    let mut out = Vec::with_capacity(text.len() + 2);
+    write_text(&mut out, text);
+    out.pop();
+    out.remove(0);
+    out
 }
 
 #[cfg(test)]

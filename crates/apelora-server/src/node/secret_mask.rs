@@ -4,8 +4,9 @@
 //! recognized by the same keywords as in Ironic. Unlike Ironic, Apelora also masks secrets inside JSON
 //! arrays.
 
-use apelora_maintenance::json;
-use serde_json::{Map, Value};
+use std::borrow::Cow;
+
+use serde::de::IgnoredAny;
 
 /// The placeholder shown instead of a secret.
 pub(super) const MASK: &str = "******";
@@ -35,57 +36,147 @@ const SECRET_KEYWORDS: [&str; 17] = [
 const INSTANCE_SECRETS: [&str; 2] = ["configdrive", "image_url"];
 
 /// Masks the password-like fields of a JSON object.
-pub(crate) fn secrets(text: &str) -> String {
-    apply_mask(text, &SECRET_KEYWORDS, mask_object)
+pub(crate) fn secrets(text: &str) -> Cow<'_, str> {
+    mask(text, |_, name| has_keyword(name))
 }
 
 /// Masks the secret fields of an `instance_info`.
-pub(crate) fn instance_info(text: &str) -> String {
-    apply_mask(text, &INSTANCE_SECRETS, |object| {
-        for name in INSTANCE_SECRETS {
-            if let Some(value) = object.get_mut(name) {
-                *value = Value::from(MASK);
-            }
-        }
+pub(crate) fn instance_info(text: &str) -> Cow<'_, str> {
+    mask(text, |depth, name| depth == 1 && INSTANCE_SECRETS.contains(&name))
+}
+
+fn has_keyword(name: &str) -> bool {
+    let is_lowercase = name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase());
+    let name = if is_lowercase { Cow::Borrowed(name) } else { Cow::Owned(name.to_lowercase()) };
+    name.bytes().enumerate().any(|(at, first)| {
+        KEYWORD_STARTS[usize::from(first)]
+            && SECRET_KEYWORDS
+                .iter()
+                .map(|keyword| keyword.as_bytes())
+                .any(|keyword| keyword[0] == first && name.as_bytes()[at..].starts_with(keyword))
     })
 }
 
-/// Parses `text` as a JSON object and applies `mask` to it.
+/// For each byte, whether a keyword starts with it.
+const KEYWORD_STARTS: [bool; 256] = {
+    let (mut starts, mut index) = ([false; 256], 0);
+    while index < SECRET_KEYWORDS.len() {
+        starts[SECRET_KEYWORDS[index].as_bytes()[0] as usize] = true;
+        index += 1;
+    }
+    starts
+};
+
+/// Replaces the values of some fields in valid JSON text, and copies the rest.
 ///
-/// As a fast path, text that contains none of `keywords` and no escape sequence is returned unchanged.
-fn apply_mask(text: &str, keywords: &[&str], mask: impl FnOnce(&mut Map<String, Value>)) -> String {
-    let lower = text.to_ascii_lowercase();
-    // JSON escape sequences could hide a keyword, so a text with a backslash is always parsed.
-    if !lower.contains('\\') && !keywords.iter().any(|keyword| lower.contains(keyword)) {
-        return text.to_owned();
-    }
-    let Ok(mut object) = serde_json::from_str(text) else { return "{}".to_owned() };
-    mask(&mut object);
-    json::to_string(&object).unwrap_or_else(|_| "{}".to_owned())
+/// `is_secret` gets the depth of a field, which is 1 in the outermost object, and its name. If a name or a secret
+/// cannot be read, the result is an empty object.
+fn mask(text: &str, is_secret: impl Fn(usize, &str) -> bool) -> Cow<'_, str> {
+    try_mask(text, is_secret).unwrap_or(Cow::Borrowed("{}"))
 }
 
-fn mask_object(object: &mut Map<String, Value>) {
-    for (name, value) in object.iter_mut() {
-        let name = name.to_lowercase();
-        if SECRET_KEYWORDS.iter().any(|keyword| name.contains(keyword)) {
-            *value = Value::from(MASK);
-        } else {
-            mask_nested(value);
+fn try_mask(text: &str, is_secret: impl Fn(usize, &str) -> bool) -> Option<Cow<'_, str>> {
+    let (mut masked, mut copied) = (String::new(), 0);
+    let (mut at, mut depth, mut last_string) = (0, 0_usize, "");
+    while let Some(byte) = text.as_bytes().get(at) {
+        match byte {
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth = depth.checked_sub(1)?,
+            b'"' => {
+                last_string = first_value(&text[at..])?;
+                at += last_string.len() - 1;
+            }
+            // Outside strings, a colon follows only the name of a field.
+            b':' if is_secret(depth, &unquoted(last_string)?) => {
+                masked.extend([&text[copied..=at], " \"", MASK, "\""]);
+                at += first_value(&text[at + 1..])?.len();
+                copied = at + 1;
+            }
+            _ => {}
         }
+        at += 1;
     }
+    Some(if copied == 0 { Cow::Borrowed(text) } else { Cow::Owned(masked + &text[copied..]) })
 }
 
-fn mask_nested(value: &mut Value) {
-    match value {
-        Value::Object(object) => mask_object(object),
-        Value::Array(items) => items.iter_mut().for_each(mask_nested),
-        _ => {}
+/// Returns `text` up to the end of its first JSON value.
+fn first_value(text: &str) -> Option<&str> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    text.get(..values.byte_offset())
+}
+
+/// Returns the content of a JSON string. Escape sequences could hide a keyword.
+fn unquoted(string: &str) -> Option<Cow<'_, str>> {
+    if string.contains('\\') {
+        return serde_json::from_str(string).ok().map(Cow::Owned);
     }
+    Some(Cow::Borrowed(string.strip_prefix('"')?.strip_suffix('"')?))
 }
 
 #[cfg(test)]
 mod tests {
+    use apelora_maintenance::json;
+    use proptest::prelude::*;
+    use serde_json::Value;
+
     use super::*;
+
+    fn objects() -> impl Strategy<Value = Value> {
+        let text = r#"(a|é|\u{212a}|"|\\|:|,|\{|\]| |to|K|k|en|Password|secre|t|image_url|configdrive){0,3}"#;
+        let object = move |values| {
+            prop::collection::vec((text, values), 0..5)
+                .prop_map(|fields| Value::Object(fields.into_iter().collect()))
+        };
+        let leaf = prop_oneof![
+            Just(Value::Null),
+            any::<bool>().prop_map(Value::from),
+            any::<i32>().prop_map(Value::from),
+            text.prop_map(Value::from),
+        ];
+        let values = leaf.prop_recursive(3, 24, 4, move |inner| {
+            prop_oneof![prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from), object(inner)]
+        });
+        object(values.boxed())
+    }
+
+    fn mask_tree(value: &mut Value) {
+        match value {
+            Value::Object(object) => {
+                for (name, value) in object {
+                    if SECRET_KEYWORDS.iter().any(|keyword| name.to_lowercase().contains(keyword)) {
+                        *value = MASK.into();
+                    }
+                    mask_tree(value);
+                }
+            }
+            Value::Array(items) => items.iter_mut().for_each(mask_tree),
+            _ => {}
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+        #[test]
+        fn masking_the_text_gives_the_same_as_masking_the_parsed_value(object in objects()) {
+            let (mut without_secrets, mut instance) = (object.clone(), object.clone());
+            mask_tree(&mut without_secrets);
+            for name in INSTANCE_SECRETS {
+                if let Some(value) = instance.get_mut(name) {
+                    *value = MASK.into();
+                }
+            }
+            let stored = json::to_string(&object).unwrap();
+            prop_assert_eq!(secrets(&stored), json::to_string(&without_secrets).unwrap());
+            prop_assert_eq!(instance_info(&stored), json::to_string(&instance).unwrap());
+            // Another program may store it with other white space and without escapes.
+            for text in [format!("{object}"), format!("{object:#}")] {
+                prop_assert_eq!(&serde_json::from_str::<Value>(&secrets(&text)).unwrap(), &without_secrets);
+                prop_assert_eq!(&serde_json::from_str::<Value>(&instance_info(&text)).unwrap(), &instance);
+            }
+        }
+    }
 
     #[test]
     fn recorded_secrets() {
@@ -106,6 +197,8 @@ mod tests {
             r#"{"redfish_Password": "s3cr3t"}"#,
             r#"{"pass\u0077ord": "s3cr3t"}"#,
             r#"{"a": {"b": [{"token": "s3cr3t"}]}}"#,
+            r#"{"token" : "s3cr3t", "token":"s3cr3t"}"#,
+            r#"{"token\ud800": "s3cr3t"}"#,
             r#"{"agent_secret_token": {"x": "s3cr3t"}}"#,
         ] {
             assert!(!secrets(text).contains("s3cr3t"), "{text}");
