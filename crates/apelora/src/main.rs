@@ -30,6 +30,10 @@ mod table;
 
 use std::process::ExitCode;
 
+/// A page of nodes is thousands of small strings, on which the C library's allocator spends a sixth of a request.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let cli = cli::try_parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match commands::run(cli, system::environment()) {
