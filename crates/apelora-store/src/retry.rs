@@ -287,10 +287,10 @@ async fn attempt<W: RetryableWrite>(
     // after an unanswered commit, because it has to find out that commit's result.
     let is_limited = W::UNDER_LEASE || (deadline::current().is_some() && unanswered.is_none());
     let prepared = prepare(pools, limits, commit, write, unanswered);
+    let too_long = || DbError::new(ErrorClass::Timeout, "the transaction took too long");
     let prepared = if is_limited {
         // A cancelled transaction closes its connection, and nothing is stored.
-        let timeout_error = |_| DbError::new(ErrorClass::Timeout, "the transaction took too long");
-        timeout_at(deadline, prepared).await.map_err(timeout_error)??
+        timeout_at(deadline, prepared).await.map_err(|_| too_long())??
     } else {
         prepared.await?
     };
@@ -298,6 +298,10 @@ async fn attempt<W: RetryableWrite>(
         Prepared::Open(tx, output) => (tx, output),
         Prepared::Committed(output) => return Ok(output),
     };
+    // On SQLite, a transaction may get here without a pause in which the timeout could have ended it.
+    if is_limited && Instant::now() >= deadline {
+        return Err(too_long().into());
+    }
     match tx.commit().await {
         Ok(()) => Ok(output),
         Err(error) if error.proves_rollback() => Err(error.into()),

@@ -202,13 +202,13 @@ fn is_object(text: &str) -> bool {
     text.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-/// Appends JSON text. Characters outside ASCII are escaped, as in all responses.
+/// Appends a JSON object. Characters outside ASCII are escaped, as in all responses.
 fn write_json(out: &mut Vec<u8>, text: &str) {
     if text.is_ascii() {
         out.extend_from_slice(text.as_bytes());
         return;
     }
-    let value = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
+    let value = serde_json::from_str::<serde_json::Map<_, _>>(text).unwrap_or_default();
     let _ = json::write(out, &value);
 }
 
@@ -298,6 +298,7 @@ mod tests {
         for (stored, rendered) in [
             (r#"{"a": 1.50, "b": 12345678901234567890123}"#, r#"{"a": 1.50, "b": 12345678901234567890123}"#),
             ("{\"\u{e9}\": 1}", r#"{"\u00e9": 1}"#),
+            ("{\"\u{e9}\": \"\\ud800\"}", "{}"),
             ("[1]", "{}"),
             ("{bad", "{}"),
             ("", "{}"),

@@ -26,7 +26,8 @@ pub(super) enum DriverConn {
 pub(crate) enum Commit {
     Own,
     /// On SQLite, the transactions that wait for the writer at the same time are committed as one, so that they wait
-    /// for the disk only once. If one of them fails after it has written, the others fail with a conflict.
+    /// for the disk only once. If one of them fails after it has written, or is cancelled, the others fail with a
+    /// conflict.
     Shared,
 }
 
@@ -252,7 +253,7 @@ impl Conn {
     /// Fails if the transaction has seen the changes of others, with which it would have shared its commit, and these
     /// were not stored. The decision is then void.
     pub(crate) async fn decline(self) -> Result<(), DbError> {
-        let has_joined = matches!(&self.driver_conn, DriverConn::Sqlite(conn) if conn.has_joined());
+        let has_joined = self.has_joined();
         if has_joined && !self.has_written {
             return self.commit().await;
         }
@@ -262,9 +263,14 @@ impl Conn {
 
     /// Rolls back. If that fails, the connection is closed, which has the same effect.
     pub(crate) async fn rollback(mut self) {
-        if self.control(Control::Rollback).await.is_ok() {
+        let has_only_changes_of_others = self.has_joined() && !self.has_written;
+        if has_only_changes_of_others || self.control(Control::Rollback).await.is_ok() {
             self.make_idle().await;
         }
+    }
+
+    fn has_joined(&self) -> bool {
+        matches!(&self.driver_conn, DriverConn::Sqlite(conn) if conn.has_joined())
     }
 
     /// Lets the connection return to its pool after a transaction. If that fails, it is closed instead.

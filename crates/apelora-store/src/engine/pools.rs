@@ -75,15 +75,7 @@ impl Pools {
 
     /// Takes a connection for reads.
     pub(crate) fn reader(&self, timeout: Option<Duration>) -> BoxFuture<'_, Result<Conn, DbError>> {
-        match &self.drivers {
-            // Apart, because the future for a database server has several kilobytes, which are copied.
-            Drivers::Sqlite(database) => Box::pin(async move {
-                Ok(self.conn(DriverConn::Sqlite(acquire_before_deadline(database.reader()).await?), timeout))
-            }),
-            Drivers::Postgres(_) | Drivers::MariaDb(_) => {
-                Box::pin(acquire_before_deadline(self.acquire_reader(timeout)))
-            }
-        }
+        Box::pin(acquire_before_deadline(self.acquire_reader(timeout)))
     }
 
     async fn acquire_reader(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
@@ -124,8 +116,9 @@ impl Pools {
     async fn acquire_untested(&self, timeout: Option<Duration>) -> Result<Conn, DbError> {
         let driver_conn = match &self.drivers {
             Drivers::Sqlite(database) => DriverConn::Sqlite(database.reader().await?),
-            Drivers::Postgres(pool) => DriverConn::Postgres(pool.acquire().await?),
-            Drivers::MariaDb(pool) => DriverConn::MariaDb(pool.acquire().await?),
+            // These futures have several kilobytes, which every future around them would copy.
+            Drivers::Postgres(pool) => DriverConn::Postgres(Box::pin(pool.acquire()).await?),
+            Drivers::MariaDb(pool) => DriverConn::MariaDb(Box::pin(pool.acquire()).await?),
         };
         Ok(self.conn(driver_conn, timeout))
     }

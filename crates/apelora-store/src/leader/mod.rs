@@ -165,7 +165,8 @@ impl LeaderHandle {
             let started_at = self.clock.boot();
             let timeout = Instant::now() + limits.lease_statement;
             let tx = match timeout_at(timeout, self.prepare_renewal()).await {
-                Ok(Ok(Some(tx))) => tx,
+                // On SQLite, it may have run past the timeout without a pause.
+                Ok(Ok(Some(tx))) if Instant::now() < timeout => tx,
                 Ok(Ok(None)) => {
                     self.depose();
                     return Err(CommitError::Deposed);
@@ -174,7 +175,7 @@ impl LeaderHandle {
                     tracing::warn!(%error, epoch = self.epoch().0, "the lease was not renewed");
                     return Err(CommitError::Unavailable);
                 }
-                Err(_) => {
+                Ok(Ok(Some(_))) | Err(_) => {
                     tracing::warn!(
                         epoch = self.epoch().0,
                         "the lease was not renewed: the database timed out"

@@ -91,6 +91,21 @@ async fn a_change_that_fails_halfway_takes_no_concurrent_change_with_it() {
     .await;
 }
 
+#[tokio::test]
+async fn a_change_with_no_time_left_for_its_commit_is_not_stored() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let uuid = make_node(&store, "n1").await;
+        // The last second of a request is reserved for the commit.
+        let (deadline, work) = (tokio::time::Instant::now() + std::time::Duration::from_secs(1), set("work"));
+        let result =
+            apelora_store::with_deadline(deadline, operate(&store, &uuid, &work, &system(), &stamp())).await;
+        assert!(matches!(result, Err(ChangeError::Unavailable(_))), "{result:?}");
+        assert_eq!(lab.number("SELECT COUNT(*) FROM node_maintenance").await, 0);
+    })
+    .await;
+}
+
 /// A random number generator with a fixed sequence.
 struct SeededRng(u64);
 

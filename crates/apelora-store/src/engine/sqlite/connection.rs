@@ -10,6 +10,9 @@ use crate::engine::connection::Control;
 use crate::engine::{Commit, DbError, ErrorClass, Sql};
 use crate::{Cell, CellKind};
 
+/// The most transactions that share a commit. Other processes get the file's lock only between commits.
+const SHARERS_MAX: usize = 16;
+
 /// A connection that returns to its pool when it is dropped.
 pub(in crate::engine) struct SqliteConn {
     /// `None` while a blocking thread has the connection, and after it was closed or given back. If the caller stops
@@ -30,14 +33,18 @@ impl SqliteConn {
 
     /// Whether the open transaction has changes of others, who wait for a shared commit.
     pub(in crate::engine) fn has_joined(&self) -> bool {
-        self.loan.as_ref().is_some_and(|loan| !loan.session.waiting.is_empty())
+        self.waiting() > 0 && self.loan.as_ref().is_some_and(|loan| loan.session.in_transaction())
+    }
+
+    fn waiting(&self) -> usize {
+        self.loan.as_ref().map_or(0, |loan| loan.session.waiting.len())
     }
 
     /// Commits the changes of others, unless the caller will share their commit. `None` if that failed.
     pub(in crate::engine) async fn prepare_for(mut self, commit: Commit) -> Option<Self> {
         self.commit = commit;
-        let is_ready = commit == Commit::Shared
-            || !self.has_joined()
+        let is_ready = (commit == Commit::Shared && self.waiting() < SHARERS_MAX)
+            || self.waiting() == 0
             || self.on_blocking_thread(|session| Ok(session.commit_for_waiting())).await.unwrap_or(false);
         if !is_ready {
             self.close_on_drop();
@@ -94,11 +101,9 @@ impl SqliteConn {
         let mut loan = self.loan.take().ok_or_else(closed)?;
         let (sender, committed) = oneshot::channel();
         loan.session.waiting.push(sender);
-        let first_in = (loan.session.waiting.len() == 1).then(|| Arc::clone(&loan.pool));
+        let pool = Arc::clone(&loan.pool);
         loan.give_back();
-        if let Some(pool) = first_in {
-            pool.commit_soon();
-        }
+        pool.commit_soon();
         committed.await.unwrap_or_else(|_| Err(Self::rolled_back()))
     }
 

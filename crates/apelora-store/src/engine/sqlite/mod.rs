@@ -1,8 +1,8 @@
 //! The driver for SQLite.
 //!
 //! SQLite is a library, and most statements take less time than handing them to another thread. So they run on the
-//! caller's thread. Whatever waits for a lock, waits for a commit to reach the disk or computes for long runs on one of
-//! tokio's blocking threads.
+//! caller's thread. A wait for a lock, a commit and a long query run on one of tokio's blocking threads. A write
+//! inside a transaction is never interrupted, so it moves there only after it has been slow once.
 
 mod connection;
 mod pool;

@@ -1,6 +1,7 @@
 //! Lends a limited number of connections, in the order of the requests.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ pub(super) struct Pool {
     acquire_timeout: Duration,
     permits: Arc<Semaphore>,
     idle: Mutex<Vec<Session>>,
+    /// Whether a thread of [`Self::commit_soon`] waits for the connection.
+    has_committer: AtomicBool,
 }
 
 /// A connection that is in use. Dropping it closes the connection; [`Self::give_back`] keeps it open.
@@ -39,7 +42,15 @@ impl Loan {
 impl Pool {
     pub(super) fn new(path: PathBuf, access: Access, size: u32, acquire_timeout: Duration) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(size as usize));
-        Arc::new(Self { path, access, size, acquire_timeout, permits, idle: Mutex::default() })
+        Arc::new(Self {
+            path,
+            access,
+            size,
+            acquire_timeout,
+            permits,
+            idle: Mutex::default(),
+            has_committer: AtomicBool::new(false),
+        })
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Session>> {
@@ -48,28 +59,27 @@ impl Pool {
 
     pub(super) async fn acquire(self: &Arc<Self>) -> Result<Loan, DbError> {
         let unavailable = |text| DbError::new(ErrorClass::Unavailable, text);
-        let loan = async {
-            let permit = Arc::clone(&self.permits).acquire_owned().await;
-            let permit = permit.map_err(|_| unavailable("the database was closed"))?;
-            let (pool, idle) = (Arc::clone(self), self.idle().pop());
-            match idle {
-                Some(session) => Ok(Loan { session, pool, _permit: permit }),
-                None => {
-                    on_blocking_thread(move || {
-                        Ok(Loan { session: Session::open(&pool.path, pool.access)?, pool, _permit: permit })
-                    })
-                    .await?
-                }
-            }
-        };
-        let loan = tokio::time::timeout(self.acquire_timeout, loan).await;
-        loan.unwrap_or_else(|_| Err(unavailable("no connection was free in time")))
+        let permit =
+            tokio::time::timeout(self.acquire_timeout, Arc::clone(&self.permits).acquire_owned()).await;
+        let permit = permit.map_err(|_| unavailable("no connection was free in time"))?;
+        let permit = permit.map_err(|_| unavailable("the database was closed"))?;
+        let (pool, idle) = (Arc::clone(self), self.idle().pop());
+        if let Some(session) = idle {
+            return Ok(Loan { session, pool, _permit: permit });
+        }
+        let open =
+            move || Ok(Loan { session: Session::open(&pool.path, pool.access)?, pool, _permit: permit });
+        on_blocking_thread(open).await?
     }
 
     /// Queues for the connection, and then commits for those who wait. All who queued earlier can still join them.
     pub(super) fn commit_soon(self: Arc<Self>) {
+        if self.has_committer.swap(true, Ordering::SeqCst) {
+            return;
+        }
         spawn_blocking(move || {
             let Ok(_permit) = Handle::current().block_on(self.permits.acquire()) else { return };
+            self.has_committer.store(false, Ordering::SeqCst);
             let Some(mut session) = self.idle().pop() else { return };
             if session.commit_for_waiting() {
                 self.idle().push(session);

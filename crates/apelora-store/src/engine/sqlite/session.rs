@@ -108,7 +108,7 @@ impl Session {
         result
     }
 
-    /// Runs a statement unless it would wait or take long. After `None`, it has changed nothing.
+    /// Runs a statement unless it would wait, was slow before, or is a query that takes long. After `None`, it has changed nothing.
     pub(super) fn quickly<A: Action>(&mut self, sql: &Sql, action: &A) -> Option<Result<A::Output, DbError>> {
         if self.slow.contains(&sql.text) {
             return None;
@@ -167,7 +167,7 @@ impl Session {
         result.is_ok()
     }
 
-    fn in_transaction(&self) -> bool {
+    pub(super) fn in_transaction(&self) -> bool {
         !self.conn.is_autocommit()
     }
 
@@ -184,6 +184,10 @@ impl Session {
 /// A busy server frees the file only for moments. SQLite's own pauses grow to 100 ms, so a worker could miss them all
 /// and lose its leader lease.
 fn wait_for_lock(attempts: i32) -> bool {
+    thread_local!(static SINCE: std::cell::Cell<Instant> = Instant::now().into());
+    if attempts == 0 {
+        SINCE.set(Instant::now());
+    }
     std::thread::sleep(Duration::from_millis(1));
-    u64::try_from(attempts).is_ok_and(|attempts| attempts < LOCK_WAIT_SECS * 1_000)
+    SINCE.get().elapsed() < Duration::from_secs(LOCK_WAIT_SECS)
 }

@@ -115,6 +115,41 @@ async fn those_who_share_a_commit_with_a_broken_off_transaction_are_told_to_repe
 }
 
 #[tokio::test]
+async fn a_transaction_that_fails_before_it_writes_leaves_the_others_alone() {
+    let (_dir, pools) = database().await;
+    let (first, mut second) = two_writers(&pools, 1, Commit::Shared).await;
+    let error = second.fetch(Sql::plain("SELECT 'soon'"), &[CellKind::Time]).await.unwrap_err();
+    second.abandon(&error).await;
+    first.await.unwrap();
+    assert_eq!(stored(&pools).await, [1]);
+}
+
+#[tokio::test]
+async fn a_long_queue_of_writers_is_committed_in_parts() {
+    let (_dir, pools) = database().await;
+    let blocker = pools.writer(None).await.unwrap();
+    let mut queue = Vec::new();
+    for _ in 0..20 {
+        let mut writer = pools.writer_for(Commit::Shared, None);
+        assert!(is_pending(writer.as_mut()).await);
+        queue.push(writer);
+    }
+    drop(blocker);
+    let mut commits = Vec::new();
+    for (a, writer) in (0..).zip(queue) {
+        let mut conn = writer.await.unwrap();
+        assert_eq!(stored(&pools).await.len(), if a < 16 { 0 } else { 16 });
+        conn.begin().await.unwrap();
+        insert(&mut conn, a).await.unwrap();
+        commits.push(tokio::spawn(conn.commit()));
+    }
+    for commit in commits {
+        commit.await.unwrap().unwrap();
+    }
+    assert_eq!(stored(&pools).await.len(), 20);
+}
+
+#[tokio::test]
 async fn a_refusal_holds_only_if_the_changes_that_it_saw_are_stored() {
     for (a, wanted) in [(1, vec![1]), (-1, vec![])] {
         let (_dir, pools) = database().await;

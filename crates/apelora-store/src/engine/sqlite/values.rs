@@ -123,7 +123,7 @@ fn decode(value: &ValueRef<'_>, kind: CellKind, cell: &mut Cell) -> Result<(), D
     Ok(())
 }
 
-/// Converts like SQLite's `CAST(value AS INTEGER)`: of a text, only the leading number counts.
+/// Of a text, only the leading number counts, as in SQLite itself.
 fn integer(value: &ValueRef<'_>) -> i64 {
     match *value {
         ValueRef::Null => 0,
