@@ -15,7 +15,7 @@ use crate::text::{count, join, matches_search, node_url, query_string, user_text
 
 /// Maximum number of nodes per page.
 const PAGE_SIZE: usize = 100;
-/// The number of nodes fetched per API request during a search.
+/// The number of nodes fetched per API request, if the first did not fill the page of a search.
 const SEARCH_BATCH_SIZE: usize = 1_000;
 /// The fields that the page shows or searches.
 const FIELDS: &str = "uuid,name,owner,lessee,provision_state,power_state,resource_class,description,maintenance,maintenance_reason";
@@ -59,7 +59,7 @@ impl NodesQuery {
 
     /// Returns the API URL that lists the nodes after `marker`, sorted by name.
     pub fn api_url(&self, marker: &str) -> String {
-        let limit = if self.text.is_empty() { PAGE_SIZE + 1 } else { SEARCH_BATCH_SIZE }.to_string();
+        let limit = if marker == self.marker { PAGE_SIZE + 1 } else { SEARCH_BATCH_SIZE }.to_string();
         let pairs = [
             ("fields", FIELDS),
             ("sort_key", "name"),

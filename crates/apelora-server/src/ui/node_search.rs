@@ -2,14 +2,17 @@
 //!
 //! The database narrows the list down, and [`NodesQuery::matches`] decides.
 
-use apelora_pages::{Node, NodesQuery};
-use apelora_store::{NodeColumn, NodeFilter};
+use apelora_pages::{Node, NodeList, NodesQuery};
+use apelora_store::{Cell, NodeColumn, NodeFilter};
 
 use super::pages::PageRequest;
 use crate::error::ApiError;
 
 /// Maximum length of the search text in characters.
 const TEXT_MAX: usize = 1_000;
+
+/// Lists nodes in the order in which the database stores them, with as many as still count as few.
+const UNSORTED_URL: &str = "/v1/nodes?fields=uuid&include_children=true&limit=300";
 
 /// The columns of the fields that [`NodesQuery::matches`] looks at.
 const COLUMNS: [NodeColumn; 8] = [
@@ -32,7 +35,7 @@ pub(super) async fn find(page: &PageRequest, query: &NodesQuery) -> Result<Vec<N
     if query.text.contains('\0') {
         return Ok(Vec::new());
     }
-    let filters = candidates(&query.text);
+    let filters = narrowed(page, candidates(&query.text)).await?;
     let (mut found, mut marker) = (Vec::new(), query.marker.clone());
     loop {
         let part = page.get_nodes(&query.api_url(&marker), &filters).await?;
@@ -42,6 +45,19 @@ pub(super) async fn find(page: &PageRequest, query: &NodesQuery) -> Result<Vec<N
             return Ok(found);
         }
     }
+}
+
+/// Replaces the conditions by a list of their nodes, if these are few.
+///
+/// A sorted search reads the table in the order of the names until the page is full. For a rare text that is the whole
+/// table, which the database reads several times faster in its own order.
+async fn narrowed(page: &PageRequest, filters: Vec<NodeFilter>) -> Result<Vec<NodeFilter>, ApiError> {
+    if filters.is_empty() {
+        return Ok(filters);
+    }
+    let NodeList { nodes, next } = page.get_nodes(UNSORTED_URL, &filters).await?;
+    let uuids = nodes.into_iter().map(|node| Cell::Text(node.uuid));
+    Ok(if next.is_some() { filters } else { vec![NodeFilter::OneOf(NodeColumn::Uuid, uuids.collect())] })
 }
 
 /// Returns conditions that hold for every node that contains `text`, in whatever letter case.
