@@ -5,7 +5,7 @@ use sea_query::{Cond, Expr, ExprTrait, Order, Query};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use crate::engine::{Conn, DbError, ErrorClass};
+use crate::engine::{Conn, DbError, ErrorClass, Sql};
 use crate::node_write::apply_plan;
 use crate::repair::RepairCounts;
 use crate::retry::{Abort, RetryableWrite};
@@ -102,8 +102,21 @@ fn has_entry() -> Expr {
 }
 
 /// Counts the nodes that have an entry although their maintenance flag is cleared.
+///
+/// It compares two indexes, so the time depends on the number of entries and not on that of nodes.
+const HOLDS_WITHOUT_FLAG: &str = "SELECT count(*) FROM (\
+       SELECT node_id FROM node_maintenance EXCEPT SELECT id FROM nodes WHERE maintenance = TRUE\
+     ) e WHERE (SELECT coalesce(maintenance, FALSE) FROM nodes WHERE id = e.node_id) = FALSE";
+
+/// Runs [`HOLDS_WITHOUT_FLAG`].
 pub(crate) async fn holds_without_flag(conn: &mut Conn) -> Result<u64, DbError> {
-    count(conn, Cond::all().add(flag_is_cleared()).add(has_entry())).await
+    let mut rows = conn.fetch_rows("nodes", Sql::plain(HOLDS_WITHOUT_FLAG), &[CellKind::Int]).await?;
+    rows.next().map_or(Ok(0), |mut row| row.count())
+}
+
+/// Returns the query plan of [`holds_without_flag`].
+pub(crate) async fn explain_holds_without_flag(conn: &mut Conn) -> Result<String, DbError> {
+    crate::table::explain(conn, Sql::plain(HOLDS_WITHOUT_FLAG)).await
 }
 
 fn flag_is_cleared() -> Cond {

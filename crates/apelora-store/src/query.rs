@@ -136,9 +136,15 @@ pub struct EntryQuery {
     pub below_system: bool,
     /// Planned windows, the earliest start first, instead of active entries.
     pub planned: bool,
+    /// Only entries of this type.
+    pub entry_type: Option<String>,
+    /// Only entries with this reference.
+    pub reference: Option<String>,
+    /// Only entries that this user asserted.
+    pub author: Option<String>,
     /// The uuid of the last entry on the previous page.
     pub marker: Option<String>,
-    /// Maximum number of entries.
+    /// Maximum number of entries to accept.
     pub limit: u32,
 }
 

@@ -19,7 +19,7 @@ use crate::optional_columns::AbsentColumns;
 use crate::repair::{self, RepairCounts};
 use crate::retry::{RetryCounters, RetryLimits, RetryableWrite, WriteError, transact};
 use crate::schema::{self, AdoptedTables};
-use crate::table::{audit, change_feed, fleet_entries, history, node, window};
+use crate::table::{audit, audit_by_time, change_feed, fleet_entries, history, node, window};
 use crate::{
     AuditQuery, AuditRecord, BackfillProgress, BackfillReport, Cell, CellKind, ChangeError, ChangedNode,
     ConnectError, Contradictions, Engine, EntryCount, EntryQuery, EntryWithNode, HistoryQuery, HistoryRecord,
@@ -318,7 +318,8 @@ impl Store {
         })
     }
 
-    /// Reads a page of the active entries of all nodes, each with its node.
+    /// Offers the entries of all nodes to `accept`, each with its node, until it has accepted `query.limit` of them.
+    /// They come from one database snapshot.
     ///
     /// # Errors
     /// Returns [`StoreError::UnknownMarker`] if `query.marker` matches no row. Also fails on a database
@@ -326,10 +327,13 @@ impl Store {
     pub fn entries_of_all_nodes<'a>(
         &'a self,
         query: &'a EntryQuery,
-    ) -> BoxFuture<'a, Result<Vec<EntryWithNode>, StoreError>> {
+        accept: &'a mut (dyn FnMut(EntryWithNode) -> bool + Send),
+    ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
-            let page = fleet_entries::list(&mut self.reader().await?, query).await?;
-            page.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+            let mut conn = self.snapshot().await?;
+            let done = fleet_entries::offer(&mut conn, query, accept).await?;
+            conn.rollback().await;
+            done.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
         })
     }
 
@@ -382,6 +386,15 @@ impl Store {
     #[doc(hidden)]
     pub fn explain_audit<'a>(&'a self, query: &'a AuditQuery) -> BoxFuture<'a, Result<String, StoreError>> {
         Box::pin(async move { Ok(audit::explain(&mut self.reader().await?, query).await?) })
+    }
+
+    /// Returns the query plan of the search for the sequence numbers in a range of time.
+    #[doc(hidden)]
+    pub fn explain_audit_range<'a>(
+        &'a self,
+        query: &'a AuditQuery,
+    ) -> BoxFuture<'a, Result<String, StoreError>> {
+        Box::pin(async move { Ok(audit_by_time::explain_bounds(&mut self.reader().await?, query).await?) })
     }
 
     /// Records at server startup whether the API is pinned to an older microversion.
@@ -482,6 +495,12 @@ impl Store {
     /// Counts the nodes that have an entry although their maintenance flag is cleared.
     pub fn count_holds_without_flag(&self) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move { Ok(backfill::holds_without_flag(&mut self.reader().await?).await?) })
+    }
+
+    /// Returns the query plan of [`Self::count_holds_without_flag`].
+    #[doc(hidden)]
+    pub fn explain_holds_without_flag(&self) -> BoxFuture<'_, Result<String, StoreError>> {
+        Box::pin(async move { Ok(backfill::explain_holds_without_flag(&mut self.reader().await?).await?) })
     }
 
     /// Writes an audit row about refused requests of a user listed in `machine_accounts`.

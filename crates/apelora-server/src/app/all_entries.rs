@@ -1,6 +1,8 @@
 //! Lists the maintenance entries of all nodes, for example to find entries left behind by a former owner.
 
-use apelora_maintenance::NodeFacts;
+use std::collections::HashSet;
+
+use apelora_maintenance::{Entry, NodeFacts};
 use apelora_store::{EntryNode, EntryQuery, EntryWithNode, StoreError};
 use time::PrimitiveDateTime;
 
@@ -10,9 +12,6 @@ use crate::auth::Caller;
 use crate::authorise::{self, RequiredRules, VisibleNodes};
 use crate::error::ApiError;
 use crate::machine_accounts;
-
-/// How many more entries to fetch at a time when filtering leaves too few for a page.
-const REFILL_LIMIT: u32 = 1_000;
 
 /// Which entries a list contains. An entry must meet every condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,18 +27,19 @@ pub(crate) struct EntrySelection {
     pub(crate) text: Option<String>,
     pub(crate) before: Option<PrimitiveDateTime>,
     pub(crate) since: Option<PrimitiveDateTime>,
+    /// The UUIDs of the nodes.
+    pub(crate) nodes: Option<HashSet<String>>,
 }
 
 impl EntrySelection {
-    /// It looks only at the redacted entry, so that nobody can guess hidden text by filtering for it.
-    fn contains(&self, visible: &VisibleEntry) -> bool {
-        let entry = &visible.redacted.entry;
+    /// Checks every condition but `stale`, which a redacted entry cannot tell.
+    fn contains(&self, node: &EntryNode, entry: &Entry, now: PrimitiveDateTime) -> bool {
         let is =
             |wanted: &Option<String>, value: &str| wanted.as_deref().is_none_or(|wanted| wanted == value);
-        let texts = [entry.reason.as_deref(), Some(entry.reference.as_str()), visible.node.name.as_deref()];
+        let texts = [entry.reason.as_deref(), Some(entry.reference.as_str()), node.name.as_deref()];
         let has_text = |part: &str| texts.iter().flatten().any(|text| text.to_lowercase().contains(part));
-        (visible.stale || !self.stale)
-            && (visible.redacted.overdue || !self.overdue)
+        self.nodes.as_ref().is_none_or(|nodes| nodes.contains(&node.uuid))
+            && (!self.overdue || entry.is_overdue(now))
             && is(&self.entry_type, &entry.entry_type)
             && is(&self.reference, &entry.reference)
             && is(&self.author, &entry.asserted_by)
@@ -84,36 +84,35 @@ impl App {
             VisibleNodes::All => None,
             VisibleNodes::Project(project) => Some(project),
         };
-        let mut query =
-            EntryQuery { project, below_system: selection.stale, planned: selection.planned, marker, limit };
+        let query = EntryQuery {
+            project,
+            below_system: selection.stale,
+            planned: selection.planned,
+            entry_type: selection.entry_type.clone(),
+            reference: selection.reference.clone(),
+            author: selection.author.clone(),
+            marker,
+            limit,
+        };
         let now = self.now();
         let mut entries = Vec::new();
-        loop {
-            let page = self.store.entries_of_all_nodes(&query).await.map_err(|failure| match failure {
-                StoreError::UnknownMarker(marker) => ApiError::bad_request(format!(
-                    "There is no active maintenance entry {marker}; it may have been released. Start again without the marker"
-                )),
-                other => store_error(other),
-            })?;
-            let Some(last) = page.last().map(|placed| placed.entry.uuid.to_string()) else {
-                return Ok(EntryPage { entries, has_more: false });
-            };
-            let is_full = page.len() == query.limit as usize;
-            for placed in page {
-                entries.extend(
-                    redact_if_visible(caller, placed, selection.planned, now)
-                        .filter(|visible| selection.contains(visible)),
-                );
-                if entries.len() == limit as usize {
-                    return Ok(EntryPage { entries, has_more: true });
-                }
-            }
-            if !is_full {
-                return Ok(EntryPage { entries, has_more: false });
-            }
-            query.marker = Some(last);
-            query.limit = REFILL_LIMIT;
-        }
+        let mut accept = |placed: EntryWithNode| {
+            // The first check only saves the policy checks. The second sees the redacted entry, so that nobody can guess
+            // hidden text by filtering for it.
+            let selected = Some(placed)
+                .filter(|placed| selection.contains(&placed.node, &placed.entry, now))
+                .and_then(|placed| redact_if_visible(caller, placed, selection.planned, now))
+                .filter(|visible| visible.stale || !selection.stale)
+                .filter(|visible| selection.contains(&visible.node, &visible.redacted.entry, now));
+            selected.map(|visible| entries.push(visible)).is_some()
+        };
+        self.store.entries_of_all_nodes(&query, &mut accept).await.map_err(|failure| match failure {
+            StoreError::UnknownMarker(marker) => ApiError::bad_request(format!(
+                "There is no active maintenance entry {marker}; it may have been released. Start again without the marker"
+            )),
+            other => store_error(other),
+        })?;
+        Ok(EntryPage { has_more: entries.len() == limit as usize, entries })
     }
 }
 

@@ -1,19 +1,24 @@
 //! Handlers for listing the entries of all nodes, and for checking permission to release entries.
 
-use apelora_api::{MaintainedNode, NodeEntry, NodeEntryPage};
+use std::collections::HashSet;
+
+use apelora_api::{EntryFilter, MaintainedNode, NodeEntry, NodeEntryPage};
 use apelora_maintenance::entry_types;
 use apelora_store::EntryNode;
 use axum::extract::Path;
-use http::StatusCode;
+use http::{Method, StatusCode};
 
 use super::extractors::{AllowedRequest, Json};
+use super::routes::ALL_ENTRIES;
 use crate::Microversion;
-use crate::app::{EntrySelection, RequestContext, VisibleEntry};
+use crate::app::{App, EntrySelection, RequestContext, VisibleEntry};
 use crate::args::{Args, PAGE_MAX};
+use crate::authorise::VisibleNodes;
 use crate::baremetal::entry_to_response;
 use crate::baremetal_route::Ident;
 use crate::error::ApiError;
 use crate::maintenance_version::TypedVersion;
+use crate::request::AuthenticatedRequest;
 use crate::response::Success;
 
 const ENTRIES: &str = "/apelora/v1/maintenance";
@@ -39,6 +44,33 @@ const ENTRIES: &str = "/apelora/v1/maintenance";
     responses((status = 200, description = "A page of entries", body = NodeEntryPage))
 )]
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<NodeEntryPage>, ApiError> {
+    read_page(&call.app, &call, call.access.visible_nodes.clone(), None, PAGE_MAX).await.map(Json)
+}
+
+/// Answers like [`list`] for the user of a web page, but with up to `limit` entries and without the detour through JSON.
+///
+/// With `nodes`, it returns only the entries of the nodes that have these UUIDs.
+pub(crate) async fn list_for_page(
+    app: &App,
+    page: &AuthenticatedRequest,
+    filter: &EntryFilter,
+    nodes: Option<HashSet<String>>,
+    limit: u32,
+) -> Result<NodeEntryPage, ApiError> {
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(filter.pairs()).finish();
+    let call = page.internal_request(Method::GET, &format!("{ENTRIES}?{query}"), None)?;
+    let visible_nodes = ALL_ENTRIES.authorise(&call.caller)?;
+    let last_known = app.last_known().await;
+    read_page(last_known.as_ref().unwrap_or(app), &call, visible_nodes, nodes, limit).await
+}
+
+async fn read_page(
+    app: &App,
+    call: &AuthenticatedRequest,
+    visible_nodes: VisibleNodes,
+    nodes: Option<HashSet<String>>,
+    limit_max: u32,
+) -> Result<NodeEntryPage, ApiError> {
     let args = call.request.query();
     args.deny_unknown(&[
         "limit",
@@ -54,16 +86,15 @@ pub(super) async fn list(call: AllowedRequest) -> Result<Json<NodeEntryPage>, Ap
         "since",
     ])?;
     let version = TypedVersion::of(&call.request)?;
-    let selection = parse_selection(&args)?;
+    let selection = EntrySelection { nodes, ..parse_selection(&args)? };
     let marker = args.uuid("marker")?;
-    let limit = args.limit(PAGE_MAX)?;
-    let nodes = call.access.visible_nodes.clone();
-    let page = call.app.entries_of_all_nodes(&call.caller, nodes, &selection, marker, limit).await?;
+    let limit = args.limit(limit_max)?;
+    let page = app.entries_of_all_nodes(&call.caller, visible_nodes, &selection, marker, limit).await?;
     let last = page.entries.last().filter(|_| page.has_more);
     let next = last.map(|last| args.next_page_url(&call.base, ENTRIES, last.redacted.entry.uuid));
     let maintenance =
         page.entries.into_iter().map(|placed| to_response(&call.base, placed, version)).collect();
-    Ok(Json(NodeEntryPage { maintenance, next }))
+    Ok(NodeEntryPage { maintenance, next })
 }
 
 fn parse_selection(args: &Args) -> Result<EntrySelection, ApiError> {
@@ -92,6 +123,7 @@ fn parse_selection(args: &Args) -> Result<EntrySelection, ApiError> {
         text: text("text")?.map(|text| text.to_lowercase()),
         before: args.zoned_time("before")?,
         since: args.zoned_time("since")?,
+        nodes: None,
     })
 }
 

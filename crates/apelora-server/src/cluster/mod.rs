@@ -23,6 +23,7 @@ mod status;
 mod switch;
 mod targets;
 
+pub(crate) use maintenance::list_for_page;
 pub(crate) use metrics::ClusterGauges;
 pub(crate) use routes::routes;
 pub(crate) use snapshot::ClusterSnapshot;

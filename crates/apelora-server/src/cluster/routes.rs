@@ -24,6 +24,10 @@ use crate::error::ApiError;
 use crate::openapi;
 use crate::request::AuthenticatedRequest;
 
+/// The rules for listing the entries of all nodes.
+pub(super) const ALL_ENTRIES: RouteRules =
+    RouteRules::Nodes { all: authorise::ENTRIES_LIST_ALL, own: authorise::ENTRIES_LIST };
+
 /// Returns all routes of the cluster API.
 pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
     Routes::default()
@@ -48,10 +52,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
         .add(authorise::TARGET_ADD, routes!(targets::add))
         .add(authorise::TARGET_REMOVE, routes!(targets::remove))
         .add(authorise::TARGET_TEST, routes!(targets::test))
-        .add(
-            RouteRules::Nodes { all: authorise::ENTRIES_LIST_ALL, own: authorise::ENTRIES_LIST },
-            routes!(maintenance::list),
-        )
+        .add(ALL_ENTRIES, routes!(maintenance::list))
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(maintenance::check_release))
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::check))
         .add(RouteRules::CheckedByHandler(authorise::ENTRY_GET), routes!(gate::begin_deletion))
@@ -61,7 +62,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
 
 /// The policy rules of a route.
 #[derive(Debug, Clone, Copy)]
-enum RouteRules {
+pub(super) enum RouteRules {
     /// The caller must pass this policy rule.
     Single(RuleName),
     /// The handler receives this rule and checks it against the node named in the URL.
@@ -79,7 +80,7 @@ impl From<RuleName> for RouteRules {
 
 impl RouteRules {
     /// Checks the route's policy rules, and returns which nodes the user may see.
-    fn authorise(self, caller: &Caller) -> Result<VisibleNodes, ApiError> {
+    pub(super) fn authorise(self, caller: &Caller) -> Result<VisibleNodes, ApiError> {
         match self {
             Self::Single(rule) => authorise(caller, rule, None).map(|()| VisibleNodes::All),
             Self::CheckedByHandler(_) => Ok(VisibleNodes::All),

@@ -1,7 +1,5 @@
 //! The handlers of the Holds page, and of the forms that change many holds at once.
 
-use std::collections::HashSet;
-
 use apelora_api::{
     EntryFilter, MaintenanceEntries, MaintenanceEntry, NewMaintenanceEntry, NodeEntry, NodeEntryPage,
 };
@@ -10,60 +8,27 @@ use http::StatusCode;
 
 use super::forms::{error_text, respond, unknown_action, with_own_deadline};
 use super::pages::{self, PageRequest};
+use crate::cluster::list_for_page;
 use crate::error::ApiError;
 use crate::response::Success;
 
-/// Maximum number of API requests for one list of holds. Each returns up to 1,000 holds.
-const HOLD_REQUESTS_MAX: usize = 20;
-/// How often the reading of all holds starts again if the hold that serves as the marker is released meanwhile.
-const RESTARTS_MAX: usize = 3;
-
-fn holds_url(filter: &EntryFilter, marker: Option<&str>) -> String {
-    let mut query = form_urlencoded::Serializer::new(String::new());
-    query.extend_pairs(filter.pairs()).extend_pairs(marker.map(|marker| ("marker", marker)));
-    format!("/apelora/v1/maintenance?{}", query.finish())
-}
+/// Maximum number of holds in one list.
+const HOLDS_MAX: u32 = 20_000;
 
 impl PageRequest {
     /// Returns the entries that the user may see and that match `filter`, oldest first. The list may be
     /// truncated.
     async fn holds(&self, filter: &EntryFilter) -> Result<NodeEntryPage, ApiError> {
-        let mut entries: NodeEntryPage = self.get(&holds_url(filter, None)).await?;
-        for _ in 1..HOLD_REQUESTS_MAX {
-            let Some(last) = entries.maintenance.last().filter(|_| entries.next.is_some()) else { break };
-            let newer: NodeEntryPage = match self.get(&holds_url(filter, Some(&last.entry.uuid))).await {
-                Ok(newer) => newer,
-                // The hold that serves as the marker has been released in the meantime.
-                Err(error) if error.status() == StatusCode::BAD_REQUEST => break,
-                Err(error) => return Err(error),
-            };
-            entries.maintenance.extend(newer.maintenance);
-            entries.next = newer.next;
-        }
-        Ok(entries)
+        list_for_page(&self.pages.app, &self.request, filter, None, HOLDS_MAX).await
     }
 
     /// Returns every hold on the nodes of `selected`. The list is never truncated, because a node without holds in it
     /// is shown as being in service.
     async fn holds_beside(&self, selected: &[&NodeEntry]) -> Result<Vec<NodeEntry>, ApiError> {
-        let nodes: HashSet<_> = selected.iter().map(|placed| &placed.node.uuid).collect();
-        let (mut holds, mut marker, mut restarts) = (Vec::new(), None, 0);
-        loop {
-            let url = holds_url(&EntryFilter::default(), marker.as_deref());
-            match with_own_deadline(self.get::<NodeEntryPage>(&url)).await {
-                Ok(NodeEntryPage { maintenance, next }) => {
-                    marker = next.and(maintenance.last()).map(|last| last.entry.uuid.clone());
-                    holds.extend(maintenance.into_iter().filter(|placed| nodes.contains(&placed.node.uuid)));
-                    if marker.is_none() {
-                        return Ok(holds);
-                    }
-                }
-                Err(error) if error.status() == StatusCode::BAD_REQUEST && restarts < RESTARTS_MAX => {
-                    (holds, marker, restarts) = (Vec::new(), None, restarts + 1);
-                }
-                Err(error) => return Err(error),
-            }
-        }
+        let nodes = selected.iter().map(|placed| placed.node.uuid.clone()).collect();
+        let all = EntryFilter::default();
+        let holds = list_for_page(&self.pages.app, &self.request, &all, Some(nodes), u32::MAX);
+        Ok(with_own_deadline(holds).await?.maintenance)
     }
 
     /// Returns the holds of a node, followed by its planned windows.

@@ -47,7 +47,7 @@ const SELECTED_NODES_MAX: usize = 100;
 /// The state shared by all page handlers.
 #[derive(Clone)]
 pub(super) struct Pages {
-    app: Arc<App>,
+    pub(super) app: Arc<App>,
     pub(super) simulation: Option<Arc<dyn Simulation>>,
     /// The OpenAPI document.
     document: Arc<Value>,

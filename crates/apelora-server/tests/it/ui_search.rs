@@ -36,6 +36,30 @@ async fn the_search_reaches_the_last_node() {
 }
 
 #[tokio::test]
+async fn rare_and_common_texts_are_paged_by_name() {
+    let lab = fleet().await;
+    // The names run against the order of the rows.
+    lab.sql(
+        "UPDATE nodes SET name = printf('m%05d', 21001 - id), maintenance = 0, description = \
+         CASE WHEN id % 140 = 0 THEN 'common, rare' WHEN id % 20 = 0 THEN 'common' END",
+    )
+    .await;
+    for (text, step, headline) in [("rare", 140, "50 nodes found."), ("common", 20, "The first 100 nodes.")] {
+        let names = |page: &str| -> Vec<usize> {
+            page.split("\">m").filter_map(|rest| rest.split_once("</a>")?.0.parse().ok()).collect()
+        };
+        let wanted: Vec<_> = (1..=21_000).step_by(step).take(200).collect();
+        assert_eq!(names(&search(&lab, text).await), wanted[..100], "{text}");
+        let marker = format!("{:08x}-0000-4000-8000-000000000000", 21_001 - wanted[99]);
+        let second = open(&lab, &format!("/ui/nodes?text={text}&marker={marker}")).await;
+        assert_contains(&second, &[headline]);
+        assert_eq!(names(&second), wanted[100..], "{text}");
+        let held = open(&lab, &format!("/ui/nodes?text={text}&maintenance=true")).await;
+        assert_contains(&held, &["No node matches."]);
+    }
+}
+
+#[tokio::test]
 async fn every_engine_searches_the_same_fields_in_any_case() {
     for (engine, lab) in lab::engines().await {
         let parent = lab.node("parent").await;
@@ -92,6 +116,7 @@ async fn the_newest_of_many_holds_is_found_and_keeps_its_node_out_of_service() {
     )
     .await;
     lab.entry("n00001", "hardware_failure", "fan two").await;
+    assert_contains(&open(&lab, "/ui/holds").await, &["At least 20000 nodes", "only the oldest 20000."]);
     assert_contains(&open(&lab, "/ui/holds?text=fan").await, &["1 hold on 1 node matches."]);
     let preview = open(&lab, "/ui/holds/release?reference=n00001&all=true").await;
     assert_contains(&preview, &["Release 1 hold? Its node stays out of service."]);

@@ -7,9 +7,9 @@ use sea_query::{Expr, ExprTrait, Query, SelectStatement};
 use time::PrimitiveDateTime;
 use uuid::Uuid;
 
-use super::CHUNK_SIZE;
+use super::{CHUNK_SIZE, audit_by_time};
 use crate::engine::{Conn, DbError, ErrorClass, after_marker};
-use crate::{AuditQuery, AuditRecord, CellKind, Engine};
+use crate::{AuditQuery, AuditRecord, CellKind, Direction, Engine};
 
 pub(crate) const TABLE: &str = "apelora_audit";
 
@@ -156,14 +156,12 @@ pub(crate) async fn insert_rows(conn: &mut Conn, rows: Vec<NewAuditRow>) -> Resu
     Ok(())
 }
 
-/// Builds the query for a page of the audit trail.
-fn select_page(engine: Engine, query: &AuditQuery) -> SelectStatement {
-    let AuditQuery { from, until, direction, after, limit, .. } = query;
-    let mut select = Query::select();
-    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
-    // Each column has an index that ends with the primary key. The first filter selects the index, so the most
-    // selective columns come first. Nearly all rows have the outcome `success`, so that column is last.
-    let mut filters = [
+/// Returns the columns that the query compares, with their values.
+///
+/// Each column has an index that ends with the primary key. The first filter selects the index, so the most
+/// selective columns come first. Nearly all rows have the outcome `success`, so that column is last.
+pub(super) fn filters(query: &AuditQuery) -> impl Iterator<Item = (&'static str, &str)> {
+    [
         ("node_uuid", &query.node_uuid),
         ("node_name", &query.node_name),
         ("member", &query.member),
@@ -172,7 +170,22 @@ fn select_page(engine: Engine, query: &AuditQuery) -> SelectStatement {
         ("outcome", &query.outcome),
     ]
     .into_iter()
-    .filter_map(|(column, value)| Some((column, value.as_deref()?)));
+    .filter_map(|(column, value)| Some((column, value.as_deref()?)))
+}
+
+/// Builds the condition for the query's range of time, if it has one.
+pub(super) fn time_condition(query: &AuditQuery) -> Option<Expr> {
+    let from = query.from.map(|from| Expr::col("at").gte(from));
+    let until = query.until.map(|until| Expr::col("at").lt(until));
+    from.into_iter().chain(until).reduce(ExprTrait::and)
+}
+
+/// Builds the query for a page of the audit trail. The page ends at the sequence number `last` at the latest.
+fn select_page(engine: Engine, query: &AuditQuery, last: Option<i64>) -> SelectStatement {
+    let AuditQuery { direction, after, limit, .. } = query;
+    let mut select = Query::select();
+    select.columns(COLUMNS.map(|(name, _)| name)).from(TABLE);
+    let mut filters = filters(query);
     if let Some((column, value)) = filters.next() {
         engine.primary_filter(&mut select, column, value, *direction);
     }
@@ -180,22 +193,40 @@ fn select_page(engine: Engine, query: &AuditQuery) -> SelectStatement {
         select.and_where(engine.secondary_filter(column, value));
     }
     select.and_where_option(query.evidence_contains.as_deref().map(|text| engine.contains("evidence", text)));
-    select.and_where_option(from.map(|from| Expr::col("at").gte(from)));
-    select.and_where_option(until.map(|until| Expr::col("at").lt(until)));
+    // In this form, no engine uses the index on `at`, whose rows it would have to sort.
+    let unindexed =
+        |in_range: Expr| -> Expr { Expr::case(in_range, Expr::cust("1")).finally(Expr::cust("0")).into() };
+    select.and_where_option(time_condition(query).map(|in_range| unindexed(in_range).ne(Expr::cust("0"))));
     select.and_where_option(after.map(|after| after_marker("seq", *direction, after)));
+    select.and_where_option(last.map(|last| match direction {
+        Direction::Ascending => Expr::col("seq").lte(last),
+        Direction::Descending => Expr::col("seq").gte(last),
+    }));
     engine.order(&mut select, "seq", *direction, false);
     select.limit(u64::from(*limit)).take()
 }
 
 /// Returns the query plan for a page.
 pub(crate) async fn explain(conn: &mut Conn, query: &AuditQuery) -> Result<String, DbError> {
-    let select = select_page(conn.engine(), query);
+    let select = select_page(conn.engine(), query, None);
     super::explain(conn, &select).await
 }
 
 /// Reads a page of the audit trail.
 pub(crate) async fn list(conn: &mut Conn, query: &AuditQuery) -> Result<Vec<AuditRecord>, DbError> {
-    let select = select_page(conn.engine(), query);
+    match query.from.or(query.until) {
+        Some(_) => audit_by_time::list(conn, query).await,
+        None => read_page(conn, query, None).await,
+    }
+}
+
+/// Reads a page by walking along the sequence numbers, at most up to `last`.
+pub(super) async fn read_page(
+    conn: &mut Conn,
+    query: &AuditQuery,
+    last: Option<i64>,
+) -> Result<Vec<AuditRecord>, DbError> {
+    let select = select_page(conn.engine(), query, last);
     let rows = conn.fetch_rows(TABLE, &select, &COLUMNS.map(|(_, kind)| kind)).await?;
     rows.map(|mut row| {
         Ok(AuditRecord {

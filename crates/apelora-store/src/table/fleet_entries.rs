@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 use apelora_maintenance::Scope;
-use sea_query::{Cond, Expr, ExprTrait, Order, Query};
+use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement};
 use time::PrimitiveDateTime;
 
 use super::entry::{self, COLUMNS, parse_entry};
-use super::window;
+use super::{CHUNK_SIZE, window};
 use crate::engine::{Conn, DbError};
 use crate::{CellKind, EntryCount, EntryNode, EntryQuery, EntryWithNode};
 
@@ -15,31 +15,17 @@ const NODES: &str = "nodes";
 /// The columns of `nodes` that are returned with each entry in a listing.
 const NODE_COLUMNS: [&str; 4] = ["uuid", "name", "owner", "lessee"];
 
-/// Reads a page of all nodes' entries or planned windows. Returns `None` if the pagination marker matches none.
-pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<Vec<EntryWithNode>>, DbError> {
-    let (table, time) =
-        if query.planned { (window::TABLE, "starts_at") } else { (entry::TABLE, "asserted_at") };
-    let entry_column = |name: &'static str| Expr::col((table, name));
-    let node_column = |name: &'static str| Expr::col((NODES, name));
-    let mut select = Query::select();
-    select
-        .columns(NODE_COLUMNS.map(|name| (NODES, name)))
-        .columns(COLUMNS.map(|(name, _)| (table, name)))
-        .from(table)
-        .inner_join(NODES, node_column("id").equals((table, "node_id")))
-        .order_by((table, time), Order::Asc)
-        .order_by((table, "id"), Order::Asc)
-        .limit(u64::from(query.limit));
-    if query.planned {
-        select.and_where(node_column("uuid").equals((table, "node_uuid")));
-    }
-    if let Some(project) = &query.project {
-        let is_project = |name| node_column(name).eq(project.as_str());
-        select.cond_where(Cond::any().add(is_project("owner")).add(is_project("lessee")));
-    }
-    if query.below_system {
-        select.and_where(entry_column("scope").ne(Scope::System.as_str()));
-    }
+/// Offers all nodes' entries or planned windows to `accept`, in order, until it has accepted `query.limit` of them.
+/// Returns `None` if the pagination marker matches none. `conn` must be in a snapshot.
+///
+/// No index has this order. So the database sorts only the primary keys, at most twice, and the rows follow in chunks.
+pub(crate) async fn offer(
+    conn: &mut Conn,
+    query: &EntryQuery,
+    accept: &mut (dyn FnMut(EntryWithNode) -> bool + Send),
+) -> Result<Option<()>, DbError> {
+    let (table, time) = table_and_time(query);
+    let mut keys = select_keys(query);
     if let Some(marker) = &query.marker {
         let position = Query::select()
             .columns([time, "id"])
@@ -49,8 +35,72 @@ pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<V
         let mut rows = conn.fetch_rows(table, &position, &[CellKind::Time, CellKind::Int]).await?;
         let Some(mut row) = rows.next() else { return Ok(None) };
         let (at, id) = (row.time()?, row.int()?);
-        let same_time = Cond::all().add(entry_column(time).eq(at)).add(entry_column("id").gt(id));
-        select.cond_where(Cond::any().add(entry_column(time).gt(at)).add(same_time));
+        let same_time = Cond::all().add(Expr::col((table, time)).eq(at)).add(Expr::col((table, "id")).gt(id));
+        keys.cond_where(Cond::any().add(Expr::col((table, time)).gt(at)).add(same_time));
+    }
+    let (mut wanted, mut offered) = (query.limit, 0);
+    // As a rule, every entry is accepted, and the first round is enough.
+    for limit in [query.limit, u32::MAX] {
+        let ids = conn.fetch_ints(table, &*keys.limit(u64::from(limit))).await?;
+        for ids in ids.get(offered..).unwrap_or_default().chunks(CHUNK_SIZE) {
+            for placed in read(conn, query, ids).await? {
+                wanted -= u32::from(accept(placed));
+                if wanted == 0 {
+                    return Ok(Some(()));
+                }
+            }
+        }
+        offered = ids.len();
+        if offered < limit as usize || wanted == 0 {
+            break;
+        }
+    }
+    Ok(Some(()))
+}
+
+/// Returns the table that the query reads, and the column by which it is sorted.
+const fn table_and_time(query: &EntryQuery) -> (&'static str, &'static str) {
+    if query.planned { (window::TABLE, "starts_at") } else { (entry::TABLE, "asserted_at") }
+}
+
+/// Starts a query of the table, in the order of the list.
+fn select_sorted(query: &EntryQuery) -> SelectStatement {
+    let (table, time) = table_and_time(query);
+    Query::select().from(table).order_by((table, time), Order::Asc).order_by((table, "id"), Order::Asc).take()
+}
+
+/// Builds the query for the primary keys of the entries that pass the filters.
+fn select_keys(query: &EntryQuery) -> SelectStatement {
+    let (table, _) = table_and_time(query);
+    let mut select = select_sorted(query);
+    select.column((table, "id"));
+    if let Some(project) = &query.project {
+        let is_project = |name| Expr::col((NODES, name)).eq(project.as_str());
+        select.inner_join(NODES, Expr::col((NODES, "id")).equals((table, "node_id")));
+        select.cond_where(Cond::any().add(is_project("owner")).add(is_project("lessee")));
+    }
+    if query.below_system {
+        select.and_where(Expr::col((table, "scope")).ne(Scope::System.as_str()));
+    }
+    for (column, value) in
+        [("type", &query.entry_type), ("reference", &query.reference), ("asserted_by", &query.author)]
+    {
+        select.and_where_option(value.as_deref().map(|value| Expr::col((table, column)).eq(value)));
+    }
+    select
+}
+
+/// Reads the entries with the given primary keys. It leaves out those whose node is gone.
+async fn read(conn: &mut Conn, query: &EntryQuery, ids: &[i64]) -> Result<Vec<EntryWithNode>, DbError> {
+    let (table, _) = table_and_time(query);
+    let mut select = select_sorted(query);
+    select
+        .columns(NODE_COLUMNS.map(|name| (NODES, name)))
+        .columns(COLUMNS.map(|(name, _)| (table, name)))
+        .inner_join(NODES, Expr::col((NODES, "id")).equals((table, "node_id")))
+        .and_where(Expr::col((table, "id")).is_in(ids.iter().copied()));
+    if query.planned {
+        select.and_where(Expr::col((NODES, "uuid")).equals((table, "node_uuid")));
     }
     let mut kinds = NODE_COLUMNS.map(|_| CellKind::Text).to_vec();
     kinds.extend(COLUMNS.map(|(_, kind)| kind));
@@ -64,7 +114,7 @@ pub(crate) async fn list(conn: &mut Conn, query: &EntryQuery) -> Result<Option<V
         };
         Ok(EntryWithNode { node, entry: parse_entry(row)? })
     });
-    entries.collect::<Result<_, _>>().map(Some)
+    entries.collect()
 }
 
 /// Counts the active entries by type and scope.

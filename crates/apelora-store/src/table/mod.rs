@@ -1,6 +1,7 @@
 //! SQL statements and row decoding, with one module per table.
 
 pub(crate) mod audit;
+pub(crate) mod audit_by_time;
 pub(crate) mod change_feed;
 pub(crate) mod entry;
 pub(crate) mod fleet_entries;

@@ -10,6 +10,7 @@ mod beside_ironic;
 mod commit;
 mod concurrency;
 mod copy;
+mod fleet;
 mod foreign_rows;
 mod ironic_releases;
 mod lab;

@@ -3,6 +3,8 @@
 use std::time::Instant;
 
 use apelora_store::{AuditQuery, AuditRecord, Direction, Engine, Store};
+use time::macros::datetime;
+use time::{Duration, PrimitiveDateTime};
 
 use crate::lab::{Lab, on_engine, on_every_engine};
 
@@ -209,6 +211,97 @@ async fn every_filter_of_the_trail_is_found_along_its_index() {
                 let (found_rows, wanted_rows) = (found.len(), wanted.len());
                 assert!(found == wanted, "{filters:?} {direction:?}: {found_rows} of {wanted_rows}");
             }
+        }
+    })
+    .await;
+}
+
+/// The time that [`seed`] gives a row.
+fn time_of(row: i64) -> PrimitiveDateTime {
+    datetime!(2026-01-01 00:00) + Duration::seconds(30 * row)
+}
+
+/// Ranges of a trail with 6,000 rows, by the rows whose times they begin and end with.
+const RANGES: [(Option<i64>, Option<i64>); 11] = [
+    (Some(0), Some(150)),
+    (Some(3_000), Some(3_150)),
+    (Some(3_000), Some(3_001)),
+    (Some(5_850), Some(6_001)),
+    (Some(200), Some(5_800)),
+    (Some(2_500), Some(4_000)),
+    (Some(4_500), None),
+    (None, Some(1_500)),
+    (Some(-9), Some(9_000)),
+    (Some(7_000), Some(8_000)),
+    (None, Some(-9)),
+];
+
+/// Compares pages of every range with the rows that a plain filter picks from the whole trail.
+async fn assert_ranges_are_exact(store: &Store) {
+    let all = store.audit(&AuditQuery { limit: 1_000_000, ..AuditQuery::default() }).await.unwrap();
+    let filters: [&[Filter]; 3] = [&[], &[("action", "maintenance.asserted")], &[("user", "late")]];
+    for (from, until) in RANGES {
+        let (from, until) = (from.map(time_of), until.map(time_of));
+        let in_range = |at| from.is_none_or(|from| at >= from) && until.is_none_or(|until| at < until);
+        for (filters, direction) in
+            filters.into_iter().flat_map(|f| [(f, Direction::Ascending), (f, Direction::Descending)])
+        {
+            let matching = all.iter().filter(|row| in_range(row.at) && matches_filters(row, filters));
+            let mut matching: Vec<_> = matching.map(|row| row.seq).collect();
+            if direction == Direction::Descending {
+                matching.reverse();
+            }
+            // The pages at both ends of the range meet the rows that are out of order.
+            let near_ends = [0, 1, matching.len().saturating_sub(30), matching.len().saturating_sub(2)];
+            let markers = near_ends.into_iter().filter_map(|i| matching.get(i).copied());
+            for after in markers.chain([0, 3_100, i64::MAX]).map(Some).chain([None]) {
+                let is_later = |seq: &i64| {
+                    after.is_none_or(|after| {
+                        if direction == Direction::Ascending { *seq > after } else { *seq < after }
+                    })
+                };
+                let wanted: Vec<_> = matching.iter().copied().filter(is_later).take(PAGE as usize).collect();
+                let query = AuditQuery { from, until, ..query(filters, direction, after) };
+                let found: Vec<_> = store.audit(&query).await.unwrap().iter().map(|row| row.seq).collect();
+                assert_eq!(found, wanted, "{query:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_range_of_time_has_exactly_its_rows_even_if_clocks_were_wrong() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let empty = AuditQuery { from: Some(time_of(0)), limit: PAGE, ..AuditQuery::default() };
+        assert_eq!(store.audit(&empty).await.unwrap(), []);
+        seed(&lab, 6_000).await;
+        assert_ranges_are_exact(&store).await;
+        for (seqs, row) in
+            [("1, 4, 5996, 6000", 3_070), ("2, 2998", 5_999), ("3004, 5998", 1), ("14", 7_500), ("5994", 200)]
+        {
+            let at = time_of(row);
+            let at = format!("{} {:02}:{:02}:{:02}.000000", at.date(), at.hour(), at.minute(), at.second());
+            lab.sql(&format!("UPDATE apelora_audit SET at = '{at}' WHERE seq IN ({seqs})")).await;
+        }
+        assert_ranges_are_exact(&store).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_range_of_time_is_found_in_its_index_and_read_without_sorting() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        seed(&lab, 20_000).await;
+        for direction in [Direction::Ascending, Direction::Descending] {
+            let (from, until) = (Some(time_of(10_000)), Some(time_of(10_500)));
+            let query = AuditQuery { from, until, ..query(&[], direction, Some(10_200)) };
+            let bounds = store.explain_audit_range(&query).await.unwrap();
+            assert!(bounds.contains("apelora_audit_at_idx") && !bounds.contains("pkey"), "{bounds}");
+            let page = store.explain_audit(&query).await.unwrap();
+            let detours = ["apelora_audit_at_idx", "Sort", "TEMP B-TREE", "filesort", "SCAN", "Seq Scan"];
+            assert!(!detours.iter().any(|marker| page.contains(marker)), "{page}");
         }
     })
     .await;

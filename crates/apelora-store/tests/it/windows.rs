@@ -4,6 +4,7 @@ use apelora_maintenance::{AuditEvent, MaintenanceAction, NewEntry, Operation, RE
 use apelora_store::{Engine, EntryQuery, Store, StoreError};
 use time::Duration;
 
+use crate::fleet::all_entries;
 use crate::lab::{
     START, add, assert_invariants, authority, by_uuid, id, make_node, on_every_engine, operate, stamp,
     stamp_after, system,
@@ -85,16 +86,16 @@ async fn the_windows_of_a_deleted_node_are_missed_and_pass_to_no_other() {
             operate(&store, &uuid, &window(from, from + 60), &system(), &stamp()).await.unwrap();
         }
         let query = EntryQuery { planned: true, limit: 1, ..EntryQuery::default() };
-        let first = store.entries_of_all_nodes(&query).await.unwrap().remove(0).entry;
+        let first = all_entries(&store, &query).await.remove(0).entry;
         let next = EntryQuery { marker: Some(first.uuid.to_string()), ..query.clone() };
-        let second = store.entries_of_all_nodes(&next).await.unwrap().remove(0).entry;
+        let second = all_entries(&store, &next).await.remove(0).entry;
         assert_eq!(store.entries(&by_uuid(&uuid)).await.unwrap().unwrap().planned, [first.clone(), second]);
         assert_eq!(first.planned_start(), Some(START + Duration::MINUTE));
 
         lab.sql("DELETE FROM node_history; DELETE FROM nodes").await;
         // On SQLite, this node gets the primary key of the deleted one.
         let successor = make_node(&store, "new").await;
-        assert_eq!(store.entries_of_all_nodes(&query).await.unwrap(), []);
+        assert_eq!(all_entries(&store, &query).await, []);
         assert_eq!(store.entries(&by_uuid(&successor)).await.unwrap().unwrap().planned, []);
         assert_eq!(advance(&store, 60).await, [MaintenanceAction::Missed; 2]);
         let missed = "SELECT node_name FROM apelora_audit WHERE action = 'maintenance.missed'";
