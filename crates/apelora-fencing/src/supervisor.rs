@@ -105,8 +105,8 @@ pub struct Supervisor {
     /// The pass whose result is awaited, and when it was requested.
     pub(crate) awaited_pass: Option<(Ticket, BootTime)>,
     pub(crate) next_pass_at: BootTime,
-    /// The last ticket issued before this leader's latest commit. A pass with this or an earlier ticket may
-    /// have read outdated rows.
+    /// The last ticket issued before this leader's latest change to the rows that a pass reads. A pass with
+    /// this or an earlier ticket may have read outdated rows.
     pub(crate) stale_passes: Ticket,
     pub(crate) tracker: MemberTracker,
     pub(crate) logins: LoginBackoff,

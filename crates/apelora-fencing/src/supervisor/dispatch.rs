@@ -129,7 +129,14 @@ impl Supervisor {
         if result == Err(CommitError::Deposed) {
             return true;
         }
-        self.stale_passes = Ticket(self.last_ticket);
+        // A new leader stores a check every second, so in a large cluster no pass that waits for a silent member
+        // would decide for minutes. Only a contradiction changes a row that a pass reads.
+        let is_unseen_by_passes = result.is_ok()
+            && matches!(&write, Write::Checked(checks)
+                if checks.iter().all(|check| check.finding != CheckFinding::Contradiction));
+        if !is_unseen_by_passes {
+            self.stale_passes = Ticket(self.last_ticket);
+        }
         if result == Ok(Committed::Proof(true)) {
             // Restarts begin once a pass has read the proof.
             self.next_pass_at = now;

@@ -1,4 +1,6 @@
-//! Tests when a leader steps down, and what happens to a power-off record that it leaves open.
+//! Tests how a leader begins, when it steps down, and what happens to a power-off record that it leaves open.
+
+use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::event::StepDownCause;
@@ -56,6 +58,45 @@ fn an_adopted_record_from_another_map_is_closed() {
     rig.elect(SupervisorSettings { allow_lab: true, ..SupervisorSettings::default() });
     rig.run(40_000);
     assert_eq!(rig.closed_records()[0], ("failed", ReasonCode::MappingChanged, true));
+}
+
+#[test]
+fn the_first_checks_of_a_new_leader_do_not_delay_its_decisions() {
+    let mut rig = Rig::with_drill(100);
+    // As long as the probe of a dead member takes, and longer than the pause between two first checks.
+    rig.pass_delay = 1_000;
+    rig.set_status(0, "Offline");
+    rig.answers = Some(Box::new(|rig, member, _| {
+        let is_off = member == "m000" && !rig.call_times("send").is_empty();
+        (0, power(member, if is_off { PowerState::Off } else { PowerState::On }))
+    }));
+    for pass in 0..5 {
+        rig.run(pass * 5_000 + 1_500);
+        let decided_at = rig.boot().earlier(Duration::from_millis(500));
+        assert_eq!(rig.supervisor.decided_at(), Some(decided_at), "pass {pass}");
+    }
+    rig.run(60_000);
+    assert!((20..100).contains(&rig.call_times("checked").len()), "the first checks go on");
+    assert_eq!(rig.closed_records(), [("success", ReasonCode::PoweredOff, true)]);
+    assert!(rig.supervisor.world().unwrap().members[0].proof.is_some(), "a pass has read the proof");
+}
+
+#[test]
+fn a_pass_decides_nothing_if_a_bmc_was_distrusted_meanwhile() {
+    let mut rig = Rig::with_drill(3);
+    rig.pass_delay = 4_900;
+    rig.answers = Some(Box::new(|_, member, _| {
+        (500, power(member, if member == "m000" { PowerState::Off } else { PowerState::On }))
+    }));
+    while rig.audit.iter().all(|(_, row)| row.action != AuditAction::BmcDistrusted) {
+        assert!(rig.now < 300_000, "the BMC is never distrusted");
+        rig.run(rig.now + 100);
+    }
+    let pass_ends = rig.call_times("look").last().unwrap() + rig.pass_delay;
+    assert!(rig.now < pass_ends, "a pass is under way");
+    let decided_at = rig.supervisor.decided_at();
+    rig.run(pass_ends + 1);
+    assert_eq!(rig.supervisor.decided_at(), decided_at);
 }
 
 #[test]
