@@ -348,7 +348,9 @@ impl<'a> Targets<'a> {
         for group in volume_groups(&requests.iter().map(|request| request.instance).collect::<Vec<_>>()) {
             let members: Vec<_> = group.iter().map(|index| &requests[*index]).collect();
             match self.candidates(&members) {
-                Ok(candidates) => placeable.push((group, packing::Unit::new(&members, candidates))),
+                Ok(candidates) => {
+                    placeable.push((group, packing::Unit::new(&members, candidates, &self.rooms)))
+                }
                 Err(reason) => group.iter().for_each(|index| {
                     plans[*index] =
                         RestartPlan::Stay(requests[*index].instance.reason_to_stay().unwrap_or(reason));

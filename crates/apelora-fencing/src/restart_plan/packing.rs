@@ -96,15 +96,25 @@ impl Room {
 pub(super) struct Unit {
     demand: Demand,
     priority: i64,
-    /// The indices of the rooms that the instances may go to.
+    /// The indices of the rooms that the instances may go to, and fit into before any other unit is placed.
+    ///
+    /// Rooms only get fuller, so the others need not be looked at in each step of a search.
     candidates: Vec<usize>,
 }
 
 impl Unit {
-    pub(super) fn new(requests: &[&Request<'_>], candidates: Vec<usize>) -> Self {
+    pub(super) fn new(requests: &[&Request<'_>], mut candidates: Vec<usize>, rooms: &[Room]) -> Self {
         let demands = requests.iter().map(|request| Demand::of(request.instance, request.start));
+        let demand = demands.fold(Demand::default(), Demand::plus);
+        candidates.retain(|index| rooms[*index].fits(&demand));
         let priority = requests.iter().map(|request| request.instance.priority).max().unwrap_or(0);
-        Self { demand: demands.fold(Demand::default(), Demand::plus), priority, candidates }
+        Self { demand, priority, candidates }
+    }
+
+    /// Returns the first of [`Self::fitting`], without sorting the others.
+    fn best(&self, rooms: &[Room]) -> Option<usize> {
+        let fitting = self.candidates.iter().copied().filter(|index| rooms[*index].fits(&self.demand));
+        fitting.min_by_key(|index| Reverse(rooms[*index].rank(&self.demand)))
     }
 
     /// Returns the candidates that have enough room, the best one first.
@@ -127,12 +137,12 @@ pub(super) fn place(units: &[Unit], empty_rooms: &[Room]) -> Vec<Option<usize>> 
     let mut steps = SEARCH_STEPS;
     for index in order {
         let unit = &units[index];
-        if let Some(&room) = unit.fitting(&rooms).first() {
+        if let Some(room) = unit.best(&rooms) {
             rooms[room].book(&unit.demand);
             targets[index] = Some(room);
             continue;
         }
-        if steps == 0 || unit.fitting(empty_rooms).is_empty() {
+        if steps == 0 || unit.candidates.is_empty() {
             continue;
         }
         let mut all: Vec<_> =

@@ -180,6 +180,17 @@ fn a_hopeless_search_ends_and_places_what_fits() {
 }
 
 #[test]
+fn a_large_and_nearly_full_cluster_gives_its_last_room_in_the_order_of_names() {
+    let many: Vec<_> = (0..50).map(|n| vm(&format!("v{n}"), 2)).collect();
+    let has_room = |n: &u32| n.is_multiple_of(5);
+    let members: Vec<_> =
+        (100..200).rev().map(|n| member(&format!("s{n}"), if has_room(&n) { 3 } else { 1 })).collect();
+    let mut expected: Vec<_> = (100..200).filter(has_room).map(|n| format!("s{n}")).collect();
+    expected.resize(many.len(), "no_room".to_owned());
+    assert_eq!(plan(&many, &members), expected);
+}
+
+#[test]
 fn a_target_is_up_out_of_maintenance_and_of_the_architecture() {
     let maintained = MemberCapacity { in_maintenance: true, ..member("s3", 9) };
     assert_eq!(plan(&[container("a")], &[maintained, member("s1", 9)]), ["no_target"]);
