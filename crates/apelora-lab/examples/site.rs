@@ -1,16 +1,18 @@
 //! A simulated Incus cluster with its BMCs, for workers on other hosts.
 //!
 //! ```text
-//! site ADDRESS FOLDER MEMBER...
+//! site [--machines COUNT] ADDRESS FOLDER MEMBER...
 //! ```
 //!
 //! Listens on ADDRESS. Writes the worker's files into FOLDER, with its settings in `worker.env`. Each member
-//! has one instance, named after the member.
+//! has a container of 64 MiB, named after the member, and COUNT virtual machines of 256 MiB.
 //!
 //! Commands on standard input: `lose MEMBER` (mains power is lost, and the BMC reads Off), `cut MEMBER` (the
-//! member loses all networks but keeps running), `heal MEMBER` (everything is repaired), `truth`. Each
-//! command gets a one-line reply. `truth` returns JSON: where each instance runs, how many power-off requests
-//! each BMC received, and how often an instance ran twice. The program exits at end of input.
+//! member loses all networks but keeps running), `heal MEMBER` (everything is repaired), `memory MEMBER
+//! MEBIBYTES` (sets its installed memory), `truth`, `requests`. Each command gets a one-line reply. `truth`
+//! returns JSON: where each container runs, how many power-off requests each BMC received, and how often an
+//! instance ran twice. `requests` returns JSON: how often Incus received each method and path. The program
+//! exits at end of input.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod line_protocol;
@@ -21,7 +23,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
-use std::{env, fs};
+use std::{env, fs, iter};
 
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{Site, SitePlan};
@@ -29,19 +31,22 @@ use serde_json::json;
 
 use self::line_protocol::{lines, reply};
 
-const USAGE: &str = "usage: site ADDRESS FOLDER MEMBER...";
+const USAGE: &str = "usage: site [--machines COUNT] ADDRESS FOLDER MEMBER...";
 const PROJECT: &str = "default";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut arguments = env::args().skip(1);
+    let mut arguments = env::args().skip(1).peekable();
+    let machines: u32 = match arguments.next_if_eq("--machines") {
+        Some(_) => arguments.next().ok_or(USAGE)?.parse()?,
+        None => 0,
+    };
     let (Some(address), Some(folder)) = (arguments.next(), arguments.next()) else {
         return Err(USAGE.into());
     };
     let members: Vec<String> = arguments.collect();
     let names: Vec<&str> = members.iter().map(String::as_str).collect();
-    let instances: Vec<InstancePlan> =
-        names.iter().map(|name| InstancePlan::new(PROJECT, name, name).autostart(true).memory(64)).collect();
+    let instances: Vec<InstancePlan> = names.iter().flat_map(|name| instances_of(name, machines)).collect();
     let mut plan = SitePlan::new(&names, Path::new(&folder)).with_instances(&instances);
     plan.cluster.address = address.parse::<IpAddr>()?;
     // The shortest threshold that Incus accepts.
@@ -56,6 +61,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         reply(&run_command(&site, &members, &line).unwrap_or_else(|error| format!("error {error}")))?;
     }
     Ok(())
+}
+
+fn instances_of(member: &str, machines: u32) -> impl Iterator<Item = InstancePlan> {
+    let instance = |name: &str| InstancePlan::new(PROJECT, name, member).autostart(true);
+    let machine = move |number| instance(&format!("{member}-vm{number}")).virtual_machine().memory(256);
+    iter::once(instance(member).memory(64)).chain((1..=machines).map(machine))
 }
 
 fn write_settings(site: &Site, folder: &Path) -> io::Result<()> {
@@ -81,6 +92,14 @@ fn run_command(site: &Site, members: &[String], line: &str) -> Result<String, Bo
         ["lose", member] => cluster.lose_power(member)?,
         ["cut", member] => cluster.cut_off(member)?,
         ["heal", member] => cluster.heal(member)?,
+        ["memory", member, mebibytes] => cluster.set_memory(member, mebibytes.parse()?)?,
+        ["requests"] => {
+            let mut counts = BTreeMap::<_, u32>::new();
+            for request in cluster.request_log() {
+                *counts.entry(format!("{} {}", request.method, request.path)).or_default() += 1;
+            }
+            return Ok(json!(counts).to_string());
+        }
         ["truth"] => {
             let (mut runs, mut requests) = (BTreeMap::new(), BTreeMap::new());
             for member in members {

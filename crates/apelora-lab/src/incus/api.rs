@@ -352,7 +352,9 @@ impl ClusterState {
                 instance.to_json(&self.member_name(instance.location), observed, full)
             })
             .collect();
-        let answer = Answer::sync(&body);
+        // Copying a list of thousands of instances would stall all members.
+        let mut answer = Answer::sync(&Value::Null);
+        answer.body["metadata"] = body;
         Ok(if wait == 0 { answer.into() } else { RequestStep::AnswerAt(now + wait, answer) })
     }
 

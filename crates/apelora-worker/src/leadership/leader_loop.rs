@@ -15,7 +15,7 @@ use apelora_fencing::{BootTime, Event, HolderId, MemberName, Recovery, Superviso
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
-use tracing::error;
+use tracing::{debug, error};
 
 use super::bmc_session::SessionHandle;
 use super::context::WorkerContext;
@@ -206,6 +206,9 @@ impl LeaderLoop {
         {
             let status = self.reporter.status(&self.context, &self.supervisor, &self.stored, &self.recovery);
             self.publisher.publish(now, &status, self.recovery.is_loaded());
+            // This plans the restarts of all members, and the loop handles no event meanwhile.
+            let seconds = self.context.clock.boot().since(now).as_secs_f64();
+            debug!(seconds, "the status document was built");
         }
     }
 
