@@ -1,9 +1,7 @@
 //! Nodes, table `nodes`.
 
 use apelora_maintenance::Plan;
-use sea_query::{
-    Cond, Expr, ExprTrait, JoinType, LockBehavior, LockType, Order, Query, SelectStatement, SimpleExpr,
-};
+use sea_query::{Cond, Expr, ExprTrait, LockBehavior, LockType, Order, Query, SelectStatement, SimpleExpr};
 use time::PrimitiveDateTime;
 
 use super::paging::{Position, SortKey, ids_by_index, page_ids, paginate};
@@ -20,20 +18,18 @@ const TABLE: &str = "nodes";
 /// Ironic refuses a row without a version, or with one that is newer than its own.
 const VERSION: &str = "1.40";
 
-/// The columns for which Ironic's table has an index.
-const INDEXED: [NodeColumn; 12] = [
+/// The columns for which Ironic's table has a unique index, and those for which it has another.
+const UNIQUE: [NodeColumn; 3] = [NodeColumn::InstanceUuid, NodeColumn::Name, NodeColumn::Uuid];
+const INDEXED: [NodeColumn; 9] = [
     NodeColumn::ConductorGroup,
     NodeColumn::Driver,
-    NodeColumn::InstanceUuid,
     NodeColumn::Lessee,
-    NodeColumn::Name,
     NodeColumn::Owner,
     NodeColumn::ParentNode,
     NodeColumn::ProvisionState,
     NodeColumn::Reservation,
     NodeColumn::ResourceClass,
     NodeColumn::Shard,
-    NodeColumn::Uuid,
 ];
 
 fn col(column: NodeColumn) -> Expr {
@@ -145,14 +141,19 @@ fn select_page(
     }
     // The database sorts ids, and reads whole rows only for the page.
     let mut ids = filtered(&[NodeColumn::Id]);
-    let ids = if INDEXED.contains(&query.sort.0) {
-        ids_by_index(engine, &ids, sort, after, limit)
+    let is_unique = UNIQUE.contains(&query.sort.0);
+    let ids = if is_unique || INDEXED.contains(&query.sort.0) {
+        ids_by_index(engine, &ids, sort, is_unique, after, limit)
     } else {
         paginate(engine, &mut ids, sort, after, limit);
         page_ids(ids)
     };
     let mut select = select(engine, &query.columns, absent);
-    select.join_subquery(JoinType::InnerJoin, ids, "page", col(NodeColumn::Id).eq(Expr::col("page_id")));
+    // With an inner join, SQLite may walk through all nodes and look each one up in the page.
+    select
+        .from_clear()
+        .from_subquery(ids, "page")
+        .left_join(TABLE, col(NodeColumn::Id).eq(Expr::col("page_id")));
     paginate(engine, &mut select, sort, None, limit);
     select
 }
@@ -206,9 +207,8 @@ fn condition(engine: Engine, absent: AbsentColumns, filter: &NodeFilter) -> Cond
         }
         NodeFilter::Equals(column, cell) => Cond::all().add(col(*column).eq(value(cell, column.kind()))),
         NodeFilter::Flag(column, true) => Cond::all().add(col(*column).eq(true)),
-        NodeFilter::Flag(column, false) => {
-            Cond::any().add(col(*column).eq(false)).add(col(*column).is_null())
-        }
+        // Most nodes pass. For `= false OR IS NULL`, SQLite would use an index and then sort them all.
+        NodeFilter::Flag(column, false) => Cond::all().add(col(*column).is_not(Expr::custom_keyword("TRUE"))),
         NodeFilter::IsNotNull(column) => Cond::all().add(col(*column).is_not_null()),
         NodeFilter::OneOf(column, cells) => {
             let kind = column.kind();

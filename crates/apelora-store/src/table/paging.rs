@@ -89,14 +89,20 @@ pub(crate) fn ids_by_index(
     engine: Engine,
     ids: &SelectStatement,
     sort: SortKey,
+    is_unique: bool,
     after: Option<&Position>,
     limit: u32,
 ) -> SelectStatement {
     let pages = sort.ranges(after).into_iter().map(|range| {
-        let column = if range.is_one_value { "id" } else { sort.column };
         let mut page = ids.clone();
-        page.cond_where(range.condition);
-        paginate(engine, &mut page, SortKey { column, nullable: false, ..sort }, None, limit);
+        page.cond_where(range.condition).limit(u64::from(limit));
+        if !range.is_one_value {
+            engine.order(&mut page, sort.column, sort.direction, false);
+        }
+        // MariaDB takes no order from a unique index if a further column follows.
+        if range.is_one_value || !is_unique {
+            engine.order(&mut page, "id", sort.direction, false);
+        }
         page_ids(page)
     });
     pages.reduce(|mut all, page| all.union(UnionType::All, page).take()).unwrap_or_default()

@@ -193,7 +193,10 @@ async fn a_page_sorted_by_name_searches_the_index_of_names() {
         seed(&lab).await;
         for direction in [Direction::Ascending, Direction::Descending] {
             let first = NodeQuery {
-                filters: vec![NodeFilter::IsNull(NodeColumn::ParentNode)],
+                filters: vec![
+                    NodeFilter::IsNull(NodeColumn::ParentNode),
+                    NodeFilter::Flag(NodeColumn::Maintenance, false),
+                ],
                 sort: (NodeColumn::Name, direction),
                 ..NodeQuery::new(NodeColumn::ALL, 10)
             };
