@@ -103,7 +103,7 @@ fn has_entry() -> Expr {
 
 /// Counts the nodes that have an entry although their maintenance flag is cleared.
 ///
-/// It compares two indexes, so the time depends on the number of entries and not on that of nodes.
+/// It compares two indexes, so it reads no node that is in service.
 const HOLDS_WITHOUT_FLAG: &str = "SELECT count(*) FROM (\
        SELECT node_id FROM node_maintenance EXCEPT SELECT id FROM nodes WHERE maintenance = TRUE\
      ) e WHERE (SELECT coalesce(maintenance, FALSE) FROM nodes WHERE id = e.node_id) = FALSE";

@@ -331,9 +331,9 @@ impl Store {
     ) -> BoxFuture<'a, Result<(), StoreError>> {
         Box::pin(async move {
             let mut conn = self.snapshot().await?;
-            let done = fleet_entries::offer(&mut conn, query, accept).await?;
+            let done = fleet_entries::offer(&mut conn, query, accept).await;
             conn.rollback().await;
-            done.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
+            done?.ok_or_else(|| StoreError::UnknownMarker(query.marker.clone().unwrap_or_default()))
         })
     }
 

@@ -129,8 +129,8 @@ impl Supervisor {
         if result == Err(CommitError::Deposed) {
             return true;
         }
-        // A new leader stores a check every second, so in a large cluster no pass that waits for a silent member
-        // would decide for minutes. Only a contradiction changes a row that a pass reads.
+        // Of checks, only a contradiction changes a row that a pass reads. The others must not discard passes: a new
+        // leader stores one every second, and a pass that waits for a silent member takes longer than that.
         let is_unseen_by_passes = result.is_ok()
             && matches!(&write, Write::Checked(checks)
                 if checks.iter().all(|check| check.finding != CheckFinding::Contradiction));

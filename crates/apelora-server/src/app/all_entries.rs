@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use apelora_maintenance::{Entry, NodeFacts};
+use apelora_maintenance::{Entry, NodeFacts, Scope};
 use apelora_store::{EntryNode, EntryQuery, EntryWithNode, StoreError};
 use time::PrimitiveDateTime;
 
@@ -84,25 +84,31 @@ impl App {
             VisibleNodes::All => None,
             VisibleNodes::Project(project) => Some(project),
         };
+        // These conditions come before the policy checks and save most of them. They see entries unredacted, so the time
+        // of the answer would betray hidden text to anybody but an operator.
+        let mut early = selection.clone();
+        if authorise::authority(caller, &NodeFacts::default()).scope != Some(Scope::System) {
+            let EntrySelection { entry_type, nodes, .. } = early;
+            early = EntrySelection { entry_type, nodes, ..EntrySelection::default() };
+        }
         let query = EntryQuery {
             project,
             below_system: selection.stale,
             planned: selection.planned,
-            entry_type: selection.entry_type.clone(),
-            reference: selection.reference.clone(),
-            author: selection.author.clone(),
+            entry_type: early.entry_type.clone(),
+            reference: early.reference.clone(),
+            author: early.author.clone(),
             marker,
             limit,
         };
         let now = self.now();
         let mut entries = Vec::new();
         let mut accept = |placed: EntryWithNode| {
-            // The first check only saves the policy checks. The second sees the redacted entry, so that nobody can guess
-            // hidden text by filtering for it.
             let selected = Some(placed)
-                .filter(|placed| selection.contains(&placed.node, &placed.entry, now))
+                .filter(|placed| early.contains(&placed.node, &placed.entry, now))
                 .and_then(|placed| redact_if_visible(caller, placed, selection.planned, now))
                 .filter(|visible| visible.stale || !selection.stale)
+                // Only the redacted entry decides, so that nobody can guess hidden text by filtering for it.
                 .filter(|visible| selection.contains(&visible.node, &visible.redacted.entry, now));
             selected.map(|visible| entries.push(visible)).is_some()
         };

@@ -25,6 +25,9 @@ impl PageRequest {
     /// Returns every hold on the nodes of `selected`. The list is never truncated, because a node without holds in it
     /// is shown as being in service.
     async fn holds_beside(&self, selected: &[&NodeEntry]) -> Result<Vec<NodeEntry>, ApiError> {
+        if selected.is_empty() {
+            return Ok(Vec::new());
+        }
         let nodes = selected.iter().map(|placed| placed.node.uuid.clone()).collect();
         let all = EntryFilter::default();
         let holds = list_for_page(&self.pages.app, &self.request, &all, Some(nodes), u32::MAX);

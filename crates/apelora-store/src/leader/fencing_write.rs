@@ -229,6 +229,8 @@ async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) 
 }
 
 /// Stores the results of a drill. A BMC that read Off while its member was running becomes distrusted.
+///
+/// Without such a contradiction, it must change no row that a pass reads: the supervisor lets running passes decide.
 async fn store_checks(mut steps: WriteSteps<'_, '_>, checks: &[Check]) -> StoreResult {
     let contradicted = checks.iter().filter(|check| check.finding == CheckFinding::Contradiction);
     steps.lock_members(contradicted.map(|check| &check.member)).await?;

@@ -204,9 +204,9 @@ impl LeaderLoop {
         if self.step_down_reason.is_none()
             && self.publisher.is_due(now, std::mem::take(&mut self.status_changed))
         {
+            // This plans the restarts of all members, and the loop handles no event meanwhile.
             let status = self.reporter.status(&self.context, &self.supervisor, &self.stored, &self.recovery);
             self.publisher.publish(now, &status, self.recovery.is_loaded());
-            // This plans the restarts of all members, and the loop handles no event meanwhile.
             let seconds = self.context.clock.boot().since(now).as_secs_f64();
             debug!(seconds, "the status document was built");
         }
