@@ -143,6 +143,7 @@ def duplicate(original: Database, copy: Database) -> None:
         ):
             source.backup(target)
     elif isinstance(original, MariaDb) and isinstance(copy, MariaDb):
-        server = ["--no-defaults", "-h", "127.0.0.1", "-P", str(original.admin.port), "-u", original.admin.username]
+        user = original.admin.username or ""
+        server = ["--no-defaults", "-h", "127.0.0.1", "-P", str(original.admin.port), "-u", user]
         dump = subprocess.check_output(["mariadb-dump", *server, original.database])
         subprocess.run(["mariadb", *server, copy.database], input=dump, check=True)

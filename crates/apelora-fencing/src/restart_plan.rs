@@ -349,7 +349,7 @@ impl<'a> Targets<'a> {
             let members: Vec<_> = group.iter().map(|index| &requests[*index]).collect();
             match self.candidates(&members) {
                 Ok(candidates) => {
-                    placeable.push((group, packing::Unit::new(&members, candidates, &self.rooms)))
+                    placeable.push((group, packing::Unit::new(&members, candidates, &self.rooms)));
                 }
                 Err(reason) => group.iter().for_each(|index| {
                     plans[*index] =

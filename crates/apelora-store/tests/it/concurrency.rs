@@ -77,7 +77,7 @@ async fn a_change_that_fails_halfway_takes_no_concurrent_change_with_it() {
                 match result {
                     Ok(_) if name != "taken" => assert_eq!(stored, (name.as_str(), true)),
                     Err(ChangeError::Conflict(_)) if name == "taken" => {
-                        assert_eq!(stored, (&*format!("n{i}"), false))
+                        assert_eq!(stored, (&*format!("n{i}"), false));
                     }
                     other => panic!("{name}: {other:?}"),
                 }

@@ -17,13 +17,13 @@ const SHARERS_MAX: usize = 16;
 pub(in crate::engine) struct SqliteConn {
     /// `None` while a blocking thread has the connection, and after it was closed or given back. If the caller stops
     /// waiting for that thread, the connection is closed.
-    loan: Option<Loan>,
+    loan: Option<Box<Loan>>,
     commit: Commit,
 }
 
 impl SqliteConn {
     pub(super) fn new(loan: Loan) -> Self {
-        Self { loan: Some(loan), commit: Commit::Own }
+        Self { loan: Some(Box::new(loan)), commit: Commit::Own }
     }
 
     /// The error of a transaction that was rolled back together with another.
