@@ -75,7 +75,7 @@ impl Selection {
 pub(crate) struct NodeWriter<'a> {
     context: &'a RenderContext<'a>,
     fields: Vec<(&'static Field, Option<&'static Redaction>)>,
-    /// In most lists no field depends on policy, so the rules need not be evaluated.
+    /// Whether policy affects any selected field. If not, no rule is evaluated.
     depends_on_policy: bool,
     /// The base URL, escaped for a JSON string.
     base: Vec<u8>,

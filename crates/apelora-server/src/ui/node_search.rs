@@ -11,7 +11,7 @@ use crate::error::ApiError;
 /// Maximum length of the search text in characters.
 const TEXT_MAX: usize = 1_000;
 
-/// Lists nodes by id, which is how the table is stored. The limit is the number that no longer counts as few.
+/// Lists nodes by id, which is how the table is stored. A search that fills this page has many matches.
 const UNSORTED_URL: &str = "/v1/nodes?fields=uuid&include_children=true&limit=300";
 
 /// The columns of the fields that [`NodesQuery::matches`] looks at.

@@ -108,7 +108,9 @@ impl Session {
         result
     }
 
-    /// Runs a statement unless it would wait, was slow before, or is a query that takes long. After `None`, it has changed nothing.
+    /// Runs a statement if that is quick.
+    ///
+    /// Returns `None` and changes nothing if the statement would wait, was slow before, or is a long query.
     pub(super) fn quickly<A: Action>(&mut self, sql: &Sql, action: &A) -> Option<Result<A::Output, DbError>> {
         if self.slow.contains(&sql.text) {
             return None;

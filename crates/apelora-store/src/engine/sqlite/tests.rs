@@ -171,7 +171,7 @@ async fn the_file_is_unlocked_although_nobody_waits_for_the_shared_commit() {
     assert_eq!(stored(&other).await, [1, 2]);
 }
 
-/// The test's runtime has one thread, so a statement that waited on it would never get the lock.
+/// The runtime has one thread. If the waiting statement blocked it, the holder could never release the lock.
 #[tokio::test]
 async fn other_tasks_run_while_a_statement_waits_for_a_lock() {
     let (dir, pools) = database().await;

@@ -79,7 +79,7 @@ pub(super) fn cells(row: &Row<'_>, kinds: &[CellKind]) -> Result<Vec<Cell>, DbEr
     let mut cells = Vec::new();
     cells.resize_with(kinds.len(), Cell::default);
     for (index, (cell, kind)) in cells.iter_mut().zip(kinds).enumerate() {
-        // Values are read and written in place. To move each one costs a tenth of a list in detail.
+        // Values are read and written in place. Moving each one took 8 % of the time of a list in detail.
         let decoded = match &row.get_ref(index) {
             Ok(ValueRef::Null) => continue,
             Ok(value) => decode(value, *kind, cell),
