@@ -264,6 +264,28 @@ pub enum Healing {
     Unknown,
 }
 
+/// Whether the worker can open a new connection to a running member.
+///
+/// The member list travels over connections that stay open, but moves and starts need new ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NewConnection {
+    /// It can. This is also assumed for stored decisions that do not say.
+    #[default]
+    Works,
+    /// The members present a certificate that no trusted source confirms.
+    Certificate,
+    /// It cannot, for another reason.
+    Fails,
+}
+
+impl NewConnection {
+    /// Whether moves and starts would reach the cluster.
+    pub const fn works(&self) -> bool {
+        matches!(self, Self::Works)
+    }
+}
+
 /// Whether `offline` of `total` members are fewer than half.
 pub(crate) const fn is_minority(offline: usize, total: usize) -> bool {
     2 * offline < total

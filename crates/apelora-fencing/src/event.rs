@@ -1,13 +1,13 @@
 //! The inputs of the supervisor ([`Event`]) and its outputs ([`Effect`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::bmc_map::{MapEntry, MapSha, MapState};
-use crate::cluster_view::{ClusterView, Healing, SecondView, ViewError};
+use crate::cluster_view::{ClusterView, Healing, NewConnection, SecondView, ViewError};
 use crate::identity::OwnUuid;
 use crate::ids::{ClusterId, MemberName, RecordId, Ticket};
 use crate::proof::{Reading, Reported, SendReport};
@@ -51,6 +51,12 @@ pub struct Pass {
     pub shutdown_timeout: Option<Duration>,
     /// The id of the cluster that answered, if known.
     pub cluster: Option<ClusterId>,
+    /// The certificates from which the worker has followed this cluster to its present one.
+    pub former_ids: Vec<ClusterId>,
+    /// Whether a new connection to a running member works.
+    pub connection: NewConnection,
+    /// The members whose power-off would only end instances, from [`crate::Recovery::stranded_members`].
+    pub stranded: BTreeSet<MemberName>,
     /// What members report about themselves. A member is missing if nothing is known about it.
     pub reports: BTreeMap<MemberName, MemberReport>,
     /// The lease readings of all lockspaces that could be read.

@@ -117,6 +117,8 @@ pub enum OwnUuid {
     /// The member was not asked for its hardware UUID, or its answer could not be read.
     #[default]
     Unread,
+    /// The cluster does not let the worker ask for it.
+    Refused,
     /// The member has no UUID, or only a firmware placeholder.
     Missing,
     /// The member reported this UUID.
@@ -128,14 +130,14 @@ impl OwnUuid {
     pub const fn known(self) -> Option<SystemUuid> {
         match self {
             Self::Known(uuid) => Some(uuid),
-            Self::Unread | Self::Missing => None,
+            Self::Unread | Self::Refused | Self::Missing => None,
         }
     }
 
     /// Returns the UUID to store. Keeps `stored` if the member's UUID could not be read.
     pub const fn or_stored(self, stored: Option<SystemUuid>) -> Option<SystemUuid> {
         match self {
-            Self::Unread => stored,
+            Self::Unread | Self::Refused => stored,
             Self::Missing | Self::Known(_) => self.known(),
         }
     }
@@ -146,7 +148,7 @@ impl OwnUuid {
     /// UUID.
     pub fn replaces(self, stored: Option<SystemUuid>) -> bool {
         stored.is_some_and(|stored| match self {
-            Self::Unread => false,
+            Self::Unread | Self::Refused => false,
             Self::Missing => true,
             Self::Known(uuid) => !stored.could_be(uuid),
         })

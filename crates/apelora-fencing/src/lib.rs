@@ -20,6 +20,7 @@ mod bmc_drill;
 pub mod bmc_map;
 mod bmc_watch;
 mod build_decision_input;
+pub mod chassis;
 pub mod cluster_view;
 pub mod condition;
 pub mod decide;

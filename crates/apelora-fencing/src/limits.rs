@@ -69,6 +69,8 @@ pub struct Limits {
     ///
     /// Some BMCs read Off for a moment after the request, although the server still runs.
     pub off_hold: Duration,
+    /// How long before the power goes a system may read Off. A [tentative](crate::chassis) Off must last this long.
+    pub off_lag: Duration,
     /// How long a member that still runs may be Offline before it is switched off.
     pub patience: Duration,
     /// How long an Incus daemon may need to start. It is added to the cluster's `core.shutdown_timeout`.
@@ -186,6 +188,7 @@ impl Limits {
         off_gap_sent: secs(1),
         off_gap_watched: secs(60),
         off_hold: secs(5),
+        off_lag: secs(30),
         patience: secs(600),
         daemon_start: secs(300),
         pause_retry: secs(5),
@@ -327,6 +330,7 @@ impl Limits {
                 ns(self.cluster_away_after) >= ns(self.lease_ttl),
                 "a leader that stood still for so long is none any more: the cluster was away, not the worker",
             ),
+            (ns(self.off_lag) <= ns(self.off_gap_watched), "a watch outlasts an early Off"),
             (ns(self.distrust_after) >= ns(self.off_gap_watched), "distrust needs more than a watch"),
             (ns(self.pause_refused) <= ns(self.pause_credential), "a wrong password pauses longest"),
             (

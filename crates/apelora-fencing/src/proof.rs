@@ -62,6 +62,8 @@ pub struct Reported {
     pub identity: RawIdentity,
     /// The power state.
     pub power: PowerState,
+    /// Whether `power` is an Off that [the chassis does not confirm](crate::chassis).
+    pub is_tentative: bool,
     /// Why the BMC would not switch the server off, as far as the session knows.
     pub obstacle: Option<ReasonCode>,
     /// Details such as status code, cipher suite or certificate digest.
@@ -77,6 +79,7 @@ pub struct Reported {
 pub struct Reading {
     session: SessionId,
     power: PowerState,
+    is_tentative: bool,
     began: BootTime,
     ended: BootTime,
     matched: IdentityMatch,
@@ -96,12 +99,18 @@ impl Reading {
         (began, ended): (BootTime, BootTime),
     ) -> Result<Self, IdentityError> {
         let matched = mapped.check(&reported.identity)?;
-        Ok(Self { session, power: reported.power, began, ended: ended.max(began), matched })
+        let Reported { power, is_tentative, .. } = *reported;
+        Ok(Self { session, power, is_tentative, began, ended: ended.max(began), matched })
     }
 
     /// The power state.
     pub const fn power(&self) -> PowerState {
         self.power
+    }
+
+    /// Whether the power state is an Off that the chassis does not confirm.
+    pub const fn is_tentative(&self) -> bool {
+        self.is_tentative
     }
 
     /// The BMC session of the reading. A power-off must be sent in the same session.
@@ -198,12 +207,14 @@ impl OffOrigin {
 pub struct OffStreak {
     origin: OffOrigin,
     first: Option<Reading>,
+    /// When the first Off reading ended. Unlike `first`, it outlasts a failed reading.
+    off_since: Option<BootTime>,
 }
 
 impl OffStreak {
     /// Starts counting consecutive Off readings from zero.
     pub const fn new(origin: OffOrigin) -> Self {
-        Self { origin, first: None }
+        Self { origin, first: None, off_since: None }
     }
 
     /// The first Off reading of the current streak.
@@ -216,6 +227,11 @@ impl OffStreak {
         self.first.as_ref().map(|f| f.ended + self.origin.gap(limits))
     }
 
+    /// The time from which a tentative Off counts; `None` before the first Off.
+    pub fn lag_end(&self, limits: &Limits) -> Option<BootTime> {
+        self.off_since.map(|since| since + limits.off_lag)
+    }
+
     /// Resets the count of consecutive Off readings. Call this when a reading fails or reports the wrong
     /// server identity.
     pub fn interrupt(&mut self) {
@@ -223,9 +239,11 @@ impl OffStreak {
     }
 
     /// Adds a reading. Returns a proof once there are two Off readings far enough apart.
+    ///
+    /// If one of the two is tentative, the BMC must also have read Off for `Limits::off_lag`.
     pub fn observe(&mut self, reading: &Reading, limits: &Limits) -> Option<PowerOffProof> {
         if reading.power != PowerState::Off {
-            self.first = None;
+            (self.first, self.off_since) = (None, None);
             return None;
         }
         if let OffOrigin::Sent(at) = self.origin
@@ -233,12 +251,18 @@ impl OffStreak {
         {
             return None;
         }
+        let off_since = *self.off_since.get_or_insert(reading.ended);
+        // The two readings of a watch are further apart than any lag.
+        let may_lag = self.origin != OffOrigin::Watched && reading.began < off_since + limits.off_lag;
         match &self.first {
+            Some(first) if may_lag && (first.is_tentative || reading.is_tentative) => {
+                self.first = Some(reading.clone())
+            }
             Some(first) if first.matched == reading.matched => {
                 if reading.began >= first.ended + self.origin.gap(limits) {
                     return Some(PowerOffProof {
                         origin: self.origin,
-                        first_off: first.ended,
+                        first_off: if reading.is_tentative { off_since } else { first.ended },
                         second_off: reading.ended,
                         matched: reading.matched.clone(),
                     });
@@ -367,6 +391,7 @@ mod tests {
         let reported = Reported {
             identity: RawIdentity::LabName("apelora-a".into()),
             power,
+            is_tentative: false,
             obstacle: None,
             detail: String::new(),
         };
@@ -379,6 +404,7 @@ mod tests {
         let reported = Reported {
             identity: RawIdentity::LabName("apelora-b".into()),
             power: PowerState::Off,
+            is_tentative: false,
             obstacle: None,
             detail: String::new(),
         };

@@ -117,6 +117,9 @@ reasons! {
     HardwareUnverified, "hardware_unverified", Guard,
         "The member's own hardware UUID could not be compared with the BMC map, and APELORA_BMC_REQUIRE_VERIFIED requires that.",
         "Give the board a UUID of its own with the vendor's tool, or set APELORA_BMC_REQUIRE_VERIFIED=0.";
+    HardwareUnread, "hardware_unread", Guard,
+        "The member's own hardware UUID has not been read yet, so a wrong entry in the BMC map would go unnoticed.",
+        "Find out why `incus info --resources --target MEMBER` fails or takes more than 30 s. If the member is off, confirm it by hand.";
     Booting, "booting", Guard,
         "The member may be booting: its power came back without Apelora, or the whole cluster was down.",
         "Wait until it is Online or its boot time has run out. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
@@ -141,6 +144,15 @@ reasons! {
     FailureDomain, "failure_domain", Guard,
         "All members of this member's failure domain are Offline.",
         "Look at the domain's power and network first; confirm members that are off by hand.";
+    NoNewConnection, "no_new_connection", Guard,
+        "The worker cannot open a new connection to a running member, so it could not restart any instance.",
+        "Look at the worker's log, at packet filters, and whether `incus config trust list` still has the worker's certificate.";
+    ClusterCertificate, "cluster_certificate", Guard,
+        "The cluster presents a new certificate that the worker cannot verify, so it could not restart any instance.",
+        "On each worker's host, run `apelora setup`, or add a member's /var/lib/incus/cluster.crt to the file in APELORA_INCUS_SERVER_CERT. No restart is needed.";
+    NothingToRestart, "nothing_to_restart", Guard,
+        "A power-off would end the member's running instances, and none of them would restart elsewhere.",
+        "Look at the server and its network. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is switched off.";
     IncusHealingOn, "incus_healing_on", Guard,
         "The cluster's own healing is switched on or cannot be read; it restarts instances without a proof.",
         "Run `incus config set cluster.healing_threshold=0`, or attest it with APELORA_INCUS_HEALING_OFF=1.";
@@ -187,7 +199,10 @@ reasons! {
         "Store it with `apelora bmc add MEMBER` on the worker's host.";
     Credential, "http_auth", Bmc,
         "The BMC rejected the user, the password or the role.",
-        "Check the account on the BMC: it must be enabled and may need the operator role. `apelora bmc add MEMBER` stores another password.";
+        "Check the account on the BMC: it must be enabled and may need the operator role, and the BMC must allow basic authentication. `apelora bmc add MEMBER` stores another password.";
+    PasswordChangeRequired, "password_change_required", Bmc,
+        "The BMC demands a new password for the account.",
+        "Change the password once on the BMC, then store it with `apelora bmc add MEMBER`.";
     IpmiAuth, "ipmi_auth", Bmc,
         "The IPMI session could not be authenticated.",
         "Check user, password and key; nothing more was sent to the BMC. `apelora bmc add MEMBER` stores another password.";
@@ -202,7 +217,7 @@ reasons! {
         "Update the BMC's firmware; `apelora bmc check` shows the answer's form.";
     UuidMissing, "uuid_missing", Bmc,
         "The BMC reports no system UUID.",
-        "Such a member cannot be fenced through this provider; try the other one.";
+        "The BMC may still be starting, and the worker tries again. Only if this BMC has never reported a UUID, use the other provider.";
     UuidInvalid, "uuid_invalid", Bmc,
         "The BMC reports a system UUID that is malformed or a placeholder.",
         "Have the vendor's tool write the board's UUID.";
@@ -226,7 +241,10 @@ reasons! {
         "Correct the system's path in the BMC map.";
     PowerStateUnknown, "power_state_unknown", Bmc,
         "The BMC reports a power state that is neither On nor Off.",
-        "Restart the BMC; if this persists, confirm the member by hand.";
+        "The BMC may still be starting, and the worker tries again. Restart the BMC only if this lasts for ten minutes; if the member is off, confirm it by hand.";
+    ChassisUnreadable, "chassis_unreadable", Bmc,
+        "The BMC's chassis or manager cannot be read, so its Off does not show that the power is gone.",
+        "The BMC may still be starting, and the worker tries again. If this lasts, set `chassis` in the BMC map to the path of the server's chassis, or to `none`.";
     PowerFault, "power_fault", Bmc,
         "The BMC reports that it tried to switch the power and failed.",
         "Look at the server: an Off reading from this BMC proves nothing.";
@@ -238,7 +256,7 @@ reasons! {
         "Name the system's path in the BMC map; report it to the vendor.";
     HttpStatus, "http_status", Bmc,
         "The BMC answered a read request with an error.",
-        "A busy BMC recovers by itself. Otherwise Redfish may be disabled on the BMC; `apelora bmc check` shows the status.";
+        "The BMC may be busy or still starting, and the worker tries again. If this lasts, Redfish may be disabled on the BMC; `apelora bmc check` shows the status.";
     Redirect, "redirect", Bmc,
         "The BMC redirected the request, and Apelora never follows redirects.",
         "Put the final address and path into the BMC map.";
@@ -283,7 +301,7 @@ reasons! {
         "It is tried again, with growing pauses. If the BMC keeps refusing, switch the server off by hand.";
     NeverOff, "never_off", Bmc,
         "The power-off was sent, but the member never read Off.",
-        "Look at the server; confirm it by hand if it is off.";
+        "Look at the server; confirm it by hand if it is off. If it is off while its chassis reads On, set `chassis` in the BMC map to another path, or to `none`.";
     CameBackOn, "came_back_on", Bmc,
         "The member read Off and then On again.",
         "Something switches it on: a person, a restore policy, another controller. Look before trying again.";
@@ -302,7 +320,7 @@ reasons! {
 impl ReasonCode {
     /// Whether the BMC refused the account. Too many such refusals can lock the account.
     pub const fn is_refused_login(self) -> bool {
-        matches!(self, Self::Credential | Self::IpmiAuth | Self::IpmiPrivilege)
+        matches!(self, Self::Credential | Self::PasswordChangeRequired | Self::IpmiAuth | Self::IpmiPrivilege)
     }
 
     /// Whether a power-off that sent a request and ended with this reason has left the server on.

@@ -31,8 +31,8 @@ use std::collections::BTreeMap;
 
 use self::context::{Poll, RETRY_PAUSE, RecoveryContext};
 pub use self::event::{
-    InstanceId, InstanceState, ListedInstance, Listing, OperationResult, RecoveryEffect, RecoveryEvent,
-    RecoveryReport, RestartKey,
+    InstanceId, InstanceState, ListedInstance, Listing, Notification, OperationResult, RecoveryEffect,
+    RecoveryEvent, RecoveryReport, RestartKey,
 };
 use self::inventory::Inventory;
 use self::old_server::{Clearance, OldServer};
@@ -122,6 +122,7 @@ impl Recovery {
     fn record(&mut self, cx: &mut RecoveryContext<'_>, event: RecoveryEvent) {
         match event {
             RecoveryEvent::Woke => {}
+            RecoveryEvent::Notified(notification) => self.inventory.on_notified(notification),
             RecoveryEvent::Loaded(result) => {
                 self.load.finish();
                 let Ok((restarts, instances)) = result else { return };
@@ -203,6 +204,9 @@ impl Recovery {
             .map(|proof| (proof.noticed_ticket, proof.noticed_at))
             .max()
             .unwrap_or((Ticket(0), BootTime::default()));
+        if self.restarts.values().any(|restart| restart.is_active() || restart.row.is_unresolved()) {
+            self.inventory.expect_changes();
+        }
         self.inventory.request_list(cx, needs_list, newest_proof.0);
         self.inventory.request_save(cx);
         self.capacity.request(cx, newest_proof.1);

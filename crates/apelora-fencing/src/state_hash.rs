@@ -208,6 +208,7 @@ impl Supervisor {
 }
 
 fn streak_key(streak: &OffStreak, now: RelativeClock, limits: &Limits) -> u64 {
+    // The BMCs of the search give no tentative Off, so the time of their first Off does not matter.
     // Only the time until a second Off reading can complete the proof matters.
     now.optional_remaining(streak.second_reading_from(limits), limits.off_gap_watched)
 }

@@ -8,9 +8,9 @@ use strum::{EnumString, IntoStaticStr, VariantArray};
 use uuid::Uuid;
 
 use crate::bmc_map::MapSha;
-use crate::cluster_view::HeartbeatTime;
+use crate::cluster_view::{ClusterView, HeartbeatTime};
 use crate::event::MemberReport;
-use crate::identity::SystemUuid;
+use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::storage_lease::RecordedLease;
 
@@ -350,18 +350,28 @@ impl StoredState {
     /// Whether the database belongs to a cluster other than the one that the worker is connected to.
     ///
     /// Clusters are identified by their certificate. If the certificate has changed, the members' hardware
-    /// UUIDs can still show that it is the same cluster.
+    /// UUIDs can still show that it is the same cluster. Returns `None` while such a UUID is still awaited.
+    ///
+    /// `former` are the certificates from which the worker has followed the cluster to `connected`.
     pub fn belongs_to_other_cluster(
         &self,
-        connected: &ClusterId,
+        (connected, former): (&ClusterId, &[ClusterId]),
+        view: &ClusterView,
         reports: &BTreeMap<MemberName, MemberReport>,
-    ) -> bool {
-        let is_known = |(member, row): (&MemberName, &MemberRow)| {
-            let reported = reports.get(member).and_then(|report| report.hardware.known());
-            reported.zip(row.hardware).is_some_and(|(reported, stored)| reported == stored)
-        };
-        self.cluster.as_ref().is_some_and(|cluster| cluster != connected)
-            && !self.members.iter().any(is_known)
+    ) -> Option<bool> {
+        if self.cluster.as_ref().is_none_or(|cluster| cluster == connected || former.contains(cluster)) {
+            return Some(false);
+        }
+        let mut is_awaited = false;
+        for (member, stored) in self.members.iter().filter_map(|(member, row)| Some((member, row.hardware?)))
+        {
+            match reports.get(member).map(|report| report.hardware).unwrap_or_default() {
+                OwnUuid::Known(reported) if reported == stored => return Some(false),
+                OwnUuid::Unread => is_awaited |= view.is_alive(member),
+                OwnUuid::Known(_) | OwnUuid::Missing | OwnUuid::Refused => {}
+            }
+        }
+        (!is_awaited).then_some(true)
     }
 }
 

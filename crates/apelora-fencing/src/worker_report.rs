@@ -26,8 +26,10 @@ pub struct WorkerReport {
     pub own_mode: Option<crate::dry_run::OwnMode>,
     /// Whether the worker competes for the leader lease.
     pub competes: bool,
-    /// Whether the worker gets the member lists that the guards ask for.
+    /// Whether the worker gets the member lists that the guards ask for, and can open a new connection.
     pub reads_cluster: bool,
+    /// Whether the worker cannot verify the certificate that the cluster presents.
+    pub refuses_certificate: bool,
     /// The members for which the worker has an entry in its BMC map, and that entry's passwords.
     pub bmcs: Vec<MemberName>,
     /// The [digest](crate::bmc_map::MapEntry::digest) of each entry of its BMC map; `None` from an older worker.

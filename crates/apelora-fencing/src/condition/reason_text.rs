@@ -25,6 +25,20 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::OwnHost => "the leading worker runs on it and never switches off its own host",
         R::HardwareMismatch | R::UuidMismatch | R::UuidChanged => "its BMC belongs to another server",
         R::HardwareUnverified => "its hardware could not be compared with the BMC map",
+        R::HardwareUnread => "its hardware UUID has not been read, so the BMC map could not be checked",
+        R::NoNewConnection => {
+            "the worker cannot open a new connection to the cluster, so nothing could restart"
+        }
+        R::ClusterCertificate => {
+            "the worker cannot verify the cluster's new certificate, so nothing could restart"
+        }
+        R::NothingToRestart => {
+            "a power-off would end its running instances, and none of them would restart elsewhere"
+        }
+        R::PasswordChangeRequired => "its BMC demands a new password for the worker's account",
+        R::ChassisUnreadable => "its BMC does not show whether the chassis has power",
+        R::HttpStatus => "its BMC answers with an error, and may be busy or still starting",
+        R::UuidMissing => "its BMC reports no UUID, and may still be starting",
         R::PowerOffDisabled => "its node has `disable_power_off` set",
         R::NeverOnline => "it was never seen running",
         R::ViewDisagrees => "no second member confirms that it is silent",
@@ -43,14 +57,11 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         | R::TlsPin
         | R::TlsSharedKey
         | R::TlsCaFile => "the certificate of its BMC is not accepted",
-        R::UuidMissing | R::UuidInvalid | R::UuidAmbiguous => {
-            "its BMC does not say clearly which server it belongs to"
-        }
+        R::UuidInvalid | R::UuidAmbiguous => "its BMC does not say clearly which server it belongs to",
         R::Protocol
         | R::NoSystem
         | R::TooManySystems
         | R::SystemPathMismatch
-        | R::HttpStatus
         | R::Redirect
         | R::BodyTooLarge
         | R::BadJson

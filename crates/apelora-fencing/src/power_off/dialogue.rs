@@ -290,13 +290,19 @@ impl Dialogue {
         let second = after.streak.second_reading_from(limits).filter(|second| *second > now);
         let at = second.map_or(now + interval, |second| second.min(now + interval));
         // A slow BMC may give its first Off only when the time is nearly up. The second reading is still made.
-        let is_first_off = after.streak.first().is_some_and(|first| first.began() < after.read_until);
+        let is_first_off = after.streak.first().is_some_and(|first| {
+            first.began() < after.read_until || Some(first.began()) < after.streak.lag_end(limits)
+        });
         (at < after.read_until || is_first_off).then_some(at)
     }
 
     /// Why the member could not be proven off in time.
     pub(crate) fn timeout_reason(&self) -> ReasonCode {
-        let LastReading::Power(power) = self.last_reading else { return ReasonCode::ReadbackTimeout };
+        let power = match self.last_reading {
+            LastReading::Power(power) => power,
+            LastReading::Failed(reason @ ReasonCode::ChassisUnreadable) => return reason,
+            LastReading::Failed(_) | LastReading::None => return ReasonCode::ReadbackTimeout,
+        };
         match &self.request {
             _ if power == PowerState::Unknown => ReasonCode::PowerStateUnknown,
             _ if !power.is_running() => ReasonCode::ReadbackTimeout,

@@ -59,9 +59,13 @@ impl Attempts {
             self.expired = self.expired.saturating_add(1);
             (end.reason, limits.pause_refused)
         } else {
-            use ReasonCode::{Deadline, NeverOff, ReadbackTimeout, ResetNotOffered, TargetForeign};
-            let is_provider_at_fault =
-                matches!(end.reason, Deadline | NeverOff | ReadbackTimeout | ResetNotOffered | TargetForeign);
+            use ReasonCode::{
+                ChassisUnreadable, Deadline, NeverOff, ReadbackTimeout, ResetNotOffered, TargetForeign,
+            };
+            let is_provider_at_fault = matches!(
+                end.reason,
+                ChassisUnreadable | Deadline | NeverOff | ReadbackTimeout | ResetNotOffered | TargetForeign
+            );
             (self.retries, self.use_second) = (Retries::None, is_provider_at_fault && !end.used_second);
             return pause_after(end.reason, limits).map(|pause| (end.reason, pause));
         };

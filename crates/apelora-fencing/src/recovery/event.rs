@@ -109,11 +109,24 @@ pub enum OperationResult {
     Unknown(String),
 }
 
+/// News from the worker's subscription to the cluster's events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notification {
+    /// From now on, the cluster reports every change of an instance.
+    Subscribed,
+    /// The list of instances, or their settings, may have changed.
+    Changed,
+    /// The subscription has ended, so changes go unreported.
+    Unsubscribed,
+}
+
 /// An input of the recovery machine. Errors are texts for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryEvent {
     /// The supervisor has handled an event, or the time from `Recovery::wake_at` has come.
     Woke,
+    /// News from the subscription to the cluster's events.
+    Notified(Notification),
     /// The result of [`RecoveryEffect::Load`].
     Loaded(Result<(Vec<StoredRestart>, Vec<Instance>), String>),
     /// The result of [`RecoveryEffect::List`].

@@ -1,15 +1,17 @@
 //! Keeps track of where each instance is, and of its settings.
 //!
 //! Incus stops reporting an instance's settings when its member fails. The leader therefore lists all
-//! instances every few seconds, keeps the last settings that it could read, and stores them for the next
-//! leader.
+//! instances a few seconds after each change, keeps the last settings that it could read, and stores them for
+//! the next leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
-use super::event::{InstanceId, InstanceState, ListedInstance, Listing, RecoveryEffect, RecoveryReport};
+use super::event::{
+    InstanceId, InstanceState, ListedInstance, Listing, Notification, RecoveryEffect, RecoveryReport,
+};
 use crate::cluster_view::ClusterView;
 use crate::ids::{MemberName, Ticket};
 use crate::restart_plan::Instance;
@@ -17,6 +19,8 @@ use crate::time::BootTime;
 
 /// The pause between two lists. A change is in the inventory at most this long, plus two lists, after it.
 const LIST_PAUSE: Duration = Duration::from_secs(5);
+/// The time between two lists while the cluster's events report no change. A list makes Incus load every instance.
+const QUIET_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause between two lists while a restart waits for one.
 const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
 /// How long after its arrival an answer may be acted on. A slow answer lasts longer, by the time it took.
@@ -91,6 +95,10 @@ pub(super) struct Inventory {
     awaited: Option<(Ticket, BootTime)>,
     /// When the latest list arrived or failed.
     ended_at: BootTime,
+    /// Whether the cluster reports changes through its events.
+    is_subscribed: bool,
+    /// When the latest list was requested, if nothing suggests a change since then.
+    unchanged_since: Option<BootTime>,
     /// The ticket of the latest list that could be read.
     pub(super) listed: Option<Ticket>,
     /// When that list arrived.
@@ -162,19 +170,41 @@ impl Inventory {
         counts
     }
 
+    pub(super) const fn on_notified(&mut self, notification: Notification) {
+        self.expect_changes();
+        match notification {
+            Notification::Subscribed => self.is_subscribed = true,
+            Notification::Unsubscribed => self.is_subscribed = false,
+            Notification::Changed => {}
+        }
+    }
+
+    /// Makes the next list follow after [`LIST_PAUSE`], whatever the cluster's events say.
+    pub(super) const fn expect_changes(&mut self) {
+        self.unchanged_since = None;
+    }
+
     /// Requests a list when one is due.
     ///
     /// `urgent` says that a restart waits for a list. A list in flight is replaced if its ticket is not later
     /// than `outdated`, because it may hang on a member that has died since.
     pub(super) fn request_list(&mut self, cx: &mut RecoveryContext<'_>, urgent: bool, outdated: Ticket) {
+        // No event says that a member's instances have become unreadable, or readable again.
+        let view = cx.supervisor.latest.as_ref().and_then(|latest| latest.view.as_ref());
+        let are_all_up =
+            view.is_some_and(|view| view.members().iter().all(|listed| listed.status.is_alive()));
+        if !self.is_subscribed || !are_all_up || self.unreadable.is_some() || urgent {
+            self.expect_changes();
+        }
+        let quiet_until = self.unchanged_since.map(|since| since + QUIET_LIST_INTERVAL).unwrap_or_default();
         let is_due = match self.awaited {
             Some((ticket, _)) => urgent && ticket <= outdated,
             None if urgent && self.failure.is_none() => cx.has_reached(self.ended_at + URGENT_LIST_PAUSE),
-            None => cx.has_reached(self.ended_at + LIST_PAUSE),
+            None => cx.has_reached(quiet_until.max(self.ended_at + LIST_PAUSE)),
         };
         if is_due {
             let ticket = cx.next_ticket();
-            self.awaited = Some((ticket, cx.now));
+            (self.awaited, self.unchanged_since) = (Some((ticket, cx.now)), Some(cx.now));
             cx.effects.push(RecoveryEffect::List(ticket));
         }
     }

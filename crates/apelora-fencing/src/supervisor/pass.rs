@@ -33,7 +33,7 @@ impl Supervisor {
         if pass.view.as_ref().is_ok_and(|v| v.requested_at() < began || v.requested_at() > now) {
             pass.view = Err(ViewError::Unreadable("it is older than the request".into()));
         }
-        if self.is_other_cluster(&pass) {
+        if self.is_other_cluster(&mut pass) {
             return Some(StepDownCause::OtherCluster);
         }
         let leases = std::mem::take(&mut pass.leases);
@@ -83,10 +83,18 @@ impl Supervisor {
     /// Whether Apelora's database belongs to a different Incus cluster than the one in `pass`.
     ///
     /// If the cluster is the same but its stored id is missing or outdated, queues a write of the id.
-    fn is_other_cluster(&mut self, pass: &Pass) -> bool {
-        let (Some(cluster), Some(stored)) = (&pass.cluster, &pass.stored) else { return false };
-        if stored.belongs_to_other_cluster(cluster, &pass.reports) {
-            return true;
+    /// While that cannot be told, the member list counts as unreadable.
+    fn is_other_cluster(&mut self, pass: &mut Pass) -> bool {
+        let (Some(cluster), Some(stored), Ok(view)) = (&pass.cluster, &pass.stored, &pass.view) else {
+            return false;
+        };
+        match stored.belongs_to_other_cluster((cluster, &pass.former_ids), view, &pass.reports) {
+            Some(true) => return true,
+            Some(false) => {}
+            None => {
+                pass.view = Err(ViewError::Unreadable("it may be another cluster's".into()));
+                return false;
+            }
         }
         self.writes.pending.cluster =
             Some(cluster.clone()).filter(|cluster| stored.cluster.as_ref() != Some(cluster));

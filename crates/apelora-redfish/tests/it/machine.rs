@@ -226,6 +226,9 @@ impl Shell {
             leases: Vec::new(),
             stored: Some(self.store.read(self.now().since_boot())),
             map: if self.passes < self.mapped_from() { MapState::Absent } else { self.map.clone() },
+            former_ids: Vec::new(),
+            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(1000 + u128::from(self.passes))),
         }
     }
@@ -316,7 +319,7 @@ fn report(reported: &SystemReading) -> proof::Reported {
         ReportedUuid::Text(text) => RawIdentity::Text(text.clone()),
     };
     let power = proof::PowerState::from_redfish(reported.power.as_str());
-    proof::Reported { identity, power, obstacle: None, detail: String::new() }
+    proof::Reported { identity, power, is_tentative: false, obstacle: None, detail: String::new() }
 }
 
 fn answer(sent: &SendReport) -> SendAnswer {

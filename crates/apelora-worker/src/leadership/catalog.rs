@@ -1,16 +1,18 @@
 //! The cluster's pools, bridges and projects, which decide whether an instance can run on another member.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance};
+use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance, Listing};
 use apelora_fencing::restart_plan::{Evacuate, Instance};
-use apelora_incus::{Client, IncusError, InstanceConfig, Pool};
+use apelora_incus::{Client, IncusError, InstanceConfig, InstanceList, Pool};
 use tokio::time::Instant;
 
+use super::cluster::{ClusterSource as _, IncusCluster};
 use crate::iso_volumes::IsoVolumes;
 use crate::restricted::or_hidden;
+use crate::shared_state::lock;
 
 /// How long the catalog is used before it is read again.
 const LIFETIME: Duration = Duration::from_secs(60);
@@ -18,6 +20,32 @@ const LIFETIME: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Incus' memory limit for a virtual machine that sets none.
 const DEFAULT_VM_MEMORY: u64 = 1 << 30;
+
+pub(super) type SharedCatalog = Mutex<Catalog>;
+
+impl IncusCluster {
+    pub(super) async fn list_instances(&self, deadline: Instant) -> Result<Listing, String> {
+        let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
+        let InstanceList { instances, unnamed } =
+            client.instances(deadline).await.map_err(|err| err.to_string())?;
+        let mut catalog = lock(&self.catalog).clone();
+        if !catalog.is_current(&instances) {
+            catalog.refresh(&client, &instances).await;
+            lock(&self.catalog).clone_from(&catalog);
+        }
+        let describe = |instance| catalog.describe(instance, &self.config.shared_pools);
+        Ok(Listing { instances: instances.iter().map(describe).collect(), unnamed })
+    }
+
+    pub(super) async fn describe_instance(&self, instance: &apelora_incus::Instance) -> ListedInstance {
+        let listed = lock(&self.catalog).describe(instance, &self.config.shared_pools);
+        let is_unknown = instance.config.is_some() && listed.settings.is_err();
+        let Some(client) = self.client().filter(|_| is_unknown) else { return listed };
+        let mut catalog = lock(&self.catalog).clone();
+        catalog.refresh(&client, std::slice::from_ref(instance)).await;
+        catalog.describe(instance, &self.config.shared_pools)
+    }
+}
 
 /// What the instances' devices refer to.
 #[derive(Clone, Debug, Default)]

@@ -11,15 +11,15 @@ use apelora_fencing::ids::ClusterId;
 use apelora_fencing::recovery::{ListedInstance, Listing};
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{Dial, Endpoint, Network};
-use apelora_incus::{Client, InstanceList, View};
+use apelora_incus::{Client, View};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::catalog::Catalog;
+use super::catalog::SharedCatalog;
 use super::connector::Connector;
-use super::member_reports::{CachedReport, ReportRequest};
+use super::member_reports::{ReportCache, ReportRequest};
 use super::probe::{ProbeResult, Prober};
 use crate::cluster_view::{self, ClusterReading, MemberListResponse};
 use crate::config::{ClusterAccess, IncusConfig};
@@ -86,13 +86,13 @@ pub(super) async fn read_cluster(cluster: &dyn ClusterSource, clock: &Arc<dyn Cl
 pub(crate) struct IncusCluster {
     connector: Connector,
     pub(super) prober: Prober,
-    config: IncusConfig,
+    pub(super) config: IncusConfig,
     /// The names of this host.
     host_names: Vec<String>,
     table: Mutex<EndpointTable>,
-    catalog: Mutex<Catalog>,
+    pub(super) catalog: SharedCatalog,
     /// The hardware UUID and boot time that each member has reported since it came Online.
-    pub(super) reports: Mutex<BTreeMap<MemberName, CachedReport>>,
+    pub(super) reports: ReportCache,
 }
 
 #[derive(Default)]
@@ -145,8 +145,8 @@ impl IncusCluster {
             config: config.clone(),
             host_names,
             table: Mutex::new(EndpointTable { endpoints, ..EndpointTable::default() }),
-            catalog: Mutex::default(),
-            reports: Mutex::default(),
+            catalog: SharedCatalog::default(),
+            reports: ReportCache::default(),
             connector,
             prober,
         }
@@ -262,31 +262,11 @@ impl ClusterSource for IncusCluster {
     }
 
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>> {
-        async move {
-            let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
-            let InstanceList { instances, unnamed } =
-                client.instances(deadline).await.map_err(|err| err.to_string())?;
-            let mut catalog = lock(&self.catalog).clone();
-            if !catalog.is_current(&instances) {
-                catalog.refresh(&client, &instances).await;
-                lock(&self.catalog).clone_from(&catalog);
-            }
-            let describe = |instance| catalog.describe(instance, &self.config.shared_pools);
-            Ok(Listing { instances: instances.iter().map(describe).collect(), unnamed })
-        }
-        .boxed()
+        self.list_instances(deadline).boxed()
     }
 
     fn describe<'a>(&'a self, instance: &'a apelora_incus::Instance) -> BoxFuture<'a, ListedInstance> {
-        async move {
-            let listed = lock(&self.catalog).describe(instance, &self.config.shared_pools);
-            let is_unknown = instance.config.is_some() && listed.settings.is_err();
-            let Some(client) = self.client().filter(|_| is_unknown) else { return listed };
-            let mut catalog = lock(&self.catalog).clone();
-            catalog.refresh(&client, std::slice::from_ref(instance)).await;
-            catalog.describe(instance, &self.config.shared_pools)
-        }
-        .boxed()
+        self.describe_instance(instance).boxed()
     }
 
     fn member_reports<'a>(
@@ -299,7 +279,7 @@ impl ClusterSource for IncusCluster {
     }
 
     fn clear_member_reports(&self) {
-        lock(&self.reports).clear();
+        self.clear_reports();
         self.prober.set_away(&BTreeSet::new());
     }
 

@@ -149,7 +149,9 @@ impl Follower {
             let request = ReportRequest::default();
             let reports = self.context.cluster.member_reports(&self.context.clock, view, &request).await;
             let stored = self.context.database.persisted().await;
-            let is_foreign = stored.is_ok_and(|stored| stored.belongs_to_other_cluster(cluster, &reports));
+            let is_foreign = stored.is_ok_and(|stored| {
+                stored.belongs_to_other_cluster((cluster, &[]), view, &reports) == Some(true)
+            });
             if is_foreign && !self.is_foreign_database {
                 warn!("the database belongs to another cluster; this worker will not lead");
             }

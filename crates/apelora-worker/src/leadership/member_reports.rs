@@ -1,7 +1,7 @@
 //! Reads the hardware UUID and uptime of cluster members, and whether they answer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ClusterView, ListedMember};
@@ -31,6 +31,8 @@ const REPORTS_PER_PASS: usize = 16;
 const REPORT_LIFETIME: Duration = Duration::from_secs(900);
 /// Delay before asking a member again for its hardware and uptime after an incomplete answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) type ReportCache = Mutex<BTreeMap<MemberName, CachedReport>>;
 
 /// The hardware UUID and boot time that an Online member last reported.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +67,10 @@ impl ReportRequest {
 }
 
 impl IncusCluster {
+    pub(super) fn clear_reports(&self) {
+        lock(&self.reports).clear();
+    }
+
     /// Returns each member's [`MemberReport`]. Outdated reports are refreshed first if the member is up.
     pub(super) async fn read_reports(
         &self,

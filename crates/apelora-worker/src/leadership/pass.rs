@@ -85,6 +85,9 @@ pub(super) async fn read_pass(
         leases,
         stored,
         map,
+        former_ids: Vec::new(),
+        connection: apelora_fencing::cluster_view::NewConnection::Works,
+        stranded: std::collections::BTreeSet::new(),
         fresh_id,
     };
     let reading = PassReading { pass, database_problem, map_problem, map_warnings, own_host, power_locks };

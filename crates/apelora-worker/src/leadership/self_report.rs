@@ -121,6 +121,7 @@ async fn report(
         own_mode: Some(config.own_mode()),
         competes: state.competes,
         reads_cluster,
+        refuses_certificate: false,
         bmcs,
         bmc_entries,
         database,

@@ -100,6 +100,7 @@ impl IpmiSession {
                 self.has_power_fault = reading.power == apelora_ipmi::PowerState::OffWithControlFault;
                 Ok(Reported {
                     identity: RawIdentity::Guid(reading.guid.0),
+                    is_tentative: false,
                     obstacle: None,
                     power: power_state(reading.power),
                     detail: self.redactor.text(reading),
@@ -114,6 +115,7 @@ impl IpmiSession {
             // it to the state machine to refuse the mismatch.
             Err(IpmiError::OtherSystem { guid }) => Ok(Reported {
                 identity: RawIdentity::Guid(guid.0),
+                is_tentative: false,
                 obstacle: None,
                 power: PowerState::Unknown,
                 detail: format!("{}, system GUID {guid}", self.client.suite()),

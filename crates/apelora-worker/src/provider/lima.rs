@@ -99,7 +99,13 @@ impl LimaSession {
             _ => PowerState::Unknown,
         };
         let detail = Redactor::default().text(format_args!("limactl lists {name} as {status}"));
-        Ok(Reported { identity: RawIdentity::LabName(name), power, obstacle: None, detail })
+        Ok(Reported {
+            identity: RawIdentity::LabName(name),
+            power,
+            is_tentative: false,
+            obstacle: None,
+            detail,
+        })
     }
 
     pub(super) async fn force_off(&mut self, gate: &mut SendGate<'_>, deadline: Instant) -> SendOutcome {

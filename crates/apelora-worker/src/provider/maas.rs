@@ -48,6 +48,7 @@ impl MaasSession {
             self.client.read(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
         Ok(Reported {
             identity: uuid.map_or(RawIdentity::Missing, |uuid| RawIdentity::Text(self.redactor.text(uuid))),
+            is_tentative: false,
             obstacle: None,
             power: match power {
                 apelora_maas::PowerState::On => PowerState::On,

@@ -53,6 +53,7 @@ impl RedfishSession {
         let reported = Reported {
             identity: identity(&reading.uuid, &self.redactor),
             power: PowerState::from_redfish(reading.power.as_str()),
+            is_tentative: false,
             obstacle: None,
             detail: self.redactor.text(format_args!(
                 "{}, PowerState {}, certificate sha256 {}",

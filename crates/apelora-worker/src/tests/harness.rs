@@ -275,7 +275,13 @@ impl<'a> PowerOffRun<'a> {
             MappedIdentity::AnyOrder(uuid) => RawIdentity::Guid(uuid.encoded(ByteOrder::Rfc4122)),
             MappedIdentity::LabName(name) => RawIdentity::LabName(name.clone()),
         };
-        Reported { identity, power: PowerState::On, obstacle: None, detail: String::new() }
+        Reported {
+            identity,
+            power: PowerState::On,
+            is_tentative: false,
+            obstacle: None,
+            detail: String::new(),
+        }
     }
 
     fn done(&mut self, ticket: Ticket, outcome: EffectOutcome) {
@@ -315,6 +321,9 @@ impl<'a> PowerOffRun<'a> {
             leases: Vec::new(),
             stored: Some(self.store.read(now.since_boot())),
             map: if self.passes < mapped_from { MapState::Absent } else { map },
+            former_ids: Vec::new(),
+            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(1000 + u128::from(self.passes))),
         }
     }

@@ -50,6 +50,7 @@ pub(crate) fn limits() -> Limits {
         off_gap_sent: ticks(1),
         off_gap_watched: ticks(2),
         off_hold: Duration::ZERO,
+        off_lag: Duration::ZERO,
         patience: never,
         daemon_start: never,
         pause_retry: ticks(1),

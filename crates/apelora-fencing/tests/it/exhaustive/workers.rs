@@ -176,6 +176,9 @@ impl Exploration {
             shutdown_timeout: None,
             stored: s.database.then(|| s.store.read(s.db())),
             map: self.maps[s.map].clone(),
+            former_ids: Vec::new(),
+            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(s.ids)),
         };
         let mut offline = 0;
@@ -327,7 +330,7 @@ impl Exploration {
                 // An On reading does not cancel a person's confirmation that the worker has not seen yet.
                 server.was_off &= !(server.has_unseen_confirmation && power == PowerState::On);
                 server.read_false_off = server.power != Power::Off && power == PowerState::Off;
-                Ok(Reported { identity, power, obstacle: None, detail: String::new() })
+                Ok(Reported { identity, power, is_tentative: false, obstacle: None, detail: String::new() })
             }
         };
         let done = ReadDone { began: s.now, ended: s.now, result };

@@ -326,7 +326,10 @@ impl Server {
         let identity = RawIdentity::Text(owner.to_string());
         let is_true = self.powered == power.is_running();
         let obstacle = (self.bmc == BmcBehaviour::CannotSwitch).then_some(ReasonCode::ResetNotOffered);
-        BmcAnswer { result: Ok(Reported { identity, power, obstacle, detail: String::new() }), is_true }
+        BmcAnswer {
+            result: Ok(Reported { identity, power, is_tentative: false, obstacle, detail: String::new() }),
+            is_true,
+        }
     }
 
     /// Handles a power-off request.

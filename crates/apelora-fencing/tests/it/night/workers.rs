@@ -465,6 +465,9 @@ impl Night {
                     shutdown_timeout: self.site.shutdown_timeout,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),
+                    former_ids: Vec::new(),
+                    connection: apelora_fencing::cluster_view::NewConnection::Works,
+                    stranded: std::collections::BTreeSet::new(),
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
                 };
                 self.invariants.on_pass(w, self.now, &pass, boot.since(requested_at));

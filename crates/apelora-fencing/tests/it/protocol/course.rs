@@ -263,6 +263,7 @@ fn another_server_is_refused_and_left_alone() {
                 Ok(Reported {
                     identity: stranger,
                     power: PowerState::Off,
+                    is_tentative: false,
                     obstacle: None,
                     detail: String::new(),
                 })
@@ -292,6 +293,7 @@ fn another_server_after_the_send_is_an_alarm() {
             Ok(Reported {
                 identity: RawIdentity::LabName(name),
                 power,
+                is_tentative: false,
                 obstacle: None,
                 detail: String::new(),
             }),

@@ -26,7 +26,7 @@ fn rig(mapped: [u8; 3], reported: [Option<u8>; 3], settings: SupervisorSettings)
         let off = rig.calls.iter().any(|call| call.kind == "send" && call.member == member);
         let power = if off { PowerState::Off } else { PowerState::On };
         let identity = RawIdentity::Text(uuid(mapped[m]).to_string());
-        (0, Ok(Reported { identity, power, obstacle: None, detail: String::new() }))
+        (0, Ok(Reported { identity, power, is_tentative: false, obstacle: None, detail: String::new() }))
     }));
     rig
 }
@@ -121,7 +121,16 @@ fn a_member_on_other_hardware_is_another_member() {
     rig.map = redfish_map(&rig.names, &[9, 2, 3], 0);
     rig.answers = Some(Box::new(|_, _, _| {
         let identity = RawIdentity::Text(uuid(9).to_string());
-        (0, Ok(Reported { identity, power: PowerState::Off, obstacle: None, detail: String::new() }))
+        (
+            0,
+            Ok(Reported {
+                identity,
+                power: PowerState::Off,
+                is_tentative: false,
+                obstacle: None,
+                detail: String::new(),
+            }),
+        )
     }));
     rig.run(110_000);
     assert_eq!(rig.store.members[&name].proof.map(|proof| proof.kind), Some(ProofKind::PowerOff));

@@ -100,6 +100,7 @@ pub(crate) fn power(member: &str, power: PowerState) -> Result<Reported, BmcErro
     Ok(Reported {
         identity: RawIdentity::LabName(format!("apelora-{member}")),
         power,
+        is_tentative: false,
         obstacle: None,
         detail: String::new(),
     })
@@ -427,6 +428,9 @@ impl Rig {
             shutdown_timeout: None,
             stored: self.database.then(|| self.store.read(self.db())),
             map: self.map.clone(),
+            former_ids: Vec::new(),
+            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(self.ids)),
         };
         self.answer(self.pass_delay, Event::Pass(Box::new(pass)));

@@ -74,6 +74,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
                     let reported = Reported {
                         identity: RawIdentity::LabName("apelora-s1".into()),
                         power: PowerState::On,
+                        is_tentative: false,
                         obstacle: None,
                         detail: String::new(),
                     };
@@ -121,6 +122,9 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
         leases: Vec::new(),
         stored: Some(StoredState { members: members.into(), ..StoredState::default() }),
         map: map.clone(),
+        former_ids: Vec::new(),
+        connection: apelora_fencing::cluster_view::NewConnection::Works,
+        stranded: std::collections::BTreeSet::new(),
         fresh_id: record,
     }
 }

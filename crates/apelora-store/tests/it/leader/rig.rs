@@ -128,6 +128,7 @@ pub fn power_off_proof(ground: OffOrigin) -> PowerOffProof {
         let reported = Reported {
             identity: RawIdentity::Text(uuid(7).to_string()),
             power: PowerState::Off,
+            is_tentative: false,
             obstacle: None,
             detail: String::new(),
         };

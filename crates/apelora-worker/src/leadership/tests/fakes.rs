@@ -571,7 +571,7 @@ impl BmcSession for FakeSession {
             self.bmcs.answer(member, FakeBmcFault::HangsAtRead).await;
             let power = self.bmcs.power.lock().unwrap()[member];
             let identity = RawIdentity::LabName(format!("apelora-{member}"));
-            Ok(Reported { identity, power, obstacle: None, detail: String::new() })
+            Ok(Reported { identity, power, is_tentative: false, obstacle: None, detail: String::new() })
         }
         .boxed()
     }
