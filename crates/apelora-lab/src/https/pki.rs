@@ -82,6 +82,12 @@ impl CertificatePlan {
         Self { addresses: vec![address], ..Self::new("bmc") }
     }
 
+    /// A valid certificate for a DNS name.
+    #[must_use]
+    pub fn for_domain(domain: &str) -> Self {
+        Self { dns_names: vec![domain.to_owned()], ..Self::new(domain) }
+    }
+
     /// A BMC's self-signed factory certificate. It is marked as a CA and names no address.
     ///
     /// Source: OpenBMC (`tests/data/redfish/certificates.md`).

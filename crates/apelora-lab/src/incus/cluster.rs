@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use futures_util::future::BoxFuture;
-use rustls::ServerConfig;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixListener;
@@ -68,7 +67,6 @@ pub enum ClusterError {
 pub struct Cluster {
     pub(super) shared: Arc<SharedState>,
     certificate: TlsIdentity,
-    tls: Arc<ServerConfig>,
     members: Vec<String>,
     urls: Vec<String>,
     sockets: Vec<PathBuf>,
@@ -83,11 +81,7 @@ impl Cluster {
     pub fn start(plan: ClusterPlan) -> BoxFuture<'static, Result<Self, ClusterError>> {
         Box::pin(async move {
             validate_plan(&plan)?;
-            // As in Incus, all members share one certificate, whose name matches none of their addresses.
-            let certificate = TlsIdentity::self_signed_p384(&CertificatePlan {
-                dns_names: vec!["vm0".to_owned()],
-                ..CertificatePlan::new("root@vm0")
-            })?;
+            let certificate = self_signed_certificate()?;
             let tls = certificate.server_with_client_auth(TlsVersion::V13)?;
             let mut listeners = Vec::new();
             let mut addresses = Vec::new();
@@ -105,11 +99,11 @@ impl Cluster {
             let sockets: Vec<PathBuf> = members.iter().filter_map(socket).collect();
             let state =
                 ClusterState::new(plan, &addresses, (certificate.pem().to_owned(), certificate.sha256()));
-            let shared = SharedState::new(state);
+            let shared = SharedState::new(state, tls);
             let endpoint = |member, local| MemberEndpoint { shared: Arc::clone(&shared), member, local };
             let mut listener_tasks = Vec::new();
             for (member, (port, listener)) in listeners.into_iter().enumerate() {
-                let serving = endpoint(member, false).listen(port, listener, Arc::clone(&tls));
+                let serving = endpoint(member, false).listen(port, listener);
                 listener_tasks.push(tokio::spawn(serving));
             }
             for (member, path) in sockets.iter().enumerate() {
@@ -122,7 +116,7 @@ impl Cluster {
                 listener_tasks.push(tokio::spawn(endpoint(member, true).listen_local(listener)));
             }
             let urls = addresses.iter().map(|address| format!("https://{address}")).collect();
-            Ok(Self { shared, certificate, tls, members, urls, sockets, listener_tasks })
+            Ok(Self { shared, certificate, members, urls, sockets, listener_tasks })
         })
     }
 
@@ -145,10 +139,55 @@ impl Cluster {
         &self.sockets
     }
 
-    /// The cluster certificate in PEM form.
+    /// The certificate with which the cluster started, in PEM form.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         self.certificate.pem()
+    }
+
+    /// Replaces the certificate of all members, like `incus cluster update-certificate`.
+    ///
+    /// As in Incus, open connections stay, and `GET /1.0` names the new certificate on them too.
+    ///
+    /// # Errors
+    /// Fails if the TLS library refuses the key.
+    pub fn replace_certificate(&self, certificate: &TlsIdentity) -> Result<(), ClusterError> {
+        self.shared.listeners().tls = certificate.server_with_client_auth(TlsVersion::V13)?;
+        self.shared.lock_current().0.certificate = (certificate.pem().to_owned(), certificate.sha256());
+        Ok(())
+    }
+
+    /// Replaces the certificate of all members by a new self-signed one. Returns that in PEM form.
+    ///
+    /// # Errors
+    /// Fails if no certificate can be made.
+    pub fn renew_certificate(&self) -> Result<String, ClusterError> {
+        let certificate = self_signed_certificate()?;
+        self.replace_certificate(&certificate)?;
+        Ok(certificate.pem().to_owned())
+    }
+
+    /// Gives new connections to `member` a certificate that `GET /1.0` does not name, and returns it in PEM form.
+    ///
+    /// # Errors
+    /// Fails if `member` is unknown.
+    pub fn present_other_certificate(&self, member: &str) -> Result<String, ClusterError> {
+        let (index, certificate) = (self.index(member)?, self_signed_certificate()?);
+        self.shared
+            .listeners()
+            .exceptions
+            .insert(index, certificate.server_with_client_auth(TlsVersion::V13)?);
+        Ok(certificate.pem().to_owned())
+    }
+
+    /// Closes each open connection when its next request arrives.
+    pub fn close_connections(&self) {
+        self.shared.listeners().closings += 1;
+    }
+
+    /// Sets or removes `acme.domain`. The certificate stays as it is.
+    pub fn set_acme_domain(&self, domain: Option<&str>) {
+        self.shared.lock_current().0.acme_domain = domain.map(str::to_owned);
     }
 
     /// Trusts a client certificate (DER form), for all projects or only for some.
@@ -168,7 +207,7 @@ impl Cluster {
     /// Fails if `member` is unknown, the handshake fails or the connection breaks.
     pub async fn serve<IO: AsyncRead + AsyncWrite + Unpin>(&self, member: &str, io: IO) -> io::Result<()> {
         let member = self.index(member).map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
-        self.endpoint(member, false).serve_tls(io, Arc::clone(&self.tls)).await
+        self.endpoint(member, false).serve_tls(io).await
     }
 
     /// Whether the member's address refuses connections, for tests without a network.
@@ -266,6 +305,12 @@ impl Drop for Cluster {
             drop(fs::remove_file(path));
         }
     }
+}
+
+/// As in Incus, all members share one certificate, whose name matches none of their addresses.
+fn self_signed_certificate() -> Result<TlsIdentity, PkiError> {
+    let plan = CertificatePlan { dns_names: vec!["vm0".to_owned()], ..CertificatePlan::new("root@vm0") };
+    TlsIdentity::self_signed_p384(&plan)
 }
 
 fn validate_plan(plan: &ClusterPlan) -> Result<(), ClusterError> {

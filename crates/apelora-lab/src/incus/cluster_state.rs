@@ -45,6 +45,8 @@ pub(super) struct ClusterState {
     pub(super) trusted: BTreeMap<String, Option<Vec<String>>>,
     /// The cluster certificate in PEM form, and its SHA-256 fingerprint.
     pub(super) certificate: (String, String),
+    /// The setting `acme.domain`.
+    pub(super) acme_domain: Option<String>,
     pub(super) events: Vec<ClusterEvent>,
     /// If set, all requests below `/1.0/{failing_path}` fail with HTTP 500.
     pub(super) failing_path: Option<String>,
@@ -97,6 +99,7 @@ impl ClusterState {
             operation_count: 0,
             trusted: BTreeMap::new(),
             certificate,
+            acme_domain: None,
             events: Vec::new(),
             failing_path: None,
             projects: BTreeMap::new(),

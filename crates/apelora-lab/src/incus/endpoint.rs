@@ -1,5 +1,6 @@
 //! Serves a member's API on its listeners.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,11 +37,27 @@ pub(super) struct SharedState {
     state: Mutex<ClusterState>,
     /// Wakes the listeners after a test has changed a machine.
     pub(super) changed: Notify,
+    listeners: Mutex<ListenerSettings>,
+}
+
+/// How the members treat TLS connections.
+pub(super) struct ListenerSettings {
+    /// The cluster's certificate.
+    pub(super) tls: Arc<ServerConfig>,
+    /// The members that present another certificate, by index.
+    pub(super) exceptions: BTreeMap<usize, Arc<ServerConfig>>,
+    /// How often all open connections were closed.
+    pub(super) closings: u32,
 }
 
 impl SharedState {
-    pub(super) fn new(state: ClusterState) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(state), changed: Notify::new() })
+    pub(super) fn new(state: ClusterState, tls: Arc<ServerConfig>) -> Arc<Self> {
+        let listeners = Mutex::new(ListenerSettings { tls, exceptions: BTreeMap::new(), closings: 0 });
+        Arc::new(Self { state: Mutex::new(state), changed: Notify::new(), listeners })
+    }
+
+    pub(super) fn listeners(&self) -> MutexGuard<'_, ListenerSettings> {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Locks the state and processes all due events. Returns the state and the current time.
@@ -182,8 +199,11 @@ impl MemberEndpoint {
         caller: &Caller,
         boots: u32,
     ) -> io::Result<()> {
-        let mut buffer = Vec::new();
+        let (mut buffer, closings) = (Vec::new(), self.shared.listeners().closings);
         while let Some(received) = read_request(&mut stream, &mut buffer, 0).await? {
+            if self.shared.listeners().closings != closings {
+                break;
+            }
             let Some(_) = self.wait_available(Some(boots)).await else { break };
             let Some(reaction) = self.process(caller, &received, boots).await else { break };
             let response = match &reaction {
@@ -211,12 +231,12 @@ impl MemberEndpoint {
     }
 
     /// Serves a TLS connection until it ends.
-    pub(super) async fn serve_tls<IO: AsyncRead + AsyncWrite + Unpin>(
-        &self,
-        io: IO,
-        tls: Arc<ServerConfig>,
-    ) -> io::Result<()> {
+    pub(super) async fn serve_tls<IO: AsyncRead + AsyncWrite + Unpin>(&self, io: IO) -> io::Result<()> {
         let Some(boots) = self.wait_available(None).await else { return Ok(()) };
+        let tls = {
+            let listeners = self.shared.listeners();
+            Arc::clone(listeners.exceptions.get(&self.member).unwrap_or(&listeners.tls))
+        };
         let stream = TlsAcceptor::from(tls).accept(io).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let caller = Caller::Tls(certificate.map(|certificate| fingerprint(certificate)));
@@ -231,7 +251,7 @@ impl MemberEndpoint {
     /// Serves `port`, beginning with `listener`. Stops listening while the member refuses connections.
     ///
     /// A dead machine keeps listening and never answers, because loopback cannot drop packets.
-    pub(super) async fn listen(self, port: ReservedPort, mut listener: TcpListener, tls: Arc<ServerConfig>) {
+    pub(super) async fn listen(self, port: ReservedPort, mut listener: TcpListener) {
         let mut connections = JoinSet::new();
         loop {
             let changed = pin!(self.shared.changed.notified());
@@ -248,9 +268,9 @@ impl MemberEndpoint {
                 Either::Left((Err(_), _)) => return,
                 Either::Right(_) => continue,
             };
-            let (endpoint, tls) = (self.clone(), Arc::clone(&tls));
+            let endpoint = self.clone();
             // Errors do not matter here: the client may disconnect or refuse the certificate.
-            connections.spawn(async move { drop(endpoint.serve_tls(stream, tls).await) });
+            connections.spawn(async move { drop(endpoint.serve_tls(stream).await) });
             while connections.try_join_next().is_some() {}
         }
     }

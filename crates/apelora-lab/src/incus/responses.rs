@@ -143,6 +143,9 @@ impl ClusterState {
         if threshold != 20 {
             config["cluster.offline_threshold"] = threshold.to_string().into();
         }
+        if let Some(domain) = &self.acme_domain {
+            config["acme.domain"] = domain.as_str().into();
+        }
         if let Some(healing) = self.plan.healing_threshold {
             config["cluster.healing_threshold"] = healing.to_string().into();
         }
