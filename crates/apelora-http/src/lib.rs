@@ -8,7 +8,7 @@
 //! if the caller dials with a [`Tunnel`], and never because of the environment.
 //!
 //! * **Trust** ([`Trust`]): the system's root certificates, the certificates in one CA file, or a list of
-//!   pinned leaf certificates. Verification cannot be turned off.
+//!   pinned leaf certificates. A [`RenewableTrust`] changes while clients run. Verification cannot be turned off.
 //! * **Client certificate** ([`ClientIdentity`]): sent only to a trusted peer that asks for
 //!   it.
 //! * **Deadlines** are absolute [`tokio::time::Instant`]s from the caller. They include name resolution,
@@ -34,6 +34,7 @@ pub mod pem;
 mod persistent_connection;
 mod pin;
 mod pool;
+mod renewable;
 mod tls_refusal;
 mod trust;
 mod tunnel;
@@ -50,6 +51,7 @@ pub use message::{Answer, ConnectionId, Method, Request};
 pub use peer_text::{in_brackets, one_line};
 pub use persistent_connection::{CertificateCheck, PersistentConnection, Traffic};
 pub use pool::ConnectionPool;
+pub use renewable::{LeafCertificate, RenewableTrust, TrustRules};
 pub use tls_refusal::TlsRefusal;
 pub use trust::{PinFileError, Trust, install_crypto_provider};
 pub use tunnel::Tunnel;

@@ -12,6 +12,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, Signatu
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::public_key::PublicKey;
 
+use crate::renewable::AuthorityCheck;
 use crate::{CertificateSummary, PinMismatch};
 
 /// The shortest RSA key whose signatures can be verified, in bits.
@@ -28,12 +29,18 @@ pub(crate) struct ShortKey(usize);
 #[derive(Debug)]
 pub(crate) struct PinnedLeafVerifier {
     pins: Vec<[u8; 32]>,
+    /// Decides about a certificate that is not pinned.
+    authority: Option<AuthorityCheck>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl PinnedLeafVerifier {
-    pub(crate) fn new(pins: Vec<[u8; 32]>, provider: &CryptoProvider) -> Self {
-        Self { pins, algorithms: provider.signature_verification_algorithms }
+    pub(crate) fn new(
+        pins: Vec<[u8; 32]>,
+        authority: Option<AuthorityCheck>,
+        provider: &CryptoProvider,
+    ) -> Self {
+        Self { pins, authority, algorithms: provider.signature_verification_algorithms }
     }
 }
 
@@ -41,15 +48,20 @@ impl ServerCertVerifier for PinnedLeafVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
-        _now: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let by_authority = |check: &AuthorityCheck| {
+            check.verify((end_entity, intermediates), server_name, now, &self.algorithms)
+        };
         if self.pins.contains(&sha256(end_entity)) {
             short_key(end_entity).map_or(Ok(ServerCertVerified::assertion()), |key| {
                 Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(key)))))
             })
+        } else if let Some(result) = self.authority.as_ref().and_then(by_authority) {
+            result.map(|()| ServerCertVerified::assertion())
         } else {
             let presented = CertificateSummary::from_der(end_entity);
             let mismatch = OtherError(Arc::new(PinMismatch { presented, pinned: self.pins.clone() }));
@@ -119,7 +131,7 @@ ScWl4m4BpHopqYT3iEl/K9Qtpht2YwdzSgIkpQ==
     fn a_pinned_certificate_with_a_short_rsa_key_is_refused_as_too_short() {
         let certificate = CertificateDer::from_pem_slice(RSA_1024.as_bytes()).unwrap();
         let provider = rustls::crypto::ring::default_provider();
-        let verifier = PinnedLeafVerifier::new(vec![sha256(&certificate)], &provider);
+        let verifier = PinnedLeafVerifier::new(vec![sha256(&certificate)], None, &provider);
         let (name, now) =
             (ServerName::try_from("bmc").unwrap(), UnixTime::since_unix_epoch(Default::default()));
         let error = verifier.verify_server_cert(&certificate, &[], &name, &[], now).unwrap_err();

@@ -149,6 +149,32 @@ impl TlsRefusal {
         }
     }
 
+    /// Whether the peer presented a certificate that this client refused. The peer is running then.
+    #[must_use]
+    pub fn is_about_peer_certificate(&self) -> bool {
+        match self {
+            Self::Expired(_)
+            | Self::NotYetValid(_)
+            | Self::WrongName { .. }
+            | Self::NoAlternativeName
+            | Self::AddressAsDnsName { .. }
+            | Self::UnknownIssuer
+            | Self::AuthorityAsServer
+            | Self::WrongPurpose
+            | Self::Weak(_)
+            | Self::WrongSignature
+            | Self::NotPinned(_)
+            | Self::SharedKey(_)
+            | Self::Changed => true,
+            Self::ClientCertificate(_)
+            | Self::TooOld(_)
+            | Self::NotTls
+            | Self::TrustFile { .. }
+            | Self::NoSystemRoots
+            | Self::Unusable(_) => false,
+        }
+    }
+
     /// Returns a refusal if `error` is a TLS alert from the peer about the client certificate.
     ///
     /// Source: RFC 8446 section 6.2.

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::crypto::ring::default_provider;
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::pin::{PinnedLeafVerifier, sha256};
-use crate::{ClientIdentity, TlsRefusal, pem};
+use crate::{ClientIdentity, RenewableTrust, TlsRefusal, pem};
 
 /// Maximum size of a file with certificates or keys, in bytes.
 const FILE_LIMIT: u64 = 1 << 20;
@@ -33,6 +34,8 @@ pub enum Trust {
     /// The certificate's names and validity dates are ignored. The peer must prove that it has the
     /// certificate's key.
     PinnedLeaf(Vec<[u8; 32]>),
+    /// Pinned certificates and domains that may change between two connections.
+    Renewable(RenewableTrust),
 }
 
 impl Trust {
@@ -43,9 +46,7 @@ impl Trust {
     /// # Errors
     /// Fails if the file cannot be read, contains no certificate, or contains an invalid one.
     pub fn pinned_leaf_file(path: &Path) -> Result<Self, PinFileError> {
-        let invalid = |reason: String| PinFileError { path: path.to_owned(), reason };
-        let bytes = read_limited(path).map_err(|error| invalid(error.to_string()))?;
-        pins(&bytes).map(Self::PinnedLeaf).map_err(invalid)
+        Ok(Self::PinnedLeaf(pinned_certificates(path)?.iter().map(|der| sha256(der)).collect()))
     }
 }
 
@@ -60,16 +61,17 @@ pub struct PinFileError {
     pub reason: String,
 }
 
-/// Returns the SHA-256 digests of all certificates in a file, in order.
-fn pins(bytes: &[u8]) -> Result<Vec<[u8; 32]>, String> {
-    let mut pins = Vec::new();
-    for certificate in pem::certificates(bytes).map_err(|problem| problem.to_string())? {
+/// Returns all certificates in a file of pins, in order.
+pub(crate) fn pinned_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PinFileError> {
+    let invalid = |reason: String| PinFileError { path: path.to_owned(), reason };
+    let bytes = read_limited(path).map_err(|error| invalid(error.to_string()))?;
+    let certificates = pem::certificates(&bytes).map_err(|problem| invalid(problem.to_string()))?;
+    for (number, certificate) in (1..).zip(&certificates) {
         // The pin of a malformed certificate could never match, so report the mistake right away.
-        webpki::EndEntityCert::try_from(&certificate)
-            .map_err(|error| format!("certificate number {} in it is invalid: {error}", pins.len() + 1))?;
-        pins.push(sha256(&certificate));
+        webpki::EndEntityCert::try_from(certificate)
+            .map_err(|error| invalid(format!("certificate number {number} in it is invalid: {error}")))?;
     }
-    Ok(pins)
+    Ok(certificates)
 }
 
 /// Makes `ring` the default cryptography of this process, for libraries that set up TLS themselves.
@@ -90,9 +92,14 @@ pub(crate) fn client_config(
     let builder = match trust {
         Trust::SystemRoots => builder.with_root_certificates(system_roots()?),
         Trust::CaFile(path) => builder.with_root_certificates(file_roots(path)?),
-        Trust::PinnedLeaf(pins) => builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(PinnedLeafVerifier::new(pins.clone(), &provider))),
+        Trust::PinnedLeaf(pins) => builder.dangerous().with_custom_certificate_verifier(Arc::new(
+            PinnedLeafVerifier::new(pins.clone(), None, &provider),
+        )),
+        Trust::Renewable(trust) => {
+            let (pins, authority) = trust.load()?;
+            let verifier = PinnedLeafVerifier::new(pins, authority, &provider);
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+        }
     };
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
@@ -103,7 +110,7 @@ pub(crate) fn client_config(
     Ok(Arc::new(config))
 }
 
-fn system_roots() -> Result<RootCertStore, TlsRefusal> {
+pub(crate) fn system_roots() -> Result<RootCertStore, TlsRefusal> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if roots.is_empty() { Err(TlsRefusal::NoSystemRoots) } else { Ok(roots) }
