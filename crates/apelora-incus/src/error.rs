@@ -155,7 +155,8 @@ impl IncusError {
             Problem::Http(error) => http_remedy(error, self.endpoint.starts_with("unix:")),
             Problem::Refused { kind: RefusalKind::Untrusted, .. } => Some(
                 "the server does not trust this client: add its certificate with `incus config trust add-certificate FILE`, \
-                 and check APELORA_INCUS_CLIENT_CERT",
+                 and check APELORA_INCUS_CLIENT_CERT; an Incus in PKI mode (server.ca) takes only a certificate from its \
+                 authority",
             ),
             Problem::Refused { text, .. } if text.contains(TARGET_BLOCKED) => Some(
                 "a restricted client certificate may name a target member only if the project allows it: run \
@@ -222,6 +223,21 @@ impl IncusError {
         }
     }
 
+    /// Whether the peer presented a certificate that this client does not trust.
+    #[must_use]
+    pub fn is_certificate_refused(&self) -> bool {
+        matches!(&self.problem, Problem::Http(HttpError::Tls(refusal)) if refusal.is_about_peer_certificate())
+    }
+
+    /// The SHA-256 digest of the peer's certificate, if it was refused because it is not pinned.
+    #[must_use]
+    pub fn unpinned_certificate(&self) -> Option<[u8; 32]> {
+        match &self.problem {
+            Problem::Http(HttpError::Tls(TlsRefusal::NotPinned(mismatch))) => Some(mismatch.presented.sha256),
+            _ => None,
+        }
+    }
+
     fn remedy_suffix(&self) -> String {
         self.remedy().map(|remedy| format!("; {remedy}")).unwrap_or_default()
     }
@@ -241,8 +257,8 @@ fn http_remedy(error: &HttpError, is_unix_socket: bool) -> Option<&'static str> 
             })
         }
         HttpError::Tls(TlsRefusal::NotPinned(_)) => Some(
-            "put the present cluster certificate (/var/lib/incus/cluster.crt) into the file of APELORA_INCUS_SERVER_CERT; \
-             keep the old one beside it while members are renewed; if nobody renewed it, the connection is being intercepted",
+            "add the present cluster certificate (/var/lib/incus/cluster.crt on a member) to the file of \
+             APELORA_INCUS_SERVER_CERT, which needs no restart; if nobody renewed it, the connection is being intercepted",
         ),
         HttpError::Tls(
             TlsRefusal::UnknownIssuer

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::Member;
 use crate::envelope::usable_objects;
-use crate::error::{Problem, RefusalKind, invalid_answer};
+use crate::error::{Problem, RefusalKind, invalid_answer, sanitise};
 use crate::storage_pool::SHARED_DRIVERS;
 use crate::strict_json::{ConfigSubset, JsonObject, nullable_list};
 
@@ -28,6 +28,10 @@ pub struct ServerInfo {
     pub architectures: Vec<String>,
     /// The SHA-256 digest of the daemon's certificate, in lower-case hexadecimal digits.
     pub certificate_fingerprint: String,
+    /// The certificate that new connections get, as PEM. It may be newer than that of this connection.
+    pub certificate: String,
+    /// The names in `acme.domain`, in lower case. Empty if there are none or this client may not read the setting.
+    pub acme_domains: Vec<String>,
     /// Whether Incus' built-in cluster healing is enabled.
     pub healing: HealingSetting,
     /// `cluster.offline_threshold` in seconds. The value is `None` if the default (20) applies or this client
@@ -92,6 +96,7 @@ struct Environment {
     #[serde(deserialize_with = "nullable_list")]
     architectures: Vec<String>,
     certificate_fingerprint: String,
+    certificate: Option<String>,
     // Parsed separately, because fencing must not depend on it.
     storage_supported_drivers: Option<Box<RawValue>>,
 }
@@ -141,12 +146,16 @@ impl TryFrom<RawServer> for ServerInfo {
             _ => None,
         };
         let minutes = config.take("core.shutdown_timeout").and_then(|text| text.parse::<u32>().ok());
+        let domains = config.take("acme.domain").unwrap_or_default().to_ascii_lowercase();
+        let domains = domains.split(',').map(str::trim).filter(|domain| !domain.is_empty());
         Ok(Self {
             name: environment.server_name,
             version: environment.server_version,
             clustered: environment.server_clustered,
             architectures: environment.architectures,
             certificate_fingerprint: environment.certificate_fingerprint,
+            certificate: environment.certificate.unwrap_or_default(),
+            acme_domains: domains.map(sanitise).collect(),
             healing,
             offline_threshold,
             shutdown_timeout: minutes.map(|minutes| Duration::from_secs(60 * u64::from(minutes))),

@@ -58,7 +58,8 @@ pub(crate) struct ConfigSubset {
 }
 
 /// The keys of the server's configuration that this crate needs.
-const NEEDED_KEYS: [&str; 4] = [
+const NEEDED_KEYS: [&str; 5] = [
+    "acme.domain",
     "cluster.healing_threshold",
     "cluster.https_address",
     "cluster.offline_threshold",

@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, NewConnection,
+    SecondView, ViewError,
 };
 use apelora_fencing::ids::ClusterId;
 use apelora_fencing::{BootTime, MemberName};
@@ -31,6 +32,10 @@ pub(crate) struct ClusterReading {
     pub(crate) shutdown_timeout: Option<Duration>,
     /// Identifies the cluster.
     pub(crate) cluster: Option<ClusterId>,
+    /// The other certificates that are known to belong to this cluster.
+    pub(crate) former_ids: Vec<ClusterId>,
+    /// Whether a new connection to a running member works.
+    pub(crate) connection: NewConnection,
     /// The member that this worker runs on, if it runs on one.
     pub(crate) own_host: Option<MemberName>,
 }
@@ -39,7 +44,16 @@ impl ClusterReading {
     /// Creates the result for a cluster whose member list could not be read or is unusable.
     pub(crate) const fn unreadable(problem: ViewError) -> Self {
         let (second, healing) = (SecondView::Missing, Healing::Unknown);
-        Self { view: Err(problem), second, healing, shutdown_timeout: None, cluster: None, own_host: None }
+        Self {
+            view: Err(problem),
+            second,
+            healing,
+            shutdown_timeout: None,
+            cluster: None,
+            former_ids: Vec::new(),
+            connection: NewConnection::Fails,
+            own_host: None,
+        }
     }
 }
 

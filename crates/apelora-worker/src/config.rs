@@ -15,6 +15,7 @@ use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_http::{ClientIdentity, Endpoint, Trust};
 use apelora_incus::Client;
 
+use crate::cluster_trust::ClusterTrust;
 use crate::provider::ProviderSettings;
 
 /// Configuration of a worker.
@@ -69,9 +70,13 @@ pub struct IncusConfig {
     pub client_key: Option<PathBuf>,
     /// File with the cluster's certificate, PEM (`APELORA_INCUS_SERVER_CERT`).
     ///
-    /// To prepare a certificate rotation, the file may also contain the new certificate. The file is read
-    /// once, at startup. If no file is set, the system's root certificates are used.
+    /// To prepare a certificate rotation, the file may also contain the new certificate. The worker reads it
+    /// again in every pass. If no file is set, the system's root certificates are used.
     pub server_cert: Option<PathBuf>,
+    /// The folder of this host's Incus daemon, `/var/lib/incus`. It need not exist.
+    pub daemon_folder: Option<PathBuf>,
+    /// The folder in which the worker remembers the certificates that it has followed.
+    pub state_folder: Option<PathBuf>,
     /// Whether the operator accepts a member list from one endpoint instead of two
     /// (`APELORA_INCUS_SINGLE_VIEW`).
     pub single_view: bool,
@@ -90,6 +95,8 @@ impl Default for IncusConfig {
             client_cert: None,
             client_key: None,
             server_cert: None,
+            daemon_folder: None,
+            state_folder: None,
             single_view: false,
             healing_off: false,
             shared_pools: Vec::new(),
@@ -142,17 +149,31 @@ fn invalid(setting: &'static str, problem: impl Display) -> WorkerError {
 }
 
 /// Endpoints and certificates for the cluster, loaded from [`IncusConfig`].
+#[derive(Debug)]
 pub(crate) struct ClusterAccess {
     pub(crate) endpoints: Vec<Endpoint>,
-    pub(crate) trust: Trust,
+    pub(crate) trust: Arc<ClusterTrust>,
     pub(crate) identity: Option<Arc<ClientIdentity>>,
 }
 
 impl ClusterAccess {
-    /// Creates a client for each endpoint.
-    pub(crate) fn into_clients(self) -> impl Iterator<Item = Client> {
-        let Self { endpoints, trust, identity } = self;
-        endpoints.into_iter().map(move |endpoint| Client::new(endpoint, trust.clone(), identity.clone()))
+    /// Creates a client for each endpoint, which accepts the certificates of `trust`.
+    pub(crate) fn clients_with(&self, trust: &Trust) -> Vec<Client> {
+        let client =
+            |endpoint: &Endpoint| Client::new(endpoint.clone(), trust.clone(), self.identity.clone());
+        self.endpoints.iter().map(client).collect()
+    }
+
+    /// Takes over a renewed certificate from this host's Incus daemon.
+    pub(crate) async fn follow_local_daemon(&self) {
+        let connect = |endpoint, trust| Client::new(endpoint, trust, self.identity.clone());
+        self.trust.follow_local_daemon(&self.endpoints, connect).await;
+    }
+
+    /// Creates a command's client for each endpoint.
+    pub(crate) async fn clients(&self) -> Vec<Client> {
+        self.follow_local_daemon().await;
+        self.clients_with(&self.trust.for_clients())
     }
 }
 
@@ -246,12 +267,7 @@ impl IncusConfig {
             let problem = "an https endpoint needs a client certificate and its key; trust it with `incus config trust add-certificate`";
             return Err(invalid("APELORA_INCUS_CLIENT_CERT", problem));
         }
-        let trust = match &self.server_cert {
-            None => Trust::SystemRoots,
-            Some(path) => {
-                Trust::pinned_leaf_file(path).map_err(|e| invalid("APELORA_INCUS_SERVER_CERT", e))?
-            }
-        };
+        let trust = ClusterTrust::load(self).map_err(|e| invalid("APELORA_INCUS_SERVER_CERT", e))?;
         Ok(ClusterAccess { endpoints, trust, identity })
     }
 }

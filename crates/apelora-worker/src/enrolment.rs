@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::parse_fingerprint;
-use apelora_http::{Endpoint, Trust, pem};
-use apelora_incus::{Client, IncusError, RefusalKind, endpoint};
-pub use apelora_incus::{HealingSetting, Member, View};
+use apelora_http::{Endpoint, LeafCertificate, Trust, pem};
+use apelora_incus::{Client, endpoint};
+pub use apelora_incus::{HealingSetting, IncusError, Member, RefusalKind, View};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use crate::cluster_trust::ClusterTrust;
 use crate::config::IncusConfig;
 
 /// The name of the certificate in Incus' trust store.
@@ -60,8 +61,23 @@ fn deadline() -> Instant {
 /// # Errors
 /// Fails if `config` or one of its files cannot be used.
 pub async fn views(config: &IncusConfig) -> Result<Vec<Result<View, IncusError>>, String> {
-    let clients = config.access().map_err(|error| error.to_string())?.into_clients();
-    Ok(join_all(clients.map(|client| async move { client.view(deadline()).await })).await)
+    let clients = config.access().map_err(|error| error.to_string())?.clients().await;
+    Ok(join_all(clients.iter().map(|client| client.view(deadline()))).await)
+}
+
+/// Whether the pinned file of `config` has the certificate with this `fingerprint`. True if it pins none.
+#[must_use]
+pub fn is_pinned(config: &IncusConfig, fingerprint: &str) -> bool {
+    let is_match = |pin: &LeafCertificate| Some(pin.sha256) == parse_fingerprint(fingerprint);
+    let has_match = |path| LeafCertificate::from_file(path).is_ok_and(|pins| pins.iter().any(is_match));
+    config.server_cert.as_deref().is_none_or(has_match)
+}
+
+/// The fingerprints of the certificates from which this host's worker has followed the cluster to `present`.
+#[must_use]
+pub fn former_certificates(config: &IncusConfig, present: &str) -> Vec<String> {
+    let former = ClusterTrust::load(config).map(|trust| trust.former_ids(present));
+    former.into_iter().flatten().map(|id| id.0).collect()
 }
 
 /// Makes the cluster trust the client certificate of `config`. It may do so already.
@@ -76,16 +92,19 @@ pub async fn enrol(config: &IncusConfig, token: Option<&Token>) -> Result<Enroll
     config.urls.extend(token.iter().flat_map(|token| &token.addresses).map(|host| format!("https://{host}")));
     // A token may list addresses that cannot be written as a URL, such as link-local ones.
     config.urls.retain(|url| endpoint(url).is_ok());
-    let mut access = config.access().map_err(|error| error.to_string())?;
-    if let Some(token) = token {
-        let pin = parse_fingerprint(&token.fingerprint).ok_or("the token names no certificate")?;
-        access.trust = Trust::PinnedLeaf(vec![pin]);
-    }
+    let access = config.access().map_err(|error| error.to_string())?;
+    let clients = match token {
+        Some(token) => {
+            let pin = parse_fingerprint(&token.fingerprint).ok_or("the token names no certificate")?;
+            access.clients_with(&Trust::PinnedLeaf(vec![pin]))
+        }
+        None => access.clients().await,
+    };
     let file = config.client_cert.and_then(|path| std::fs::read(path).ok()).unwrap_or_default();
     let chain = pem::certificates(&file).map_err(|problem| format!("the client certificate: {problem}"))?;
     let certificate = chain.first().map(|leaf| BASE64_STANDARD.encode(leaf)).unwrap_or_default();
     let mut causes = Vec::new();
-    for client in access.into_clients() {
+    for client in clients {
         match enrol_at(&client, &certificate, token).await {
             Ok(enrolled) => return Ok(enrolled),
             Err(error) => causes.push(error.to_string()),

@@ -7,14 +7,19 @@ use std::time::Duration;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
-use apelora_incus::{Client, IncusError, OperationOutcome, RefusalKind};
-use futures_util::future::BoxFuture;
+use apelora_http::Endpoint;
+use apelora_incus::{Client, IncusError, Member, OperationOutcome, RefusalKind};
+use futures_util::future::{BoxFuture, FutureExt as _, select_ok};
 use tokio::time::Instant;
 
-use crate::config::{IncusConfig, WorkerError};
+use crate::config::{ClusterAccess, IncusConfig, WorkerError};
 
 /// Time limit for reading the member list.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(7);
+/// Time limit for a member's answer at its own address.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time limit for a request that the cluster forwards to a member.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for the cluster to accept a request.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
@@ -56,6 +61,9 @@ pub enum EvacuationError {
     /// The cluster has no such member.
     #[error("the cluster has no member {0}: correct the name, or APELORA_INCUS_URL")]
     NoMember(MemberName),
+    /// The member does not answer, although the cluster may still list it as Online.
+    #[error("{0} does not answer")]
+    Silent(MemberName),
     /// The member is down, or is in the middle of a status change.
     #[error("the cluster says that {0} is {1}: wait until it says Online or Evacuated, and repeat this")]
     Status(MemberName, String),
@@ -77,6 +85,54 @@ pub enum EvacuationError {
     Unknown,
 }
 
+/// Checks that a member runs, before it is locked for an evacuation. Changes nothing.
+///
+/// Returns the members to which Incus may move its instances. An evacuated member needs no check and has none.
+///
+/// # Errors
+/// Fails with [`EvacuationError::Silent`] if the member does not answer, and if the cluster cannot be asked.
+pub fn check_before_lock<'a>(
+    incus: &'a IncusConfig,
+    member: &'a MemberName,
+) -> BoxFuture<'a, Result<Vec<MemberName>, EvacuationError>> {
+    Box::pin(async move {
+        let access = incus.access()?;
+        let (client, members) = read_members(&access, Instant::now() + VIEW_TIMEOUT).await?;
+        let listed = find(&members, member)?;
+        let is_running = match ListedStatus::from_name(&listed.status) {
+            ListedStatus::Offline => false,
+            ListedStatus::Online | ListedStatus::Blocked => answers(&access, &client, listed).await,
+            _ => return Ok(Vec::new()),
+        };
+        if !is_running {
+            return Err(EvacuationError::Silent(member.clone()));
+        }
+        let is_target = |other: &&Member| {
+            other.name != listed.name
+                && ListedStatus::from_name(&other.status).is_alive()
+                && other.scheduler.as_deref() != Some("manual")
+        };
+        Ok(members.iter().filter(is_target).map(|other| other.name.as_str().into()).collect())
+    })
+}
+
+/// Whether a member's daemon answers at its own address, or else through the cluster.
+async fn answers(access: &ClusterAccess, cluster: &Client, member: &Member) -> bool {
+    if let Ok(address @ Endpoint::Https(_)) = apelora_incus::endpoint(&member.url) {
+        let direct = Client::new(address, access.trust.for_clients(), access.identity.clone());
+        if direct.server(Instant::now() + PROBE_TIMEOUT).await.is_ok_and(|server| server.name == member.name)
+        {
+            return true;
+        }
+    }
+    // This host may have no route to the cluster's own network.
+    match cluster.hardware_uuid(&member.name, Instant::now() + FORWARD_TIMEOUT).await {
+        Ok(_) => true,
+        // A refusal says nothing about the member, unless it is a failure.
+        Err(error) => error.refusal().is_some_and(|kind| kind != RefusalKind::Failed),
+    }
+}
+
 /// Evacuates or restores a member, and waits for the result until `deadline`.
 ///
 /// # Errors
@@ -88,28 +144,26 @@ pub fn evacuate<'a>(
     deadline: Instant,
 ) -> BoxFuture<'a, Result<EvacuationOutcome, EvacuationError>> {
     Box::pin(async move {
-        let mut first_error = None;
-        for client in incus.access()?.into_clients() {
-            match member_status(&client, member, deadline).await {
-                Ok(status) => return apply(&client, member, action, &status, deadline).await,
-                // Another endpoint may answer.
-                Err(EvacuationError::Incus(err)) => first_error = first_error.or(Some(err)),
-                Err(other) => return Err(other),
-            }
-        }
-        first_error.map_or(Err(EvacuationError::Unknown), |err| Err(err.into()))
+        let (client, members) = read_members(&incus.access()?, deadline).await?;
+        apply(&client, member, action, &find(&members, member)?.status, deadline).await
     })
 }
 
-/// Returns the member's status as the cluster reports it.
-async fn member_status(
-    client: &Client,
-    member: &MemberName,
+/// Reads the member list from the endpoint that answers first. Returns it with that endpoint's client.
+async fn read_members(
+    access: &ClusterAccess,
     deadline: Instant,
-) -> Result<String, EvacuationError> {
-    let view = client.view(deadline.min(Instant::now() + VIEW_TIMEOUT)).await?;
-    let listed = view.members.into_iter().find(|listed| listed.name == member.as_str());
-    listed.map(|listed| listed.status).ok_or_else(|| EvacuationError::NoMember(member.clone()))
+) -> Result<(Client, Vec<Member>), IncusError> {
+    let read = |client: Client| async move {
+        let view = client.view(deadline.min(Instant::now() + VIEW_TIMEOUT)).await?;
+        Ok::<_, IncusError>((client, view.members))
+    };
+    Ok(select_ok(access.clients().await.into_iter().map(|client| read(client).boxed())).await?.0)
+}
+
+fn find<'a>(members: &'a [Member], member: &MemberName) -> Result<&'a Member, EvacuationError> {
+    let listed = members.iter().find(|listed| listed.name == member.as_str());
+    listed.ok_or_else(|| EvacuationError::NoMember(member.clone()))
 }
 
 /// Evacuates or restores a member, given its current status.

@@ -7,6 +7,7 @@
 
 pub mod bmc_check;
 pub mod bmc_map;
+mod cluster_trust;
 mod cluster_view;
 mod config;
 pub mod enrolment;

@@ -15,7 +15,7 @@ use apelora_incus::{Client, IncusError, Member};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::config::{IncusConfig, WorkerError};
+use crate::config::{ClusterAccess, IncusConfig, WorkerError};
 
 /// Time limit for reading the member list, or another small answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
@@ -49,6 +49,8 @@ pub enum ReturnOutcome {
 pub struct MoveBack {
     /// One client for each endpoint; never empty. The first one answered last.
     clients: Vec<Client>,
+    /// The settings of the clients, until the first request.
+    access: Option<ClusterAccess>,
     member: MemberName,
 }
 
@@ -58,7 +60,8 @@ impl MoveBack {
     /// # Errors
     /// Fails if a setting is invalid.
     pub fn new(incus: &IncusConfig, member: MemberName) -> Result<Self, WorkerError> {
-        Ok(Self { clients: incus.access()?.into_clients().collect(), member })
+        let access = incus.access()?;
+        Ok(Self { clients: access.clients_with(&access.trust.for_clients()), access: Some(access), member })
     }
 
     /// Carries out a plan, batch by batch. Returns one outcome for each instance, in the plan's order.
@@ -93,6 +96,9 @@ impl MoveBack {
 
     /// Reads the member list from the first endpoint that answers. Later requests use that endpoint.
     async fn members(&mut self) -> Result<Vec<Member>, IncusError> {
+        if let Some(access) = self.access.take() {
+            access.follow_local_daemon().await;
+        }
         let mut result = self.client().members(read_deadline()).await;
         for _ in 1..self.clients.len() {
             if result.is_ok() {

@@ -32,7 +32,7 @@ impl ReportedHardware {
     pub fn read(incus: &IncusConfig) -> BoxFuture<'_, Result<Self, String>> {
         Box::pin(async move {
             let access = incus.access().map_err(|err| err.to_string())?;
-            let clients = access.into_clients().map(|client| async move {
+            let clients = access.clients().await.into_iter().map(|client| async move {
                 client.view(Instant::now() + REQUEST_TIMEOUT).await.map(|view| (client, view))
             });
             let mut responses = stream::iter(clients).buffer_unordered(CONCURRENT_CHECKS);

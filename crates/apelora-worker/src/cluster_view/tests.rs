@@ -24,6 +24,8 @@ fn answer(responder: &str, members: Vec<Member>) -> View {
         clustered: true,
         architectures: vec!["x86_64".into()],
         certificate_fingerprint: String::new(),
+        certificate: String::new(),
+        acme_domains: Vec::new(),
         healing: HealingSetting::Off,
         offline_threshold: None,
         shutdown_timeout: None,

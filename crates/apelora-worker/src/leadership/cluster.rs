@@ -5,21 +5,24 @@ use std::net::{IpAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use apelora_fencing::cluster_view::{ClusterView, ViewError};
+use apelora_fencing::cluster_view::{ClusterView, NewConnection, ViewError};
 use apelora_fencing::event::MemberReport;
 use apelora_fencing::ids::ClusterId;
 use apelora_fencing::recovery::{ListedInstance, Listing};
 use apelora_fencing::{BootTime, Clock, MemberName};
 use apelora_http::{Dial, Endpoint, Network};
-use apelora_incus::{Client, View};
+use apelora_incus::{Client, IncusError, View};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
+use tracing::{info, warn};
 
 use super::catalog::SharedCatalog;
 use super::connector::Connector;
 use super::member_reports::{ReportCache, ReportRequest};
+use super::new_connection;
 use super::probe::{ProbeResult, Prober};
 use crate::cluster_view::{self, ClusterReading, MemberListResponse};
 use crate::config::{ClusterAccess, IncusConfig};
@@ -43,8 +46,9 @@ const MAX_ENDPOINTS: usize = 128;
 
 /// Access to the cluster that the worker watches. Tests replace it with a fake.
 pub(crate) trait ClusterSource: Send + Sync {
-    /// Reads the member list from two members. Callers should go through [`read_cluster`], which adds a
-    /// timeout.
+    /// Reads the member list from two members, and tries a new connection.
+    ///
+    /// Callers should go through [`read_cluster`], which adds a timeout.
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading>;
     /// Lists all instances with their configuration. The error text is human-readable.
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>>;
@@ -67,7 +71,7 @@ pub(crate) trait ClusterSource: Send + Sync {
     ///
     /// `false` does not prove that the member is off.
     fn answers<'a>(&'a self, member: &'a MemberName) -> BoxFuture<'a, bool>;
-    /// Returns a new client for the endpoint that answered most recently.
+    /// Returns a new client for the endpoint to which a new connection worked, or else that answered last.
     fn client(&self) -> Option<Client>;
     /// Returns the member of the latest list that has the name or the IP address `host`.
     fn member_at(&self, _host: &str) -> Option<MemberName> {
@@ -87,6 +91,8 @@ pub(crate) struct IncusCluster {
     connector: Connector,
     pub(super) prober: Prober,
     pub(super) config: IncusConfig,
+    /// The endpoints from the worker's settings.
+    configured: Vec<Endpoint>,
     /// The names of this host.
     host_names: Vec<String>,
     table: Mutex<EndpointTable>,
@@ -98,10 +104,22 @@ pub(crate) struct IncusCluster {
 #[derive(Default)]
 struct EndpointTable {
     endpoints: Vec<KnownEndpoint>,
+    /// The endpoint to which a new connection worked in the latest reading.
+    proven: Option<Arc<Client>>,
+    /// How new connections fail, if that was logged.
+    logged_failure: Option<NewConnection>,
     /// The member that answers at this host's Unix socket.
     socket_member: Option<MemberName>,
     /// The members of the latest list, with their IP addresses.
     members: Vec<(MemberName, Option<IpAddr>)>,
+}
+
+/// The answers to one round of requests for the member list.
+#[derive(Default)]
+struct ListAnswers {
+    responses: Vec<MemberListResponse>,
+    lists: Vec<View>,
+    errors: Vec<IncusError>,
 }
 
 #[derive(Clone)]
@@ -140,8 +158,10 @@ impl IncusCluster {
             let client = Arc::new(connector.client(endpoint));
             KnownEndpoint { client, discovered: false, healthy: true, answered_at: None }
         };
+        let configured = endpoints.clone();
         let endpoints = endpoints.into_iter().map(known).collect();
         Self {
+            configured,
             config: config.clone(),
             host_names,
             table: Mutex::new(EndpointTable { endpoints, ..EndpointTable::default() }),
@@ -153,6 +173,53 @@ impl IncusCluster {
     }
 
     async fn read_members(&self, clock: &Arc<dyn Clock>) -> ClusterReading {
+        let (deadline, trust) = (Instant::now() + READ_TIMEOUT, &self.connector.trust);
+        trust.reload().await;
+        let connect = |endpoint, trust| self.connector.client_with(endpoint, trust);
+        trust.follow_local_daemon(&self.configured, connect).await;
+        let (responders, candidates) = unbounded_channel();
+        let connecting = async {
+            let result = new_connection::first_working(candidates, deadline).await;
+            lock(&self.table).proven = result.as_ref().ok().cloned();
+            result
+        };
+        let (answers, connected) = tokio::join!(self.request_lists(clock, responders, deadline), connecting);
+        let _ = timeout_at(deadline, trust.store()).await;
+        let ListAnswers { responses, lists, errors } = match answers {
+            Ok(answers) => answers,
+            Err(problem) => return ClusterReading::unreadable(problem),
+        };
+        let connection = match &connected {
+            Ok(_) => self.judge_connection(None),
+            Err(_) if lists.is_empty() => self.judge_connection(Some(&errors)),
+            Err(errors) => self.judge_connection(Some(errors)),
+        };
+        if let Some(list) = lists.first() {
+            self.prober.record_list(list);
+            self.discover_endpoints(list);
+        }
+        let problem = || match errors.is_empty() {
+            true => format!("no endpoint answered within {} s", READ_TIMEOUT.as_secs_f32()),
+            false => errors.iter().map(IncusError::to_string).collect::<Vec<_>>().join("; "),
+        };
+        let (view, second) = cluster_view::choose_two_views(&responses, problem);
+        let healing = cluster_view::healing(&responses, self.config.healing_off);
+        let own_host = lists.first().and_then(|list| self.own_host(list));
+        let cluster = lists.first().map(|list| ClusterId(list.server.certificate_fingerprint.clone()));
+        let former_ids = cluster.as_ref().map(|cluster| trust.former_ids(&cluster.0)).unwrap_or_default();
+        let shutdown_timeout = lists.iter().filter_map(|list| list.server.shutdown_timeout).max();
+        ClusterReading { view, second, healing, shutdown_timeout, cluster, former_ids, connection, own_host }
+    }
+
+    /// Asks endpoints for the member list until two running members have answered.
+    ///
+    /// Sends each of those to `responders` at once. Other members follow only if there is no such member.
+    async fn request_lists(
+        &self,
+        clock: &Arc<dyn Clock>,
+        responders: UnboundedSender<Arc<Client>>,
+        deadline: Instant,
+    ) -> Result<ListAnswers, ViewError> {
         let mut endpoints = lock(&self.table).endpoints.clone();
         // Endpoints that answered last time are asked first.
         endpoints.sort_by_key(|known| !known.healthy);
@@ -161,45 +228,54 @@ impl IncusCluster {
         for client in queue.by_ref().take(CONCURRENT_REQUESTS) {
             requests.spawn(request_members(client, Arc::clone(clock)));
         }
-        let deadline = Instant::now() + READ_TIMEOUT;
-        let (mut answers, mut lists, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut answers, mut not_alive) = (ListAnswers::default(), Vec::new());
         while let Ok(Some(joined)) = timeout_at(deadline, requests.join_next()).await {
             let Ok((client, result)) = joined else { continue };
             self.record_answer(&client, result.as_ref().ok().map(|(_, list)| list));
             match result {
                 Ok((requested_at, list)) => {
-                    let view = match cluster_view::from_incus(requested_at, &list) {
-                        Ok(view) => view,
-                        // All members read their list from the cluster's database. So if one list is invalid,
-                        // the others cannot be trusted either.
-                        Err(problem) => return ClusterReading::unreadable(problem),
-                    };
-                    answers.push(MemberListResponse { view, healing: list.server.healing.clone() });
-                    lists.push(list);
-                    if cluster_view::has_two_live_responders(&answers) {
+                    // All members read their list from the cluster's database. So if one list is invalid, the
+                    // others cannot be trusted either.
+                    let view = cluster_view::from_incus(requested_at, &list)?;
+                    match view.responder_is_alive() {
+                        true => drop(responders.send(client)),
+                        false => not_alive.push(client),
+                    }
+                    answers.responses.push(MemberListResponse { view, healing: list.server.healing.clone() });
+                    answers.lists.push(list);
+                    if cluster_view::has_two_live_responders(&answers.responses) {
                         break;
                     }
                 }
-                Err(problem) => problems.push(problem),
+                Err(error) => answers.errors.push(error),
             }
             if let Some(client) = queue.next() {
                 requests.spawn(request_members(client, Arc::clone(clock)));
             }
         }
-        if let Some(list) = lists.first() {
-            self.prober.record_list(list);
-            self.discover_endpoints(list);
+        if not_alive.len() == answers.lists.len() {
+            not_alive.into_iter().for_each(|client| drop(responders.send(client)));
         }
-        let problem = || match problems.is_empty() {
-            true => format!("no endpoint answered within {} s", READ_TIMEOUT.as_secs_f32()),
-            false => problems.join("; "),
+        Ok(answers)
+    }
+
+    /// Names the outcome of the new connections from their errors, if all failed. Logs each change.
+    fn judge_connection(&self, errors: Option<&[IncusError]>) -> NewConnection {
+        let logged = &mut lock(&self.table).logged_failure;
+        let Some(errors) = errors else {
+            if logged.take().is_some() {
+                info!("new connections to the cluster work again");
+            }
+            return NewConnection::Works;
         };
-        let (view, second) = cluster_view::choose_two_views(&answers, problem);
-        let healing = cluster_view::healing(&answers, self.config.healing_off);
-        let own_host = lists.first().and_then(|list| self.own_host(list));
-        let cluster = lists.first().map(|list| ClusterId(list.server.certificate_fingerprint.clone()));
-        let shutdown_timeout = lists.iter().filter_map(|list| list.server.shutdown_timeout).max();
-        ClusterReading { view, second, healing, shutdown_timeout, cluster, own_host }
+        let refusal = errors.iter().find(|error| error.is_certificate_refused());
+        let failure = if refusal.is_some() { NewConnection::Certificate } else { NewConnection::Fails };
+        if let Some(problem) = refusal.or(errors.first())
+            && logged.replace(failure) != Some(failure)
+        {
+            warn!(%problem, "no new connection to the cluster works, so this worker could restart nothing");
+        }
+        failure
     }
 
     /// Records whether an endpoint answered, and which member it belongs to.
@@ -211,8 +287,15 @@ impl IncusCluster {
         }
         let Some(list) = list else { return };
         self.prober.record_answer(&list.server.name.as_str().into(), client.endpoint());
-        if let Endpoint::Unix(_) = client.endpoint() {
+        let is_socket = |endpoint: &Endpoint| matches!(endpoint, Endpoint::Unix(_));
+        if is_socket(client.endpoint()) {
             table.socket_member = Some(list.server.name.as_str().into());
+        }
+        // If the settings name other members too, those define the cluster, and the socket may be another's.
+        if is_socket(client.endpoint()) && !self.configured.iter().all(is_socket) {
+            self.connector.trust.note_socket(&list.server);
+        } else {
+            self.connector.trust.follow(&list.server);
         }
     }
 
@@ -290,12 +373,17 @@ impl ClusterSource for IncusCluster {
     fn client(&self) -> Option<Client> {
         let table = lock(&self.table);
         let healthy = table.endpoints.iter().rev().filter(|known| known.healthy);
-        let latest = healthy.max_by_key(|known| known.answered_at).or_else(|| table.endpoints.first())?;
+        let is_proven = |known: &KnownEndpoint| {
+            table.proven.as_ref().is_some_and(|proven| Arc::ptr_eq(proven, &known.client))
+        };
+        let latest = healthy
+            .max_by_key(|known| (is_proven(known), known.answered_at))
+            .or_else(|| table.endpoints.first())?;
         Some(latest.client.with_own_connection())
     }
 }
 
-type EndpointResult = (Arc<Client>, Result<(BootTime, View), String>);
+type EndpointResult = (Arc<Client>, Result<(BootTime, View), IncusError>);
 
 /// Asks one endpoint for its member list.
 ///
@@ -307,7 +395,7 @@ async fn request_members(client: Arc<Client>, clock: Arc<dyn Clock>) -> Endpoint
         let list = client.view(Instant::now() + MEMBERS_TIMEOUT).await?;
         Ok((requested_at, list))
     };
-    let result = result.await.map_err(|err: apelora_incus::IncusError| err.to_string());
+    let result = result.await;
     (client, result)
 }
 

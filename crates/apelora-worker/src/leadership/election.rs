@@ -7,7 +7,7 @@ use std::time::Duration;
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::{HolderId, MemberName};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::cluster::read_cluster;
@@ -22,6 +22,10 @@ use crate::status::millis;
 
 /// Time limit for one attempt to acquire the leader lease.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a worker stays out of the election while it cannot tell whether the database is its cluster's.
+///
+/// After that it competes, because only a leader can tell operators why the members' UUIDs do not arrive.
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The state of a worker while it is not the leader.
 struct Follower {
@@ -38,6 +42,8 @@ struct Follower {
     /// Whether the database belongs to another cluster. While this is set, the worker does not try to become
     /// leader.
     is_foreign_database: bool,
+    /// Since when the worker waits for the members' UUIDs, which show whose database it is.
+    identity_awaited_since: Option<Instant>,
     /// The latest problem with the database. It is logged once, not at each attempt.
     problem: Option<String>,
 }
@@ -65,6 +71,7 @@ async fn compete(
         knows_own_host: false,
         own_host_offline: false,
         is_foreign_database: false,
+        identity_awaited_since: None,
         problem: None,
         context,
     };
@@ -103,12 +110,17 @@ impl Follower {
 
     /// Tries to acquire the leader lease, if this worker may become leader.
     async fn campaign(&mut self) -> Option<Arc<dyn LeaderLease>> {
-        if self.own_host_offline || !self.knows_own_host {
+        if self.own_host_offline || !self.knows_own_host || self.is_foreign_database || self.awaits_identity()
+        {
             self.check_cluster().await;
         }
         let health = &self.context.health;
         if self.is_foreign_database {
             health.set_not_ready("the database belongs to another cluster".into());
+            return None;
+        }
+        if self.awaits_identity() {
+            health.set_not_ready("it is not known yet whether the database belongs to this cluster".into());
             return None;
         }
         if self.own_host_offline {
@@ -138,6 +150,10 @@ impl Follower {
         None
     }
 
+    fn awaits_identity(&self) -> bool {
+        self.identity_awaited_since.is_some_and(|since| since.elapsed() < IDENTITY_TIMEOUT)
+    }
+
     /// Reads the cluster and updates `own_host`, `own_host_offline` and `is_foreign_database`.
     async fn check_cluster(&mut self) {
         let reading = read_cluster(&*self.context.cluster, &self.context.clock).await;
@@ -148,18 +164,26 @@ impl Follower {
         if let Some(cluster) = &reading.cluster {
             let request = ReportRequest::default();
             let reports = self.context.cluster.member_reports(&self.context.clock, view, &request).await;
-            let stored = self.context.database.persisted().await;
-            let is_foreign = stored.is_ok_and(|stored| {
-                stored.belongs_to_other_cluster((cluster, &[]), view, &reports) == Some(true)
-            });
-            if is_foreign && !self.is_foreign_database {
-                warn!("the database belongs to another cluster; this worker will not lead");
+            if let Ok(stored) = self.context.database.persisted().await {
+                let ids = (cluster, reading.former_ids.as_slice());
+                self.set_foreign_database(stored.belongs_to_other_cluster(ids, view, &reports));
             }
-            self.is_foreign_database = is_foreign;
         }
         let own_status = self.own_host.as_ref().and_then(|host| view.status(host));
         // A host that has left the cluster no longer keeps this worker from campaigning.
         self.own_host_offline &= own_status.is_some_and(|status| !status.is_alive());
+    }
+
+    /// Records whether the database belongs to another cluster. `None` means that this cannot be told yet.
+    fn set_foreign_database(&mut self, is_foreign: Option<bool>) {
+        let Some(is_foreign) = is_foreign else {
+            self.identity_awaited_since.get_or_insert_with(Instant::now);
+            return;
+        };
+        if is_foreign && !self.is_foreign_database {
+            warn!("the database belongs to another cluster; this worker will not lead");
+        }
+        (self.is_foreign_database, self.identity_awaited_since) = (is_foreign, None);
     }
 
     fn set_own_host(&mut self, own_host: Option<MemberName>) {

@@ -19,6 +19,7 @@ mod leader_loop;
 mod lease_renewal;
 mod member_reports;
 mod messages;
+mod new_connection;
 mod node_keeper;
 mod pass;
 mod probe;

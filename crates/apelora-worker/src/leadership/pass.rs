@@ -47,7 +47,7 @@ pub(super) async fn read_pass(
     request: ReportRequest,
     leader_loop: LoopSender,
 ) {
-    let ClusterReading { view, second, healing, shutdown_timeout, cluster, own_host } =
+    let ClusterReading { view, second, healing, shutdown_timeout, cluster, former_ids, connection, own_host } =
         read_cluster(&*context.cluster, &context.clock).await;
     let reports = match &view {
         Ok(view) => context.cluster.member_reports(&context.clock, view, &request).await,
@@ -85,8 +85,8 @@ pub(super) async fn read_pass(
         leases,
         stored,
         map,
-        former_ids: Vec::new(),
-        connection: apelora_fencing::cluster_view::NewConnection::Works,
+        former_ids,
+        connection,
         stranded: std::collections::BTreeSet::new(),
         fresh_id,
     };

@@ -28,7 +28,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) enum ProbeResult {
     /// Nothing answers. This does not prove that the member is off.
     Silent,
-    /// The member's kernel refuses the connection, or its daemon is starting or stopping.
+    /// The member's kernel refuses the connection, or its daemon is starting, stopping or has another certificate.
     DaemonAway,
     /// The member's daemon accepts requests.
     DaemonAnswers,
@@ -36,7 +36,7 @@ pub(super) enum ProbeResult {
 
 /// Probes members at all their known addresses. Dropping it cancels its background requests.
 pub(super) struct Prober {
-    connector: Mutex<Connector>,
+    connector: Connector,
     /// The endpoints from the worker's settings.
     configured: Vec<Endpoint>,
     book: Arc<Mutex<AddressBook>>,
@@ -62,7 +62,7 @@ struct ListRequests {
 impl Prober {
     pub(super) fn new(connector: Connector, configured: Vec<Endpoint>) -> Self {
         Self {
-            connector: Mutex::new(connector),
+            connector,
             configured,
             book: Arc::default(),
             survey: Mutex::default(),
@@ -82,11 +82,6 @@ impl Prober {
             matches!(address, Endpoint::Https(_)).then(|| (member.name.as_str().into(), address))
         };
         lock(&self.book).set_listed(list.members.iter().filter_map(address).collect());
-        let mut connector = lock(&self.connector);
-        if connector.identity.is_none() {
-            // The list came through the Unix socket, so the fingerprint is authentic.
-            connector.pin(&list.server.certificate_fingerprint);
-        }
     }
 
     /// Finds out in the background which member answers at each address that has not answered yet.
@@ -116,7 +111,10 @@ impl Prober {
                 // The address belongs to another member now.
                 Ok(server) if server.name != member.as_str() => {}
                 // The daemon may still answer at another address, so the other requests go on.
-                Err(err) if err.is_daemon_away() && self.is_own_address(member, client) => {
+                Err(err)
+                    if (err.is_daemon_away() || err.is_certificate_refused())
+                        && self.is_own_address(member, client) =>
+                {
                     result = ProbeResult::DaemonAway;
                 }
                 Err(err) if !err.may_have_been_sent() => {}
@@ -179,8 +177,7 @@ impl Prober {
     }
 
     fn clients(&self, addresses: Vec<Endpoint>) -> Vec<Client> {
-        let connector = lock(&self.connector);
-        addresses.into_iter().map(|address| connector.client(address)).collect()
+        addresses.into_iter().map(|address| self.connector.client(address)).collect()
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapState;
+use apelora_fencing::cluster_view::NewConnection;
 use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::worker_report::{Host, REPORT_INTERVAL, WorkerReport};
 use apelora_fencing::{HolderId, MemberName};
@@ -95,7 +96,9 @@ async fn report(
     enabled: Option<bool>,
 ) -> Result<(), String> {
     let config = &context.config;
-    let reads_cluster = state.is_leading || reads_cluster(context).await;
+    // The leader's passes find the same out, and its status document says so.
+    let (has_lists, connection) =
+        if state.is_leading { (true, NewConnection::Works) } else { check_cluster(context).await };
     let map = context.bmc_map.load().await.state;
     let entries: Vec<_> = match &map {
         MapState::Valid(map) => map.iter().collect(),
@@ -120,8 +123,8 @@ async fn report(
         dry_run: config.own_mode().is_dry_run(enabled),
         own_mode: Some(config.own_mode()),
         competes: state.competes,
-        reads_cluster,
-        refuses_certificate: false,
+        reads_cluster: has_lists && connection == NewConnection::Works,
+        refuses_certificate: connection == NewConnection::Certificate,
         bmcs,
         bmc_entries,
         database,
@@ -131,8 +134,9 @@ async fn report(
     timed_read(DATABASE_TIMEOUT, context.database.report(holder, Some(&report))).await
 }
 
-/// Whether the worker gets the member lists that the guards ask for.
-async fn reads_cluster(context: &WorkerContext) -> bool {
+/// Whether the worker gets the member lists that the guards ask for, and whether a new connection works.
+async fn check_cluster(context: &WorkerContext) -> (bool, NewConnection) {
     let reading = read_cluster(&*context.cluster, &context.clock).await;
-    reading.view.is_ok_and(|view| context.config.incus.single_view || reading.second.witness(&view).is_some())
+    let is_confirmed = |view| context.config.incus.single_view || reading.second.witness(view).is_some();
+    (reading.view.as_ref().is_ok_and(is_confirmed), reading.connection)
 }

@@ -65,7 +65,8 @@ impl MoveBackLab {
                 Some(Arc::new(identity.unwrap())),
             )
         };
-        let move_back = MoveBack { clients: vec![connect("s4"), connect("s2")], member: "s3".into() };
+        let move_back =
+            MoveBack { clients: vec![connect("s4"), connect("s2")], access: None, member: "s3".into() };
         let proof_age = Some(Duration::from_secs(600));
         let restart = |plan: &InstancePlan| PastRestart {
             member: "s3".into(),

@@ -6,3 +6,4 @@ mod evacuation;
 mod harness;
 mod person_confirms;
 mod power_off;
+mod standby;

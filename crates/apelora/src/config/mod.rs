@@ -106,9 +106,12 @@ pub(crate) fn load<C: Configuration>(sources: &Sources<C>) -> Result<(C, Provena
 }
 
 fn raw_values<C>(Sources { file, environment, flags }: &Sources<C>) -> Result<RawValues, UsageError> {
+    let installation = Some(Installation::new(environment));
     let environment: EnvVars =
         environment.iter().filter(|(name, _)| name != installed::ROOT_ENV).cloned().collect();
-    RawValues::new(&SETTINGS, file.as_deref(), &environment, flags.values())
+    let mut values = RawValues::new(&SETTINGS, file.as_deref(), &environment, flags.values())?;
+    values.installation = installation;
+    Ok(values)
 }
 
 #[cfg(test)]

@@ -46,6 +46,8 @@ pub(crate) struct RawValues {
     /// The path of the configuration file. It is empty if there is none.
     file: PathBuf,
     bmc_secrets: Vec<String>,
+    /// The places of the package's files.
+    pub(crate) installation: Option<super::Installation>,
 }
 
 /// The effective settings and their sources, for the log and the API.
@@ -67,7 +69,12 @@ impl RawValues {
         environment: &[(OsString, OsString)],
         flags: &[(&'static SettingSpec, String)],
     ) -> Result<Self, UsageError> {
-        let mut this = Self { values: BTreeMap::new(), file: PathBuf::new(), bmc_secrets: Vec::new() };
+        let mut this = Self {
+            values: BTreeMap::new(),
+            file: PathBuf::new(),
+            bmc_secrets: Vec::new(),
+            installation: None,
+        };
         for setting in specs {
             if let Some(default) = setting.default() {
                 this.insert(setting, default.to_owned(), ValueSource::Default);

@@ -192,6 +192,8 @@ impl Configuration for IncusConfig {
             client_cert: settings.incus_client_cert,
             client_key: settings.incus_client_key,
             server_cert: settings.incus_server_cert,
+            daemon_folder: values.installation.as_ref().map(super::Installation::incus_folder),
+            state_folder: values.installation.as_ref().map(super::Installation::worker_folder),
             single_view: attested.incus_single_view,
             healing_off: attested.incus_healing_off,
             shared_pools: attested.incus_shared_pools,

@@ -6,6 +6,7 @@
 mod accounts;
 mod adopt;
 mod bmc;
+mod certificate_renewal;
 mod cluster;
 mod command;
 mod db;

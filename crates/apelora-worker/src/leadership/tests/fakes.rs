@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, NewConnection,
+    SecondView, ViewError,
 };
 use apelora_fencing::condition::PowerLock;
 use apelora_fencing::event::{BmcError, MemberReport, Target};
@@ -435,6 +436,8 @@ impl FakeCluster {
             healing: Healing::Off,
             shutdown_timeout: None,
             cluster: None,
+            former_ids: Vec::new(),
+            connection: NewConnection::Works,
             own_host,
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::Clock;
+use apelora_fencing::cluster_view::SecondView;
 use apelora_fencing::event::{MemberReport, SignOfLife};
 use apelora_lab::incus::{ApiFault, ReportedUptime};
 use apelora_lab::site::Site;
@@ -72,6 +73,29 @@ async fn a_dead_daemon_is_a_sign_of_life_and_a_dead_kernel_is_not() {
         assert_eq!(harness.probe_after(1).await, (Some(false), None));
         assert!(!harness.cluster.answers(&"s4".into()).await);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_certificate_is_a_sign_of_life() {
+    for harness in [ProbeHarness::new().await, ProbeHarness::with_socket_only().await] {
+        let _pace = time_lapse(2);
+        assert_eq!(harness.probe_after(0).await.0, Some(true));
+        harness.site.cluster().present_other_certificate("s4").unwrap();
+        assert_eq!(harness.probe_after(1).await, (Some(true), Some(SignOfLife::DaemonAway)));
+        assert!(harness.cluster.answers(&"s4".into()).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_socket_confirms_a_renewed_certificate() {
+    let sockets = tempfile::tempdir().unwrap();
+    let (site, _folder) = site(|plan| plan.cluster.sockets = Some(sockets.path().to_owned())).await;
+    let mut config = incus(&site);
+    config.urls[0] = format!("unix://{}", site.cluster().sockets()[0].display());
+    site.cluster().renew_certificate().unwrap();
+    let (harness, _pace) = (ProbeHarness::with_config(&config, site, sockets), time_lapse(1));
+    assert_eq!(harness.cluster.read(&harness.clock).await.second, SecondView::Missing);
+    assert!(matches!(harness.cluster.read(&harness.clock).await.second, SecondView::Available(_)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,13 +11,14 @@ use apelora_fencing::proof::PowerState;
 use apelora_fencing::recovery::{RecoveryRow, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::{Clock, MemberName};
-use apelora_http::{Cause, ClientIdentity, Dial, Dialed, Dialing, Endpoint, Trust};
+use apelora_http::{Cause, ClientIdentity, Dial, Dialed, Dialing, Endpoint};
 use apelora_lab::https::TlsIdentity;
 use apelora_lab::incus::{self, ClusterPlan, EventKind, InstancePlan, ReportedUptime};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::task::AbortHandle;
 
+use crate::cluster_trust::ClusterTrust;
 use crate::config::{ClusterAccess, IncusConfig};
 use crate::leadership::tests::harness::{Harness, MEMBERS, TestWorker, wait_secs};
 use crate::leadership::{ClusterSource, IncusCluster};
@@ -33,10 +34,9 @@ pub(super) struct RecoveryHarness {
     pub(super) cluster: Arc<incus::Cluster>,
     /// The pools that the settings of new workers name as shared.
     pub(super) shared_pools: Vec<String>,
-    trust: Trust,
     identity: Arc<ClientIdentity>,
     client: Vec<u8>,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl RecoveryHarness {
@@ -64,30 +64,35 @@ impl RecoveryHarness {
         let hook_cluster = Arc::clone(&cluster);
         *harness.bmcs.power_off_hook.lock().unwrap() =
             Some(Box::new(move |member: &MemberName| hook_cluster.lose_power(member.as_str()).unwrap()));
-        let trust = Trust::pinned_leaf_file(&pinned).unwrap();
         Self {
             harness,
             cluster,
             shared_pools: Vec::new(),
-            trust,
             identity: Arc::new(identity),
             client: client.der().to_vec(),
-            _folder: folder,
+            folder,
+        }
+    }
+
+    pub(super) fn incus_config(&self) -> IncusConfig {
+        IncusConfig {
+            urls: self.cluster.urls().to_vec(),
+            server_cert: Some(self.folder.path().join("cluster.crt")),
+            daemon_folder: Some(self.folder.path().join("incus")),
+            state_folder: Some(self.folder.path().join("state")),
+            healing_off: true,
+            shared_pools: self.shared_pools.clone(),
+            ..IncusConfig::default()
         }
     }
 
     pub(super) fn endpoints(&self) -> Box<dyn ClusterSource> {
-        let config = IncusConfig {
-            urls: self.cluster.urls().to_vec(),
-            healing_off: true,
-            shared_pools: self.shared_pools.clone(),
-            ..IncusConfig::default()
-        };
+        let config = self.incus_config();
         let endpoint = |url: &String| apelora_incus::endpoint(url).unwrap();
         let endpoints = config.urls.iter().map(endpoint).collect();
         let access = ClusterAccess {
             endpoints,
-            trust: self.trust.clone(),
+            trust: ClusterTrust::load(&config).unwrap(),
             identity: Some(Arc::clone(&self.identity)),
         };
         let dial = Arc::new(MemoryDial(Arc::clone(&self.cluster)));

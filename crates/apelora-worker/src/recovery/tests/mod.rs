@@ -1,5 +1,6 @@
 //! Tests of recovery against a simulated cluster, in virtual time and without a network.
 
+mod certificate_renewal;
 mod external_changes;
 mod faults;
 mod fresh_inventory;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
-use apelora_worker::enrolment::{self, HealingSetting, Member, Token, View};
+use apelora_worker::enrolment::{self, HealingSetting, IncusError, Member, RefusalKind, Token, View};
 use apelora_worker::{IncusConfig, incus_endpoint};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P384_SHA384};
 use serde_json::json;
@@ -26,8 +26,12 @@ pub(super) struct Cluster {
     /// The member that this host is.
     pub(super) own: Option<String>,
     pub(super) is_healing_on: bool,
-    /// Whether the worker's settings reach enough members over HTTPS.
+    /// The names for which Incus renews its certificate by ACME.
+    pub(super) acme_domains: Vec<String>,
+    /// Whether the worker's settings reach enough members over HTTPS, and pin their present certificate.
     pub(super) is_connected: bool,
+    /// Whether the settings pin a certificate that the cluster has replaced.
+    pub(super) is_pin_outdated: bool,
     /// Whether this host has neither the socket nor a certificate that the cluster trusts.
     pub(super) needs_token: bool,
 }
@@ -47,6 +51,8 @@ pub(super) struct Connection {
     /// The files for HTTPS, which need not exist, and the URLs of the flag or else of the settings.
     https: IncusConfig,
     are_urls_given: bool,
+    /// The authority of an Incus in PKI mode, which ignores all other client certificates.
+    authority: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -63,6 +69,7 @@ impl Cluster {
             servers,
             own: is_member.then(|| view.server.name.clone()),
             is_healing_on: matches!(view.server.healing, HealingSetting::On(_)),
+            acme_domains: view.server.acme_domains.clone(),
             ..Self::default()
         }
     }
@@ -77,13 +84,12 @@ fn ipv4_address(url: &str) -> Option<Ipv4Addr> {
 }
 
 /// The views through the endpoints of `config`, in their order.
-fn views(config: &IncusConfig) -> Result<Vec<Result<View, String>>, CommandError> {
-    let views = single_thread_runtime()?.block_on(enrolment::views(config)).map_err(CommandError::escaped)?;
-    Ok(views.into_iter().map(|view| view.map_err(|error| error.to_string())).collect())
+fn views(config: &IncusConfig) -> Result<Vec<Result<View, IncusError>>, CommandError> {
+    single_thread_runtime()?.block_on(enrolment::views(config)).map_err(CommandError::escaped)
 }
 
 /// Whether two members answer, so that one can confirm the other. A cluster may have only one that is Online.
-fn are_enough(views: &[Result<View, String>]) -> bool {
+fn are_enough(views: &[Result<View, IncusError>]) -> bool {
     let online = |view: &View| view.members.iter().filter(|member| member.status != "Offline").count();
     let mut answers = views.iter().flatten();
     answers
@@ -103,7 +109,9 @@ impl Connection {
         let mut sockets = SOCKETS.iter().map(|path| host.installation.root().join(path));
         let socket = sockets.find(|path| !is_outside && path.exists());
         let is_pinned = host.settings.get("incus_server_cert").as_deref() != Some("system");
+        let authority = host.installation.incus_folder().join("server.ca");
         Ok(Self {
+            authority: (socket.is_some() && authority.exists()).then_some(authority),
             socket: socket.map(|path| IncusConfig {
                 urls: vec![format!("unix://{}", path.display())],
                 ..IncusConfig::default()
@@ -114,13 +122,15 @@ impl Connection {
                 client_cert: Some(host.path("incus_client_cert", "incus-client.crt")),
                 client_key: Some(host.path("incus_client_key", "incus-client.key")),
                 server_cert: is_pinned.then(|| host.path("incus_server_cert", "incus-cluster.crt")),
+                daemon_folder: Some(host.installation.incus_folder()),
+                state_folder: Some(host.installation.worker_folder()),
                 ..IncusConfig::default()
             },
         })
     }
 
     /// Reads the cluster through this host's socket, if it has one.
-    pub(super) fn local_view(&self) -> Result<Option<Result<View, String>>, CommandError> {
+    pub(super) fn local_view(&self) -> Result<Option<Result<View, IncusError>>, CommandError> {
         Ok(self.socket.as_ref().map(views).transpose()?.and_then(|mut views| views.pop()))
     }
 
@@ -138,7 +148,27 @@ impl Connection {
         };
         let is_stored = host.settings.get("incus_client_cert").is_some()
             && (!self.are_urls_given || host.settings.get("incus_url") == Some(self.https.urls.join(",")));
-        Ok(Cluster { is_connected: is_stored && are_enough(&remote), ..Cluster::new(view, local.is_some()) })
+        // The worker follows a new certificate by itself, but the join file carries only the pinned one.
+        let is_pin_outdated =
+            is_stored && !enrolment::is_pinned(&self.https, &view.server.certificate_fingerprint);
+        let is_connected = is_stored && !is_pin_outdated && are_enough(&remote);
+        Ok(Cluster { is_connected, is_pin_outdated, ..Cluster::new(view, local.is_some()) })
+    }
+
+    /// The fingerprints of the certificates that the cluster is known to have had before `present`.
+    pub(super) fn former_certificates(&self, present: &str) -> Vec<String> {
+        enrolment::former_certificates(&self.https, present)
+    }
+
+    /// The refusal of an Incus in PKI mode, if this is one.
+    fn pki_refusal(&self) -> Option<CommandError> {
+        Some(CommandError::escaped(format_args!(
+            "Incus is in PKI mode, and takes only client certificates that the authority in {} has issued. Put such a \
+             certificate into {} and its key into {}, both with the mode 0640 and the group apelora-worker",
+            self.authority.as_ref()?.display(),
+            self.https.client_cert.as_ref()?.display(),
+            self.https.client_key.as_ref()?.display()
+        )))
     }
 
     /// Makes what is missing of certificate, trust and pin, and stores the settings once they work.
@@ -147,6 +177,7 @@ impl Connection {
         if let (Some(certificate), Some(key)) = (&client_cert, &client_key)
             && !(certificate.exists() && key.exists())
         {
+            self.pki_refusal().map_or(Ok(()), Err)?;
             let (certificate_pem, key_pem) =
                 new_identity().map_err(|error| CommandError::from_error(&error))?;
             files.write(key, key_pem.as_bytes(), Readers::Worker)?;
@@ -197,6 +228,10 @@ impl Connection {
         let views = views(&config)?;
         if are_enough(&views) {
             return Ok(config.urls);
+        }
+        let is_untrusted = |error: &IncusError| error.refusal() == Some(RefusalKind::Untrusted);
+        if views.iter().any(|view| view.as_ref().is_err_and(is_untrusted)) {
+            self.pki_refusal().map_or(Ok(()), Err)?;
         }
         let causes: String =
             views.iter().filter_map(|view| view.as_ref().err()).map(|e| format!(" {e}.")).collect();
