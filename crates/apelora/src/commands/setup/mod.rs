@@ -128,8 +128,11 @@ fn plan_join(path: &Path, host: &Host, connection: &Connection) -> Result<Plan, 
     }
     // A host outside the cluster may run an Incus of its own.
     let member = connection.local_view()?.and_then(Result::ok).map(|view| view.server);
-    if member.as_ref().is_some_and(|member| !file.is_for(&member.certificate_fingerprint, &host.installation))
-    {
+    let is_for = |present: &String| {
+        let former = connection.former_certificates(present);
+        former.iter().chain([present]).any(|fingerprint| file.is_for(fingerprint, &host.installation))
+    };
+    if member.as_ref().is_some_and(|member| !is_for(&member.certificate_fingerprint)) {
         return Err(refuse(
             "it is for another cluster than this host's, or the cluster's certificate has changed; run `apelora setup` on \
              the first host of this cluster, and copy its join file",

@@ -232,6 +232,19 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
     if cluster.servers.len() < 3 {
         lines.push("With fewer than three members, Incus itself can stop working when one fails.".to_owned());
     }
+    if !cluster.acme_domains.is_empty() {
+        lines.push(format!(
+            "Incus renews its certificate for {} by ACME. The workers follow that by themselves.",
+            list(&cluster.acme_domains)
+        ));
+    }
+    if cluster.is_pin_outdated {
+        lines.push(
+            "The cluster's certificate is not the pinned one. This command pins it on this host only. If `apelora \
+             status` then names the certificate for another host, run `apelora setup` there too."
+                .to_owned(),
+        );
+    }
     if cluster.is_healing_on {
         lines.push(
             "Incus' own healing is on. It restarts instances without proof, so Apelora will not act beside it. Before \

@@ -361,3 +361,11 @@ fn a_stopped_replicated_database_is_started() {
     host.services.is_mariadb_active = false;
     assert!(has(&first_host(&host, &connected(), None, None).unwrap(), "Enable and start"));
 }
+
+#[test]
+fn acme_and_an_outdated_pin_are_named() {
+    let acme_domains = vec!["incus.example.org".to_owned()];
+    let text = plan::describe(&Cluster { acme_domains, is_pin_outdated: true, ..cluster(3) }).join("\n");
+    assert!(text.contains("for incus.example.org by ACME") && text.contains("on this host only"), "{text}");
+    assert_eq!(plan::describe(&cluster(3)).len(), 1);
+}
