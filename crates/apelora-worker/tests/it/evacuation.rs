@@ -6,8 +6,12 @@ use apelora_fencing::MemberName;
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{Site, SitePlan};
 use apelora_worker::IncusConfig;
-use apelora_worker::evacuation::{Evacuation, EvacuationError, EvacuationOutcome, evacuate};
+use apelora_worker::evacuation::{
+    Evacuation, EvacuationError, EvacuationOutcome, check_before_lock, evacuate,
+};
 use tokio::time::Instant;
+
+use crate::harness::time_lapse;
 
 struct EvacuationHarness {
     site: Site,
@@ -91,4 +95,24 @@ async fn a_restricted_certificate_is_told_what_to_do_instead() {
     let refused = work.run("s2", Evacuation::Begin).await.unwrap_err().to_string();
     assert!(refused.contains("with `incus cluster evacuate s2`"), "{refused}");
     assert_eq!(work.running("web"), ["s2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_just_crashed_is_found_silent_before_the_cluster_notices() {
+    let pace = time_lapse(1);
+    let work =
+        EvacuationHarness::start(|plan| plan.cluster.offline_threshold = Duration::from_secs(600)).await;
+    let (cluster, s1) = (work.site.cluster(), MemberName::from("s1"));
+    cluster.set_member_config("s2", "scheduler.instance", "manual").unwrap();
+    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap(), ["s3".into()]);
+    // The cluster reaches a member that this host cannot verify.
+    cluster.present_other_certificate("s1").unwrap();
+    assert_eq!(check_before_lock(&work.incus, &s1).await.unwrap(), ["s3".into()]);
+    cluster.crash("s3").unwrap();
+    pace.set(10);
+    let refused = check_before_lock(&work.incus, &"s3".into()).await.unwrap_err();
+    assert!(matches!(refused, EvacuationError::Silent(_)), "{refused}");
+    // Work on an evacuated server goes on while it is switched off.
+    cluster.set_status("s3", Some("Evacuated")).unwrap();
+    assert_eq!(check_before_lock(&work.incus, &"s3".into()).await.unwrap(), []);
 }

@@ -1,18 +1,21 @@
 //! `apelora member work start|stop`: planned work on a member's server.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use apelora_client::api::{MaintenanceEntry, MemberDetail, NewMaintenanceEntry, PowerLock};
+use apelora_client::api::{MaintenanceEntry, Member, MemberDetail, NewMaintenanceEntry, PowerLock};
 use apelora_client::{Client, ClientError};
 use apelora_fencing::MemberName;
+use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_maintenance::entry_types::POWER_LOCK;
 use apelora_maintenance::json::{format_iso, parse_iso};
 use apelora_worker::IncusConfig;
-use apelora_worker::evacuation::{Evacuation, EvacuationOutcome, evacuate};
+use apelora_worker::evacuation::{
+    Evacuation, EvacuationError, EvacuationOutcome, check_before_lock, evacuate,
+};
 use serde_json::{Map, Value, json};
 use time::PrimitiveDateTime;
 use tokio::time::Instant;
@@ -79,6 +82,13 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     let before = api_client::block_on(client.member(&member))?;
     let node =
         before.member.node_uuid.clone().ok_or_else(|| CommandError::Failed(missing_node_message(&before)))?;
+    let held = match &incus {
+        Some(incus) => {
+            let targets = check_evacuation(incus, &before.member)?;
+            api_client::block_on(held_members(&client, &targets))?
+        }
+        None => BTreeMap::new(),
+    };
     let mut extra = Map::new();
     extra.extend(until.map(|until| ("until".to_owned(), Value::from(format_iso(until)))));
     // Whoever joins the work on an evacuated member may finish last, and must then bring the instances back.
@@ -102,6 +112,12 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     };
     let was_sent = now.in_progress.as_ref().is_some_and(|open| open.status == RecordStatus::Sent);
     if let Some(incus) = &incus {
+        for (other, hold) in &held {
+            print_message(&printable(&format!(
+                "warning: {other} {hold}. Incus knows no holds, and may move instances there. `incus cluster set {other} \
+                 scheduler.instance=manual` forbids that."
+            )));
+        }
         print_message(&format!(
             "The cluster evacuates {}. Moving virtual machines can take minutes.",
             printable(&member)
@@ -109,7 +125,8 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
         run_evacuation(incus, &member, Evacuation::Begin).map_err(|error| {
                 let error = printable(&error);
                 CommandError::Failed(format!(
-                    "{member} is locked, but was not evacuated: {error}\nThe lock stays. Repeat this command, or end it with \
+                    "{member} is locked, but was not evacuated: {error}\nThe lock stays, so Apelora does not switch {member} off \
+                     if it has failed. Repeat this command, or end the lock with \
                      `apelora member work stop {member}`"
                 ))
             })?;
@@ -138,6 +155,13 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
                 .to_owned()
         },
     ];
+    if !held.is_empty() {
+        let names = held.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let line = format!(
+            "CHECK: Incus may have moved instances to a server that is locked or held: {names}. See `incus list`."
+        );
+        lines.insert(2, line);
+    }
     if was_sent {
         lines.push(format!(
             "WAIT: a power-off was sent before {member} was locked. It may go off at any moment."
@@ -146,9 +170,73 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     let json = json!({
         "member": member, "node": node, "entry": entry.uuid, "since": entry.asserted_at, "until": lock.until,
         "evacuated": is_evacuated, "power_off_was_sent": was_sent, "other_locks": others,
+        "held_targets": held.keys().collect::<Vec<_>>(),
     });
     let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
     print(format, &lines.join("\n"), &json)
+}
+
+/// Refuses to evacuate a silent member, whose recovery the lock would stop. Returns the instances' possible targets.
+fn check_evacuation(incus: &IncusConfig, member: &Member) -> Result<Vec<MemberName>, CommandError> {
+    let name = MemberName::from(member.name.as_str());
+    let checked = if member.status == Some(ListedStatus::Offline) {
+        Err(EvacuationError::Silent(name.clone()))
+    } else {
+        system::single_thread_runtime()?.block_on(check_before_lock(incus, &name))
+    };
+    checked.map_err(|error| match error {
+        EvacuationError::Silent(_) => CommandError::escaped(format_args!(
+            "{name} does not answer, so it cannot be evacuated. Nothing was changed. {} To keep it on all the same, \
+             repeat this without --evacuate",
+            silent_outlook(member)
+        )),
+        other => CommandError::escaped(format_args!("{name} cannot be evacuated, and nothing was changed: {other}")),
+    })
+}
+
+/// Says what Apelora does about a member that does not answer.
+fn silent_outlook(member: &Member) -> String {
+    let condition = &member.condition;
+    let restart = "Apelora is about to restart its instances elsewhere";
+    match condition.state {
+        MemberState::Healthy => format!("If it stays silent, {restart}, and a lock would stop that."),
+        MemberState::Silent if condition.will_be_switched_off => {
+            format!("{restart}, and a lock would stop that.")
+        }
+        MemberState::BeingSwitchedOff => format!("{restart}, and a lock would stop that."),
+        _ => format!(
+            "Apelora says about it: {}. `apelora status` shows whether its instances restart.",
+            condition.sentence
+        ),
+    }
+}
+
+/// Describes the lock or hold of each of the `targets` that has one.
+async fn held_members(
+    client: &Client,
+    targets: &[MemberName],
+) -> Result<BTreeMap<String, String>, ClientError> {
+    let mut held = BTreeMap::new();
+    for member in client.members().await?.members {
+        if targets.iter().all(|target| target.as_str() != member.name) {
+            continue;
+        }
+        if let Some(locks) = describe_locks(&member.power_locks.iter().collect::<Vec<_>>()) {
+            held.insert(member.name, format!("is locked: it {locks}"));
+        } else if let Some(node) = &member.node_uuid {
+            let entries = match client.entries(node).await {
+                // The caller may not see this node.
+                Err(ClientError::Refused(refusal)) if [403, 404].contains(&refusal.status) => Vec::new(),
+                entries => entries?,
+            };
+            let reasons: Vec<_> =
+                entries.into_iter().map(|entry| entry.reason.unwrap_or(entry.entry_type)).collect();
+            if !reasons.is_empty() {
+                held.insert(member.name, format!("is held: {}", reasons.join("; ")));
+            }
+        }
+    }
+    Ok(held)
 }
 
 /// Creates a power lock on the member's node.

@@ -330,6 +330,41 @@ fn a_locked_server_fails_and_stays_on_and_an_empty_one_gets_its_instances_back()
 }
 
 #[test]
+fn an_evacuation_names_held_targets_and_does_not_lock_a_silent_member() {
+    let cluster = Cluster::start();
+    let server = &cluster.server;
+    let worker = cluster.worker(&[]);
+    let show = |member| server.run(&["member", "show", member, "--format", "json"]);
+    for member in ["s1", "s2", "s3", "s4"] {
+        until(|| show(member).code == 0 && show(member).json()["member"]["node_uuid"].is_string());
+    }
+    until(|| show("s3").out.contains("web3"));
+    let incus = cluster.incus();
+    let mut environment: Vec<_> = incus.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    environment.push(("APELORA_ENDPOINT", &server.url));
+    let evacuate = |member| {
+        let arguments = ["member", "work", "start", member, "--reason", "firmware", "--evacuate"];
+        run(server.dir.path(), &environment, &arguments)
+    };
+
+    server.ok(&START);
+    let node = show("s1").json()["member"]["node_uuid"].as_str().unwrap().to_owned();
+    let hold = ["node", "maintenance", "add", &node, "--type", "operator_hold", "--reason", "bad fan"];
+    assert_eq!(server.run(&hold).code, 0);
+    let output = evacuate("s4");
+    assert!(output.code == 0 && output.out.contains("locked or held: s1, s2."), "{output:?}");
+    assert!(output.err.contains("s1 is held: bad fan"), "{output:?}");
+    assert!(output.err.contains("s2 is locked: it stays on for noauth: new disk"), "{output:?}");
+
+    cluster.site.cluster().crash("s3").unwrap();
+    until(|| show("s3").json()["member"]["status"] == "Offline");
+    let output = evacuate("s3");
+    assert!(output.code == 1 && output.err.contains("about to restart its instances"), "{output:?}");
+    assert_eq!(show("s3").json()["member"]["power_locks"], json!([]));
+    cluster.stop(worker);
+}
+
+#[test]
 fn a_shutdown_lock_does_not_get_in_the_way_of_planned_work() {
     let site = Operators::start();
     let uuid = "0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4a";
