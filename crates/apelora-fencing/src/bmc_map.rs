@@ -130,6 +130,29 @@ impl SecretName {
     }
 }
 
+/// Which Redfish chassis shows that a server's power is gone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub enum ChassisChoice {
+    /// Every chassis that the system links.
+    #[default]
+    Linked,
+    /// The chassis with this path: `/redfish/v1/Chassis/<id>`.
+    Path(String),
+    /// No chassis does, so every Off is [tentative](crate::chassis).
+    None,
+}
+
+impl ChassisChoice {
+    /// The value of the key `chassis` in the BMC map; `None` if the key is left out.
+    pub fn as_value(&self) -> Option<&str> {
+        match self {
+            Self::Linked => None,
+            Self::Path(path) => Some(path),
+            Self::None => Some("none"),
+        }
+    }
+}
+
 /// How to connect and log in to a BMC. The expected identity of the server is stored separately.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Access {
@@ -141,6 +164,8 @@ pub enum Access {
         ///
         /// If it is `None`, the system is found by its UUID.
         system: Option<String>,
+        /// The chassis that confirms the system's Off.
+        chassis: ChassisChoice,
         /// The user name on the BMC.
         user: String,
         /// The environment variable that contains the password.
@@ -249,7 +274,7 @@ impl MapEntry {
             Access::Lima { .. } => ("", false, Vec::<Vec<u8>>::new()),
         };
         accepted.sort();
-        let meaning = serde_json::json!([
+        let mut meaning = serde_json::json!([
             self.provider(),
             self.target(),
             user,
@@ -259,6 +284,12 @@ impl MapEntry {
             self.node,
             self.second.as_ref().map(|second| second.digest()),
         ]);
+        // An entry without this key keeps the digest that older versions compute.
+        if let Access::Redfish { chassis, .. } = &self.access
+            && let Some(items) = meaning.as_array_mut()
+        {
+            items.extend(chassis.as_value().map(Into::into));
+        }
         Sha256::digest(meaning.to_string()).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
     }
 

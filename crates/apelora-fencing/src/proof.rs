@@ -256,7 +256,7 @@ impl OffStreak {
         let may_lag = self.origin != OffOrigin::Watched && reading.began < off_since + limits.off_lag;
         match &self.first {
             Some(first) if may_lag && (first.is_tentative || reading.is_tentative) => {
-                self.first = Some(reading.clone())
+                self.first = Some(reading.clone());
             }
             Some(first) if first.matched == reading.matched => {
                 if reading.began >= first.ended + self.origin.gap(limits) {

@@ -243,7 +243,7 @@ reasons! {
         "The BMC reports a power state that is neither On nor Off.",
         "The BMC may still be starting, and the worker tries again. Restart the BMC only if this lasts for ten minutes; if the member is off, confirm it by hand.";
     ChassisUnreadable, "chassis_unreadable", Bmc,
-        "The BMC's chassis or manager cannot be read, so its Off does not show that the power is gone.",
+        "The BMC's chassis or manager cannot be read, or the chassis is not the server's, so an Off does not show that the power is gone.",
         "The BMC may still be starting, and the worker tries again. If this lasts, set `chassis` in the BMC map to the path of the server's chassis, or to `none`.";
     PowerFault, "power_fault", Bmc,
         "The BMC reports that it tried to switch the power and failed.",

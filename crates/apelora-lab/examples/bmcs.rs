@@ -13,7 +13,8 @@
 //!
 //! Lines on standard input: `on MEMBER` (the power is back), `lose MEMBER` (mains power is lost: the hook is
 //! run, then the BMC reads Off), `trouble MEMBER unreachable|rejects|ignores|none`, `delay MEMBER SECONDS`,
-//! `status`. Each command gets a one-line reply. The program exits at end of input.
+//! `early MEMBER SECONDS` (a Redfish BMC plays OpenBMC: its system reads Off at once, and the hook runs that much
+//! later; 0 ends this), `status`. Each command gets a one-line reply. The program exits at end of input.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod line_protocol;
@@ -65,6 +66,8 @@ struct Machine {
     switch: Arc<Switch>,
     hook: PathBuf,
     delay: Cell<Duration>,
+    /// How long the machine keeps running after a power-off request.
+    early: Cell<Duration>,
     /// The number of pending power-offs.
     pending: Cell<u32>,
 }
@@ -100,6 +103,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
             switch: site.cluster().switch(name)?,
             hook: hook.clone(),
             delay: Cell::new(DEFAULT_DELAY),
+            early: Cell::default(),
             pending: Cell::new(0),
         };
         machines.insert(name.clone(), Rc::new(machine));
@@ -131,6 +135,7 @@ fn stop_machine(machine: &Rc<Machine>) {
     let machine = Rc::clone(machine);
     machine.pending.set(machine.pending.get() + 1);
     spawn_local(async move {
+        sleep(machine.early.get()).await;
         let (hook, name) = (machine.hook.clone(), machine.name.clone());
         let hook_task = spawn_blocking(move || {
             Command::new(hook).arg(name).stdin(Stdio::null()).stdout(Stdio::null()).status()
@@ -175,6 +180,12 @@ fn run_command(
         }
         ("lose", None) => stop_machine(machine),
         ("delay", Some(seconds)) => machine.delay.set(Duration::try_from_secs_f64(seconds.parse()?)?),
+        ("early", Some(seconds)) => {
+            let early = Duration::try_from_secs_f64(seconds.parse()?)?;
+            bmc.redfish().ok_or("only a Redfish BMC can play OpenBMC")?.set_openbmc();
+            bmc.set_fault((!early.is_zero()).then_some(&BmcFault::OffEarly(early)));
+            machine.early.set(early);
+        }
         ("trouble", Some("unreachable")) => bmc.set_fault(Some(&BmcFault::Unreachable)),
         ("trouble", Some("rejects")) => bmc.set_fault(Some(&BmcFault::Rejects)),
         ("trouble", Some("ignores")) => bmc.set_fault(Some(&BmcFault::Ignores)),

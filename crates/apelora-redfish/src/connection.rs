@@ -50,7 +50,14 @@ impl BmcConnection {
             400 if self.uses_host_name() => {
                 Err(RedfishError::HostName { message: self.message(&answer.body) })
             }
-            status @ (401 | 403) => Err(RedfishError::Auth { status, message: self.message(&answer.body) }),
+            status @ (401 | 403) if demands_new_password(&answer.body) => {
+                Err(RedfishError::PasswordChange { status, message: self.message(&answer.body) })
+            }
+            status @ (401 | 403) => Err(RedfishError::Auth {
+                status,
+                message: self.message(&answer.body),
+                offers_basic: status == 403 || offers_basic(&answer),
+            }),
             status if is_redirect(status) => Err(RedfishError::Redirect { status, path: path.to_owned() }),
             status => Err(RedfishError::Status {
                 status,
@@ -112,6 +119,19 @@ pub(crate) fn reject_factory_key(leaf: Option<&[u8]>) -> Result<(), HttpError> {
     };
     factory_key::origin(&key)
         .map_or(Ok(()), |origin| Err(HttpError::Tls(TlsRefusal::SharedKey(origin.to_owned()))))
+}
+
+/// Whether an error has the message `PasswordChangeRequired` of Redfish's Base registry.
+fn demands_new_password(body: &[u8]) -> bool {
+    let Ok(body) = serde_json::from_slice::<serde_json::Value>(body) else { return false };
+    let messages = body["error"]["@Message.ExtendedInfo"].as_array().into_iter().flatten();
+    let ids = messages.map(|message| &message["MessageId"]).chain([&body["error"]["code"]]);
+    ids.filter_map(serde_json::Value::as_str).any(|id| id.ends_with(".PasswordChangeRequired"))
+}
+
+fn offers_basic(answer: &Answer) -> bool {
+    let mut challenges = answer.headers.get_all(header::WWW_AUTHENTICATE).iter();
+    challenges.any(|value| value.to_str().is_ok_and(|text| text.to_ascii_lowercase().contains("basic")))
 }
 
 fn is_json_object(body: &[u8]) -> bool {

@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::ChassisChoice;
+use apelora_fencing::chassis::Firmware;
 use apelora_http::header::{self, HeaderValue};
 use apelora_http::{ConnectionLimits, Dial, HttpError, Method, Network, Peer, Traffic};
 use secrecy::SecretString;
 use tokio::time::Instant;
 
+use crate::chassis::{ChassisReport, LinkReader};
 use crate::connection::BmcConnection;
 use crate::resource::{ReadingId, parse_system};
 use crate::{
@@ -41,6 +44,8 @@ pub struct Conversation {
     has_fresh_reading: bool,
     may_have_sent: bool,
     vendor: Option<&'static str>,
+    /// The linked resources that the account may not read, with the status of the refusal.
+    refused: Vec<(String, u16)>,
 }
 
 impl Conversation {
@@ -89,6 +94,7 @@ impl Conversation {
             has_fresh_reading: false,
             may_have_sent: false,
             vendor: None,
+            refused: Vec::new(),
         })
     }
 
@@ -143,6 +149,32 @@ impl Conversation {
             power_state: self.connection.quote(&system.power_state),
             ..system
         })
+    }
+
+    /// Reads the power state of the chassis that `choice` selects for the system of `reading`.
+    pub async fn read_chassis(
+        &mut self,
+        reading: &SystemReading,
+        choice: &ChassisChoice,
+        deadline: Instant,
+    ) -> ChassisReport {
+        self.link_reader(deadline).chassis(&reading.links, choice).await
+    }
+
+    /// Finds out from the system's manager whether the BMC is OpenBMC.
+    ///
+    /// # Errors
+    /// Fails with a clause for people if the manager cannot be read.
+    pub async fn read_firmware(
+        &mut self,
+        reading: &SystemReading,
+        deadline: Instant,
+    ) -> Result<Firmware, String> {
+        self.link_reader(deadline).firmware(&reading.links).await
+    }
+
+    fn link_reader(&mut self, deadline: Instant) -> LinkReader<'_> {
+        LinkReader { connection: &mut self.connection, refused: &mut self.refused, deadline }
     }
 
     /// Finds out whether the BMC would accept a `ForceOff` from this account. Only reads.

@@ -15,12 +15,18 @@ pub enum RedfishError {
     #[error("{0}")]
     Http(#[from] HttpError),
     /// The BMC answered 401 or 403. After repeated attempts, the BMC may lock the account or block this host.
-    #[error(
-        "the BMC refuses the account with HTTP {status}{}: check user, password and that HTTP basic authentication is \
-         enabled; the account needs the Operator role; repeated attempts may lock it, so wait before the next",
-        in_brackets(.message)
-    )]
+    #[error("the BMC refuses the account with HTTP {status}{}: {}", in_brackets(.message), auth_remedy(*.offers_basic))]
     Auth {
+        /// The HTTP status code.
+        status: u16,
+        /// The BMC's message id and text, truncated to one line.
+        message: Option<String>,
+        /// False for a 401 whose `WWW-Authenticate` does not name basic authentication.
+        offers_basic: bool,
+    },
+    /// The password is right, but the BMC allows nothing until it is changed.
+    #[error("the BMC demands a new password with HTTP {status}{}", in_brackets(.message))]
+    PasswordChange {
         /// The HTTP status code.
         status: u16,
         /// The BMC's message id and text, truncated to one line.
@@ -126,6 +132,7 @@ impl RedfishError {
         match self {
             Self::Http(error) => http_reason(error),
             Self::Auth { .. } => ReasonCode::Credential,
+            Self::PasswordChange { .. } => ReasonCode::PasswordChangeRequired,
             Self::Status { .. } | Self::HostName { .. } => ReasonCode::HttpStatus,
             Self::Redirect { .. } => ReasonCode::Redirect,
             Self::BadJson { .. } | Self::Compressed { .. } => ReasonCode::BadJson,
@@ -190,11 +197,21 @@ fn tls_reason(refusal: &TlsRefusal) -> ReasonCode {
     }
 }
 
+const fn auth_remedy(offers_basic: bool) -> &'static str {
+    if offers_basic {
+        "check user, password and that HTTP basic authentication is enabled; the account needs the Operator role; \
+         repeated attempts may lock it, so wait before the next"
+    } else {
+        "it offers no basic authentication, so enable HTTPBasicAuth in its account service; otherwise its user manager \
+         may be failing, or user or password are wrong; repeated attempts may lock the account"
+    }
+}
+
 fn status_remedy(status: u16) -> &'static str {
     match status {
         404 | 405 => "check the system's path and that Redfish is enabled",
         429 | 503 => "it is busy or still starting",
-        500..=599 => "it has an internal error; if it lasts, restart the BMC",
+        500..=599 => "it may still be starting; restart it only if this lasts for ten minutes",
         _ => "check the address and the system's path",
     }
 }
@@ -225,6 +242,6 @@ mod tests {
         assert!(empty.is_transient(), "{empty:?}");
         let portal = crate::resource::parse_system_paths(b"<html>", "/redfish/v1/Systems", 1).unwrap_err();
         assert!(!portal.is_transient(), "{portal:?}");
-        assert!(!RedfishError::Auth { status: 401, message: None }.is_transient());
+        assert!(!RedfishError::Auth { status: 401, message: None, offers_basic: true }.is_transient());
     }
 }

@@ -1,4 +1,4 @@
-//! A Redfish client that reads a system's identity and power state, and sends `ForceOff`.
+//! A Redfish client that reads a system's identity, its power state and that of its chassis, and sends `ForceOff`.
 //!
 //! It reports what it read ([`SystemReading`]) and what happened to a request ([`SendReport`]). The calling
 //! code decides whether the identity is correct, whether the power may be switched, and what proves that a
@@ -21,6 +21,7 @@
 //! BMCs (`tests/data/redfish/README.md`).
 
 mod certificate;
+mod chassis;
 mod connection;
 mod conversation;
 mod credentials;
@@ -37,6 +38,7 @@ mod vendor;
 
 pub use apelora_http::{Dial, Dialed, Dialing, Endpoint, EndpointError, Network, Traffic, Trust};
 pub use certificate::{fetch_certificate, fetch_certificate_with};
+pub use chassis::ChassisReport;
 pub use conversation::Conversation;
 pub use error::{RedfishError, http_reason};
 pub use power_off::{NotSent, ResetAnswer, SendReport};

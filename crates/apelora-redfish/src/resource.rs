@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer};
 use uuid::Uuid;
 use uuid::fmt::Hyphenated;
 
+use crate::chassis::SystemLinks;
 use crate::{RedfishError, SystemPath};
 
 /// A reading of a system: its identity and power state from one answer.
@@ -28,6 +29,7 @@ pub struct SystemReading {
     pub(crate) reset: Result<String, NoReset>,
     /// Where the BMC lists the allowed reset types.
     pub(crate) reset_types: ResetTypes,
+    pub(crate) links: SystemLinks,
     /// The id of the reading.
     pub(crate) reading: ReadingId,
 }
@@ -216,6 +218,7 @@ pub(crate) fn parse_system(body: &[u8], system: &SystemPath) -> Result<SystemRea
         power,
         power_state,
         health: parse_health(body),
+        links: SystemLinks::parse(body),
         reset: reset_target(found.actions, system, power),
         reading: ReadingId::default(),
     })

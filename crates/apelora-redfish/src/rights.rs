@@ -151,7 +151,7 @@ impl RightsSearch<'_> {
         let path = own_path(link).ok_or_else(|| format!("the BMC's link to {subject} leads elsewhere"))?;
         let body = self.connection.read(path, self.deadline).await;
         body.and_then(|body| parse_strict(&body, path)).map_err(|error| {
-            self.was_refused |= matches!(error, RedfishError::Auth { .. });
+            self.was_refused |= error.reason().is_refused_login();
             self.is_partial |= error.is_transient();
             match error {
                 RedfishError::Auth { status, .. } | RedfishError::Status { status, .. } => {
@@ -164,7 +164,7 @@ impl RightsSearch<'_> {
 }
 
 /// Returns `link` without a trailing slash, if it is a plain path of this Redfish service.
-fn own_path(link: &str) -> Option<&str> {
+pub(crate) fn own_path(link: &str) -> Option<&str> {
     let path = link.strip_suffix('/').unwrap_or(link);
     let is_plain = |segment: &str| {
         !matches!(segment, "" | "." | ".." | "Actions")

@@ -361,6 +361,7 @@ fn add_details(row: &mut CheckRow, target: &Target, details: SessionDetails, now
             health.redfish_name()
         ));
     }
+    row.advice.extend(details.advice.filter(|_| row.power.is_some()));
     row.suite = details.suite;
     row.privilege = details.privilege.map(str::to_owned);
     let pins: &[[u8; 32]] = match &target.entry.access {

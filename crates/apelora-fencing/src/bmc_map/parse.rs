@@ -8,7 +8,9 @@ use serde::{Deserialize, Deserializer};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::{Access, Address, BmcMap, CipherSuite, MapEntry, MapError, MapSha, Provider, SecretName};
+use super::{
+    Access, Address, BmcMap, ChassisChoice, CipherSuite, MapEntry, MapError, MapSha, Provider, SecretName,
+};
 use crate::identity::{ByteOrder, MappedIdentity, SystemUuid};
 use crate::ids::MemberName;
 use crate::strict_json::{self, UniqueKeys};
@@ -20,6 +22,7 @@ const LAB_PREFIX: &str = "apelora-";
 const SHARED_CERTIFICATE: &str = "pin the same certificate, so its key is in many devices and proves nothing: create a \
                                   new certificate on each BMC";
 const SYSTEM_PREFIX: &str = "/redfish/v1/Systems/";
+const CHASSIS_PREFIX: &str = "/redfish/v1/Chassis/";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -39,6 +42,7 @@ struct RawEntry {
     provider: Provider,
     address: String,
     system: Option<String>,
+    chassis: Option<serde_json::Value>,
     user: Option<String>,
     secret: Option<String>,
     kg_secret: Option<String>,
@@ -151,11 +155,26 @@ impl EntryChecker<'_> {
 
     fn system(&self, value: Option<String>) -> Result<Option<String>, MapError> {
         let Some(path) = value else { return Ok(None) };
-        let segment = path.trim().strip_prefix(SYSTEM_PREFIX).map(|s| s.strip_suffix('/').unwrap_or(s));
-        match segment {
-            Some(s) if is_segment(s) => Ok(Some(format!("{SYSTEM_PREFIX}{s}"))),
-            _ => self.invalid("system", format!("must be {SYSTEM_PREFIX} and one path segment")),
+        match path_below(SYSTEM_PREFIX, &path) {
+            Some(path) => Ok(Some(path)),
+            None => self.invalid("system", format!("must be {SYSTEM_PREFIX} and one path segment")),
         }
+    }
+
+    /// A JSON `null` counts as a missing key, so that a template's empty value does not weaken the proof.
+    fn chassis(&self, value: Option<serde_json::Value>) -> Result<ChassisChoice, MapError> {
+        use serde_json::Value;
+        let choice = match value {
+            None => Some(ChassisChoice::Linked),
+            Some(Value::Bool(false)) => Some(ChassisChoice::None),
+            Some(Value::String(text)) if text.trim().eq_ignore_ascii_case("none") => {
+                Some(ChassisChoice::None)
+            }
+            Some(Value::String(text)) => path_below(CHASSIS_PREFIX, &text).map(ChassisChoice::Path),
+            Some(_) => None,
+        };
+        let problem = || format!("must be {CHASSIS_PREFIX} and one path segment, or \"none\"");
+        choice.map_or_else(|| self.invalid("chassis", problem()), Ok)
     }
 
     /// Validates a MAAS system id, which consists of six lowercase letters or digits.
@@ -224,6 +243,13 @@ pub fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
     Some(pin)
 }
 
+/// Returns `text` without spaces and a trailing slash, if it is `prefix` and one path segment.
+fn path_below(prefix: &str, text: &str) -> Option<String> {
+    let rest = text.trim().strip_prefix(prefix)?;
+    let segment = rest.strip_suffix('/').unwrap_or(rest);
+    is_segment(segment).then(|| format!("{prefix}{segment}"))
+}
+
 /// Whether `s` is a URL path segment that needs no escaping and is not `.` or `..`.
 fn is_segment(s: &str) -> bool {
     !s.is_empty()
@@ -260,6 +286,9 @@ fn check_access(
         return checker.invalid("members", "has a name that no cluster member can have");
     }
     let node = checker.node(raw.node.as_deref())?;
+    if raw.provider != Provider::Redfish {
+        checker.reject_if_set("chassis", raw.chassis.as_ref())?;
+    }
     let (access, identity) = match raw.provider {
         Provider::Redfish => {
             checker.reject_if_set("kg_secret", raw.kg_secret.as_ref())?;
@@ -270,6 +299,7 @@ fn check_access(
             let access = Access::Redfish {
                 address: checker.address(&raw.address, raw.provider)?,
                 system: checker.system(raw.system)?,
+                chassis: checker.chassis(raw.chassis)?,
                 user: checker.user(raw.user, 255)?,
                 secret: checker.secret("secret", &checker.required("secret", raw.secret)?)?,
                 ca_file: checker.ca_file(raw.ca_file)?,

@@ -81,6 +81,11 @@ fn one_wrong_entry_refuses_the_whole_map() {
         ),
         ("system", redfish("b", UUID_B, r#", "system": "/redfish/v1/Systems/1/../2""#), "one path segment"),
         ("system dots", redfish("b", UUID_B, r#", "system": "/redfish/v1/Systems/..""#), "one path segment"),
+        ("chassis", redfish("b", UUID_B, r#", "chassis": "1""#), "`chassis`: must be /redfish/v1/Chassis/"),
+        ("chassis dots", redfish("b", UUID_B, r#", "chassis": "/redfish/v1/Chassis/..""#), r#"or "none""#),
+        ("empty chassis", redfish("b", UUID_B, r#", "chassis": """#), "`chassis`"),
+        ("chassis true", redfish("b", UUID_B, r#", "chassis": true"#), "`chassis`"),
+        ("ipmi with chassis", ipmi("b", UUID_B, r#", "chassis": "none""#), "`chassis`: does not apply"),
         ("ca path", redfish("b", UUID_B, r#", "ca_file": "ca.pem""#), "absolute"),
         ("redfish with suites", redfish("b", UUID_B, r#", "cipher_suites": [17]"#), "does not apply"),
         ("ipmi with ca", ipmi("b", UUID_B, r#", "ca_file": "/ca""#), "does not apply"),
@@ -329,6 +334,7 @@ fn the_digest_of_an_entry_follows_its_meaning() {
     for same in [
         map.replace("\"bmc\"", "\"https://BMC:443/\""),
         map.replace("SECRET_S1", "SECRET_ALL"),
+        map.replace(&more, &format!(r#"{more}, "chassis": null"#)),
         map.replace(&more, &pinned(&format!(r#"["{other_pin}", "{PIN}"]"#))),
     ] {
         assert_eq!(digest(&same), digest(&map), "{same}");
@@ -341,7 +347,23 @@ fn the_digest_of_an_entry_follows_its_meaning() {
         map.replace(&other_pin, &"CD".repeat(32)),
         map.replace(&more, &format!(r#"{more}, "node": "{UUID_B}""#)),
         map.replace(&more, &format!("{more}{second}")),
+        map.replace(&more, &format!(r#"{more}, "chassis": "none""#)),
+        map.replace(&more, &format!(r#"{more}, "chassis": "/redfish/v1/Chassis/1""#)),
     ] {
         assert_ne!(digest(&other), digest(&map), "{other}");
+    }
+}
+
+#[test]
+fn an_entry_names_a_chassis_or_none() {
+    for (value, expected) in [
+        ("null", ChassisChoice::Linked),
+        (r#"" None ""#, ChassisChoice::None),
+        ("false", ChassisChoice::None),
+        (r#"" /redfish/v1/Chassis/1U/""#, ChassisChoice::Path("/redfish/v1/Chassis/1U".to_owned())),
+    ] {
+        let entry =
+            entry_of(&members(&[("s1", redfish("bmc", UUID_A, &format!(r#", "chassis": {value}"#)))]));
+        assert!(matches!(&entry.access, Access::Redfish { chassis, .. } if *chassis == expected), "{value}");
     }
 }

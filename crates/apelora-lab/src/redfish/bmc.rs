@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::https::{AfterResponse, FullResponse, Handler, HttpReply, ReceivedRequest};
 use crate::power::Switch;
-use crate::redfish::personality::Personality;
+use crate::redfish::personality::{MANAGER, Personality};
 
 /// The power state of a simulated server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +48,8 @@ pub enum RedfishFault {
     Lying(RedfishPower),
     /// Like [`Lying`](Self::Lying), but only until the given instant.
     LyingUntil(RedfishPower, Instant),
-    /// Reports Off as soon as a power-off is accepted, but actually cuts the power only after the given
-    /// delay.
+    /// The system reads Off as soon as a power-off is accepted, but the power goes only after the given delay.
+    /// The chassis follows the power.
     Early(Duration),
     /// Reports the given string as `PowerState`, or JSON null for `None`.
     Says(Option<String>),
@@ -143,6 +143,11 @@ impl RedfishBmc {
         self.lock().resources.insert(path.to_owned(), (status, body));
     }
 
+    /// Gives the manager the name that OpenBMC has.
+    pub fn set_openbmc(&self) {
+        self.set_resource(MANAGER, 200, json!({ "Name": "OpenBmc Manager", "Model": "Lab board" }));
+    }
+
     /// Sets how long a power-off takes.
     pub fn set_delay(&self, delay: Duration) {
         self.lock().delay = delay;
@@ -230,16 +235,19 @@ impl RedfishBmc {
         }
         let fault = state.fault.clone();
         let now = Instant::now();
-        let Some(system) = state.systems.iter().find(|system| system.path == path) else {
+        let is_chassis_of = |system: &System| system.body["Links"]["Chassis"][0]["@odata.id"] == path;
+        let Some(system) = state.systems.iter().find(|system| system.path == path || is_chassis_of(system))
+        else {
             return FullResponse::json(404, &error("Base.1.0.ResourceMissingAtURI"));
         };
-        let mut body = system.body.clone();
+        let is_chassis = is_chassis_of(system);
         let power = match fault {
             Some(RedfishFault::Lying(power)) => power,
             Some(RedfishFault::LyingUntil(power, until)) if now < until => power,
-            Some(RedfishFault::Early(_)) if !system.switch.stays_on(now) => RedfishPower::Off,
+            Some(RedfishFault::Early(_)) if !is_chassis && !system.switch.stays_on(now) => RedfishPower::Off,
             _ => system.power(now),
         };
+        let mut body = if is_chassis { json!({ "@odata.id": path }) } else { system.body.clone() };
         body["PowerState"] = Value::from(power.as_str());
         match fault {
             Some(RedfishFault::Says(reported)) => body["PowerState"] = Value::from(reported),
@@ -336,7 +344,8 @@ impl Handler for RedfishBmc {
             return HttpReply::redirect(308, &format!("{path}/"));
         }
         if path != "/redfish/v1" && request.header("authorization") != Some(self.authorization.as_str()) {
-            return HttpReply::json(401, &error("Base.1.0.NoValidSession"));
+            let refusal = FullResponse::json(401, &error("Base.1.0.NoValidSession"));
+            return HttpReply::Full(refusal.with_header("WWW-Authenticate", "Basic"));
         }
         match (request.method.as_str(), fault) {
             (_, Some(RedfishFault::Bomb)) => HttpReply::Endless(

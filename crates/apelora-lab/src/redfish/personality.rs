@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 const SYSTEMS: &str = "/redfish/v1/Systems";
+const CHASSIS: &str = "/redfish/v1/Chassis";
+pub(super) const MANAGER: &str = "/redfish/v1/Managers/bmc";
 const ACCOUNTS: &str = "/redfish/v1/AccountService/Accounts";
 
 /// A made-up BMC that imitates the quirks of one vendor's firmware.
@@ -23,7 +25,7 @@ pub enum Personality {
     Cisco,
     /// Lists a second system, a GPU board that has a UUID but no reset.
     Nvidia,
-    /// Controls two servers, and reports no UUIDs.
+    /// Controls two servers, reports no UUIDs, and links no chassis.
     Cray,
 }
 
@@ -32,12 +34,13 @@ impl Personality {
     pub const ALL: [Self; 6] =
         [Self::Dell, Self::Hpe, Self::Supermicro, Self::Cisco, Self::Nvidia, Self::Cray];
 
-    /// The status and JSON body of the accounts and the `ActionInfo`, by path.
+    /// The status and JSON body of the accounts, the manager and the `ActionInfo`, by path.
     pub(crate) fn resources(self, user: &str) -> BTreeMap<String, (u16, Value)> {
         let account = format!("{ACCOUNTS}/1");
         let mut resources = vec![
             (ACCOUNTS.to_owned(), json!({ "Members": [{ "@odata.id": account }] })),
             (account, json!({ "UserName": user, "RoleId": "Operator" })),
+            (MANAGER.to_owned(), json!({ "Name": "Manager" })),
         ];
         if self == Self::Supermicro {
             let types = json!({ "Name": "ResetType", "AllowableValues": ["On", "ForceOff"] });
@@ -82,8 +85,13 @@ impl Personality {
             ],
             Self::Cray => ["Left", "Right"].map(|id| server(id, json!({ "Manufacturer": "Cray" }))).into(),
         };
-        for (path, body) in &mut systems {
+        for (number, (path, body)) in (1..).zip(&mut systems) {
             body["@odata.id"] = path.as_str().into();
+            if self != Self::Cray {
+                let link = |path: &str| json!([{ "@odata.id": path }]);
+                body["Links"] =
+                    json!({ "Chassis": link(&format!("{CHASSIS}/{number}")), "ManagedBy": link(MANAGER) });
+            }
         }
         systems
     }

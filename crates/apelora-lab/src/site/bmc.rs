@@ -29,7 +29,7 @@ pub enum BmcFault {
     /// Reports Off for the given duration, then the actual power state, like a real BMC after a restart.
     ReadsOffFor(Duration),
     /// Reports Off as soon as a power-off is accepted, but actually cuts the power only after the given
-    /// delay.
+    /// delay. A Redfish chassis follows the power.
     OffEarly(Duration),
     /// Reports the given string as the power state.
     ///

@@ -130,6 +130,13 @@ async fn a_bmc_is_recorded_anonymised_and_replayed() {
             let body = serde_json::from_str(&text).unwrap();
             assert!(!text.contains("LAB4711X"), "the serial number is also part of paths: {text}");
             replay(&body).await.unwrap();
+            let links_chassis = personality != Personality::Cray;
+            assert_eq!(body["chassis"][0]["PowerState"].is_string(), links_chassis, "{text}");
+            assert_eq!(body["managers"][0].is_object(), links_chassis, "{text}");
+            assert_eq!(
+                body["reset_action_info"].to_string().contains("ForceOff"),
+                personality == Personality::Supermicro
+            );
         }
         assert_eq!(server.handler().resets(), 0);
 

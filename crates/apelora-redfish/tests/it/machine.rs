@@ -9,9 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{Access, BmcMap, MapState};
-use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
-use apelora_fencing::event::{BmcError, EffectOutcome, Pass, ReadDone, Target as Mapped};
-use apelora_fencing::identity::RawIdentity;
+use apelora_fencing::cluster_view::{
+    ClusterView, Healing, ListedMember, ListedStatus, NewConnection, SecondView,
+};
+use apelora_fencing::event::{BmcError, EffectOutcome, MemberReport, Pass, ReadDone, Target as Mapped};
+use apelora_fencing::identity::{OwnUuid, RawIdentity};
 use apelora_fencing::ids::HolderId;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{self, SendAnswer, SendPermit};
@@ -222,12 +224,15 @@ impl Shell {
             healing: Healing::Off,
             shutdown_timeout: None,
             cluster: None,
-            reports: BTreeMap::new(),
+            reports: BTreeMap::from([(
+                VICTIM.into(),
+                MemberReport { hardware: OwnUuid::Refused, ..MemberReport::default() },
+            )]),
             leases: Vec::new(),
             stored: Some(self.store.read(self.now().since_boot())),
             map: if self.passes < self.mapped_from() { MapState::Absent } else { self.map.clone() },
             former_ids: Vec::new(),
-            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            connection: NewConnection::Works,
             stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(1000 + u128::from(self.passes))),
         }

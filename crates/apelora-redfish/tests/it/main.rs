@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout, reason = "tests")]
 
+mod chassis;
 mod contract_cases;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod conversation;

@@ -6,7 +6,10 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use apelora_fencing::bmc_map::ChassisChoice;
+use apelora_fencing::chassis::{Firmware, judge};
 use apelora_fencing::identity::SystemUuid;
+use apelora_fencing::proof;
 use apelora_lab::redfish::{FullResponse, Handler, HttpReply, ReceivedRequest, TlsVersion};
 use apelora_redfish::{
     NoReset, NotSent, PowerState, RedfishError, ReportedUuid, ResetAnswer, SendReport, SystemChoice,
@@ -14,9 +17,11 @@ use apelora_redfish::{
 };
 use serde_json::{Value, json};
 
+use crate::chassis::Resources;
 use crate::support::{data, open, path, server, soon, target, variable};
 
 const SYSTEM: &str = "/redfish/v1/Systems/1";
+const MANAGER: &str = "/redfish/v1/Managers/made-up";
 /// The UUID that is added to an excerpt that lacks one.
 const ADDED_UUID: &str = "5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b28";
 /// A UUID that no recorded system has.
@@ -73,6 +78,7 @@ pub(crate) async fn replay(recording: &Value) -> Result<Vec<String>, String> {
             let in_system = |problem| format!("{}: {problem}", expected.path);
             findings.push(read_and_switch_off(recording, &expected).await.map_err(in_system)?);
             discover(recording, &expected).await.map_err(in_system)?;
+            findings.push(judge_off(recording, &expected).await.map_err(in_system)?);
         }
     }
     for answer in list(&recording["reset_responses"]).iter().chain(recording.get("session_exhausted")) {
@@ -237,6 +243,42 @@ async fn read_and_switch_off(recording: &Value, expected: &Expected) -> Result<S
     Ok(format!("{}: {verdict}", expected.path))
 }
 
+/// Checks what an Off of the system is worth, with each state of its chassis, on OpenBMC and elsewhere.
+///
+/// Most recordings have only the links, so the chassis and the manager are made up.
+async fn judge_off(recording: &Value, expected: &Expected) -> Result<String, String> {
+    let system = list(&recording["system"]).iter().find(|system| path_of(system) == expected.path.as_str());
+    let system = system.ok_or("the system is not recorded")?;
+    let linked = |name: &str| list(&system["Links"][name]).iter().map(path_of).collect::<Vec<_>>();
+    let (chassis, managers) = (linked("Chassis"), linked("ManagedBy"));
+    for (name, firmware) in [("OpenBmc Manager", Firmware::OpenBmc), ("Manager", Firmware::Other)] {
+        for state in ["Off", "On"] {
+            let answer = |path: &str, body: &Value| (path.to_owned(), FullResponse::json(200, body));
+            let mut resources = vec![answer(path_of(system), system)];
+            resources.extend(chassis.iter().map(|path| answer(path, &json!({"PowerState": state}))));
+            resources.push(answer("/redfish/v1/Managers", &json!({"Members": [{"@odata.id": MANAGER}]})));
+            resources
+                .extend(managers.iter().chain([&MANAGER]).map(|path| answer(path, &json!({"Name": name}))));
+            let server = server(Resources(resources), TlsVersion::V12);
+            let mut bmc = open(&server, &target(SystemChoice::Path(expected.path.clone()))).await.unwrap();
+            let reading = bmc.read(soon()).await.map_err(|error| error.to_string())?;
+            same("the firmware", &bmc.read_firmware(&reading, soon()).await, &Ok(firmware))?;
+            let found = bmc.read_chassis(&reading, &ChassisChoice::Linked, soon()).await.reading;
+            let judged = judge(proof::PowerState::Off, found, firmware).map(|it| (it.power, it.is_tentative));
+            let right = match (chassis.is_empty(), state, firmware) {
+                (false, "Off", _) => (proof::PowerState::Off, false),
+                (false, _, Firmware::OpenBmc) => (proof::PowerState::PoweringOff, false),
+                _ => (proof::PowerState::Off, true),
+            };
+            same(&format!("an Off with the chassis {state} and the manager {name}"), &judged, &Ok(right))?;
+        }
+    }
+    Ok(match chassis.as_slice() {
+        [] => format!("{}: links no chassis, so a proof takes 30 s", expected.path),
+        paths => format!("{}: its Off is confirmed by {}", expected.path, paths.join(" and ")),
+    })
+}
+
 /// Checks discovery by UUID. It must fail if the system has no UUID, or if any listed system is unreadable.
 async fn discover(recording: &Value, expected: &Expected) -> Result<(), String> {
     let server = server(Recorded::new(recording), TlsVersion::V12);
@@ -302,7 +344,11 @@ async fn replay_reset(answer: &Value) -> Result<String, String> {
 /// Checks how the client classifies and quotes an error in answer to a reading.
 async fn replay_read_error(answer: &Value) -> Result<String, String> {
     let otherwise = response(answer)?;
-    let reason = if matches!(otherwise.status, 401 | 403) { "http_auth" } else { "http_status" };
+    let reason = match otherwise.status {
+        401 | 403 if answer.to_string().contains(".PasswordChangeRequired") => "password_change_required",
+        401 | 403 => "http_auth",
+        _ => "http_status",
+    };
     let server = server(Recorded { otherwise, ..Recorded::new(&Value::Null) }, TlsVersion::V12);
     let mut conversation = open(&server, &target(path(SYSTEM))).await.unwrap();
     let error = conversation.read(soon()).await.err().ok_or("an error is taken as a reading")?;

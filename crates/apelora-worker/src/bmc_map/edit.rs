@@ -75,10 +75,11 @@ fn fields_of(entry: &MapEntry) -> Option<Value> {
     let mut fields = json!({
         "provider": entry.provider(), "address": address.short(entry.provider()), "system": null, "user": user,
         "secret": secret.as_str(), "uuid": entry.identity.uuid()?.to_string(), "ca_file": null, PIN_KEY: null,
-        "kg_secret": null, "cipher_suites": null,
+        "kg_secret": null, "cipher_suites": null, "chassis": null,
     });
-    if let Access::Redfish { system, ca_file, certificate_sha256, .. } = &entry.access {
+    if let Access::Redfish { system, chassis, ca_file, certificate_sha256, .. } = &entry.access {
         (fields["system"], fields["ca_file"]) = (json!(system), json!(ca_file));
+        fields["chassis"] = json!(chassis.as_value());
         let pins: Vec<_> = certificate_sha256.iter().map(CertificateSummary::format_fingerprint).collect();
         fields[PIN_KEY] = if pins.len() > 1 { json!(pins) } else { json!(pins.first()) };
     }

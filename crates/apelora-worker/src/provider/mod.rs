@@ -185,7 +185,9 @@ impl Providers {
         let secrets = &*self.secrets;
         Ok(match &target.entry.access {
             Access::Redfish { .. } => {
-                Redfish(Box::new(RedfishSession::open(target, secrets, deadline).await?))
+                let firmware =
+                    self.rights.get(&target.member, &target.entry).and_then(|(rights, _)| rights.firmware);
+                Redfish(Box::new(RedfishSession::open(target, secrets, firmware, deadline).await?))
             }
             Access::Ipmi { .. } => Ipmi(Box::new(IpmiSession::open(self, target, deadline).await?)),
             Access::Maas { .. } => Maas(Box::new(MaasSession::open(target, secrets, deadline).await?)),

@@ -1,13 +1,16 @@
 //! The Redfish provider: adapts [`apelora_redfish`] to BMC map entries, reason codes and readings.
 
+mod chassis;
+
 use std::fmt;
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{Access, Address};
+use apelora_fencing::chassis::Firmware;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
-use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
+use apelora_fencing::proof::{Reported, SendAnswer};
 use apelora_http::CertificateSummary;
 use apelora_redfish::{
     Conversation, Endpoint, Finding, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport,
@@ -18,7 +21,8 @@ use secrecy::SecretString;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::error::{invalid_entry, invalid_secret};
+use self::chassis::ChassisCheck;
+use super::error::{invalid_entry, invalid_secret, transient_error};
 use super::redact::Redactor;
 use super::rights::{Rights, Unverified};
 use super::send_gate::{SendGate, SendOutcome};
@@ -31,12 +35,15 @@ pub(super) struct RedfishSession {
     latest: Option<apelora_redfish::SystemReading>,
     redactor: Redactor,
     certificate: Option<CertificateSummary>,
+    chassis: ChassisCheck,
 }
 
 impl RedfishSession {
+    /// `firmware` is what an earlier check has found. It counts if the manager cannot be read in this session.
     pub(super) async fn open(
         target: &Target,
         secrets: &dyn SecretSource,
+        firmware: Option<Firmware>,
         deadline: Instant,
     ) -> Result<Self, BmcError> {
         let (bmc, password) = client_target(target, secrets)?;
@@ -44,23 +51,28 @@ impl RedfishSession {
         let client =
             Conversation::open(&bmc, &password, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::from_der);
-        Ok(Self { client, latest: None, redactor, certificate })
+        Ok(Self { client, latest: None, redactor, certificate, chassis: ChassisCheck::new(target, firmware) })
+    }
+
+    async fn read_system(&mut self, deadline: Instant) -> Result<apelora_redfish::SystemReading, BmcError> {
+        self.latest = None;
+        self.client.read(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))
     }
 
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
-        self.latest = None;
-        let reading = self.client.read(deadline).await.map_err(|err| bmc_error(&err, &self.redactor))?;
+        let began = Instant::now();
+        let reading = self.read_system(deadline).await?;
+        let judged = self.chassis.judge(&mut self.client, &reading, (began, deadline)).await;
+        let chassis = self.chassis.detail().map(|detail| format!(", {detail}")).unwrap_or_default();
+        let state = format!("{}, PowerState {}{chassis}", reading.system, reading.power_state);
+        let judged = judged.map_err(|reason| transient_error(reason, self.redactor.text(&state)))?;
+        let fingerprint = self.certificate.as_ref().map(CertificateSummary::fingerprint).unwrap_or_default();
         let reported = Reported {
             identity: identity(&reading.uuid, &self.redactor),
-            power: PowerState::from_redfish(reading.power.as_str()),
-            is_tentative: false,
+            power: judged.power,
+            is_tentative: judged.is_tentative,
             obstacle: None,
-            detail: self.redactor.text(format_args!(
-                "{}, PowerState {}, certificate sha256 {}",
-                reading.system,
-                reading.power_state,
-                self.certificate.as_ref().map(CertificateSummary::fingerprint).unwrap_or_default()
-            )),
+            detail: self.redactor.text(format_args!("{state}, certificate sha256 {fingerprint}")),
         };
         self.latest = Some(reading);
         Ok(reported)
@@ -83,7 +95,7 @@ impl RedfishSession {
         self.client.prepare_force_off(deadline).await;
     }
 
-    /// Reads the account's role and the allowed reset types; `None` if another server answers.
+    /// Reads the firmware, the account's role and the allowed reset types; `None` if another server answers.
     ///
     /// The system is read first, so that a later 401 or 403 cannot mean a wrong password.
     pub(super) async fn read_rights(
@@ -91,11 +103,18 @@ impl RedfishSession {
         mapped: &MappedIdentity,
         deadline: Instant,
     ) -> Result<Option<Rights>, BmcError> {
-        let is_mapped = mapped.check(&self.read(deadline).await?.identity).is_ok();
-        let Some(reading) = self.latest.take().filter(|_| is_mapped) else { return Ok(None) };
+        let reading = self.read_system(deadline).await?;
+        if mapped.check(&identity(&reading.uuid, &self.redactor)).is_err() {
+            return Ok(None);
+        }
+        let firmware = self.chassis.read_firmware(&mut self.client, &reading, deadline).await;
         let found = self.client.reset_rights(&reading, deadline).await;
-        let mut rights =
-            Rights { was_refused: found.was_refused, is_partial: found.is_partial, ..Rights::default() };
+        let mut rights = Rights {
+            firmware,
+            was_refused: found.was_refused,
+            is_partial: found.is_partial,
+            ..Rights::default()
+        };
         for (finding, subject, reason) in [
             (found.role, Unverified::Role, ReasonCode::Credential),
             (found.reset_type, Unverified::ResetType, ReasonCode::ResetNotOffered),
@@ -123,8 +142,11 @@ impl RedfishSession {
             system: Some(self.redactor.text(self.client.system())),
             certificate: self.certificate.clone(),
             health: self.latest.as_ref().and_then(|reading| reading.health),
-            requests: 1,
-            obstacle,
+            requests: self.chassis.requests() + 1,
+            obstacle: obstacle.or_else(|| {
+                Some((ReasonCode::ChassisUnreadable, self.redactor.text(self.chassis.obstacle()?)))
+            }),
+            advice: self.chassis.advice().map(|advice| self.redactor.text(advice)),
             ..SessionDetails::default()
         }
     }
@@ -162,7 +184,8 @@ fn client_target(
     target: &Target,
     secrets: &dyn SecretSource,
 ) -> Result<(apelora_redfish::Target, SecretString), BmcError> {
-    let Access::Redfish { address, system, user, secret, ca_file, certificate_sha256 } = &target.entry.access
+    let Access::Redfish { address, system, user, secret, ca_file, certificate_sha256, .. } =
+        &target.entry.access
     else {
         return Err(invalid_entry(format!("`{}` is not mapped to a Redfish BMC", target.member)));
     };
@@ -226,7 +249,7 @@ mod tests {
     fn every_word_of_the_client_is_a_reason() {
         let path = || SystemPath::parse("/redfish/v1/Systems/1").unwrap();
         let errors = [
-            RedfishError::Auth { status: 401, message: None },
+            RedfishError::Auth { status: 401, message: None, offers_basic: true },
             RedfishError::Status { status: 503, path: String::new(), message: None },
             RedfishError::Redirect { status: 302, path: String::new() },
             RedfishError::BadJson { path: String::new(), line: 0, column: 0 },

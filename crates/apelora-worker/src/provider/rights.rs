@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapEntry;
+use apelora_fencing::chassis::Firmware;
 use apelora_fencing::{MemberName, ReasonCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -48,6 +49,8 @@ pub(crate) struct Rights {
     pub(crate) obstacle: Option<(ReasonCode, String)>,
     /// What could not be verified, each with its cause.
     pub(crate) unverified: Vec<(Unverified, String)>,
+    /// The software of a Redfish BMC, if its manager could be read.
+    pub(super) firmware: Option<Firmware>,
     /// Whether a request got 401 or 403.
     pub(super) was_refused: bool,
     /// Whether a later search may find more.
@@ -78,6 +81,7 @@ impl RightsCache {
         if rights.is_partial && rights.obstacle.is_none() {
             rights.obstacle = self.get(member, entry).and_then(|(known, _)| known.obstacle);
         }
+        rights.firmware = rights.firmware.or_else(|| self.get(member, entry)?.0.firmware);
         let lifetime = match (rights.was_refused, &rights.obstacle) {
             (true, _) => REFUSED_LIFETIME,
             (false, Some(_)) => OBSTACLE_LIFETIME,

@@ -23,4 +23,6 @@ pub(crate) struct SessionDetails {
     pub(crate) requests: u32,
     /// Why the server cannot be switched off, although its power state can be read.
     pub(crate) obstacle: Option<(ReasonCode, String)>,
+    /// What delays a proof, or may prevent it.
+    pub(crate) advice: Option<String>,
 }

@@ -9,10 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{BmcMap, MapState};
-use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
+use apelora_fencing::cluster_view::{
+    ClusterView, Healing, ListedMember, ListedStatus, NewConnection, SecondView,
+};
 use apelora_fencing::decision_input::BmcPause;
-use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
-use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
+use apelora_fencing::event::{EffectOutcome, MemberReport, Pass, ReadDone};
+use apelora_fencing::identity::{ByteOrder, MappedIdentity, OwnUuid, RawIdentity};
 use apelora_fencing::ids::HolderId;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{PowerState, Reported, SendPermit, SendReport};
@@ -317,12 +319,15 @@ impl<'a> PowerOffRun<'a> {
             healing: Healing::Off,
             shutdown_timeout: None,
             cluster: None,
-            reports: BTreeMap::new(),
+            reports: BTreeMap::from([(
+                VICTIM.into(),
+                MemberReport { hardware: OwnUuid::Refused, ..MemberReport::default() },
+            )]),
             leases: Vec::new(),
             stored: Some(self.store.read(now.since_boot())),
             map: if self.passes < mapped_from { MapState::Absent } else { map },
             former_ids: Vec::new(),
-            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            connection: NewConnection::Works,
             stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(1000 + u128::from(self.passes))),
         }

@@ -1,5 +1,6 @@
 //! Tests of the BMC providers and of `apelora bmc check`, with simulated BMCs over loopback.
 
+mod chassis;
 mod checks;
 mod harness;
 mod independent_ipmi;

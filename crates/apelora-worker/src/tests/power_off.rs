@@ -36,7 +36,8 @@ async fn a_server_is_switched_off_and_read_back_over_redfish() {
     );
     assert_eq!(evidence_kinds.last(), Some(&EvidenceKind::Power(PowerState::Off)));
     let detail = &ended.record.evidence.last().unwrap().detail;
-    assert!(detail.contains("PowerState Off, certificate sha256 "), "{detail}");
+    let expected = "PowerState Off, the chassis /redfish/v1/Chassis/1 reads Off, certificate sha256 ";
+    assert!(detail.contains(expected), "{detail}");
     // One session for the whole power-off.
     assert_eq!(evidence_kinds.iter().filter(|kind| **kind == EvidenceKind::Opened).count(), 1);
 }

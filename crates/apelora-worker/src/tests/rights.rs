@@ -51,7 +51,7 @@ async fn a_read_only_account_is_an_obstacle_until_a_check_finds_a_better_role() 
 
 #[tokio::test]
 async fn the_role_is_cached_and_a_refusal_to_show_it_is_no_failure() {
-    for (status, expected) in [(200, [4, 1, 4]), (401, [4, 1, 1]), (403, [4, 1, 1])] {
+    for (status, expected) in [(200, [6, 2, 6]), (401, [6, 2, 2]), (403, [6, 2, 2])] {
         let factory = BmcFactory::new();
         let (bmc, providers) = (factory.redfish().await, providers());
         bmc.bmc().set_resource(ACCOUNT, status, account("Operator"));

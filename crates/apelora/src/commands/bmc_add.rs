@@ -5,7 +5,7 @@ mod files;
 
 use std::sync::Arc;
 
-use apelora_fencing::bmc_map::{Access, CipherSuite, MapEntry, Provider, SecretName};
+use apelora_fencing::bmc_map::{Access, ChassisChoice, CipherSuite, MapEntry, Provider, SecretName};
 use apelora_fencing::identity::{ByteOrder, MappedIdentity, SystemUuid};
 use apelora_fencing::{MemberName, ReasonCode};
 use apelora_worker::bmc_check::{CheckRow, ReportedHardware, check_all, fail_shared_keys, targets};
@@ -205,7 +205,7 @@ impl Walk<'_> {
             ReasonCode::HardwareMismatch => "Leave out --uuid, or correct it.",
             ReasonCode::UuidAmbiguous | ReasonCode::TooManySystems => "Give the server's path as --system.",
             ReasonCode::Credential => {
-                "Check user name and password. The account must be enabled, and an operator."
+                "Check user name and password. The account must be enabled, and an operator, and the BMC must allow basic authentication."
             }
             ReasonCode::IpmiAuth => "Check user name and password. The account must be enabled for IPMI.",
             ReasonCode::SecretMissing => "Give the account another password.",
@@ -255,7 +255,19 @@ impl Answers {
                 };
                 let (ca_file, certificate_sha256) = (trust.ca_file.clone(), trust.pins.clone());
                 let system = self.system.clone().or(known);
-                let access = Access::Redfish { address, system, user, secret, ca_file, certificate_sha256 };
+                // No check can find this choice again, so it also outlasts a new address of the same server.
+                let is_same_server = existing
+                    .is_some_and(|entry| entry.identity.uuid().is_some_and(|uuid| uuid.could_be(self.uuid)));
+                let chassis = match before {
+                    Some(Access::Redfish { address: same, chassis, .. })
+                        if *same == address || is_same_server =>
+                    {
+                        chassis.clone()
+                    }
+                    _ => ChassisChoice::Linked,
+                };
+                let access =
+                    Access::Redfish { address, system, chassis, user, secret, ca_file, certificate_sha256 };
                 (access, MappedIdentity::Exact(self.uuid))
             }
             (None, before) => {

@@ -201,7 +201,9 @@ impl<'a> Dialogue<'a> {
         use ReasonCode as R;
         match reason {
             // A BMC locks the account after a few refusals, so Enter must not repeat the password.
-            Some(R::Credential | R::IpmiAuth | R::SecretMissing) => self.accounts.clear(),
+            Some(R::Credential | R::PasswordChangeRequired | R::IpmiAuth | R::SecretMissing) => {
+                self.accounts.clear();
+            }
             Some(R::TlsIssuer | R::TlsName | R::TlsPin) => self.trusted = None,
             _ => {}
         }

@@ -289,3 +289,19 @@ fn workers_read_the_passwords_file_and_compare_their_maps() {
     cluster.stop(standby);
     cluster.stop(leader);
 }
+
+#[test]
+fn a_chassis_in_the_map_outlasts_a_new_address_and_a_new_certificate() {
+    let site = Unknown::start();
+    let mut entry = site.right["s1"].clone();
+    (entry["chassis"], entry["address"]) = ("none".into(), "127.0.0.1:1".into());
+    fs::write(site.bmcs.site.bmc_map(), serde_json::json!({"members": {"s1": entry}}).to_string()).unwrap();
+    let pin = site.value("s1", "certificate_sha256").to_owned();
+    let added = site.add("s1", site.value("s1", "address"), site.password("s1"), &["--fingerprint", &pin]);
+    assert!(added.code == 0 && added.out.contains("`chassis` is \"none\""), "{added:?}");
+
+    site.bmcs.edit(|members| members["s1"]["certificate_sha256"] = "AB".repeat(32).into());
+    let pinned = site.bmcs.run(&["certificate", "s1", "--replace", "--yes", &pin]);
+    assert_eq!(pinned.code, 0, "{pinned:?}");
+    assert_eq!(serde_json::from_str::<Value>(&site.map()).unwrap()["members"]["s1"]["chassis"], "none");
+}
