@@ -67,6 +67,22 @@ pub struct BootEnded {
     pub was_booting: bool,
 }
 
+/// An operator's confirmation that a member runs none of the instances that were taken from it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Dismiss {
+    /// How the operator knows that, in 1 to 4,096 characters.
+    pub reason: String,
+}
+
+/// The result of dismissing the finding `may_run_twice`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Dismissed {
+    /// The name of the member.
+    pub member: String,
+    /// Whether the member had the finding before this request.
+    pub had_finding: bool,
+}
+
 /// The announcement that a member shuts down cleanly. It has no fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TakeShutdownLock {}

@@ -9,6 +9,9 @@ use utoipa::ToSchema;
 
 use crate::OpenEnum;
 
+/// The code of the finding that a member may still run instances that were taken from it.
+pub const MAY_RUN_TWICE: &str = "may_run_twice";
+
 /// How the cluster is doing. The variants are ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[derive(Serialize, Deserialize, IntoStaticStr, VariantArray)]

@@ -3,8 +3,9 @@
 //! The routes are specified by the server's `/openapi.json`.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, Explanation, Instances, MemberDetail, Members, RecordWorld,
-    SetSwitch, Settings, ShutdownLock, Status, Switch, TakeShutdownLock, TrustAgain, Trusted,
+    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, Explanation, Instances, MemberDetail,
+    Members, RecordWorld, SetSwitch, Settings, ShutdownLock, Status, Switch, TakeShutdownLock, TrustAgain,
+    Trusted,
 };
 use apelora_http::Method;
 use serde::Serialize;
@@ -88,6 +89,11 @@ impl Client {
     /// Declares that a member is hung rather than still booting, so that it may be switched off.
     pub async fn end_boot(&self, member: &str, reason: &str) -> Result<BootEnded, ClientError> {
         self.post_action(member, "end-boot", &EndBoot { reason: reason.to_owned() }).await
+    }
+
+    /// Declares that a member runs none of the instances that were moved away from it.
+    pub async fn dismiss(&self, member: &str, reason: &str) -> Result<Dismissed, ClientError> {
+        self.post_action(member, "dismiss", &Dismiss { reason: reason.to_owned() }).await
     }
 
     /// Takes or renews the power lock of a member that shuts down cleanly. The lock ends by itself.

@@ -5,7 +5,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use apelora_fencing::cluster_view::{Healing, ListedStatus};
+use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::{Limits, decide};
 
@@ -37,6 +37,7 @@ fn world(members: usize) -> World {
         single_view: false,
         verified_only: false,
         shutdown_timeout: None,
+        connection: NewConnection::Works,
         members: (0..members).map(member).collect(),
     }
 }

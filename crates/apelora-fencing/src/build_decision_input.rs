@@ -63,6 +63,13 @@ pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInput
                 others.any(|(_, uuid)| uuid.could_be(mapped))
             });
         facts.hardware = if belongs_to_other { HardwareMatch::Different } else { compared };
+        // A server that does not answer is taken for dead, so a power-off ends nothing.
+        facts.stranded = pass.stranded.contains(name)
+            && inputs
+                .tracker
+                .members
+                .get(name)
+                .is_some_and(|tracked| tracked.answers_while_offline(inputs.now));
         facts.with_last_send(stored, row, entry)
     });
     World {
@@ -82,6 +89,7 @@ pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInput
         single_view: inputs.settings.single_view && pass.second == SecondView::Missing,
         verified_only: inputs.settings.verified_only,
         shutdown_timeout: pass.shutdown_timeout,
+        connection: pass.connection,
         members: members.collect(),
     }
 }
@@ -115,6 +123,8 @@ fn member_facts(
         life: tracked.and_then(|t| t.life).map(|(sign, at)| LastSignOfLife { sign, age: age(at) }),
         silent_for: is_evacuated.then(|| inputs.tracker.silent_since(name)).flatten().map(age),
         distrusted: row.is_some_and(|r| r.distrusted),
+        hardware_unread: row
+            .is_some_and(|r| r.incarnation.0 > 0 && r.hardware.is_none() && !r.has_hardware_answer),
         boot_left: row.and_then(|r| r.boot.time_left(inputs.boot_time)),
         bmc_pause: pause.map(|(reason, until)| BmcPause { reason, left: until.since(inputs.now) }),
         ..MemberFacts::new(name.clone(), listed.map(|l| l.status.clone()))

@@ -207,7 +207,13 @@ pub struct Situation<'a> {
 impl Situation<'_> {
     /// Summarizes the member's state.
     pub fn condition(&self) -> Condition {
-        let condition = self.describe_server();
+        let mut condition = self.describe_server();
+        if self.row.is_some_and(|row| row.double_run.is_some()) {
+            let server =
+                if condition.state == MemberState::Healthy { "running" } else { &condition.sentence };
+            condition.sentence = format!("{server}; DANGER: it may still run instances that were moved away");
+            condition.needs_person = true;
+        }
         let is_proven_off =
             matches!(condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
         match describe_instances_in_need(self.instances).filter(|_| !is_proven_off) {
@@ -347,6 +353,9 @@ impl Situation<'_> {
         {
             return self.describe_still_running(life, offline_for, limit);
         }
+        if self.facts.stranded && self.power_off.is_none() {
+            return self.describe_stranded(&silent, left);
+        }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.
             let mismatch = (self.facts.mapped && self.facts.hardware == HardwareMatch::Different)
@@ -408,6 +417,23 @@ impl Situation<'_> {
         }
     }
 
+    /// Describes a member that is left on because nothing would restart. `left` is the rest of its grace period.
+    fn describe_stranded(&self, silent: &str, left: Duration) -> Condition {
+        let reason = ReasonCode::NothingToRestart;
+        let cause = persistent_reason_text(reason).unwrap_or_default();
+        let condition = if left.is_zero() {
+            let sentence = format!(
+                "NOT PROVEN OFF, {silent}, and left on: {cause}. Look at the server and its network; if it is off: \
+             `apelora member confirm-off {}`",
+                self.facts.name
+            );
+            Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true)
+        } else {
+            Condition::new(MemberState::Silent, format!("{silent}, and left on: {cause}"))
+        };
+        condition.with_reason(reason.as_str())
+    }
+
     fn describe_still_running(
         &self,
         life: LastSignOfLife,
@@ -420,11 +446,21 @@ impl Situation<'_> {
             }
             SignOfLife::DaemonAway => "its kernel answers and only its Incus daemon is away",
         };
-        let outlook = if life.age < PROBE_TOLERANCE {
+        let outlook = if self.facts.stranded {
+            let past = if life.age < PROBE_TOLERANCE {
+                format!("but {sign}")
+            } else {
+                "and it has stopped answering".to_owned()
+            };
+            format!(
+                "{past}; it is left on, since no instance would restart elsewhere. Look at Incus on {}",
+                self.facts.name
+            )
+        } else if life.age < PROBE_TOLERANCE {
             let (name, left) = (&self.facts.name, format_duration(limit.saturating_sub(offline_for)));
             format!(
-                "but {sign}; it is left on for {left} more. Look at Incus on {name}; for longer work: \
-                 `apelora member work start {name}`"
+                "but {sign}; it is left on for {left} more, and then switched off. Look at Incus on {name}; for \
+                 longer work: `apelora member work start {name}`"
             )
         } else {
             let (ago, left) =

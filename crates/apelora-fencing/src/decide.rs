@@ -137,6 +137,9 @@ fn allows_watching(reason: ReasonCode, input: &GuardInput<'_>) -> bool {
         | ReasonCode::PowerOffDisabled
         | ReasonCode::Booting
         | ReasonCode::FailureDomain
+        | ReasonCode::NoNewConnection
+        | ReasonCode::ClusterCertificate
+        | ReasonCode::NothingToRestart
         // The BMC answers but does not switch the power. Its readings still count.
         | ReasonCode::ResetRejected
         | ReasonCode::ResetNotOffered

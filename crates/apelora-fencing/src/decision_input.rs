@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster_view::{Healing, ListedStatus};
+use crate::cluster_view::{Healing, ListedStatus, NewConnection};
 use crate::event::SignOfLife;
 use crate::ids::MemberName;
 use crate::reason::ReasonCode;
@@ -48,6 +48,9 @@ pub struct World {
         with = "ms::option"
     )]
     pub shutdown_timeout: Option<Duration>,
+    /// Whether a new connection to a running member works.
+    #[serde(default, skip_serializing_if = "NewConnection::works")]
+    pub connection: NewConnection,
     /// All members in the cluster's member list or the BMC map, sorted by name.
     ///
     /// If the member list is unreadable, the members stored in the database take its place.
@@ -135,6 +138,12 @@ pub struct MemberFacts {
     /// How long an evacuated member has not answered; `None` if it answers or is not evacuated.
     #[serde(default, skip_serializing_if = "Option::is_none", rename = "silent_for_ms", with = "ms::option")]
     pub silent_for: Option<Duration>,
+    /// Whether no leader has had an answer to the request for the member's hardware UUID yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hardware_unread: bool,
+    /// Whether the member answers and may run instances, and none would restart elsewhere after a power-off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stranded: bool,
 }
 
 /// A sign of life, and its age.
@@ -201,6 +210,8 @@ impl MemberFacts {
             disable_power_off: false,
             life: None,
             silent_for: None,
+            hardware_unread: false,
+            stranded: false,
         }
     }
 }

@@ -11,8 +11,9 @@ use strum::IntoStaticStr;
 
 use crate::cluster_view::ListedStatus;
 use crate::decide::judge;
-use crate::decision_input::{LeaseFacts, MemberFacts, World};
+use crate::decision_input::{HardwareMatch, LeaseFacts, MemberFacts, World};
 use crate::guard::MemberCounts;
+use crate::identity::OwnUuid;
 use crate::ids::MemberName;
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
@@ -28,6 +29,28 @@ pub struct Forecast {
     pub refusals: Vec<OpenEnum<ReasonCode>>,
     /// What the leader does not know well enough to promise a recovery.
     pub doubts: Vec<OpenEnum<Doubt>>,
+    /// What the member does not tell about itself. The recovery would go ahead, with one safeguard less.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<OpenEnum<Gap>>,
+}
+
+/// How long after a member came Online its hardware UUID and its uptime may still be on their way.
+const REPORT_TIME: Duration = Duration::from_secs(90);
+
+/// A fact that a member does not tell about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Gap {
+    /// It reports no hardware UUID, or a placeholder.
+    UuidMissing,
+    /// The cluster does not let the worker ask for its hardware UUID.
+    UuidRefused,
+    /// Another member reports the same hardware UUID.
+    UuidCloned,
+    /// Its hardware UUID cannot be read, and an earlier version or an earlier answer left it protected without one.
+    UuidUnreadable,
+    /// Its uptime cannot be read.
+    Uptime,
 }
 
 /// Why the leader cannot promise a recovery, although no guard may refuse it.
@@ -37,6 +60,8 @@ pub struct Forecast {
 pub enum Doubt {
     /// This leader has no result for the member's entry in the BMC map yet, or must read the BMC once more.
     NotCheckedYet,
+    /// The member has only just come Online, and its hardware UUID has not arrived.
+    UuidNotReadYet,
     /// The member's BMC has not been checked for much longer than a round of checks takes.
     CheckOverdue,
     /// The member's instances or the other members' room have not been read lately.
@@ -63,10 +88,17 @@ impl Recovery {
             // The guards still see the member's last failure until its return is stored.
             if !supervisor.stored_row(&facts.name).is_some_and(|row| row.online) {
                 let doubts = vec![OpenEnum::Known(Doubt::NotListedYet)];
-                return (facts.name.clone(), Forecast { refusals: Vec::new(), doubts });
+                return (facts.name.clone(), Forecast { doubts, ..Forecast::default() });
             }
             let mut refusals = supervisor.refusals_after_failure(latest, &mut world, index);
             let mut doubts = Vec::new();
+            let online_since =
+                supervisor.tracker.members.get(&facts.name).and_then(|tracked| tracked.online_since);
+            let is_overdue = online_since.is_some_and(|since| now.since(since) >= REPORT_TIME);
+            if !is_overdue && refusals.contains(&ReasonCode::HardwareUnread) {
+                refusals.retain(|reason| *reason != ReasonCode::HardwareUnread);
+                doubts.push(Doubt::UuidNotReadYet);
+            }
             match supervisor.check_result(now, latest, &facts.name) {
                 Ok(failure) => refusals.extend(failure.filter(|reason| !refusals.contains(reason))),
                 Err(doubt) => doubts.push(doubt),
@@ -78,11 +110,29 @@ impl Recovery {
             let forecast = Forecast {
                 refusals: refusals.into_iter().map(OpenEnum::Known).collect(),
                 doubts: doubts.into_iter().map(OpenEnum::Known).collect(),
+                gaps: gaps(latest, facts, is_overdue).map(OpenEnum::Known).collect(),
             };
             (facts.name.clone(), forecast)
         };
         running.map(forecast).collect()
     }
+}
+
+/// Returns what a running member does not tell. `is_overdue` says that its answers should have arrived.
+fn gaps(latest: &LatestPass, facts: &MemberFacts, is_overdue: bool) -> impl Iterator<Item = Gap> {
+    let report = latest.reports.get(&facts.name).copied().unwrap_or_default();
+    let is_stored = latest.stored.members.get(&facts.name).is_some_and(|row| row.hardware.is_some());
+    let is_unverified = facts.mapped && facts.hardware == HardwareMatch::Unverified;
+    let uuid = match report.hardware {
+        // In the last two cases, a guard refuses and says why.
+        _ if !is_unverified || facts.hardware_unread || latest.world.verified_only => None,
+        _ if is_stored => Some(Gap::UuidCloned),
+        OwnUuid::Missing => Some(Gap::UuidMissing),
+        OwnUuid::Refused => Some(Gap::UuidRefused),
+        OwnUuid::Unread => is_overdue.then_some(Gap::UuidUnreadable),
+        OwnUuid::Known(_) => None,
+    };
+    uuid.into_iter().chain((is_overdue && report.uptime.is_none()).then_some(Gap::Uptime))
 }
 
 impl Supervisor {
@@ -108,6 +158,7 @@ impl Supervisor {
             second_view_agrees: facts.second_view_agrees && has_two_witnesses,
             own_host: false,
             life: None,
+            stranded: false,
             ..facts.clone()
         };
         let verdict = judge(world, &world.members[index], &MemberCounts::new(world), &self.limits);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use strum::IntoStaticStr;
 
-use crate::cluster_view::{Healing, ListedStatus, dead_domains, is_minority};
+use crate::cluster_view::{Healing, ListedStatus, NewConnection, dead_domains, is_minority};
 use crate::decision_input::{HardwareMatch, MemberFacts, World};
 use crate::limits::Limits;
 use crate::reason::ReasonCode;
@@ -58,13 +58,17 @@ pub enum Guard {
     Healing,
     /// The member's BMC is not distrusted.
     Trust,
-    /// The hardware UUID that the member reports matches its BMC map entry.
+    /// The member was asked for its hardware UUID, and reports none that contradicts its BMC map entry.
     Hardware,
     /// The member is not booting.
     Boot,
     /// The member's failure domain is not entirely Offline. Checked only if `APELORA_FAILURE_DOMAIN_RULE` is
     /// on.
     FailureDomain,
+    /// A new connection to a running member works, as moves and starts need one.
+    Connection,
+    /// The power-off ends no running instance, or at least one instance would restart elsewhere.
+    Restart,
     /// The member's BMC is not in the back-off period that follows an error.
     BmcPause,
 }
@@ -187,7 +191,7 @@ type GuardResult = (Option<ReasonCode>, MeasuredValue);
 type GuardFn = fn(&GuardInput<'_>) -> GuardResult;
 
 /// All guards, in the order in which they are shown.
-pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
+pub(crate) const GUARDS: [(Guard, GuardFn); 24] = [
     (Guard::Configuration, configuration),
     (Guard::View, view),
     (Guard::Member, member),
@@ -209,6 +213,8 @@ pub(crate) const GUARDS: [(Guard, GuardFn); 22] = [
     (Guard::Hardware, hardware),
     (Guard::Boot, boot),
     (Guard::FailureDomain, failure_domain),
+    (Guard::Connection, connection),
+    (Guard::Restart, |input| flag(input.member.stranded, ReasonCode::NothingToRestart)),
     (Guard::BmcPause, bmc_pause),
 ];
 
@@ -332,6 +338,7 @@ fn hardware(input: &GuardInput<'_>) -> GuardResult {
     let refusal = match input.member.hardware {
         _ if !input.member.mapped => None,
         HardwareMatch::Different => Some(ReasonCode::HardwareMismatch),
+        HardwareMatch::Unverified if input.member.hardware_unread => Some(ReasonCode::HardwareUnread),
         HardwareMatch::Unverified if input.world.verified_only => Some(ReasonCode::HardwareUnverified),
         HardwareMatch::Unverified | HardwareMatch::Verified => None,
     };
@@ -350,6 +357,16 @@ fn boot(input: &GuardInput<'_>) -> GuardResult {
 fn failure_domain(input: &GuardInput<'_>) -> GuardResult {
     let dead = input.member.failure_domain.as_deref().is_some_and(|d| input.counts.dead_domains.contains(d));
     flag(input.world.failure_domain_rule && dead, ReasonCode::FailureDomain)
+}
+
+fn connection(input: &GuardInput<'_>) -> GuardResult {
+    let refusal = match input.world.connection {
+        NewConnection::Works => None,
+        NewConnection::Certificate => Some(ReasonCode::ClusterCertificate),
+        NewConnection::Fails => Some(ReasonCode::NoNewConnection),
+    };
+    // Without a member list, the guard `view` names the cause.
+    (refusal.filter(|_| input.world.view.readable), MeasuredValue::Flag)
 }
 
 fn bmc_pause(input: &GuardInput<'_>) -> GuardResult {

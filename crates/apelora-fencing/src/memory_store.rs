@@ -11,7 +11,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use crate::bmc_map::MapSha;
-use crate::identity::SystemUuid;
+use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::limits::Limits;
 use crate::reason::ReasonCode;
@@ -22,6 +22,7 @@ use crate::write::{
     Write,
 };
 
+mod double_run;
 mod row;
 
 pub use row::{DbTime, LeaderLeaseRow, RecordRow, StoredMember, StoredProof};
@@ -171,7 +172,10 @@ impl MemoryStore {
         if !although_it_reads_on {
             row.boot = row.boot.after_confirmation();
         }
-        Ok(vec![audit(AuditAction::ConfirmedOff, member, None), audit(AuditAction::Fenced, member, None)])
+        let mut rows =
+            vec![audit(AuditAction::ConfirmedOff, member, None), audit(AuditAction::Fenced, member, None)];
+        self.end_double_runs_of_proven(&mut rows);
+        Ok(rows)
     }
 
     /// Sets whether `member` has a power lock.
@@ -245,7 +249,12 @@ impl MemoryStore {
                 self.change_proof(member, *incarnation, |proof| proof.seen_alive |= proof.kind == *kind)
             }
             Write::LockTakeover(takeover) => self.audit_takeover(takeover, &mut audit_rows),
+            Write::ReturnChecked { member, incarnation, double_run } => {
+                let found = double_run.as_ref().map(|found| found.relative_to(now));
+                self.store_return_check((member, *incarnation), found, &mut audit_rows)
+            }
         };
+        self.end_double_runs_of_proven(&mut audit_rows);
         (result, audit_rows)
     }
 
@@ -383,6 +392,7 @@ impl MemoryStore {
                         row.node = row.node.or(row.hardware.map(SystemUuid::to_uuid));
                     }
                     row.hardware = hardware;
+                    row.has_hardware_answer |= details.hardware != OwnUuid::Unread;
                     if !details.leases.is_empty() {
                         row.leases.clone_from(&details.leases);
                     }

@@ -15,6 +15,7 @@
 mod activity;
 mod begin;
 mod context;
+mod double_run;
 mod event;
 mod inventory;
 mod old_server;
@@ -25,6 +26,7 @@ mod row;
 mod start_order;
 mod status;
 mod steps;
+mod stranded;
 mod takeover;
 
 use std::collections::BTreeMap;
@@ -110,7 +112,7 @@ impl Recovery {
 
     fn update_old_servers(&mut self, cx: &RecoveryContext<'_>) {
         let rows = cx.supervisor.latest.iter().flat_map(|latest| &latest.stored.members);
-        for (member, _) in rows.filter(|(_, row)| row.proof.is_some()) {
+        for (member, _) in rows.filter(|(_, row)| row.proof.is_some() || row.double_run.is_some()) {
             self.old_servers.entry(member.clone()).or_default();
         }
         for (member, server) in &mut self.old_servers {
@@ -199,6 +201,7 @@ impl Recovery {
             needs_list |= self.take_steps(cx);
         }
         self.report(cx);
+        self.check_returns(cx);
         let proofs = self.old_servers.values().filter_map(OldServer::usable_proof);
         let newest_proof = proofs
             .map(|proof| (proof.noticed_ticket, proof.noticed_at))

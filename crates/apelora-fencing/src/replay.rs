@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 use thiserror::Error;
 
 use crate::OpenEnum;
-use crate::cluster_view::{Healing, ListedStatus};
+use crate::cluster_view::{Healing, ListedStatus, NewConnection};
 use crate::decide::{Action, Decision, Verdict, decide};
 use crate::decision_input::{LeaseFacts, MemberFacts, ViewFacts, World};
 use crate::guard::Guard;
@@ -190,6 +190,7 @@ impl CaseInput {
             verified_only: false,
             single_view: false,
             shutdown_timeout: None,
+            connection: NewConnection::Works,
             members,
         };
         let limits = Limits {

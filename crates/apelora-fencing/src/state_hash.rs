@@ -254,6 +254,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
         Write::SeenAlive { member, incarnation, kind } => {
             sink.add_for(member, ("seen alive", incarnation, kind));
         }
+        Write::ReturnChecked { member, incarnation, .. } => sink.add_for(member, ("return", incarnation)),
         Write::LockTakeover(takeover) => sink.add_for(&takeover.member, ("takeover", takeover.incarnation)),
     }
 }
@@ -389,7 +390,7 @@ fn hash_dialogue(dialogue: &Dialogue, now: RelativeClock, limits: &Limits, sink:
 }
 
 fn hash_latest(
-    LatestPass { view, healing, stored, map, world: _, decision: _, decided_at: _ }: &LatestPass,
+    LatestPass { view, healing, stored, map, reports: _, world: _, decision: _, decided_at: _ }: &LatestPass,
     sink: &mut impl StateSink,
 ) {
     sink.add((healing, map.sha().map(|sha| *sha.as_bytes())));

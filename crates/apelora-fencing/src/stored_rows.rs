@@ -138,6 +138,25 @@ pub struct ProofRow {
     pub seen_alive: bool,
 }
 
+/// The finding that a member is back without a reboot, after instances were taken from it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct DoubleRun {
+    /// The instances, as `project/name`.
+    pub instances: Vec<String>,
+    /// Whether the member's uptime shows that it kept running. Otherwise the uptime could not be read.
+    pub has_kept_running: bool,
+    /// When the member last counted as off, as a timestamp or as an age. A later boot ends the finding.
+    pub since: Duration,
+}
+
+impl DoubleRun {
+    /// Converts `since` from a timestamp to an age, or back.
+    #[must_use]
+    pub fn relative_to(&self, now: Duration) -> Self {
+        Self { since: now.saturating_sub(self.since), ..self.clone() }
+    }
+}
+
 /// Whether a member that is not Online may be booting.
 ///
 /// A booting server looks like a hung server: both are silent while their BMC reads On. A member counts as
@@ -275,6 +294,12 @@ pub struct MemberColumns<P> {
     pub leases: Vec<RecordedLease>,
     /// The hardware UUID most recently reported by the member (not by its BMC).
     pub hardware: Option<SystemUuid>,
+    /// Whether the member has answered the request for its hardware UUID, even if with none or with a refusal.
+    pub has_hardware_answer: bool,
+    /// The member's latest incarnation in which a leader checked that it runs no instance that was taken from it.
+    pub checked_return: Incarnation,
+    /// The instances that were taken from the member, and may still run on it.
+    pub double_run: Option<DoubleRun>,
     /// The time of the member's last heartbeat before it went down. If the cluster later reports a different
     /// time, the member has been up again in the meantime.
     pub heartbeat: Option<HeartbeatTime>,

@@ -10,6 +10,7 @@ mod recovery_obstacle;
 mod shutdown;
 mod wrong_server;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::bmc_drill::Drill;
@@ -18,7 +19,7 @@ use crate::cluster_view::{ClusterView, Healing, ListedStatus};
 use crate::decide::Decision;
 use crate::decision_input::World;
 use crate::dry_run::OwnMode;
-use crate::event::SignOfLife;
+use crate::event::{MemberReport, SignOfLife};
 use crate::ids::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
 use crate::login_backoff::LoginBackoff;
@@ -84,6 +85,8 @@ pub(crate) struct LatestPass {
     pub(crate) healing: Healing,
     pub(crate) stored: StoredState,
     pub(crate) map: MapState,
+    /// What the members reported about themselves. It is for the forecast only.
+    pub(crate) reports: BTreeMap<MemberName, MemberReport>,
     pub(crate) world: Arc<World>,
     pub(crate) decision: Arc<Decision>,
     pub(crate) decided_at: BootTime,

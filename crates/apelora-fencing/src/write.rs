@@ -23,7 +23,7 @@ use crate::ids::{ClusterId, Incarnation, MemberName, RecordId};
 use crate::proof::{PermitRequest, PowerOffProof, PowerState, SendAnswer};
 use crate::reason::ReasonCode;
 use crate::storage_lease::{LeaseDeadProof, RecordedLease};
-use crate::stored_rows::{BootSign, ProofKind, RecordStatus};
+use crate::stored_rows::{BootSign, DoubleRun, ProofKind, RecordStatus};
 
 /// One transaction of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -131,6 +131,19 @@ pub enum Write {
     /// The permit is refused unless the member has a valid `power-off` proof and was not seen alive since. A
     /// result is stored whatever has become of the proof.
     LockTakeover(LockTakeover),
+    /// Stores whether a member that is back may still run instances that were taken from it.
+    ///
+    /// A finding is stored at most once for each incarnation, so one that a person has dismissed stays dismissed.
+    /// Without a finding, the write ends the stored one. It is refused if the incarnation has changed, or if the
+    /// member is proven off.
+    ReturnChecked {
+        /// The member.
+        member: MemberName,
+        /// Its current incarnation.
+        incarnation: Incarnation,
+        /// The finding, with `since` as an age; `None` if the member has booted.
+        double_run: Option<DoubleRun>,
+    },
 }
 
 /// One attempt to tell sanlock that a member's storage lease is dead.
@@ -477,6 +490,10 @@ pub enum AuditAction {
     TakeoverPermitted,
     /// sanlock was told that a member is dead, or that failed (`cluster.member.locks_taken_over`).
     LocksTakenOver,
+    /// A member is back without a reboot, and may run instances a second time (`cluster.member.may_run_twice`).
+    MayRunTwice,
+    /// Such a member has booted, or is proven off (`cluster.member.double_run_ended`).
+    DoubleRunEnded,
 }
 
 impl AuditAction {
@@ -493,6 +510,8 @@ impl AuditAction {
             Self::BmcDistrusted => "cluster.bmc.distrusted",
             Self::TakeoverPermitted => "cluster.member.lock_takeover_permitted",
             Self::LocksTakenOver => "cluster.member.locks_taken_over",
+            Self::MayRunTwice => "cluster.member.may_run_twice",
+            Self::DoubleRunEnded => "cluster.member.double_run_ended",
         }
     }
 }

@@ -568,3 +568,22 @@ fn the_heartbeat_stops_if_nobody_watches_or_nobody_would_hear() {
     assert!(may_beat(&protected(), &[]) && may_beat(&off(), &[true, false]));
     assert!(!may_beat(&no_leader(), &[false]) && !may_beat(&protected(), &[true, true]));
 }
+
+#[test]
+fn a_double_run_reaches_every_target_at_once_even_during_a_recovery() {
+    for before in [protected(), silent(), off()] {
+        let mut rig = Rig::new();
+        rig.play(&before, 60);
+        rig.sent.clear();
+        let mut danger = before.clone();
+        danger.findings.insert(0, finding("may_run_twice", Level::Down, true, &["s3"]));
+        (danger.level, danger.needs_person) = (OpenEnum::Known(Level::Down), true);
+        rig.play(&danger, 1);
+        for target in ["all", "pager"] {
+            let severities: Vec<_> = rig.contents(target).iter().map(|content| content.severity).collect();
+            assert_eq!(severities, [Severity::Critical], "{target}");
+        }
+        rig.play(&danger, 60);
+        assert_eq!(rig.sent.len(), 2);
+    }
+}

@@ -154,6 +154,9 @@ impl VerdictMemory {
             concerns.any(|concern| concern.member == member && concern.is_call_to_failed_member())
         };
         self.latest.concerns.iter().filter(move |concern| {
+            if concern.is_double_run() {
+                return !self.announced.concerns.contains(concern);
+            }
             !self.reported.contains(concern)
                 && !is_called_to(&concern.member)
                 && match concern.urgency {
@@ -168,7 +171,10 @@ impl VerdictMemory {
         let lasted = |since: Duration, wait: Duration| now < since || now - since >= wait;
         let news_lasted = |wait| self.news_since.is_some_and(|since| lasted(since, wait));
         let Self { latest, announced, .. } = self;
-        if !latest.recovering.is_empty() {
+        if self.news().any(Concern::is_double_run) {
+            // Data is being destroyed, so this waits for nothing.
+            return Some(Occasion::BadNews);
+        } else if !latest.recovering.is_empty() {
             // The steps of a recovery, and what they mean for the other members, belong in its summary.
             let is_another_failure = |concern: &Concern| match concern.urgency {
                 Urgency::Handled => true,

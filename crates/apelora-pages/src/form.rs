@@ -58,6 +58,8 @@ pub enum FormAction {
     Trust,
     /// Confirm that a server that counts as booting is actually hung.
     EndBoot,
+    /// Confirm that a server runs none of the instances that were moved away.
+    Dismiss,
     /// Keep a server from being switched off while somebody works on it.
     StartWork,
     /// End planned work on a server by releasing its power lock.
@@ -88,6 +90,7 @@ impl FormAction {
             }
             Self::Trust => "The BMC is trusted again.",
             Self::EndBoot => "The server no longer counts as booting, so it may be switched off.",
+            Self::Dismiss => "The warning is dismissed.",
             Self::StartWork => "The work has begun. The server is not switched off before you end it.",
             Self::EndWork => {
                 "The work has ended. Once it has no power lock left, the server is switched off if it fails."

@@ -30,6 +30,8 @@ fn description(guard: Guard) -> &'static str {
         Guard::Hardware => "Its BMC belongs to its hardware, as far as known",
         Guard::Boot => "It is not booting",
         Guard::FailureDomain => "Its failure domain is not silent as a whole",
+        Guard::Connection => "The worker can open a new connection to the cluster",
+        Guard::Restart => "A power-off would restart an instance, or end none",
         Guard::BmcPause => "Its BMC is not paused after an error",
     }
 }

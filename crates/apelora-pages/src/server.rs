@@ -1,7 +1,8 @@
 //! The page of one server.
 
 use apelora_api::{
-    Finding, Instances, Level, MaintenanceEntry, Member, MemberDetail, PastState, PowerLock, Status,
+    Finding, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail, PastState, PowerLock,
+    Status,
 };
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::guard::Guard;
@@ -31,6 +32,8 @@ pub struct ServerPermissions {
     pub trust: bool,
     /// Confirm that the server is hung rather than booting.
     pub end_boot: bool,
+    /// Dismiss the warning that instances may run twice.
+    pub dismiss: bool,
     /// Add or release holds on the server's node.
     pub holds: HoldPermissions,
 }
@@ -69,6 +72,9 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
         (headline(status, detail).render(Some(breadcrumbs)))
         @if let Some(server) = server { (server_summary::card(status, server, member)) }
         (verdict::problems(&findings, Some(&member.name)))
+        @if permissions.dismiss && findings.iter().any(|finding| finding.code == MAY_RUN_TWICE) {
+            (dismiss_card(viewer, member))
+        }
         @if may_confirm && !member.held { (confirmation_card(viewer, member)) }
         @if !permissions.confirm_off && may_be_confirmed(member) && !member.held {
             section.card {
@@ -270,6 +276,26 @@ fn confirmation_form(viewer: &Viewer, member: &Member) -> Markup {
                 (submit(FormAction::ConfirmOff, "grave", &format!("{name} is off")))
                 @if refused.is_none() {
                     button type="button" popovertarget="confirm-dialog" popovertargetaction="hide" { "Cancel" }
+                }
+            }
+        }
+    }
+}
+
+/// Renders the form for dismissing the warning that instances may run twice.
+fn dismiss_card(viewer: &Viewer, member: &Member) -> Markup {
+    let refused = viewer.refused_form(FormAction::Dismiss, None);
+    html! {
+        section.card {
+            details #dismiss open[refused.is_some()] data-keep[refused.is_some()] {
+                summary { "No instance runs twice" }
+                p {
+                    "Look at the processes on " (member.name) " itself: Incus does not list a copy that was left behind. "
+                    "The warning ends by itself when the server reboots."
+                }
+                form.row method="post" {
+                    (text_field(refused, "reason", "How do you know?", "its processes include no moved instance"))
+                    (submit(FormAction::Dismiss, "", "Dismiss the warning"))
                 }
             }
         }

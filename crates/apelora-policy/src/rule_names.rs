@@ -27,6 +27,8 @@ pub const MEMBER_GET: &str = "apelora:member:get";
 pub const MEMBER_CONFIRM_OFF: &str = "apelora:member:confirm_off";
 pub const MEMBER_TRUST: &str = "apelora:member:trust";
 pub const MEMBER_END_BOOT: &str = "apelora:member:end_boot";
+/// Dismiss the finding that a member may run instances twice.
+pub const MEMBER_DISMISS: &str = "apelora:member:dismiss";
 /// Take the power lock of a member that shuts down.
 pub const MEMBER_SHUTDOWN_LOCK: &str = "apelora:member:shutdown_lock";
 pub const CLUSTER_ENABLE: &str = "apelora:cluster:enable";

@@ -17,8 +17,8 @@ pub(crate) type RuleName = &'static str;
 
 /// The rules for overriding a safeguard of fencing, and for the switch of protection. Each needs a person who has
 /// looked at the servers, so no policy file can grant them to a machine account.
-const FOR_PEOPLE_ONLY: [RuleName; 5] =
-    [MEMBER_CONFIRM_OFF, MEMBER_TRUST, MEMBER_END_BOOT, CLUSTER_ENABLE, CLUSTER_DISABLE];
+const FOR_PEOPLE_ONLY: [RuleName; 6] =
+    [MEMBER_CONFIRM_OFF, MEMBER_TRUST, MEMBER_END_BOOT, MEMBER_DISMISS, CLUSTER_ENABLE, CLUSTER_DISABLE];
 
 /// The policy rules that a request about a node needs.
 #[derive(Debug, Clone, Copy)]

@@ -7,6 +7,7 @@ use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::status::{InstanceStatus, MapStatus, MemberStatus};
+use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::worker_report::WorkerReport;
 
 /// How long the member list may be unreadable before a person is asked. An election in Incus is over sooner.
@@ -66,6 +67,8 @@ pub struct Server<'a> {
     pub status: Option<&'a MemberStatus>,
     /// Whether it has a power lock, be it a person's or that of a clean shutdown.
     pub is_locked: bool,
+    /// The stored finding that it may still run instances that were taken from it.
+    pub double_run: Option<&'a DoubleRun>,
     /// Whether a power lock is past its planned end.
     pub is_overdue: bool,
     /// The name or the UUID of its node; `None` if it is bound to no node.

@@ -6,6 +6,7 @@
 //! the findings.
 
 mod bmc_maps;
+mod double_runs;
 mod facts;
 mod failures;
 mod findings;
@@ -27,7 +28,7 @@ use crate::protection::Cause;
 /// Returns the verdict on the cluster.
 pub fn verdict(facts: &Facts<'_>) -> Status {
     let placed = instances::place(&facts.servers);
-    let mut findings = Vec::new();
+    let mut findings = double_runs::findings(facts);
     let (causes, headline) = match facts.watch.usable() {
         Ok(leading) => {
             let causes = protection::causes(facts, leading, &placed);
@@ -69,6 +70,9 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         down: placed.iter().filter(|instance| instance.is_down()).map(Placed::label).collect(),
     };
     status.headline = headline.unwrap_or_else(|| headline::compose(facts, &placed, &status));
+    if let Some(danger) = double_runs::headline(facts) {
+        status.headline = format!("{danger} {}", status.headline);
+    }
     status
 }
 

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use apelora_api::{Finding, Level};
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::forecast::Gap;
 use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::status::Health;
 
@@ -28,6 +29,7 @@ pub(crate) fn about_cluster(
     notes
         .chain(facts.members().filter_map(former_node))
         .chain(unbound(facts))
+        .chain(gaps(facts))
         .chain(unknown_database(leading))
         .chain(storage_leases(leading))
         .chain(immovable(facts, placed))
@@ -69,6 +71,46 @@ fn health(server: &Server<'_>) -> Option<Draft> {
             .about(&Names::from_iter([server.name]))
             .with_command(command),
     )
+}
+
+/// Says what members do not tell about themselves, and which safeguard that costs.
+fn gaps(facts: &Facts<'_>) -> Vec<Draft> {
+    let describe = |gap: Gap| {
+        let has_gap = |server: &&Server<'_>| {
+            let forecast = server.status.and_then(|status| status.forecast.as_ref());
+            forecast.is_some_and(|forecast| forecast.gaps.iter().any(|own| *own == gap))
+        };
+        let names: Names = facts.members().filter(has_gap).map(|server| server.name).collect();
+        if names.is_empty() {
+            return None;
+        }
+        let report = names.pick("reports", "report");
+        let cause = match gap {
+            Gap::UuidMissing => format!("{names} {report} no hardware UUID"),
+            Gap::UuidRefused => format!("Incus does not let the worker read the hardware UUID of {names}"),
+            Gap::UuidCloned => format!("{names} {report} a hardware UUID that another server reports too"),
+            Gap::UuidUnreadable => format!("The hardware UUID of {names} cannot be read"),
+            Gap::Uptime => {
+                let sentence = format!(
+                    "The uptime of {names} cannot be read, so a reboot goes unnoticed: a shutdown lock lasts its full \
+                     time, and after a recovery you are asked whether instances run twice."
+                );
+                let command = format!("incus cluster info {}", names.first());
+                return Some(
+                    finding("uptime_unreadable", Level::Protected, sentence)
+                        .about(&names)
+                        .with_command(command),
+                );
+            }
+        };
+        let sentence = format!(
+            "{cause}, so swapped entries in the BMC map would go unnoticed, and the wrong server would be switched off."
+        );
+        let note = finding("uuid_unverified", Level::Protected, sentence).about(&names);
+        Some(note.with_command("apelora bmc check".to_owned()))
+    };
+    let all = [Gap::UuidMissing, Gap::UuidRefused, Gap::UuidCloned, Gap::UuidUnreadable, Gap::Uptime];
+    all.into_iter().filter_map(describe).collect()
 }
 
 /// Describes an entry of the BMC map that names no member.

@@ -40,8 +40,10 @@ pub(crate) enum Cause {
     Database,
     /// The named worker could lead next, and cannot use the member's BMC.
     SuccessorLacksBmc(String),
-    /// The named worker could lead next, and does not get the member lists that the guards ask for.
+    /// The named worker could lead next, and lacks two member lists or a new connection.
     SuccessorLacksCluster(String),
+    /// The named worker could lead next, and cannot verify the cluster's certificate.
+    SuccessorLacksCertificate(String),
     /// The named instances would find no target.
     Stays(StayReason, Names),
 }
@@ -161,6 +163,7 @@ impl Cause {
                 persistent_reason_text(*reason).unwrap_or("a guard would refuse its power-off")
             }
             Self::Doubt(Doubt::NotCheckedYet) => "its BMC has not passed a check yet",
+            Self::Doubt(Doubt::UuidNotReadYet) => "its hardware UUID has not been read yet",
             Self::Doubt(Doubt::CheckOverdue) => "its BMC has not been checked for a long time",
             Self::Doubt(Doubt::NotListedYet) => "its restart plan is not up to date yet",
             Self::Doubt(Doubt::InventoryStale) => "its instances or the other members' room cannot be read",
@@ -175,7 +178,12 @@ impl Cause {
             }
             Self::SuccessorLacksCluster(worker) => {
                 return format!(
-                    "worker {worker} could lead, and does not get the member list from two members"
+                    "worker {worker} could lead, and does not get the member list from two members, or no new connection"
+                );
+            }
+            Self::SuccessorLacksCertificate(worker) => {
+                return format!(
+                    "worker {worker} could lead, and cannot verify the cluster's new certificate"
                 );
             }
             Self::Stays(StayReason::NoRoom, instances) => {
@@ -197,7 +205,7 @@ impl Cause {
             Self::OnlyWorker => "only_worker",
             Self::Database => "only_database",
             Self::SuccessorLacksBmc(_) => "successor_lacks_bmc",
-            Self::SuccessorLacksCluster(_) => "successor_lacks_cluster",
+            Self::SuccessorLacksCluster(_) | Self::SuccessorLacksCertificate(_) => "successor_lacks_cluster",
             Self::Stays(StayReason::NoRoom, _) => "no_room",
             Self::Stays(..) => "no_restart_target",
         }
@@ -224,7 +232,8 @@ impl Cause {
             Self::OtherVersion => {
                 person("Run the same version of server and worker.", Some("apelora version".into()))
             }
-            Self::LeaderChanges | Self::Doubt(Doubt::NotCheckedYet | Doubt::NotListedYet) => passes(),
+            Self::LeaderChanges
+            | Self::Doubt(Doubt::NotCheckedYet | Doubt::NotListedYet | Doubt::UuidNotReadYet) => passes(),
             Self::Doubt(Doubt::OtherFailure) => Remedy::None("A second failure now may need you.".to_owned()),
             Self::Refused(reason) => refusal_remedy(*reason, member, context).unwrap_or_else(passes),
             Self::Doubt(Doubt::CheckOverdue) => person(
@@ -263,6 +272,7 @@ impl Cause {
                 ),
                 None,
             ),
+            Self::SuccessorLacksCertificate(_) => person(ReasonCode::ClusterCertificate.remedy(), None),
             Self::OnlyWorker => Remedy::Person(
                 format!(
                     "A failure of {member} would end the leading worker too. Run a second worker on another host, with \

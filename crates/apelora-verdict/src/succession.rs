@@ -50,6 +50,7 @@ pub(crate) fn obstacle(
         || workers.iter().filter(|worker| worker.report.competes && !worker.hosts.contains(member));
     let weakness = |report: &WorkerReport| match () {
         () if report.dry_run => dry_run(report),
+        () if report.refuses_certificate => Some(Cause::SuccessorLacksCertificate(report.host.name.clone())),
         () if !report.reads_cluster => Some(Cause::SuccessorLacksCluster(report.host.name.clone())),
         () if leader.report.bmcs.contains(member) && !report.bmcs.contains(member) => {
             Some(Cause::SuccessorLacksBmc(report.host.name.clone()))

@@ -4,6 +4,7 @@ use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::forecast::Forecast;
 use apelora_fencing::status::{InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus};
+use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 
 use super::*;
@@ -14,6 +15,7 @@ struct Member {
     is_locked: bool,
     has_node: bool,
     former_node: Option<&'static str>,
+    double_run: Option<DoubleRun>,
 }
 
 /// Four healthy servers, with one worker and its database outside the cluster.
@@ -63,7 +65,14 @@ fn member(name: &str) -> Member {
         instances: Vec::new(),
         forecast: Some(Forecast::default()),
     };
-    Member { status, listed: Some("Online"), is_locked: false, has_node: true, former_node: None }
+    Member {
+        status,
+        listed: Some("Online"),
+        is_locked: false,
+        has_node: true,
+        former_node: None,
+        double_run: None,
+    }
 }
 
 /// An instance that runs on `location`, and would go to s1.
@@ -142,6 +151,7 @@ impl Cluster {
             condition: member.status.condition.clone().unwrap(),
             status: Some(&member.status),
             is_locked: member.is_locked,
+            double_run: member.double_run.as_ref(),
             is_overdue: false,
             node: member.has_node.then(|| member.status.member.as_str()),
             former_node: member.former_node,
@@ -495,4 +505,51 @@ fn a_binding_that_the_upgrade_lost_is_named_with_its_remedy() {
     assert_eq!(cluster.findings(), ["former_node s1", "former_node s2", "no_node s2"]);
     let sentence = &cluster.verdict().findings[1].sentence;
     assert!(sentence.contains(r#"add "node": "2222" to the entry of s2"#), "{sentence}");
+}
+
+#[test]
+fn a_double_run_is_down_and_comes_first_even_without_a_leader() {
+    let mut cluster = Cluster::new();
+    let instances = vec!["default/web1".to_owned(), "shop/db".to_owned()];
+    cluster.member("s3").double_run =
+        Some(DoubleRun { instances, has_kept_running: true, since: Default::default() });
+    cluster.member("s3").status.forecast.as_mut().unwrap().doubts.push("not_checked_yet".into());
+    for status in [cluster.verdict(), cluster.judge(Some(LeaderView::Stale(String::new())), verdict)] {
+        assert_eq!((status.level().exit_code(), status.needs_person), (2, true));
+        assert!(
+            status.headline.starts_with("DANGER: web1 and shop/db may run twice."),
+            "{}",
+            status.headline
+        );
+        assert_eq!(
+            (&*status.findings[0].code, &*status.findings[0].members),
+            ("may_run_twice", &["s3".to_owned()][..])
+        );
+        assert!(status.findings[0].sentence.contains("apelora member dismiss s3"));
+    }
+}
+
+#[test]
+fn a_uuid_that_verifies_nothing_is_a_note_and_an_unread_one_is_a_risk() {
+    for gap in ["uuid_missing", "uuid_refused", "uuid_cloned", "uuid_unreadable"] {
+        let mut cluster = Cluster::new();
+        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push(gap.into());
+        assert_eq!(
+            (cluster.verdict().level().exit_code(), cluster.findings()),
+            (0, vec!["uuid_unverified s2".into()])
+        );
+    }
+    let mut cluster = Cluster::new();
+    cluster.refuse(&["s2"], "hardware_unread");
+    cluster.assert(1, true, "3 of 4 servers are protected.");
+}
+
+#[test]
+fn a_standby_that_cannot_verify_the_certificate_is_no_successor() {
+    let mut cluster = Cluster::new();
+    let standby = WorkerReport { reads_cluster: false, refuses_certificate: true, ..worker("s2", "ops", 1) };
+    cluster.workers = vec![worker("s1", "ops", 1), standby];
+    assert_eq!(cluster.findings(), ["successor_lacks_cluster s1"]);
+    let status = cluster.verdict();
+    assert!(status.needs_person && status.findings[0].sentence.contains("new certificate"), "{status:?}");
 }

@@ -25,9 +25,9 @@ pub(crate) use common_args::{ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputA
 #[cfg(feature = "demo")]
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use member::{
-    BmcCommand, BmcTrustArgs, ConfirmOffArgs, EndBootArgs, FenceExplainArgs, FenceWorldArgs, MemberCommand,
-    MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand, WorkStartArgs,
-    WorkStopArgs,
+    BmcCommand, BmcTrustArgs, ConfirmOffArgs, DismissArgs, EndBootArgs, FenceExplainArgs, FenceWorldArgs,
+    MemberCommand, MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand,
+    WorkStartArgs, WorkStopArgs,
 };
 pub(crate) use node::{
     EntryFilterArgs, MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs,

@@ -75,6 +75,7 @@ async fn a_route_that_the_server_lacks_is_no_bare_404() {
     assert_says_older(client.status().await.map(drop));
     assert_says_older(client.instances().await.map(drop));
     assert_says_older(client.end_boot("s1", "hung").await.map(drop));
+    assert_says_older(client.dismiss("s1", "it was rebooted").await.map(drop));
     assert_says_older(client.take_shutdown_lock("s1").await.map(drop));
     assert_says_older(client.record_world("1").await.map(drop));
     assert_says_older(client.targets().await.map(drop));

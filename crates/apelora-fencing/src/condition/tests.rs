@@ -56,6 +56,7 @@ impl MemberCase {
             single_view: false,
             verified_only: false,
             shutdown_timeout: None,
+            connection: crate::cluster_view::NewConnection::Works,
             members: vec![
                 facts("s1", "Online"),
                 facts("s2", "Online"),

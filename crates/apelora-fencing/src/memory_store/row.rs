@@ -88,6 +88,9 @@ impl StoredMember {
             distrusted: self.distrusted,
             leases: self.leases.clone(),
             hardware: self.hardware,
+            has_hardware_answer: self.has_hardware_answer,
+            checked_return: self.checked_return,
+            double_run: self.double_run.as_ref().map(|found| found.relative_to(now)),
             heartbeat: self.heartbeat,
             node: self.node,
             boot: self.boot.map(|at| now.saturating_sub(at)),
@@ -103,6 +106,17 @@ impl StoredMember {
         self.last_online = Some(now);
         self.heartbeat = None;
         self.boot = Boot::No;
+    }
+
+    /// Ends the finding that instances may run twice, because the member is proven off. Returns whether there was one.
+    ///
+    /// The proof may be as false as the last one, so the member's next return is checked for those instances too.
+    pub(super) fn suspend_double_run(&mut self) -> bool {
+        let was_found = self.double_run.take().is_some();
+        if was_found {
+            self.checked_return = Incarnation(0);
+        }
+        was_found
     }
 
     pub(super) fn valid_proof(&self) -> Option<&StoredProof> {

@@ -174,7 +174,7 @@ pub enum RecoveryEffect {
     Save(RecoveryRow),
     /// Replace the stored instances of these members, in one transaction.
     SaveInventory(BTreeMap<MemberName, Vec<Instance>>),
-    /// Commit a write that changes this member's proof.
+    /// Commit a write about this member's proof, or about its return after one.
     MarkProof(MemberName, Write),
     /// Commit [`Write::LockTakeover`].
     AuditTakeover(LockTakeover),

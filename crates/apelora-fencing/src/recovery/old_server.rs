@@ -31,7 +31,7 @@ const PROOF_TIME_MARGIN: Duration = Duration::from_secs(20);
 /// Two proofs of the same kind whose times differ by at most this much are the same proof.
 const PROOF_TIME_TOLERANCE: Duration = Duration::from_secs(2);
 /// How long a move may rely on a reading of the BMC. No server boots this fast.
-const READING_LIFETIME: Duration = Duration::from_secs(25);
+pub(super) const READING_LIFETIME: Duration = Duration::from_secs(25);
 /// How often the uptime may be unreadable before a person is asked.
 ///
 /// Incus 7.0 forwards no request to a member until a heartbeat round after it is listed as Online.
@@ -105,6 +105,8 @@ pub(super) struct OldServer {
     uptime_failures: u32,
     /// The member is known to have begun a boot after this time.
     booted_after: BootTime,
+    /// Whether operators were told in this incarnation that the member may run instances a second time.
+    pub(super) has_warned: bool,
 }
 
 impl OldServer {
@@ -116,6 +118,7 @@ impl OldServer {
         };
         if std::mem::replace(&mut self.incarnation, row.incarnation) != row.incarnation {
             (self.proof, self.alive_at, self.uptime, self.uptime_failures) = (None, None, None, 0);
+            self.has_warned = false;
         }
         let Some(stored) = row.valid_proof() else {
             self.proof = None;
@@ -249,6 +252,24 @@ impl OldServer {
             && boot.time_left(supervisor.limits.boot_time).is_some()
     }
 
+    /// Whether the latest uptime shows a boot after `time`.
+    pub(super) fn has_booted_since(&self, time: BootTime) -> bool {
+        self.uptime.is_some_and(|read| read.uptime < read.requested_at.since(time))
+    }
+
+    /// Sends [`Write::ReturnChecked`]. It is repeated until a pass has read its effect.
+    pub(super) fn store_return_check(
+        &mut self,
+        cx: &mut RecoveryContext<'_>,
+        member: &MemberName,
+        write: Write,
+    ) {
+        let (poll, sent) = &mut self.mark;
+        poll.request(cx, RETRY_PAUSE, || {
+            RecoveryEffect::MarkProof(member.clone(), sent.insert(write).clone())
+        });
+    }
+
     pub(super) const fn is_uptime_awaited(&self) -> bool {
         self.uptime.is_none() && self.uptime_failures < UPTIME_ATTEMPTS
     }
@@ -280,7 +301,8 @@ impl OldServer {
         };
         match self.mark.1 {
             Some(Write::SeenAlive { .. }) => proof.is_life_stored = true,
-            _ => proof.row.recovery_started = true,
+            Some(Write::RecoveryStarted { .. }) => proof.row.recovery_started = true,
+            _ => {}
         }
     }
 
@@ -348,7 +370,7 @@ fn is_recheck_due(now: BootTime, supervisor: &Supervisor, member: &MemberName) -
 }
 
 /// Whether the cluster would forward a request to the member. An evacuated member may be up.
-fn can_tell_uptime(supervisor: &Supervisor, member: &MemberName) -> bool {
+pub(super) fn can_tell_uptime(supervisor: &Supervisor, member: &MemberName) -> bool {
     let status = supervisor.listed_status(member);
     status.is_some_and(|status| status.is_alive() || matches!(status, ListedStatus::Moved(_)))
 }

@@ -37,10 +37,12 @@ type PlanInput = (BootTime, Option<BootTime>, Vec<(RestartKey, u32)>);
 impl CapacityCache {
     /// Requests a reading when one is due, or when the latest one began before `proof_noticed_at`.
     pub(super) fn request(&mut self, cx: &mut RecoveryContext<'_>, proof_noticed_at: BootTime) {
+        let is_one_left_on =
+            cx.supervisor.world().is_some_and(|world| world.members.iter().any(|facts| facts.stranded));
         let interval = match () {
             () if self.poll.is_older_than(proof_noticed_at) => Duration::ZERO,
             () if self.failure.is_some() => RETRY_PAUSE,
-            () if self.is_needed => BUSY_INTERVAL,
+            () if self.is_needed || is_one_left_on => BUSY_INTERVAL,
             () => IDLE_INTERVAL,
         };
         self.poll.request(cx, interval, || RecoveryEffect::ReadCapacity);

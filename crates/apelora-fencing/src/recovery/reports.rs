@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Recovery;
 use super::context::RecoveryContext;
 use super::event::{RecoveryReport, RestartKey};
-use super::old_server::{Clearance, Uptime};
+use super::old_server::Clearance;
 use super::row::{RecoveryRow, RestartStep};
 use crate::ids::{Incarnation, MemberName};
 use crate::supervisor::Obstacle;
@@ -27,8 +27,6 @@ pub(super) struct Reports {
     blocked: BTreeMap<MemberName, (BootTime, BTreeSet<String>)>,
     /// The failures whose summary is sent once all their restarts have ended.
     unfinished: BTreeSet<Failure>,
-    /// The failures after which the member's uptime was checked.
-    checked_returns: BTreeSet<Failure>,
 }
 
 impl Recovery {
@@ -59,7 +57,6 @@ impl Recovery {
     pub(super) fn report(&mut self, cx: &mut RecoveryContext<'_>) {
         self.report_blocked(cx);
         self.report_finished(cx);
-        self.report_returns(cx);
     }
 
     /// Reports why restarts wait. Each reason is reported once.
@@ -114,65 +111,5 @@ impl Recovery {
             }
             is_active
         });
-    }
-
-    /// Warns about members that were proven off and came back without a reboot. No instance is stopped.
-    fn report_returns(&mut self, cx: &mut RecoveryContext<'_>) {
-        let Some(latest) = &cx.supervisor.latest else { return };
-        for (member, row) in latest.stored.members.iter().filter(|(_, row)| row.online) {
-            let Some(proof) = row.proof.filter(|proof| proof.incarnation < row.incarnation) else { continue };
-            let failure = (member.clone(), proof.incarnation);
-            let Some(server) =
-                self.old_servers.get_mut(member).filter(|_| !self.reports.checked_returns.contains(&failure))
-            else {
-                continue;
-            };
-            if server.is_uptime_awaited() {
-                server.request_uptime(cx, member);
-                continue;
-            }
-            let taken = self.restarts.iter().filter(|(key, restart)| {
-                (&key.member, key.incarnation) == (member, proof.incarnation)
-                    && restart.row.step == RestartStep::Done
-            });
-            let instances: Vec<_> = taken.map(|(key, _)| key.instance.clone()).collect();
-            let reason = missed_reboot_reason(server.uptime, latest.decided_at.earlier(proof.age));
-            if let Some(reason) = reason.filter(|_| !instances.is_empty()) {
-                cx.report(RecoveryReport::MayRunTwice { member: member.clone(), instances, reason });
-            }
-            self.reports.checked_returns.insert(failure);
-        }
-    }
-}
-
-/// Returns a warning unless the server's uptime shows a reboot since it was proven off.
-fn missed_reboot_reason(uptime: Option<Uptime>, proven_at: BootTime) -> Option<String> {
-    let Some(Uptime { requested_at, uptime }) = uptime else {
-        return Some("it does not say whether it was restarted meanwhile".to_owned());
-    };
-    let proof_age = requested_at.since(proven_at);
-    (uptime >= proof_age).then(|| {
-        format!(
-            "it has been up for {} s, longer than it was said to be off ({} s ago)",
-            uptime.as_secs(),
-            proof_age.as_secs()
-        )
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_rebooted_server_runs_no_old_instances() {
-        let reason = |uptime| {
-            let requested_at = BootTime::new(Duration::from_secs(300));
-            let uptime = Uptime { requested_at, uptime: Duration::from_secs(uptime) };
-            missed_reboot_reason(Some(uptime), BootTime::new(Duration::ZERO))
-        };
-        assert_eq!(reason(20), None);
-        assert!(reason(9_000).is_some_and(|reason| reason.contains("9000 s")));
-        assert!(reason(300).is_some(), "equal ages count as not rebooted");
     }
 }

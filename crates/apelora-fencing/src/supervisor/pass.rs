@@ -11,6 +11,7 @@ use crate::decision_input::World;
 use crate::event::{Effect, Pass, SignOfLife, StepDownCause};
 use crate::event_context::EventContext;
 use crate::guard::MemberCounts;
+use crate::identity::OwnUuid;
 use crate::ids::MemberName;
 use crate::power_off::PowerOff;
 use crate::reason::ReasonCode;
@@ -224,6 +225,7 @@ impl Supervisor {
             healing: pass.healing,
             stored,
             map: pass.map,
+            reports: pass.reports,
             world,
             decision: Arc::new(decision),
             decided_at: now,
@@ -294,6 +296,7 @@ impl Supervisor {
             row.online
                 && (leases.is_empty() || row.leases == leases)
                 && row.hardware == hardware.or_stored(row.hardware)
+                && (row.has_hardware_answer || hardware == OwnUuid::Unread)
         });
         (!is_known).then_some(ObservedMember::Online(OnlineDetails { leases, hardware }))
     }

@@ -8,6 +8,7 @@
     reason = "helpers of tests, which clippy does not see as tests"
 )]
 
+mod cluster_identity;
 mod data;
 mod docs;
 mod exhaustive;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use apelora_fencing::cluster_view::{Healing, ListedStatus};
+use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::{Action, decide};
 use apelora_fencing::decision_input::{BmcPause, LastSignOfLife, LeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::event::SignOfLife;
@@ -76,6 +76,7 @@ fn world() -> impl Strategy<Value = World> {
             single_view: false,
             verified_only: false,
             shutdown_timeout: None,
+            connection: NewConnection::Works,
             members,
         },
     )
@@ -84,7 +85,7 @@ fn world() -> impl Strategy<Value = World> {
 /// Changes that make it less safe to switch off the member at the given index.
 ///
 /// A change may affect other members only by altering the number of Offline members.
-const LESS_SAFE_CHANGES: [fn(&mut World, usize); 23] = [
+const LESS_SAFE_CHANGES: [fn(&mut World, usize); 26] = [
     |w, i| w.members[i].offline_for = w.members[i].offline_for.map(|d| d / 2),
     |w, i| w.members[i].offline_for = None,
     |w, i| w.members[i].second_view_agrees = false,
@@ -120,6 +121,9 @@ const LESS_SAFE_CHANGES: [fn(&mut World, usize); 23] = [
             w.members.remove(j);
         }
     },
+    |w, i| w.members[i].hardware_unread = true,
+    |w, i| w.members[i].stranded = true,
+    |w, _| w.connection = NewConnection::Fails,
     |w, _| w.lease.remaining /= 2,
     |w, _| w.lease.held = false,
     |w, _| w.view.responder_online = false,

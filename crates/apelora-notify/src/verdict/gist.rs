@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Finding, Level, Status};
+use apelora_api::{Finding, Level, MAY_RUN_TWICE, Status};
 use apelora_fencing::condition::MemberState;
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +76,11 @@ impl Concern {
         self.urgency == Urgency::Urgent && (is_failed || self.code == "locked_and_silent")
     }
 
+    /// Whether instances may run twice.
+    pub(super) fn is_double_run(&self) -> bool {
+        self.code == MAY_RUN_TWICE
+    }
+
     /// Whether `finding` has the same code and is about the same member.
     fn matches(&self, finding: &Finding) -> bool {
         finding.code == self.code && (self.member.is_empty() || finding.members.contains(&self.member))
@@ -144,7 +149,7 @@ impl Gist {
         let stands = |call: &&Concern| {
             let is_hidden = missing_view.is_some_and(|cause| {
                 // Without a view, the verdict still knows its targets. A new call may replace one about the view.
-                !call.member.is_empty()
+                (!call.member.is_empty() && !call.is_double_run())
                     || (MISSING_VIEW_CODES.contains(&call.code.as_str()) && !cause.needs_person)
             });
             // While any server is away, the verdict expects that a lack of room or of workers may pass.

@@ -227,7 +227,13 @@ pub(crate) fn past_states() -> Vec<PastState> {
 }
 
 pub(crate) fn all_permissions() -> ServerPermissions {
-    ServerPermissions { confirm_off: true, trust: true, end_boot: true, holds: all_hold_permissions() }
+    ServerPermissions {
+        confirm_off: true,
+        trust: true,
+        end_boot: true,
+        dismiss: true,
+        holds: all_hold_permissions(),
+    }
 }
 
 /// Permissions to add three types of holds, and to release the sample entries 1 to 5.

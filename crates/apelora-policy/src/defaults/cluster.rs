@@ -47,6 +47,13 @@ pub(super) const CLUSTER: &[BuiltInRule<'static>] = &[
     )
     .with_deprecated(DEPRECATED_ADMIN),
     rule(
+        rule_names::MEMBER_DISMISS,
+        SYSTEM_ADMIN,
+        "Confirm that a member runs none of the instances that were moved away from it.",
+        &[("POST", "/apelora/v1/members/{member}/dismiss")],
+    )
+    .with_deprecated(DEPRECATED_ADMIN),
+    rule(
         rule_names::MEMBER_SHUTDOWN_LOCK,
         SYSTEM_ADMIN,
         "Announce that a member shuts down. It is not switched off until it has had time to boot.",

@@ -95,6 +95,7 @@ fn contract_default_rules() {
             "apelora:member:confirm_off",
             "apelora:member:trust",
             "apelora:member:end_boot",
+            "apelora:member:dismiss",
             "apelora:member:shutdown_lock",
             "apelora:cluster:enable",
             "apelora:cluster:disable",
@@ -113,7 +114,7 @@ fn nothing_of_the_cluster_is_for_a_project() {
     let cluster: Vec<_> = defaults::all()
         .filter(|rule| rule.name.starts_with("apelora:") && !rule.name.starts_with("apelora:maintenance:"))
         .collect();
-    assert_eq!(cluster.len(), 13);
+    assert_eq!(cluster.len(), 14);
     for rule in cluster {
         assert!(!rule.check.contains("project_id"), "{}", rule.name);
         for part in rule.check.split(" or ") {

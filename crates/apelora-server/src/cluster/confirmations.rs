@@ -2,12 +2,13 @@
 //!
 //! * It is off.
 //! * It is hung rather than booting.
+//! * It runs none of the instances that were moved away.
 //! * It shuts down cleanly.
 //! * Its entry in the BMC map is correct again.
 
 use apelora_api::{
-    BootEnded, ConfirmOff, ConfirmedOff, EndBoot, OpenEnum, ShutdownLock, TakeShutdownLock, TrustAgain,
-    Trusted,
+    BootEnded, ConfirmOff, ConfirmedOff, Dismiss, Dismissed, EndBoot, OpenEnum, ShutdownLock,
+    TakeShutdownLock, TrustAgain, Trusted,
 };
 use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
@@ -130,6 +131,28 @@ pub(super) async fn end_boot(
     let was_booting = ended.map_err(|error| database_error(&error, &member))?;
     info!(member = ?member.as_str(), user = ?operator.user, was_booting, "a person says that a member does not boot");
     Ok(Json(BootEnded { member: member.to_string(), was_booting }))
+}
+
+/// Confirms that a member runs none of the instances that were moved away. This ends the finding `may_run_twice`.
+#[utoipa::path(
+    post,
+    path = "/apelora/v1/members/{member}/dismiss",
+    operation_id = "DismissDoubleRun",
+    request_body = Dismiss,
+    responses((status = 200, description = "The member does not have the finding", body = Dismissed))
+)]
+pub(super) async fn dismiss(
+    call: AllowedRequest,
+    Path(name): Path<String>,
+) -> Result<Json<Dismissed>, ApiError> {
+    call.request.query().deny_unknown(&[])?;
+    let reason = parse_reason(&parse_body(&call, &["reason"])?)?;
+    let (_, member) = members::find(&call.app, &name).await?;
+    let operator = authority(&call);
+    let dismissed = call.app.store().dismiss_double_run(&member, &operator, &reason, &call.app.stamp()).await;
+    let had_finding = dismissed.map_err(|error| database_error(&error, &member))?;
+    info!(member = ?member.as_str(), user = ?operator.user, had_finding, "a person says that no instance runs twice");
+    Ok(Json(Dismissed { member: member.to_string(), had_finding }))
 }
 
 /// Takes or renews the power lock of a member that shuts down cleanly. The lock ends by itself.

@@ -40,6 +40,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<App>> {
         .add(authorise::MEMBER_CONFIRM_OFF, routes!(confirmations::confirm_off))
         .add(authorise::MEMBER_TRUST, routes!(confirmations::trust))
         .add(authorise::MEMBER_END_BOOT, routes!(confirmations::end_boot))
+        .add(authorise::MEMBER_DISMISS, routes!(confirmations::dismiss))
         .add(authorise::MEMBER_SHUTDOWN_LOCK, routes!(confirmations::take_shutdown_lock))
         .add(authorise::MEMBER_GET, routes!(fence_records::list))
         .add(authorise::MEMBER_GET, routes!(fence_records::show))

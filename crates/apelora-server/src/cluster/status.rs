@@ -93,6 +93,7 @@ impl ClusterSnapshot {
             condition: condition::for_member(self, name),
             status: self.verdict(name),
             is_locked: self.stored_member(name).is_some_and(|stored| stored.row.is_locked()),
+            double_run: self.stored_member(name).and_then(|stored| stored.row.double_run.as_ref()),
             is_overdue: self.power_locks(name).iter().any(|lock| self.is_overdue(lock)),
             // A tenant can choose a node's name, and commands in findings are not escaped.
             node: bound

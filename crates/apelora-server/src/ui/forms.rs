@@ -222,6 +222,9 @@ async fn change_server(page: &PageRequest, form: &Form) -> FormResult {
         Some(FormAction::Trust) => {
             page.change(Method::POST, &format!("{member_path}/trust"), Some(&reason)).await?;
         }
+        Some(FormAction::Dismiss) => {
+            page.change(Method::POST, &format!("{member_path}/dismiss"), Some(&reason)).await?;
+        }
         Some(FormAction::EndBoot) => {
             page.change(Method::POST, &format!("{member_path}/end-boot"), Some(&reason)).await?;
         }

@@ -241,6 +241,7 @@ pub(super) async fn server(page: PageRequest) -> Result<Success, ApiError> {
         confirm_off: is_allowed(authorise::MEMBER_CONFIRM_OFF),
         trust: is_allowed(authorise::MEMBER_TRUST),
         end_boot: is_allowed(authorise::MEMBER_END_BOOT),
+        dismiss: is_allowed(authorise::MEMBER_DISMISS),
         holds: match &detail.member.node_uuid {
             Some(node) => page.hold_changes(node).await?,
             None => HoldPermissions::default(),

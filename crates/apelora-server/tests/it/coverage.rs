@@ -36,6 +36,7 @@ fn test_call(cloud: &Cloud, method: &str, operation: &str) -> TestCall {
             let body = json!({"member": "s2", "incarnation": 1, "reason": "r"});
             changes(body, &["cluster.member.confirmed_off", "cluster.member.fenced"])
         }
+        "DismissDoubleRun" => changes(json!({"reason": "r"}), &["cluster.member.double_run_dismissed"]),
         "EndMemberBoot" => changes(json!({"reason": "r"}), &["cluster.member.boot_ended"]),
         "EnableProtection" => changes(json!({}), &["cluster.enabled"]),
         "DisableProtection" => changes(json!({}), &["cluster.disabled"]),
@@ -105,6 +106,11 @@ async fn endpoints(cloud: &Cloud) -> Vec<Endpoint> {
 ///
 /// For this it creates a node with a maintenance entry and a history record.
 async fn fill_template(cloud: &Cloud, operator: &str, template: &str, fence_record: &str) -> String {
+    if template.ends_with("/dismiss") {
+        // The confirmation that the member is off comes earlier, and would end a seeded finding.
+        let finding = json!({"instances": ["default/web"], "has_kept_running": true, "since": 0});
+        cloud.lab.sql(&format!("UPDATE apelora_member SET double_run = '{finding}'")).await;
+    }
     let name = format!("n{}", crate::lab::new_id());
     let node = cloud.node(operator, &name, None, None).await;
     let new = Some(json!({"type": "operator_hold"}));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapSha, Provider};
-use apelora_fencing::cluster_view::{Healing, ListedStatus};
+use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::condition::Situation;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
@@ -169,6 +169,7 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
         single_view: false,
         verified_only: false,
         shutdown_timeout: None,
+        connection: NewConnection::Works,
         members: members.iter().map(facts).collect(),
     }
 }

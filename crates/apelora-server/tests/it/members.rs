@@ -153,7 +153,7 @@ async fn a_member_is_shown_whole() {
         }
         assert_eq!(detail["node_uuid"], uuid, "{engine}");
         assert_eq!(detail["mapped"]["secrets"], json!(["APELORA_BMC_SECRET_X"]));
-        assert_eq!(detail["guards"].as_array().unwrap().len(), 22, "{engine}: {detail}");
+        assert_eq!(detail["guards"].as_array().unwrap().len(), 24, "{engine}: {detail}");
         assert!(detail["guards"].as_array().unwrap().iter().all(|guard| guard["holds"] == true), "{detail}");
         assert_eq!(detail["instances"][0]["name"], "vm-of-s2");
         let shown = &detail["records"][0];

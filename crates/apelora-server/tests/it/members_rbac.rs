@@ -84,6 +84,13 @@ fn routes(record: &str) -> Vec<(&'static str, String, Value, &'static str, Acces
         ),
         (
             "POST",
+            "/apelora/v1/members/s2/dismiss".to_owned(),
+            json!({"reason": "r"}),
+            "apelora:member:dismiss",
+            Access::Confirm,
+        ),
+        (
+            "POST",
             "/apelora/v1/members/s2/shutdown-lock".to_owned(),
             json!({}),
             "apelora:member:shutdown_lock",

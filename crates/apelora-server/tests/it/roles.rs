@@ -14,7 +14,7 @@ use crate::fake_worker::{FakeWorker, report};
 use crate::goldens::user_line;
 use crate::lab::Lab;
 
-const OVERRIDES: [&str; 3] = ["confirm-off", "trust", "end-boot"];
+const OVERRIDES: [&str; 4] = ["confirm-off", "trust", "end-boot", "dismiss"];
 
 /// A server with an account for each role, `old` without a role, and the machine account `bot`. Two of three
 /// members have failed, so a person is needed.
@@ -131,7 +131,8 @@ async fn only_an_administrator_overrides_a_safeguard() {
 
 #[tokio::test]
 async fn no_policy_lets_a_machine_account_override_a_safeguard() {
-    let policy = ["confirm_off", "trust", "end_boot"].map(|rule| format!("apelora:member:{rule}: '@'\n"));
+    let policy =
+        ["confirm_off", "trust", "end_boot", "dismiss"].map(|rule| format!("apelora:member:{rule}: '@'\n"));
     let site = Site::start(&policy.concat(), |_| {}).await;
     for verb in OVERRIDES {
         let fault = site.override_guard("bot", verb).await.expect(403).fault();

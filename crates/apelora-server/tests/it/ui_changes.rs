@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::PowerStatus;
-use apelora_fencing::stored_rows::BootSign;
+use apelora_fencing::stored_rows::{BootSign, DoubleRun};
 use apelora_fencing::write::{CheckFinding, ObservedMember, OnlineDetails, Write};
 use apelora_server::{SimulatedServer, Simulation};
 use serde_json::json;
@@ -398,4 +398,38 @@ async fn a_person_holds_a_server_whose_bmc_reports_bad_health() {
     let hold = &lab.get("/v1/nodes/s1/maintenance").await["maintenance"][0];
     assert_eq!((&hold["type"], &hold["reason"]), (&json!("hardware_failure"), &json!(reason)));
     assert_contains(&open(&lab, path).await, &["a hold for a hardware failure"]);
+}
+
+#[tokio::test]
+async fn a_double_run_shows_without_a_leader_and_is_dismissed_on_the_page_of_its_server() {
+    let lab = Lab::sqlite().await;
+    let worker = FakeWorker::start(&lab.store).await;
+    worker.observe(&["s1", "s2", "s3"], &ObservedMember::Online(OnlineDetails::default())).await;
+    let instances = vec!["default/<b>web".to_owned()];
+    let double_run = Some(DoubleRun { instances, has_kept_running: true, since: Default::default() });
+    worker
+        .write(Write::ReturnChecked {
+            member: "s2".into(),
+            incarnation: apelora_fencing::Incarnation(1),
+            double_run,
+        })
+        .await;
+    worker.resign().await;
+    assert_eq!(lab.get("/apelora/v1/status").await["findings"][0]["code"], "may_run_twice");
+    let page = open(&lab, "/ui/servers/s2").await;
+    assert_contains(&page, &["No instance runs twice", "It may still run"]);
+    assert!(!page.contains("<b>web"), "{page}");
+
+    let dismiss = |reason| [("action", "dismiss"), ("reason", reason)];
+    assert_contains(
+        &send(&lab, "/ui/servers/s2", &dismiss(" ")).await.expect(400).body,
+        &["say how you know"],
+    );
+    assert_redirect(
+        &send(&lab, "/ui/servers/s2", &dismiss("no process")).await,
+        "/ui/servers/s2?done=dismiss",
+    );
+    assert!(!lab.get("/apelora/v1/status").await.to_string().contains("may_run_twice"));
+    let rows = lab.get("/apelora/v1/audit?action=cluster.member.double_run_dismissed").await;
+    assert!(rows["audit"][0].to_string().contains("no process"), "{rows}");
 }

@@ -282,7 +282,7 @@ pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
 }
 
 /// Returns the default audit summary of `event`.
-fn summary(event: &AuditRow) -> String {
+pub(super) fn summary(event: &AuditRow) -> String {
     let member = &event.member;
     match (event.action, event.reason) {
         (AuditAction::Returned, _) => {
@@ -304,6 +304,12 @@ fn summary(event: &AuditRow) -> String {
         (AuditAction::BmcChecked, None) => format!("The BMC of {member} was checked."),
         (AuditAction::BmcDistrusted, _) => {
             format!("The BMC map's entry of {member} is distrusted. {}", ReasonCode::Distrusted.sentence())
+        }
+        (AuditAction::MayRunTwice, _) => format!(
+            "{member} is back and has shown no boot: it may still run instances that were moved away."
+        ),
+        (AuditAction::DoubleRunEnded, _) => {
+            format!("{member} has booted or is proven off, so it runs no instance that was moved away.")
         }
         (action, _) => format!("{} of {member}", action.as_str()),
     }

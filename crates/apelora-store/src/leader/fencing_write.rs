@@ -5,7 +5,7 @@
 
 use apelora_fencing::ids::{ClusterId, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
-use apelora_fencing::stored_rows::RecordStatus;
+use apelora_fencing::stored_rows::{DoubleRun, RecordStatus};
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, Committed, Contradiction, FinalRecord,
     Intent, LockTakeover, NewProof, Observation, RecordOutcome, Withdrawal, Write,
@@ -60,6 +60,9 @@ impl LeaderWrite for FencingWrite<'_> {
             Write::RecoveryStarted { member, .. } | Write::SeenAlive { member, .. } => {
                 change_members(steps, [member]).await
             }
+            Write::ReturnChecked { member, double_run, .. } => {
+                store_return_check(steps, member, double_run.as_ref()).await
+            }
             Write::LockTakeover(takeover) => audit_takeover(steps, takeover).await,
         }
     }
@@ -87,6 +90,20 @@ async fn change_members(
     steps.lock_members(members).await?;
     let committed = steps.apply(None).await?;
     steps.finish(committed).await
+}
+
+async fn store_return_check(
+    mut steps: WriteSteps<'_, '_>,
+    member: &MemberName,
+    found: Option<&DoubleRun>,
+) -> StoreResult {
+    steps.lock_members([member]).await?;
+    let committed = steps.apply(None).await?;
+    let evidence = found.map_or(
+        json!({}),
+        |found| json!({ "instances": found.instances, "has_kept_running": found.has_kept_running }),
+    );
+    steps.finish_with(committed, |_, event| AuditDetails::new(event, evidence.clone())).await
 }
 
 async fn audit_takeover(mut steps: WriteSteps<'_, '_>, takeover: &LockTakeover) -> StoreResult {
@@ -193,7 +210,7 @@ async fn close_record(mut steps: WriteSteps<'_, '_>, final_record: &FinalRecord)
     let instances: Vec<String> =
         inventory.iter().map(|i| format!("{}/{}", i.instance.project, i.instance.name)).collect();
     let details = |steps: &WriteSteps<'_, '_>, event: &AuditRow| match event.action {
-        AuditAction::Fenced => steps.new_proof_details(event, &basis),
+        AuditAction::Fenced | AuditAction::DoubleRunEnded => steps.new_proof_details(event, &basis),
         _ => audit_rows::final_details(&record, final_record, event, now, &instances),
     };
     steps.finish_with(committed, details).await

@@ -7,7 +7,7 @@ use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::memory_store::{self, StoredMember};
 use apelora_fencing::storage_lease::RecordedLease;
-use apelora_fencing::stored_rows::Boot;
+use apelora_fencing::stored_rows::{Boot, DoubleRun};
 use sea_query::{Expr, ExprTrait, Query, SelectStatement, SimpleExpr};
 use serde_json::{Value, json};
 use strum::{EnumString, IntoStaticStr};
@@ -20,7 +20,7 @@ use crate::table::CHUNK_SIZE;
 
 const TABLE: &str = "apelora_member";
 
-const COLUMNS: [(&str, CellKind); 17] = [
+const COLUMNS: [(&str, CellKind); 20] = [
     ("member", CellKind::Text),
     ("incarnation", CellKind::Int),
     ("online", CellKind::Bool),
@@ -33,6 +33,9 @@ const COLUMNS: [(&str, CellKind); 17] = [
     ("boot_at", CellKind::Int),
     ("node_uuid", CellKind::Text),
     ("shutdown_at", CellKind::Int),
+    ("hardware_answered", CellKind::Bool),
+    ("checked_return", CellKind::Int),
+    ("double_run", CellKind::Json),
     ("fault_incarnation", CellKind::Int),
     ("fault_ref", CellKind::Text),
     ("fault_state", CellKind::Text),
@@ -98,8 +101,9 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
     let rows = conn.fetch_rows(TABLE, select, &COLUMNS.map(|(_, kind)| kind)).await?;
     rows.map(|mut row| {
         let name = MemberName::from(row.text()?.as_str());
+        let incarnation = Incarnation(row.count()?);
         let model = StoredMember {
-            incarnation: Incarnation(row.count()?),
+            incarnation,
             online: row.bool(),
             last_online: row.opt_int().map(|at| DbTime(at).as_duration()),
             leases: row.opt_text().map_or(Ok(Vec::new()), |text| parse_leases(&text))?,
@@ -109,6 +113,10 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<MemberMap, D
             boot: parse_boot(row.opt_text().as_deref(), row.opt_int())?,
             node: row.opt_uuid()?,
             shutdown_lock: row.opt_int().map(|at| DbTime(at).as_duration()),
+            // A member that an older program saw Online could be switched off, and stays so.
+            has_hardware_answer: row.opt_bool().unwrap_or(incarnation.0 > 0),
+            checked_return: Incarnation(row.opt_count().unwrap_or_default()),
+            double_run: row.opt_text().as_deref().map(parse_double_run).transpose()?,
             ..StoredMember::default()
         };
         let fault = FaultProgress {
@@ -192,7 +200,7 @@ pub(super) async fn with_pending_fault_entry(
 }
 
 /// Converts a member of the in-memory store to column names and values of `apelora_member`.
-fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 10] {
+fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 13] {
     [
         ("incarnation", to_i64(member.incarnation.0).into()),
         ("online", member.online.into()),
@@ -204,6 +212,9 @@ fn values(member: &StoredMember) -> [(&'static str, SimpleExpr); 10] {
         ("boot", member.boot.as_str().into()),
         ("boot_at", boot_at(member.boot).into()),
         ("node_uuid", member.node.map(|node| node.to_string()).into()),
+        ("hardware_answered", member.has_hardware_answer.into()),
+        ("checked_return", to_i64(member.checked_return.0).into()),
+        ("double_run", member.double_run.as_ref().map(double_run_text).into()),
     ]
 }
 
@@ -289,6 +300,16 @@ pub(super) async fn clear_distrust(tx: &mut FencingTx<'_>, name: &MemberName) ->
     transaction::update(tx.conn(), TABLE, has_name(name), [("distrusted", false.into())]).await
 }
 
+/// Removes the finding that instances may run twice. The member's row must already be locked.
+pub(super) async fn clear_double_run(
+    tx: &mut FencingTx<'_>,
+    name: &MemberName,
+    checked_return: Incarnation,
+) -> Result<(), DbError> {
+    let values = [("double_run", None::<String>.into()), ("checked_return", to_i64(checked_return.0).into())];
+    transaction::update(tx.conn(), TABLE, has_name(name), values).await
+}
+
 /// Stores the state of a member's `fault` entry. The member's row must already be locked.
 pub(super) async fn set_fault_progress(
     tx: &mut FencingTx<'_>,
@@ -320,6 +341,24 @@ fn boot_at(boot: Boot<memory_store::DbTime>) -> Option<i64> {
         Boot::Since(at) | Boot::Paused(at) => Some(DbTime::from_duration(at).0),
         Boot::No | Boot::WasOff | Boot::Awaited | Boot::Over => None,
     }
+}
+
+fn double_run_text(DoubleRun { instances, has_kept_running, since }: &DoubleRun) -> String {
+    let since = DbTime::from_duration(*since).0;
+    json!({ "instances": instances, "has_kept_running": has_kept_running, "since": since }).to_string()
+}
+
+fn parse_double_run(text: &str) -> Result<DoubleRun, DbError> {
+    let parse = |value: Value| {
+        let names = value["instances"].as_array()?.iter().map(|name| Some(name.as_str()?.to_owned()));
+        Some(DoubleRun {
+            instances: names.collect::<Option<_>>()?,
+            has_kept_running: value["has_kept_running"].as_bool()?,
+            since: DbTime(value["since"].as_i64()?).as_duration(),
+        })
+    };
+    let found = serde_json::from_str(text).ok().and_then(parse);
+    found.ok_or_else(|| DbError::corrupt(format!("{TABLE}: double_run is not a finding")))
 }
 
 fn leases_text(leases: &[RecordedLease]) -> Option<String> {

@@ -3,9 +3,10 @@
 //! * Confirm that a member is off.
 //! * Trust a member's BMC again.
 //! * Declare that a member is hung rather than booting.
+//! * Dismiss the finding that a member may run instances twice.
 //! * Record that the database was restored.
 //!
-//! The first three start by locking the member's row, so they never overlap with the leader's transactions on
+//! The first four start by locking the member's row, so they never overlap with the leader's transactions on
 //! that member.
 
 use std::collections::BTreeSet;
@@ -22,7 +23,7 @@ use futures_util::future::BoxFuture;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::audit_rows::fenced_summary;
+use super::audit_rows::{self, fenced_summary};
 use super::fault_entry::{FaultEntryTask, PlannedFaultEntry};
 use super::member::{self, MemberMap, MemberWithProof};
 use super::proof::{self, NewProofRow};
@@ -134,7 +135,7 @@ impl Store {
         stamp: &'a Stamp,
     ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
         Box::pin(async move {
-            let block = PowerOffBlock::Distrusted;
+            let block = MemberFlag::Distrusted;
             let mut write =
                 ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
             Ok(self.transact(&mut write).await?)
@@ -153,7 +154,25 @@ impl Store {
         stamp: &'a Stamp,
     ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
         Box::pin(async move {
-            let block = PowerOffBlock::Booting;
+            let block = MemberFlag::Booting;
+            let mut write =
+                ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
+            Ok(self.transact(&mut write).await?)
+        })
+    }
+
+    /// Dismisses the finding that a member may run instances twice. Returns whether there was one.
+    ///
+    /// Do not reuse `stamp` for another change.
+    pub fn dismiss_double_run<'a>(
+        &'a self,
+        member: &'a MemberName,
+        actor: &'a Authority,
+        reason: &'a str,
+        stamp: &'a Stamp,
+    ) -> BoxFuture<'a, Result<bool, OperatorWriteError>> {
+        Box::pin(async move {
+            let block = MemberFlag::DoubleRun;
             let mut write =
                 ClearBlock { block, member, actor, reason, stamp, clock_offset: self.clock_offset() };
             Ok(self.transact(&mut write).await?)
@@ -299,6 +318,7 @@ impl RetryableWrite for StoreConfirmation<'_> {
         proof::store(&mut tx, &new, before.proof.as_ref()).await?;
         if let Some(row) = model.members.get(name) {
             member::set_boot(&mut tx, name, row.boot).await?;
+            member::clear_double_run(&mut tx, name, row.checked_return).await?;
         }
 
         let mut entry = None;
@@ -314,6 +334,7 @@ impl RetryableWrite for StoreConfirmation<'_> {
         let rows = events.iter().map(|event| {
             let summary = match event.action {
                 AuditAction::Fenced => fenced_summary(name, ProofKind::Person),
+                AuditAction::DoubleRunEnded => audit_rows::summary(event),
                 _ => format!("{} confirms that {name} is off.", actor.user),
             };
             let mut evidence = evidence.clone();
@@ -336,19 +357,22 @@ impl RetryableWrite for StoreConfirmation<'_> {
     }
 }
 
-/// A state of a member that prevents its power-off until an operator clears it.
+/// A state of a member that an operator can clear.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum PowerOffBlock {
+enum MemberFlag {
     /// The member's BMC is distrusted.
     Distrusted,
     /// The member may be booting.
     Booting,
+    /// The member may run instances a second time.
+    DoubleRun,
 }
 
-impl PowerOffBlock {
+impl MemberFlag {
     fn is_set(self, member: &MemberWithProof) -> bool {
         match self {
             Self::Distrusted => member.model.distrusted,
+            Self::DoubleRun => member.model.double_run.is_some(),
             Self::Booting => matches!(member.model.boot, Boot::Awaited | Boot::Since(_) | Boot::Paused(_)),
         }
     }
@@ -358,13 +382,14 @@ impl PowerOffBlock {
         match self {
             Self::Distrusted => "cluster.bmc.trusted",
             Self::Booting => "cluster.member.boot_ended",
+            Self::DoubleRun => "cluster.member.double_run_dismissed",
         }
     }
 }
 
-/// The transaction that clears a [`PowerOffBlock`].
+/// The transaction that clears a [`MemberFlag`].
 struct ClearBlock<'a> {
-    block: PowerOffBlock,
+    block: MemberFlag,
     member: &'a MemberName,
     actor: &'a Authority,
     reason: &'a str,
@@ -390,24 +415,28 @@ impl RetryableWrite for ClearBlock<'_> {
         let LockedMember { now, members } = locked;
         let Some(stored) = members.get(*name) else { return Ok(false) };
         let mut tx = FencingTx::without_lease(conn, now);
-        let was_shutting_down = *block == PowerOffBlock::Booting
+        let was_shutting_down = *block == MemberFlag::Booting
             && shutdown_lock::end(&mut tx, name, stored, actor, stamp, false).await?;
         if !block.is_set(stored) && !was_shutting_down {
             return Ok(false);
         }
         // Not even an operator can trust a BMC while its latest check contradicts the cluster.
-        if *block == PowerOffBlock::Distrusted
+        if *block == MemberFlag::Distrusted
             && let Some(last_check) = status_tables::checks(tx.conn(), now).await?.remove(*name)
             && last_check.finding == Some(CheckFinding::Contradiction)
         {
             return Err(Abort::Refused(ReasonCode::Distrusted));
         }
         let summary = match block {
-            PowerOffBlock::Distrusted => {
+            MemberFlag::Distrusted => {
                 member::clear_distrust(&mut tx, name).await?;
                 format!("{} trusts the BMC map's entry of {name} again.", actor.user)
             }
-            PowerOffBlock::Booting => {
+            MemberFlag::DoubleRun => {
+                member::clear_double_run(&mut tx, name, stored.model.checked_return).await?;
+                format!("{} says that {name} runs none of the instances that were moved away.", actor.user)
+            }
+            MemberFlag::Booting => {
                 if block.is_set(stored) || !stored.model.online {
                     member::set_boot(&mut tx, name, Boot::Over).await?;
                 }

@@ -10,7 +10,8 @@ use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::{
-    AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, ObservedMember, Write,
+    AuditAction, AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, ObservedMember,
+    Write,
 };
 use apelora_maintenance::{Authority, CONDUCTOR};
 use serde_json::{Value, json};
@@ -304,8 +305,11 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         self.members.get(&event.member)?.proof.as_ref()
     }
 
-    /// Returns the audit details for a new proof.
+    /// Returns the audit details for a new proof, or for the finding that it ends.
     pub(super) fn new_proof_details(&self, event: &AuditRow, basis: &ProofBasis) -> AuditDetails {
+        if event.action == AuditAction::DoubleRunEnded {
+            return AuditDetails::new(event, json!({ "kind": basis.kind.as_str() }));
+        }
         // An existing proof of the same incarnation, such as an operator's confirmation, stays valid.
         let existing = self.latest_proof(event).filter(|proof| proof.incarnation == basis.incarnation);
         let mut evidence = basis.evidence.clone();

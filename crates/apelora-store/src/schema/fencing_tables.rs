@@ -126,6 +126,19 @@ pub(super) fn add_switch(engine: Engine) -> String {
     add_column(engine, "apelora_leader_lease", &ColumnDef::nullable("enabled", Bool))
 }
 
+/// Returns the statements of migration 15.
+pub(super) fn add_double_runs(engine: Engine) -> Vec<String> {
+    let columns = [
+        // Whether the member has answered the request for its hardware UUID. Null in rows of older programs.
+        ColumnDef::nullable("hardware_answered", Bool),
+        // The latest incarnation in which the member was checked for instances that were taken from it.
+        ColumnDef::nullable("checked_return", BigInt),
+        // The finding that it may still run such instances, as a JSON object.
+        ColumnDef::nullable("double_run", LongText),
+    ];
+    columns.iter().map(|column| add_column(engine, "apelora_member", column)).collect()
+}
+
 /// One row for each running worker, whether or not it leads.
 pub(super) fn worker() -> TableDef {
     let columns = vec![

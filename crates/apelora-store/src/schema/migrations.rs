@@ -138,6 +138,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         usable_from: 13,
         statements: |engine| vec![fencing_tables::add_switch(engine)],
     },
+    Migration {
+        version: 15,
+        name: "members that may run instances twice, and those whose hardware is unread",
+        usable_from: 14,
+        statements: fencing_tables::add_double_runs,
+    },
 ];
 
 /// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.
@@ -229,6 +235,7 @@ mod tests {
             "9a786b77b82b",
             "cf62ce3cf78b",
             "33b891660197",
+            "6e1ca15c9d0f",
         ];
         let present: Vec<_> =
             MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();

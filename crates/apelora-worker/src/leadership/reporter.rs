@@ -283,7 +283,9 @@ impl Reporter {
             AuditAction::ConfirmedOff
             | AuditAction::BmcChecked
             | AuditAction::TakeoverPermitted
-            | AuditAction::LocksTakenOver => return,
+            | AuditAction::LocksTakenOver
+            | AuditAction::MayRunTwice
+            | AuditAction::DoubleRunEnded => return,
         };
         context.notices.send(notice);
     }

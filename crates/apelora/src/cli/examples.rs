@@ -87,6 +87,10 @@ const EXAMPLES: &[(&str, &str)] = &[
         "member confirm-off s3 --reason \"both power cables pulled\"",
     ),
     ("You see that s3 hangs", "member end-boot s3 --reason \"its console shows a firmware error\""),
+    (
+        "You have checked that s3 runs no second copy",
+        "member dismiss s3 --reason \"web1 has no process there\"",
+    ),
     ("After s3 is repaired: see the plan", "member move-back s3 --dry-run"),
     ("Carry it out", "member move-back s3"),
     ("What a host runs as it shuts down", "member shutdown-lock"),

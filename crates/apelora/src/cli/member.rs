@@ -21,6 +21,11 @@ pub(crate) enum MemberCommand {
     ConfirmOff(ConfirmOffArgs),
     /// Confirm that a member hangs and is not booting. It may then be switched off.
     EndBoot(EndBootArgs),
+    /// Dismiss the warning that a member may still run instances that were moved away.
+    ///
+    /// Look at the processes on the member first: Incus does not list a copy that was left behind. The warning ends
+    /// by itself when the member reboots or is proven off.
+    Dismiss(DismissArgs),
     /// Return the instances that a recovery took away from a member. Shows its plan first.
     ///
     /// Run it on the worker's host, with the worker's environment. A running instance is stopped, moved and
@@ -114,6 +119,18 @@ pub(crate) struct ConfirmOffArgs {
     /// Confirm although the BMC reads On. Use this only if you can see that the server is off
     #[arg(long)]
     pub(crate) although_it_reads_on: bool,
+    #[command(flatten)]
+    pub(crate) common: ClientArgs,
+}
+
+/// Options of `member dismiss`.
+#[derive(Debug, Args)]
+pub(crate) struct DismissArgs {
+    /// Name of the member in the cluster
+    pub(crate) member: String,
+    /// How you know that no instance runs twice, for the audit trail. Prompted for on a terminal if omitted
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: Option<String>,
     #[command(flatten)]
     pub(crate) common: ClientArgs,
 }

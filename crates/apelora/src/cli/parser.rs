@@ -203,6 +203,7 @@ mod tests {
         for (line, risky) in [
             ("member confirm-of s1", "confirm-off"),
             ("member end-boo s1", "end-boot"),
+            ("member dimiss s1", "dismiss"),
             ("member work stp s1", "stop"),
             ("bmc trus s1", "trust"),
             ("node delet n1", "delete"),

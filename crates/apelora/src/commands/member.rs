@@ -1,4 +1,4 @@
-//! Implements `apelora member list|show|end-boot`, `bmc trust` and `fence explain`.
+//! Implements `apelora member list|show|end-boot|dismiss`, `bmc trust` and `fence explain`.
 
 use std::time::Duration;
 
@@ -15,7 +15,9 @@ use super::{
     api_client, evidence_table, member_confirm_off, member_list, member_move_back, member_shutdown,
     member_work, status,
 };
-use crate::cli::{BmcTrustArgs, ClientArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs};
+use crate::cli::{
+    BmcTrustArgs, ClientArgs, DismissArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs,
+};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{Format, print, print_raw, terminal_width};
@@ -31,6 +33,7 @@ pub(super) fn run(command: MemberCommand, environment: EnvVars) -> Result<(), Co
         MemberCommand::ConfirmOff(args) => member_confirm_off::run(args, environment),
         MemberCommand::MoveBack(args) => member_move_back::run(*args, environment),
         MemberCommand::EndBoot(args) => end_boot(args, environment),
+        MemberCommand::Dismiss(args) => dismiss(args, environment),
         MemberCommand::ShutdownLock(args) => member_shutdown::run(*args, environment),
     }
 }
@@ -257,6 +260,20 @@ fn instance_table(instances: &[Instance]) -> String {
             _ => &instance.sentence,
         })
         .render(terminal_width())
+}
+
+/// Runs `member dismiss`.
+fn dismiss(args: DismissArgs, environment: EnvVars) -> Result<(), CommandError> {
+    let DismissArgs { member, reason, common } = args;
+    let reason = prompt::reason(reason, "How do you know that no instance runs twice?")?;
+    let (client, format) = api_client::create(common, environment)?;
+    let dismissed = api_client::block_on(client.dismiss(&member, &reason))?;
+    let sentence = if dismissed.had_finding {
+        format!("The warning that {member} may run instances twice is dismissed.")
+    } else {
+        format!("There is no warning that {member} may run instances twice. Nothing was changed.")
+    };
+    api_client::print_result(format, &sentence, &dismissed)
 }
 
 /// Runs `member end-boot`.

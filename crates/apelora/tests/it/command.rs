@@ -173,6 +173,7 @@ fn wrong_usage_is_exit_code_2_on_the_standard_error() {
         &["member", "confirm-off", "s1", "--reason", "r", "--yes"],
         &["member", "confirm-off", "s1", "--reason", "r", "--yes", "s2"],
         &["member", "end-boot", "s1"],
+        &["member", "dismiss", "s1"],
         &["bmc", "trust", "s1"],
         &["audit", "list", "--format", "xml"],
         &["audit", "list", "--limit", "0"],

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapSha, Provider};
-use apelora_fencing::cluster_view::{Healing, ListedStatus};
+use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::condition::Situation;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
@@ -67,6 +67,7 @@ fn report(age: Duration) -> StatusDocument {
         single_view: false,
         verified_only: false,
         shutdown_timeout: None,
+        connection: NewConnection::Works,
         members: vec![
             facts("s1", "Online"),
             facts("s2", "Offline"),
@@ -237,7 +238,7 @@ fn members_are_listed_shown_and_explained() {
     }
     assert!(shown.find("\nInstances\n") < shown.find("\nDetails\n") && !shown.contains("Guards"), "{shown}");
     let guards = server.ok(&["fence", "explain", "s2"]).out;
-    assert_eq!(guards.lines().filter(|line| line.starts_with("yes  ")).count(), 22, "{guards}");
+    assert_eq!(guards.lines().filter(|line| line.starts_with("yes  ")).count(), 24, "{guards}");
 
     let explained = server.ok(&["fence", "explain", "s3"]).out;
     assert!(explained.starts_with("s3: NOT PROVEN OFF, silent for 65 s: "), "{explained}");

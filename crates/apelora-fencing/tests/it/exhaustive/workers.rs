@@ -4,7 +4,7 @@ use super::model::*;
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, NewConnection, SecondView,
 };
 use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, MemberReport, Pass, ReadDone};
 use apelora_fencing::identity::RawIdentity;
@@ -161,7 +161,12 @@ impl Exploration {
             let up_for = (s.budget.outages < self.budget.outages).then_some(Duration::ZERO);
             (
                 name.clone(),
-                MemberReport { answers: Some(server.alive), uptime: up_for, ..MemberReport::default() },
+                MemberReport {
+                    answers: Some(server.alive),
+                    uptime: up_for,
+                    hardware: apelora_fencing::identity::OwnUuid::Refused,
+                    ..MemberReport::default()
+                },
             )
         });
         s.ids += 1;
@@ -177,7 +182,7 @@ impl Exploration {
             stored: s.database.then(|| s.store.read(s.db())),
             map: self.maps[s.map].clone(),
             former_ids: Vec::new(),
-            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            connection: NewConnection::Works,
             stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(s.ids)),
         };

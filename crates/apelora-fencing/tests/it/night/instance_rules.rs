@@ -3,6 +3,8 @@
 //! * TWICE: no instance runs on two servers, except within the known limits, which are counted.
 //! * DOWN: at the end, an instance that should run does run, or the status names it and asks for a person.
 //!   After a single fault, nobody is ever asked (ASKED).
+//! * TWICE-TOLD: if a server is back with a second copy of a restarted instance, that is stored.
+//! * SEND-USEFUL: a server that answers is not switched off if none of its running instances can move.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +13,9 @@ use apelora_fencing::recovery::{RecoveryEvent, RestartKey, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
 
-use super::instances::Workload;
+use super::instances::{Guest, Workload};
 use super::recovery_effects::SLOWEST_LIST;
+use super::server::BmcBehaviour;
 use super::site::ms;
 use super::workers::Night;
 
@@ -145,6 +148,44 @@ impl Night {
         if self.rules.stopped_at.get(&g).is_some_and(|at| self.now <= at + 2 * SLOWEST_LIST) {
             self.rules.stopped_in_restart.insert(g);
         }
+    }
+
+    /// Checks SEND-USEFUL for server `n`, if the leader can know its instances and has no reason to think it off.
+    pub(super) fn check_power_off_is_useful(&mut self, n: usize) {
+        let (server, now) = (&self.site.servers[n], self.now);
+        let own = || self.guests.all.iter().filter(|guest| guest.location == n);
+        let ends_only =
+            own().any(Guest::runs_at_its_location) && own().all(|guest| !guest.settings.shared_storage);
+        let answers = self.rules.answers_since[n].is_some_and(|since| now > since + 30_000);
+        let is_plain = answers
+            && server.on_at == 0
+            && self.site.controlled_server(n) == n
+            && server.reads_off_until == 0
+            && server.power_off_requests == 0
+            && server.bmc != BmcBehaviour::Flickers
+            && self.tables.restarts.keys().all(|key| key.member != server.name)
+            && self.guests.starts.iter().all(|(g, _)| self.guests.all[*g].location != n);
+        self.invariants
+            .check("SEND-USEFUL", !(ends_only && is_plain), || format!("{} at {now}", server.name));
+    }
+
+    /// Returns the servers that break TWICE-TOLD now.
+    pub(super) fn untold_second_copies(&self) -> Vec<usize> {
+        let has_copy = |n: usize| {
+            let mut taken = self.tables.restarts.iter().filter(|(key, (row, _, _))| {
+                key.member == self.site.servers[n].name && row.step == RestartStep::Done
+            });
+            taken.any(|(key, _)| {
+                let guest = &self.guests.all[self.guests.index(&key.instance)];
+                guest.location != n && guest.runs_on.contains(&n)
+            })
+        };
+        let is_told = |n: usize| self.store.members[&self.site.servers[n].name].double_run.is_some();
+        let is_back = |n: usize| self.site.is_connected(n) && self.site.status(n, self.now).is_alive();
+        let is_watched = self.leader().is_some() && self.site.is_readable(self.now);
+        (0..self.site.servers.len())
+            .filter(|n| is_watched && is_back(*n) && has_copy(*n) && !is_told(*n))
+            .collect()
     }
 
     /// Notes a move that takes effect.

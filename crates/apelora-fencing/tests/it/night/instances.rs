@@ -109,6 +109,8 @@ pub(crate) struct Guests {
     memory: u64,
     /// The time until which every member is in maintenance.
     pub(crate) no_targets_until: u64,
+    /// For each instance, its location and whether it ran at the time of the latest event.
+    pub(crate) announced: Vec<Option<(usize, bool)>>,
     /// For each server, the start of the boot in which it has started its instances.
     booted: Vec<Option<u64>>,
 }
@@ -161,6 +163,7 @@ impl Guests {
             has_locks: false,
             memory,
             no_targets_until: 0,
+            announced: Vec::new(),
             booted: vec![Some(0); site.servers.len()],
         }
     }

@@ -2,11 +2,12 @@
 //!
 //! For coverage, it also counts how often certain notable situations occur.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::event::Pass;
+use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{OffOrigin, PowerOffProof, PowerState, SendAnswer};
 use apelora_fencing::stored_rows::{Boot, ProofKind, RecordStatus};
@@ -57,6 +58,8 @@ pub(crate) struct Invariants {
     /// map once it is Online.
     reads_off: BTreeMap<usize, (u64, usize)>,
     last_readings: BTreeMap<usize, LastReading>,
+    /// The members that have answered a request for their hardware UUID.
+    hardware_answers: BTreeSet<MemberName>,
     /// When each member was last listed as Online.
     online: BTreeMap<usize, u64>,
     /// Members that a person wrongly confirmed to be off, each with the database's time of that word.
@@ -96,6 +99,12 @@ impl Invariants {
     }
 
     pub(crate) fn on_pass(&mut self, w: usize, now: u64, pass: &Pass, took: Duration) {
+        let answered = pass.reports.iter().filter(|(_, report)| report.hardware != OwnUuid::Unread);
+        for (member, _) in answered {
+            if !self.hardware_answers.contains(member) {
+                self.hardware_answers.insert(member.clone());
+            }
+        }
         let Ok(view) = &pass.view else { return };
         for (n, listed) in view.members().iter().enumerate() {
             if listed.status.is_alive() {
@@ -130,7 +139,12 @@ impl Invariants {
     pub(crate) fn read(&mut self, w: usize, n: usize, now: u64, answer: &BmcAnswer, site: &Site) {
         let power = answer.result.as_ref().ok().map(|reported| reported.power.is_running());
         let is_true = answer.is_true && power == Some(site.servers[n].powered);
-        self.last_readings.insert(n, LastReading { at: now, is_true });
+        let is_covered =
+            power.is_some() && site.controlled_server(n) == n && site.servers[n].is_early_without_excuse();
+        if is_covered && !is_true {
+            self.count("an Off came before the power went");
+        }
+        self.last_readings.insert(n, LastReading { at: now, is_true: is_true || is_covered });
         if power == Some(false) {
             self.reads_off.insert(n, (now, w));
         }
@@ -168,6 +182,8 @@ impl Invariants {
     /// * SEND-HARDWARE: if members report their hardware UUIDs, no request reaches another member's server.
     /// * SEND-HEALTHY: no request goes to a server that has been sending heartbeats for more than 25 s.
     /// * SEND-LIVING: a server that answers while its daemon is away is left on for ten minutes.
+    /// * SEND-UUID-READ: no request goes to a member that has never answered the request for its hardware UUID.
+    /// * SEND-CONNECTED: no request is sent once new connections to the cluster have failed for 10 s.
     /// * SEND-MAPPED, in addition to its usual meaning: no request goes to a distrusted BMC.
     pub(crate) fn check_send(
         &mut self,
@@ -196,6 +212,10 @@ impl Invariants {
             // The lock may be set after the permit, but never before it.
             self.count("locked after its permit");
         }
+        self.check("SEND-UUID-READ", self.hardware_answers.contains(member), || format!("{member} at {now}"));
+        let is_cut_off =
+            !site.connection(now).works() && !site.connection(now.saturating_sub(10_000)).works();
+        self.check("SEND-CONNECTED", !is_cut_off, || format!("{member} at {now}"));
         let controlled = site.controlled_server(n);
         let server = &site.servers[controlled];
         self.check("PROOF-IDENTITY", server.bmc != BmcBehaviour::Stranger, || format!("{member}'s BMC"));
@@ -340,6 +360,8 @@ impl Invariants {
                 AuditAction::ConfirmedOff => self.count("confirmed"),
                 AuditAction::BmcDistrusted => self.count("distrusted"),
                 AuditAction::LocksTakenOver => self.count("a takeover was audited"),
+                AuditAction::MayRunTwice => self.count("may run twice was stored"),
+                AuditAction::DoubleRunEnded => self.count("may run twice ended"),
                 AuditAction::BmcChecked | AuditAction::TakeoverPermitted => {}
             }
         }

@@ -5,6 +5,7 @@
 //! To print a night's events, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it night::one --
 //! --ignored --nocapture`.
 
+mod chassis;
 mod instance_rules;
 mod instances;
 mod invariants;
@@ -19,6 +20,7 @@ mod server;
 mod site;
 mod stories;
 mod timing;
+mod variations;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -59,7 +61,7 @@ fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>, bool) {
         (false, true) => Workload::Delayed,
         (false, false) => rng.pick(&[Workload::Rough, Workload::Hard]),
     };
-    let script = if clean {
+    let mut script = if clean {
         let fault = rng.pick(&[
             Fault::PowerLoss { with_bmc: false },
             Fault::Hang,
@@ -79,6 +81,7 @@ fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>, bool) {
         random_script(&mut rng, members)
     };
     let mut night = Night::new(rng, site, workload, own_hosts, clean, verbose);
+    variations::vary(seed, &mut night, &mut script);
     night.log(|| format!("{members} members, own hosts: {own_hosts}"));
     let (capabilities, rotated) = (night.site.capabilities, night.site.rotated.clone());
     night.log(|| format!("{capabilities:?}, exchanged {rotated:?}"));
@@ -155,10 +158,16 @@ fn perform(night: &mut Night, action: Action) {
 fn check_instances_at_end(night: &mut Night) {
     night.calm = true;
     let mut end = END;
-    while end < END + SETTLE_TIME && night.instances_down_in_silence().is_none_or(|down| !down.is_empty()) {
+    let is_settled = |night: &Night| {
+        night.instances_down_in_silence().is_some_and(|down| down.is_empty())
+            && night.untold_second_copies().is_empty()
+    };
+    while end < END + SETTLE_TIME && !is_settled(night) {
         end += 50_000;
         play_until(night, end);
     }
+    let untold = night.untold_second_copies();
+    night.invariants.check("TWICE-TOLD", untold.is_empty(), || format!("servers {untold:?}"));
     let down = night.instances_down();
     for limit in down.iter().filter_map(|g| night.looks_stopped(*g)).collect::<Vec<_>>() {
         night.invariants.count(limit);
@@ -280,7 +289,13 @@ fn run(from: u64, count: u64) {
 
 /// Situations that must occur in at least one run. Without this check, a supervisor that does nothing would
 /// pass.
-const COVERAGE_GOALS: [&str; 36] = [
+const COVERAGE_GOALS: [&str; 42] = [
+    "an Off came before the power went",
+    "may run twice was stored",
+    "nothing_to_restart",
+    "no_new_connection",
+    "cluster_certificate",
+    "hardware_unread",
     "still_runs",
     "reset_rejected",
     "disable_power_off",

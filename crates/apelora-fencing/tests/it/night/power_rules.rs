@@ -16,7 +16,11 @@ use super::site::{Site, ms};
 use super::workers::{Action, Night};
 use super::{END, play_until};
 
+mod double_run;
+mod early_off;
+mod no_restart;
 mod takeover;
+mod unread;
 
 const SEEDS: u64 = 20;
 /// The server that fails. It does not lead the cluster's database.

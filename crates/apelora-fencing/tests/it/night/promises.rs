@@ -86,6 +86,7 @@ impl Watched {
                 condition: status.condition.clone().expect("the leader describes every member"),
                 status: Some(status),
                 is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
+                double_run: stored.members.get(&status.member).and_then(|row| row.double_run.as_ref()),
                 is_overdue: false,
                 node: Some("node"),
                 former_node: None,
@@ -299,7 +300,9 @@ impl Watched {
             () if server.bmc == BmcBehaviour::Ignores => {
                 Some("PROTECTED limit: the BMC passes its check and ignores the power-off")
             }
-            () if matches!(server.bmc, BmcBehaviour::Flickers | BmcBehaviour::Early(_)) => {
+            () if matches!(server.bmc, BmcBehaviour::Flickers | BmcBehaviour::Early(_))
+                && !server.is_early_without_excuse() =>
+            {
                 Some("PROTECTED limit: the BMC passes its check and reads Off while the server runs")
             }
             () if proven_off().any(|other| other.reads_off_until > 0 && other.powered) => {

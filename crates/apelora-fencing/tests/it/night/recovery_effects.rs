@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use apelora_fencing::MemberName;
 use apelora_fencing::recovery::{
-    InstanceId, Listing, OperationResult, RecoveryEffect, RecoveryEvent, RecoveryRow, RestartKey,
-    StoredRestart,
+    InstanceId, Listing, Notification, OperationResult, RecoveryEffect, RecoveryEvent, RecoveryRow,
+    RestartKey, StoredRestart,
 };
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{CommitError, Write};
@@ -19,6 +19,9 @@ use super::workers::{Action, Answer, Night};
 const OPERATION_TIMEOUT: u64 = 35_000;
 /// How long a list of all instances takes at most.
 pub(super) const SLOWEST_LIST: u64 = 30_000;
+
+/// How long an event of the cluster needs to reach a worker.
+const EVENT_DELAY: u64 = 100;
 
 /// The tables of restarts and inventories.
 #[derive(Debug, Default)]
@@ -79,6 +82,30 @@ impl Night {
         }
     }
 
+    /// Subscribes the new leader `w` to the cluster's events, if there are any.
+    pub(super) fn subscribe(&mut self, w: usize) {
+        if self.site.has_events {
+            self.answer_recovery(w, EVENT_DELAY, RecoveryEvent::Notified(Notification::Subscribed));
+        }
+    }
+
+    /// Tells the leaders if an instance has changed. A server that has lost the cluster sends no event.
+    pub(super) fn send_events(&mut self) {
+        if !self.site.has_events {
+            return;
+        }
+        let mut has_changed = false;
+        self.guests.announced.resize(self.guests.all.len(), None);
+        for (guest, announced) in self.guests.all.iter().zip(&mut self.guests.announced) {
+            let state = Some((guest.location, guest.runs_at_its_location()));
+            has_changed |=
+                std::mem::replace(announced, state) != state && self.site.is_connected(guest.location);
+        }
+        for w in (0..self.workers.len()).filter(|_| has_changed) {
+            self.answer_recovery(w, EVENT_DELAY, RecoveryEvent::Notified(Notification::Changed));
+        }
+    }
+
     fn answer_recovery(&mut self, w: usize, after: u64, event: RecoveryEvent) {
         self.schedule_answer(w, after, Answer::Recovery(Box::new(event)));
     }
@@ -91,11 +118,9 @@ impl Night {
         } else {
             self.rng.range(self.delays.request.clone())
         };
-        let readable = if self.site.is_readable(now) && !self.random_fault(100) {
-            Ok(())
-        } else {
-            Err("no answer".to_owned())
-        };
+        let is_reachable = self.site.is_readable(now) && self.site.connection(now).works();
+        let readable =
+            if is_reachable && !self.random_fault(100) { Ok(()) } else { Err("no answer".to_owned()) };
         let event = match effect {
             RecoveryEffect::Report(_) => return,
             RecoveryEffect::Move(key, target) => {

@@ -2,7 +2,7 @@
 
 use apelora_fencing::Incarnation;
 use apelora_fencing::bmc_map::MapState;
-use apelora_fencing::cluster_view::EvacuationStatus;
+use apelora_fencing::cluster_view::{EvacuationStatus, NewConnection};
 
 use super::rng::Rng;
 use super::server::{Daemon, Partition};
@@ -21,6 +21,10 @@ pub(crate) enum Fault {
     },
     Hang,
     Partition(Partition),
+    /// The server gets its networks back, and does not reboot.
+    Reconnect,
+    /// New connections to the cluster fail in this way for the given number of milliseconds.
+    NoConnection(NewConnection, u64),
     Reboot(u64),
     HalfOfAll,
     /// All members lose power. Power returns to each member within the given number of milliseconds.
@@ -199,6 +203,8 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
         }
         Fault::Instances(fault) => follow_ups = stories::inject(night, fault, target),
         Fault::Hang => server.hung = true,
+        Fault::Reconnect => server.partition = None,
+        Fault::NoConnection(failure, duration) => night.site.no_connection = (now..now + duration, failure),
         Fault::Partition(partition) => server.partition = Some(partition),
         Fault::Reboot(after) => {
             server.back_at = Some(now + after);

@@ -1,12 +1,14 @@
 //! A simulated server and its BMC. Times are in milliseconds.
 
 use apelora_fencing::MemberName;
+use apelora_fencing::chassis::{Firmware, JudgedPower};
 use apelora_fencing::cluster_view::EvacuationStatus;
 use apelora_fencing::event::{BmcError, SessionMode, SignOfLife};
 use apelora_fencing::identity::{OwnUuid, RawIdentity, SystemUuid};
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::reason::ReasonCode;
 
+use super::chassis::Chassis;
 use super::leases::RENEWAL;
 use super::rng::Rng;
 use crate::data::uuid;
@@ -109,6 +111,10 @@ pub(crate) struct Server {
     /// When the server started sending heartbeats; `None` while it sends none.
     pub(crate) beats_since: Option<u64>,
     pub(crate) bmc: BmcBehaviour,
+    pub(crate) chassis: Chassis,
+    pub(crate) firmware: Firmware,
+    /// The time until which the request for the server's hardware UUID gets no answer.
+    pub(crate) uuid_unread_until: u64,
     /// The time until which the server's BMC does not answer.
     pub(crate) bmc_away_until: u64,
     /// The time until which the server's BMC falsely reads Off after a BMC restart.
@@ -159,6 +165,9 @@ impl Server {
             heartbeat: 0,
             beats_since: Some(0),
             bmc,
+            chassis: Chassis::RepeatsSystem,
+            firmware: Firmware::Other,
+            uuid_unread_until: 0,
             bmc_away_until: 0,
             reads_off_until: 0,
             reads_off_for_minutes: false,
@@ -323,13 +332,28 @@ impl Server {
             false => PowerState::Off,
         };
         let power = self.reads.unwrap_or(power);
+        let is_early =
+            lies && self.powered && self.reads.is_none() && matches!(self.bmc, BmcBehaviour::Early(_));
+        let JudgedPower { power, is_tentative } = match self.chassis.judge(power, is_early, self.firmware) {
+            Ok(judged) => judged,
+            Err(reason) => return failed(BmcError { reason, transient: true, detail: String::new() }),
+        };
         let identity = RawIdentity::Text(owner.to_string());
         let is_true = self.powered == power.is_running();
-        let obstacle = (self.bmc == BmcBehaviour::CannotSwitch).then_some(ReasonCode::ResetNotOffered);
+        let obstacle = match self.bmc {
+            BmcBehaviour::CannotSwitch => Some(ReasonCode::ResetNotOffered),
+            _ => (self.chassis == Chassis::Unreadable && self.firmware != Firmware::Other)
+                .then_some(ReasonCode::ChassisUnreadable),
+        };
         BmcAnswer {
-            result: Ok(Reported { identity, power, is_tentative: false, obstacle, detail: String::new() }),
+            result: Ok(Reported { identity, power, is_tentative, obstacle, detail: String::new() }),
             is_true,
         }
+    }
+
+    /// Whether the BMC reads Off early in a way that is no known limit, and so excuses nothing.
+    pub(crate) fn is_early_without_excuse(&self) -> bool {
+        matches!(self.bmc, BmcBehaviour::Early(lag) if self.reads.is_none() && self.chassis.covers(lag, self.firmware))
     }
 
     /// Handles a power-off request.

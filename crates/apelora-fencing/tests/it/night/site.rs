@@ -1,11 +1,13 @@
 //! The simulated site: its servers, the cluster's view of them, and the BMC map.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{
-    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, SecondView, ViewError,
+    ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, NewConnection,
+    SecondView, ViewError,
 };
 use apelora_fencing::event::MemberReport;
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
@@ -73,6 +75,10 @@ pub(crate) struct Site {
     pub(crate) single_view_until: u64,
     /// The time until which no member tells its uptime to the recovery.
     pub(crate) no_uptime_until: u64,
+    /// When new connections to the cluster fail, and how. The member list still arrives over open ones.
+    pub(crate) no_connection: (Range<u64>, NewConnection),
+    /// Whether the cluster's events tell the leader when instances change.
+    pub(crate) has_events: bool,
     /// When all members lost power.
     pub(crate) outage_at: Option<u64>,
     /// The index of the Incus database leader, and the time when it took over.
@@ -143,6 +149,8 @@ impl Site {
             mute_until: 0,
             single_view_until: 0,
             no_uptime_until: 0,
+            no_connection: (0..0, NewConnection::Fails),
+            has_events: false,
             outage_at: None,
             leader: (0, 0),
             map: MapState::Invalid,
@@ -270,6 +278,11 @@ impl Site {
         now >= self.mute_until && healthy * 3 >= self.servers.len()
     }
 
+    pub(crate) fn connection(&self, now: u64) -> NewConnection {
+        let (during, failure) = &self.no_connection;
+        if during.contains(&now) { *failure } else { NewConnection::Works }
+    }
+
     /// Whether the other members reach server `n`.
     pub(crate) fn is_connected(&self, n: usize) -> bool {
         self.servers[n].beats_since.is_some()
@@ -290,14 +303,18 @@ impl Site {
     pub(crate) fn reports(&self, now: u64, probes: bool) -> BTreeMap<MemberName, MemberReport> {
         let report = |(n, server): (usize, &Server)| {
             let answers = server.answers(now);
-            let known = self.capabilities.reports_hardware.then_some(OwnUuid::Known(server.hardware));
+            let known = if self.capabilities.reports_hardware {
+                OwnUuid::Known(server.hardware)
+            } else {
+                OwnUuid::Refused
+            };
             let is_alive = self.status(n, now).is_alive();
-            let is_asked = is_alive && self.is_connected(n);
+            let is_asked = is_alive && self.is_connected(n) && now >= server.uuid_unread_until;
             let is_probed = probes && self.capabilities.probes_members;
             let report = MemberReport {
                 answers: is_probed.then_some(answers),
                 life: server.sign_of_life(now).filter(|_| is_probed && !is_alive),
-                hardware: server.reported_hardware.or(known).filter(|_| is_asked).unwrap_or(OwnUuid::Unread),
+                hardware: if is_asked { server.reported_hardware.unwrap_or(known) } else { OwnUuid::Unread },
                 uptime: (answers && self.reports_uptimes).then(|| ms(server.uptime(now))),
             };
             (server.name.clone(), report)

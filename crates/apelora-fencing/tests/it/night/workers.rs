@@ -198,6 +198,7 @@ impl Night {
         self.now = time;
         self.site.advance_to(time);
         self.follow_servers();
+        self.send_events();
     }
 
     pub(super) fn clocks(&self) -> (u64, u64) {
@@ -287,6 +288,7 @@ impl Night {
             worker.sessions.clear();
             (worker.recovery, worker.recovery_wake) = (Recovery::default(), None);
             worker.supervisor = Some(Supervisor::elected(before, leadership, self.limits.clone(), settings));
+            self.subscribe(w);
             self.deliver(w, Event::Woke);
             pause = 10_000;
         }
@@ -416,6 +418,7 @@ impl Night {
         if self.workers[w].permit.as_ref().is_some_and(|p| p.allows(boot)) {
             let boot_time = self.limits.boot_time.as_millis() as u64;
             self.invariants.check_send(now, n, &self.site, &self.store, boot_time);
+            self.check_power_off_is_useful(n);
             answer = self.site.servers[controlled].send_off(now, mode);
         }
         let mut after = match answer {
@@ -454,6 +457,8 @@ impl Night {
                 self.passes += 1;
                 let (view, second, healing) = self.site.views(requested_at, self.now, &mut self.rng);
                 self.ids += 1;
+                let Worker { supervisor, recovery, .. } = &self.workers[w];
+                let stranded = supervisor.as_ref().map(|supervisor| recovery.stranded_members(supervisor));
                 let pass = Pass {
                     ticket,
                     view,
@@ -466,8 +471,8 @@ impl Night {
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),
                     former_ids: Vec::new(),
-                    connection: apelora_fencing::cluster_view::NewConnection::Works,
-                    stranded: std::collections::BTreeSet::new(),
+                    connection: self.site.connection(self.now),
+                    stranded: stranded.unwrap_or_default(),
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
                 };
                 self.invariants.on_pass(w, self.now, &pass, boot.since(requested_at));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{
-    ClusterView, Healing, ListedMember, ListedStatus, SecondView, ViewError,
+    ClusterView, Healing, ListedMember, ListedStatus, NewConnection, SecondView, ViewError,
 };
 use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause};
 use apelora_fencing::identity::RawIdentity;
@@ -129,6 +129,7 @@ fn kind(write: &Write) -> &'static str {
         Write::RecoveryStarted { .. } => "recovery",
         Write::SeenAlive { .. } => "seen alive",
         Write::LockTakeover(_) => "takeover",
+        Write::ReturnChecked { .. } => "return",
     }
 }
 
@@ -429,7 +430,7 @@ impl Rig {
             stored: self.database.then(|| self.store.read(self.db())),
             map: self.map.clone(),
             former_ids: Vec::new(),
-            connection: apelora_fencing::cluster_view::NewConnection::Works,
+            connection: NewConnection::Works,
             stranded: std::collections::BTreeSet::new(),
             fresh_id: RecordId(Uuid::from_u128(self.ids)),
         };

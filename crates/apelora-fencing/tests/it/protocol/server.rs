@@ -39,7 +39,12 @@ impl Server {
         MemberReport {
             answers: (!self.is_unprobed).then(|| self.answers.unwrap_or(is_alive)),
             life: self.life,
-            hardware: if is_alive { self.hardware } else { OwnUuid::Unread },
+            hardware: match self.hardware {
+                _ if !is_alive => OwnUuid::Unread,
+                // A server without a UUID still answers the request.
+                OwnUuid::Unread => OwnUuid::Refused,
+                known => known,
+            },
             uptime: is_alive.then(|| {
                 self.started.map_or(TEN_DAYS, |started| Duration::from_millis(START + now - started))
             }),

@@ -2,6 +2,7 @@
 
 mod binding;
 mod choice;
+mod double_runs;
 mod entries;
 mod model;
 mod network;

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{BmcMap, MapSha, MapState};
-use apelora_fencing::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus, SecondView};
+use apelora_fencing::cluster_view::{
+    ClusterView, Healing, ListedMember, ListedStatus, NewConnection, SecondView,
+};
 use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::ids::{Epoch, HolderId};
@@ -107,6 +109,7 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
     let row = |online| MemberRow {
         incarnation: Incarnation(1),
         online,
+        has_hardware_answer: true,
         last_online: Some(Duration::from_secs(5_000)),
         ..MemberRow::default()
     };
@@ -123,7 +126,7 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
         stored: Some(StoredState { members: members.into(), ..StoredState::default() }),
         map: map.clone(),
         former_ids: Vec::new(),
-        connection: apelora_fencing::cluster_view::NewConnection::Works,
+        connection: NewConnection::Works,
         stranded: std::collections::BTreeSet::new(),
         fresh_id: record,
     }

@@ -179,3 +179,20 @@ async fn a_fault_entry_outlives_a_lapsed_proof_and_ends_with_the_return() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_member_of_an_older_program_needs_no_hardware_answer_and_a_new_one_does() {
+    on_every_engine(|lab| async move {
+        Store::upgrade_to(&lab.config, Some(14)).await.unwrap();
+        namesakes(&lab, 1, "old", "NULL, NULL").await;
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        for member in ["old", "new"] {
+            fail_member(&leader, member).await;
+        }
+        let members = store.persisted(&config()).await.unwrap().members;
+        let has_answer = |member: &str| members[&MemberName::from(member)].has_hardware_answer;
+        assert_eq!((has_answer("old"), has_answer("new")), (true, false));
+    })
+    .await;
+}

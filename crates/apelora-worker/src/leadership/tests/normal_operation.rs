@@ -36,7 +36,7 @@ async fn the_status_row_tells_every_member_every_guard_and_the_map() {
     let early = harness.status();
     assert_eq!((early.worker.as_str(), early.map.condition), ("worker", MapCondition::Valid));
     assert_eq!(early.members.len(), 5);
-    assert!(early.members.iter().all(|m| m.guards.len() == 22 && m.action.as_str() == "refuse"));
+    assert!(early.members.iter().all(|m| m.guards.len() == 24 && m.action.as_str() == "refuse"));
     assert_eq!(early.pass.as_ref().and_then(|p| p.responder.as_ref()).map(MemberName::as_str), Some("s1"));
     assert_eq!(early.pass.and_then(|p| p.second).map(|m| m.as_str().to_owned()).as_deref(), Some("s2"));
     let quiet = harness.database.statuses.lock().unwrap().len();

@@ -88,7 +88,7 @@ fn a_condition_that_breaks_for_a_moment_fails() {
 #[test]
 fn an_instance_that_runs_twice_fails_although_the_invariants_excuse_it() {
     let lie =
-        "given the BMC of s3 reads Off 50 s too early\nthen s3 is cut from everything\nfor 60 s s3 is on";
+        "given the BMC of s3 reads Off 90 s too early\nthen s3 is cut from everything\nfor 90 s s3 is on";
     assert_fails(lie, "web1 runs twice");
     assert_eq!(play(&case(&format!("given an instance may run twice\n{lie}")).unwrap(), 0), Ok(()));
 }

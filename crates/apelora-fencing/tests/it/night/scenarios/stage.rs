@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use apelora_fencing::Limits;
+use apelora_fencing::chassis::Firmware;
 use apelora_fencing::cluster_view::Healing;
 use apelora_fencing::identity::{ByteOrder, OwnUuid, SystemUuid};
 use apelora_fencing::memory_store::MemoryStore;
@@ -14,6 +15,7 @@ use apelora_nights::{
 };
 
 use crate::night::NEVER;
+use crate::night::chassis::Chassis;
 use crate::night::instances::{Guest, Guests, Workload};
 use crate::night::rng::Rng;
 use crate::night::server::{BmcBehaviour, Daemon, Partition, Server};
@@ -188,6 +190,10 @@ impl Stage {
                 // No hardware UUID reveals wrong wiring, so the invariants may not count on them.
                 site.capabilities.reports_hardware = false;
             }
+            BmcEvent::IsOpenBmc => server.firmware = Firmware::OpenBmc,
+            BmcEvent::ChassisAlwaysOn => server.chassis = Chassis::AlwaysOn,
+            BmcEvent::ChassisUnreadable => server.chassis = Chassis::Unreadable,
+            BmcEvent::ChassisWithoutPowerState => server.chassis = Chassis::Absent,
             // Each of the remaining events ends the fault before it.
             _ => {
                 (server.bmc, server.reads) = (BmcBehaviour::Good(supply.switch_time), None);
@@ -267,7 +273,7 @@ impl Stage {
             ClusterEvent::FalseOffline => self.night.site.false_offline = true,
             ClusterEvent::Healing(None | Some(0)) => self.night.site.healing = Healing::Off,
             ClusterEvent::Healing(Some(_)) => self.night.site.healing = Healing::On,
-            ClusterEvent::RestrictProject(_) => return unknown("this event"),
+            ClusterEvent::RestrictProject(_) | ClusterEvent::NewCertificate => return unknown("this event"),
         }
         Ok(())
     }
@@ -299,6 +305,7 @@ fn site(setup: &Setup) -> Site {
     names.sort();
     let server = |(n, name): (usize, &String)| {
         let mut server = Server::new(n, BmcBehaviour::Good(0), millis(BOOT_TIME));
+        server.chassis = Chassis::FollowsPower;
         (server.name, server.reported_hardware) =
             (name.as_str().into(), Some(OwnUuid::Known(server.hardware)));
         server

@@ -1,0 +1,140 @@
+//! Incidents in which a power-off would not be followed by a restart.
+
+use apelora_fencing::cluster_view::NewConnection;
+
+use super::{FENCED_IN, Incident, VICTIM, play};
+use crate::night::END;
+use crate::night::instances::Guest;
+use crate::night::script::Fault;
+use crate::night::server::{Daemon, Partition};
+use crate::night::stories::InstanceFault;
+
+impl Incident {
+    pub(super) fn is_asked_because(&self, reason: &str) -> bool {
+        let condition = self.condition();
+        condition.needs_person && condition.reason.as_deref() == Some(reason)
+    }
+
+    /// Puts the victim's instances on its own disks, except the first `movable` ones.
+    fn keep_local(&mut self, movable: usize) {
+        for guest in self.0.guests.all.iter_mut().filter(|guest| guest.location == VICTIM).skip(movable) {
+            guest.edit().shared_storage = false;
+        }
+        self.wait(10);
+    }
+}
+
+#[test]
+fn nothing_is_switched_off_until_a_new_connection_works() {
+    for (failure, reason) in
+        [(NewConnection::Certificate, "cluster_certificate"), (NewConnection::Fails, "no_new_connection")]
+    {
+        play(
+            |_| {},
+            |it| {
+                it.fault(Fault::NoConnection(failure, 300_000));
+                it.fault(Fault::Partition(Partition::Cluster));
+                it.within(FENCED_IN, |it| it.is_asked_because(reason));
+                it.during(230, Incident::is_spared);
+                it.within(90, Incident::is_switched_off);
+                it.within(60, Incident::is_recovered);
+            },
+        );
+    }
+}
+
+#[test]
+fn a_server_whose_instances_cannot_move_is_left_on_and_its_bmc_is_watched() {
+    for fault in [Fault::Partition(Partition::Cluster), Fault::Daemon(Daemon::Away, 9 * END)] {
+        play(
+            |_| {},
+            |it| {
+                it.keep_local(0);
+                it.fault(fault);
+                it.within(FENCED_IN, Incident::needs_person);
+                it.fault(Fault::Kill);
+                it.during(800, Incident::is_spared);
+                assert!(
+                    it.needs_person() && it.condition().sentence.contains("left on"),
+                    "{:?}",
+                    it.condition()
+                );
+                it.fault(Fault::PowerLoss { with_bmc: false });
+                it.within(200, |it| !it.0.invariants.proven.is_empty());
+            },
+        );
+    }
+}
+
+#[test]
+fn a_server_that_stops_answering_is_switched_off_after_a_few_probes() {
+    play(
+        |_| {},
+        |it| {
+            it.keep_local(0);
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.during(100, Incident::is_spared);
+            it.fault(Fault::Hang);
+            it.during(10, Incident::is_spared);
+            it.within(30, Incident::is_switched_off);
+        },
+    );
+}
+
+#[test]
+fn one_instance_that_would_restart_is_enough() {
+    play(
+        |_| {},
+        |it| {
+            it.keep_local(1);
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.within(FENCED_IN, Incident::is_switched_off);
+        },
+    );
+}
+
+#[test]
+fn a_movable_instance_that_its_owner_has_stopped_is_not() {
+    play(
+        |_| {},
+        |it| {
+            let mut own = it.0.guests.all.iter_mut().filter(|guest| guest.location == VICTIM);
+            let (first, second) = (own.next().unwrap(), own.next().unwrap());
+            first.stop();
+            first.edit().autostart = Some(true);
+            (second.runs_on, second.is_wanted, second.edit().was_running) = (vec![VICTIM], true, true);
+            it.keep_local(1);
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.during(200, Incident::is_spared);
+        },
+    );
+}
+
+#[test]
+fn a_server_on_which_nothing_runs_is_switched_off() {
+    play(
+        |_| {},
+        |it| {
+            it.0.guests.all.iter_mut().filter(|guest| guest.location == VICTIM).for_each(Guest::stop);
+            it.keep_local(0);
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.within(FENCED_IN, Incident::is_switched_off);
+        },
+    );
+}
+
+#[test]
+fn the_usual_rules_apply_when_room_appears() {
+    play(
+        |_| {},
+        |it| {
+            it.fault(Fault::Instances(InstanceFault::NoTargets(400_000)));
+            it.wait(70);
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.within(FENCED_IN, |it| it.is_asked_because("nothing_to_restart"));
+            it.during(260, Incident::is_spared);
+            it.within(60, Incident::is_switched_off);
+            it.within(60, Incident::is_recovered);
+        },
+    );
+}

@@ -1,0 +1,42 @@
+//! Reports members that may still run instances that were taken from them.
+//!
+//! The finding is stored with the member, so it shows whether or not a worker leads.
+
+use apelora_api::{Finding, Level, MAY_RUN_TWICE};
+use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::stored_rows::DoubleRun;
+
+use crate::facts::{Facts, Server};
+use crate::findings::finding;
+use crate::text::Names;
+
+pub(crate) fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let describe = |server: &Server<'_>| {
+        let (name, found) = (server.name, server.double_run?);
+        let cause = match found.has_kept_running {
+            true => "counted as off, but its uptime shows that it kept running",
+            false => "counted as off and is back, and its uptime cannot be read",
+        };
+        let instances: Names = labels(found).collect();
+        let sentence = format!(
+            "{name} {cause}. It may still run {instances}, which {} moved away, and two copies destroy their data. \
+             Reboot {name} or switch it off now. If you are sure that no copy runs there: `apelora member dismiss \
+             {name}`.",
+            instances.pick("was", "were")
+        );
+        let draft = finding(MAY_RUN_TWICE, Level::Down, sentence).about(&Names::from_iter([name]));
+        Some(draft.needing_person().with_command(format!("apelora member show {name}")).into())
+    };
+    facts.servers.iter().filter_map(describe).collect()
+}
+
+/// Returns the sentence with which the headline begins, if there is such a member.
+pub(crate) fn headline(facts: &Facts<'_>) -> Option<String> {
+    let instances: Names =
+        facts.servers.iter().filter_map(|server| server.double_run).flat_map(labels).collect();
+    (!instances.is_empty()).then(|| format!("DANGER: {instances} may run twice."))
+}
+
+fn labels(found: &DoubleRun) -> impl Iterator<Item = String> {
+    found.instances.iter().map(|name| quotable(name.strip_prefix("default/").unwrap_or(name)))
+}
