@@ -38,6 +38,7 @@ mod renewable;
 mod tls_refusal;
 mod trust;
 mod tunnel;
+mod websocket;
 
 pub use certificate::{CertificateSummary, PinMismatch};
 pub use client_identity::{ClientIdentity, ClientIdentityError, IdentityProblem};
@@ -55,3 +56,4 @@ pub use renewable::{LeafCertificate, RenewableTrust, TrustRules};
 pub use tls_refusal::TlsRefusal;
 pub use trust::{PinFileError, Trust, install_crypto_provider};
 pub use tunnel::Tunnel;
+pub use websocket::{WebSocket, WebSocketAnswer};

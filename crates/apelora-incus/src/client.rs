@@ -1,12 +1,11 @@
 //! The Incus client.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_http::{
     ClientIdentity, ConnectionId, ConnectionLimits, ConnectionPool, Dial, Endpoint, HttpError, Network, Peer,
-    TimeoutPhase, Trust,
+    TimeoutPhase, Trust, WebSocketAnswer,
 };
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
@@ -15,7 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::envelope::{self, Content};
 use crate::error::{IncusError, Problem, RefusalKind, invalid_answer};
 use crate::member::RawMemberState;
-use crate::network::RawNetwork;
+use crate::network::{self, RawNetwork};
 use crate::operation::RawOperation;
 use crate::project::RawProject;
 use crate::request::{ApiRequest, MAX_BODY};
@@ -25,7 +24,7 @@ use crate::storage_pool::RawVolume;
 use crate::strict_json::JsonObject;
 use crate::{
     Instance, InstanceList, Member, MemberMemory, MemberResources, OperationId, OperationOutcome, Pool,
-    Project, ServerInfo, View,
+    Project, ServerInfo, Subscription, View,
 };
 
 /// The limits of the connection. Each request may set a lower size limit for its response body.
@@ -164,6 +163,15 @@ impl Client {
         Ok(state.sysinfo.0)
     }
 
+    /// Like [`member_state`](Self::member_state), but zero or less is an error: a server that answers has been up.
+    pub async fn uptime(&self, member: &str, deadline: Instant) -> Result<Duration, IncusError> {
+        let seconds = u64::try_from(self.member_state(member, deadline).await?.uptime).ok();
+        seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs).ok_or_else(|| {
+            let problem = invalid_answer("metadata.sysinfo.uptime", "it is not positive");
+            self.error(ApiRequest::MemberState { member }, problem)
+        })
+    }
+
     /// Reads the hardware UUID that a member's firmware reports, if any.
     ///
     /// A restricted client certificate is sufficient. Incus forwards the request to that member. The call
@@ -217,23 +225,48 @@ impl Client {
         self.get_usable_entries(ApiRequest::Pools { project }, deadline).await
     }
 
-    /// Reads the names of the ISO volumes in `pool` that `project` may attach. An invalid entry is skipped.
-    pub async fn iso_volumes(
+    /// Reads whether a custom volume that `project` may attach is an ISO volume.
+    ///
+    /// Incus loads all instances for each volume that it describes.
+    pub async fn is_iso_volume(
         &self,
         project: &str,
         pool: &str,
+        name: &str,
         deadline: Instant,
-    ) -> Result<BTreeSet<String>, IncusError> {
-        let volumes = self.get_usable_entries(ApiRequest::CustomVolumes { project, pool }, deadline).await?;
-        Ok(volumes.into_iter().filter_map(RawVolume::iso_name).collect())
+    ) -> Result<bool, IncusError> {
+        let request = ApiRequest::CustomVolume { project, pool, name };
+        Ok(self.get_object::<RawVolume>(request, deadline).await?.0.is_iso())
     }
 
-    /// Reads the names of the bridges that Incus manages. An invalid entry is skipped.
+    /// Reads whether a network is a bridge that Incus manages.
     ///
-    /// Bridges belong to the project `default`, which a restricted client certificate may not be allowed to see.
-    pub async fn managed_bridges(&self, deadline: Instant) -> Result<BTreeSet<String>, IncusError> {
-        let networks = self.get_usable_entries(ApiRequest::Networks, deadline).await?;
-        Ok(networks.into_iter().filter_map(RawNetwork::managed_bridge).collect())
+    /// Incus loads all instances for each network that it describes.
+    ///
+    /// # Errors
+    /// The error is [`RefusalKind::NotFound`] if the answering member has no such network, or hides it. Bridges
+    /// belong to the project `default`, which a restricted client certificate may not be allowed to see.
+    pub async fn is_managed_bridge(&self, name: &str, deadline: Instant) -> Result<bool, IncusError> {
+        match self.get_object::<RawNetwork>(ApiRequest::Network { name }, deadline).await {
+            Ok((network, _)) => Ok(network.is_managed_bridge()),
+            Err(error) if network::shows_unmanaged(&error.problem) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Subscribes to the lifecycle events of the projects that this client may see, on a connection of its own.
+    pub async fn subscribe(&self, deadline: Instant) -> Result<Subscription, IncusError> {
+        let problem = match self.0.peer().websocket(&ApiRequest::Events.path(), deadline).await {
+            Ok(WebSocketAnswer::Open(socket)) => {
+                return Ok(Subscription::new(socket, self.endpoint().to_string()));
+            }
+            Ok(WebSocketAnswer::Refused(status)) => {
+                let (code, text) = (status.into(), "it opens no WebSocket".to_owned());
+                Problem::Refused { kind: RefusalKind::classify(code, &text), code, text }
+            }
+            Err(error) => Problem::Http(error),
+        };
+        Err(self.error(ApiRequest::Events, problem))
     }
 
     /// Reads the projects that this client may see. An invalid entry is skipped.

@@ -120,6 +120,18 @@ impl InstanceConfig {
         !self.devices.iter().all(|device| device.can_migrate(managed_bridges))
     }
 
+    /// The `parent` of each network interface with `nictype=bridged`.
+    #[must_use]
+    pub fn bridges(&self) -> BTreeSet<String> {
+        self.devices.iter().filter_map(|device| device.bridge.clone()).collect()
+    }
+
+    /// Whether a custom volume is attached that may tie the instance to others.
+    #[must_use]
+    pub fn has_custom_volumes(&self) -> bool {
+        !self.filesystem_volumes().is_empty() || !self.block_volumes().is_empty()
+    }
+
     /// The attached custom filesystem volumes, as sorted pairs of pool and volume.
     ///
     /// See [`Pool::binds_volumes_to_one_member`]. Incus requires a

@@ -10,13 +10,14 @@
 //! | [`Client::server`], [`Client::certificate`] | `GET /1.0` | 1 MiB |
 //! | [`Client::members`] | `GET /1.0/cluster/members?recursion=1` | 8 MiB |
 //! | [`Client::view`] | the two above, over one connection | |
-//! | [`Client::member_state`] | `GET /1.0/cluster/members/{name}/state` | 1 MiB |
+//! | [`Client::member_state`], [`Client::uptime`] | `GET /1.0/cluster/members/{name}/state` | 1 MiB |
 //! | [`Client::hardware_uuid`], [`Client::memory`] | `GET /1.0/resources?target={member}` | 8 MiB |
 //! | [`Client::instances`] | `GET /1.0/instances?recursion=1&all-projects=true` | 64 MiB |
 //! | [`Client::instance`] | `GET /1.0/instances/{name}?project={project}` | 1 MiB |
 //! | [`Client::pools`] | `GET /1.0/storage-pools?recursion=1&project={project}` | 8 MiB |
-//! | [`Client::iso_volumes`] | `GET /1.0/storage-pools/{pool}/volumes/custom?recursion=1&project={project}` | 8 MiB |
-//! | [`Client::managed_bridges`] | `GET /1.0/networks?recursion=1` | 8 MiB |
+//! | [`Client::is_iso_volume`] | `GET /1.0/storage-pools/{pool}/volumes/custom/{name}?project={project}` | 8 MiB |
+//! | [`Client::is_managed_bridge`] | `GET /1.0/networks/{name}` | 8 MiB |
+//! | [`Client::subscribe`] | `GET /1.0/events?type=lifecycle&all-projects=true`, a WebSocket | 1 MiB an event |
 //! | [`Client::projects`] | `GET /1.0/projects?recursion=1` | 8 MiB |
 //! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
 //! | [`Client::start_instance`], [`Client::stop_instance`] | `PUT /1.0/instances/{name}/state?project={project}` with `start`, `stop` | 1 MiB |
@@ -53,13 +54,14 @@
 //! * **The fields of the answers** are described in `tests/data/incus/README.md` section 1. If an instance's
 //!   member is down, [`Instance::config`] is `None`, never empty. An empty list may be `null`, as Go writes
 //!   it. A duplicate key is an error if this crate reads that key.
-//! * **An invalid entry affects only itself** in the lists of instances, pools, networks and projects. It
+//! * **An invalid entry affects only itself** in the lists of instances, pools and projects. It
 //!   makes the member list fail, because fencing must see every member.
 
 mod client;
 mod device;
 mod envelope;
 mod error;
+mod events;
 mod failure_cause;
 mod heartbeat;
 mod instance;
@@ -79,6 +81,7 @@ mod url;
 pub use client::Client;
 pub use device::Device;
 pub use error::{IncusError, NameProblem, Problem, RefusalKind};
+pub use events::Subscription;
 pub use failure_cause::FailureCause;
 pub use heartbeat::LastHeartbeat;
 pub use instance::Instance;

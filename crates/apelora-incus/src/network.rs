@@ -2,17 +2,26 @@
 
 use serde::Deserialize;
 
+use crate::error::Problem;
+
+/// A part of the error for an interface that Incus does not manage, and whose type it cannot find out.
+const UNKNOWN_TYPE: &str = "Failed to connect to OVS";
+
 #[derive(Deserialize)]
 pub(crate) struct RawNetwork {
-    name: String,
     #[serde(rename = "type")]
     kind: String,
     managed: bool,
 }
 
 impl RawNetwork {
-    /// The network's name, if it is a bridge that Incus creates on every member.
-    pub(crate) fn managed_bridge(self) -> Option<String> {
-        (self.managed && self.kind == "bridge").then_some(self.name)
+    /// Whether it is a bridge that Incus creates on every member.
+    pub(crate) fn is_managed_bridge(&self) -> bool {
+        self.managed && self.kind == "bridge"
     }
+}
+
+/// Whether Incus fails in this way only for an interface that it does not manage.
+pub(crate) fn shows_unmanaged(problem: &Problem) -> bool {
+    matches!(problem, Problem::Refused { text, .. } if text.contains(UNKNOWN_TYPE))
 }

@@ -29,8 +29,9 @@ pub(crate) enum ApiRequest<'a> {
     Instances,
     Instance { project: &'a str, name: &'a str },
     Pools { project: Option<&'a str> },
-    CustomVolumes { project: &'a str, pool: &'a str },
-    Networks,
+    CustomVolume { project: &'a str, pool: &'a str, name: &'a str },
+    Network { name: &'a str },
+    Events,
     Projects,
     Move { project: &'a str, name: &'a str, target: &'a str, live: bool },
     Start { project: &'a str, name: &'a str, stateful: bool },
@@ -66,8 +67,8 @@ impl ApiRequest<'_> {
             Self::Instances => MAX_BODY,
             Self::Members
             | Self::Pools { .. }
-            | Self::CustomVolumes { .. }
-            | Self::Networks
+            | Self::CustomVolume { .. }
+            | Self::Network { .. }
             | Self::Projects
             | Self::Hardware { .. } => 8 * MIB,
             _ => MIB,
@@ -118,10 +119,12 @@ impl ApiRequest<'_> {
             }
             Self::Hardware { member } => check_name(TARGET, member),
             Self::Pools { project: Some(project) } => check_name("project", project),
-            Self::CustomVolumes { project, pool } => {
+            Self::CustomVolume { project, pool, name } => {
                 check_name("project", project)?;
-                check_name("pool", pool)
+                check_name("pool", pool)?;
+                check_name("volume", name)
             }
+            Self::Network { name } => check_name("network", name),
             Self::Instance { project, name }
             | Self::Start { project, name, .. }
             | Self::Stop { project, name, .. } => {
@@ -136,7 +139,7 @@ impl ApiRequest<'_> {
         }
     }
 
-    fn path(self) -> String {
+    pub(crate) fn path(self) -> String {
         let encode = |name| utf8_percent_encode(name, ENCODED);
         match self {
             Self::Server => "/1.0".to_owned(),
@@ -153,14 +156,12 @@ impl ApiRequest<'_> {
             Self::Pools { project: Some(project) } => {
                 format!("/1.0/storage-pools?recursion=1&project={}", encode(project))
             }
-            Self::CustomVolumes { project, pool } => {
-                format!(
-                    "/1.0/storage-pools/{}/volumes/custom?recursion=1&project={}",
-                    encode(pool),
-                    encode(project)
-                )
+            Self::CustomVolume { project, pool, name } => {
+                let (pool, name, project) = (encode(pool), encode(name), encode(project));
+                format!("/1.0/storage-pools/{pool}/volumes/custom/{name}?project={project}")
             }
-            Self::Networks => "/1.0/networks?recursion=1".to_owned(),
+            Self::Network { name } => format!("/1.0/networks/{}", encode(name)),
+            Self::Events => "/1.0/events?type=lifecycle&all-projects=true".to_owned(),
             Self::Projects => "/1.0/projects?recursion=1".to_owned(),
             Self::Move { project, name, target, .. } => {
                 let (name, project, target) = (encode(name), encode(project), encode(target));

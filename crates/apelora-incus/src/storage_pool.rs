@@ -49,13 +49,12 @@ impl Pool {
 /// A custom volume of a pool.
 #[derive(Deserialize)]
 pub(crate) struct RawVolume {
-    name: String,
     content_type: String,
 }
 
 impl RawVolume {
-    pub(crate) fn iso_name(self) -> Option<String> {
-        (self.content_type == "iso").then_some(self.name)
+    pub(crate) fn is_iso(&self) -> bool {
+        self.content_type == "iso"
     }
 }
 

@@ -7,43 +7,36 @@ use tokio::time::Instant;
 
 use crate::restricted::or_hidden;
 
-/// The names of the ISO volumes, by project and pool.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct IsoVolumes(BTreeMap<(String, String), BTreeSet<String>>);
+/// A custom volume, as an instance of `project` names it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct AttachedVolume {
+    project: String,
+    pool: String,
+    name: String,
+}
 
-impl IsoVolumes {
-    /// Reads the pools in which a volume of `instances` ties them together unless it is an ISO volume.
-    ///
-    /// A pool that cannot be read keeps its earlier names. Without any, its volumes count as block volumes:
-    /// their instances then go to one member, where each of them can start.
-    pub(crate) async fn refresh(
-        &mut self,
-        client: &Client,
-        instances: &[Instance],
-        pools: &[&Pool],
-        deadline: Instant,
-    ) -> Result<(), IncusError> {
-        let binds = |name: &str| {
-            pools.iter().any(|pool| pool.name == name && pool.binds_block_volumes_to_one_member())
-        };
-        let mut wanted = BTreeSet::new();
-        for instance in instances {
-            let volumes = instance.config.iter().flat_map(InstanceConfig::block_volumes);
-            wanted.extend(
-                volumes.filter(|(pool, _)| binds(pool)).map(|(pool, _)| (instance.project.as_str(), pool)),
-            );
-        }
-        let mut result = Ok(());
-        for (project, pool) in wanted {
-            match or_hidden(client.iso_volumes(project, pool, deadline).await) {
-                Ok(names) => drop(self.0.insert((project.to_owned(), pool.to_owned()), names)),
-                Err(error) => result = Err(error),
-            }
-        }
-        result
+impl AttachedVolume {
+    pub(crate) fn new(project: &str, pool: &str, name: &str) -> Self {
+        Self { project: project.to_owned(), pool: pool.to_owned(), name: name.to_owned() }
     }
 
-    pub(crate) fn contains(&self, project: &str, pool: &str, volume: &str) -> bool {
-        self.0.get(&(project.to_owned(), pool.to_owned())).is_some_and(|names| names.contains(volume))
+    /// Asks Incus, which loads all instances to answer. A hidden volume counts as a block volume.
+    pub(crate) async fn is_iso(&self, client: &Client, deadline: Instant) -> Result<bool, IncusError> {
+        or_hidden(client.is_iso_volume(&self.project, &self.pool, &self.name, deadline).await)
     }
+}
+
+/// Returns the volumes that tie several of `instances` together, unless they are ISO volumes.
+pub(crate) fn possible_isos(instances: &[Instance], pools: &[&Pool]) -> BTreeSet<AttachedVolume> {
+    let binds =
+        |name: &str| pools.iter().any(|pool| pool.name == name && pool.binds_block_volumes_to_one_member());
+    // Projects can share their volumes, so the users of a name are counted across all projects.
+    let mut users = BTreeMap::<_, Vec<_>>::new();
+    for instance in instances {
+        let volumes = instance.config.iter().flat_map(InstanceConfig::block_volumes);
+        for (pool, name) in volumes.filter(|(pool, _)| binds(pool)) {
+            users.entry((pool, name)).or_default().push(AttachedVolume::new(&instance.project, pool, name));
+        }
+    }
+    users.into_values().filter(|users| users.len() > 1).flatten().collect()
 }

@@ -5,6 +5,7 @@
 //!
 //! Call [`bind`] to create a [`Worker`], then [`Worker::serve`] to run it.
 
+mod background_read;
 pub mod bmc_check;
 pub mod bmc_map;
 mod cluster_trust;

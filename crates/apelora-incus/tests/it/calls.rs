@@ -42,8 +42,8 @@ async fn exactly_these_requests_are_sent() {
     client.stop_instance("web", "s1", Duration::from_secs(90), deadline).await.unwrap();
     client.stop_instance("web", "s1", Duration::ZERO, deadline).await.unwrap();
     assert!(client.pools(Some("a&b"), deadline).await.is_err());
-    assert!(client.iso_volumes("a&b", "p 1", deadline).await.is_err());
-    assert!(client.managed_bridges(deadline).await.is_err());
+    assert!(client.is_iso_volume("a&b", "p 1", "v?", deadline).await.is_err());
+    assert!(client.is_managed_bridge("br/0", deadline).await.is_err());
     assert!(client.projects(deadline).await.is_err());
     client.evacuate("m 1", deadline).await.unwrap();
     client.restore("m1", deadline).await.unwrap();
@@ -75,8 +75,8 @@ async fn exactly_these_requests_are_sent() {
             ("PUT", "/1.0/instances/s1/state?project=web", r#"{"action":"stop","timeout":90,"force":false}"#),
             ("PUT", "/1.0/instances/s1/state?project=web", r#"{"action":"stop","timeout":1,"force":false}"#),
             ("GET", "/1.0/storage-pools?recursion=1&project=a%26b", ""),
-            ("GET", "/1.0/storage-pools/p%201/volumes/custom?recursion=1&project=a%26b", ""),
-            ("GET", "/1.0/networks?recursion=1", ""),
+            ("GET", "/1.0/storage-pools/p%201/volumes/custom/v%3F?project=a%26b", ""),
+            ("GET", "/1.0/networks/br%2F0", ""),
             ("GET", "/1.0/projects?recursion=1", ""),
             ("POST", "/1.0/cluster/members/m%201/state", r#"{"action":"evacuate"}"#),
             ("POST", "/1.0/cluster/members/m1/state", r#"{"action":"restore"}"#),

@@ -83,14 +83,21 @@ async fn projects_say_which_groups_and_volumes_they_use() {
 }
 
 #[tokio::test]
-async fn only_managed_bridges_are_listed() {
-    let list = json!([
-        {"name": "incusbr0", "type": "bridge", "managed": true},
-        {"name": "br0", "type": "bridge", "managed": false},
-        {"name": "ovn1", "type": "ovn", "managed": true},
-        {"name": "odd", "type": "bridge", "managed": "yes"},
-    ]);
-    assert_eq!(client(list).managed_bridges(far_deadline()).await.unwrap(), ["incusbr0".to_owned()].into());
+async fn a_network_is_a_managed_bridge_or_not() {
+    for (network, expected) in [
+        (json!({"type": "bridge", "managed": true}), Some(true)),
+        (json!({"type": "bridge", "managed": false}), Some(false)),
+        (json!({"type": "ovn", "managed": true}), Some(false)),
+        (json!({"type": "bridge", "managed": "yes"}), None),
+    ] {
+        assert_eq!(
+            client(network.clone()).is_managed_bridge("b", far_deadline()).await.ok(),
+            expected,
+            "{network}"
+        );
+    }
+    let without_ovs = Peer::new(|_| error(500, "Failed to connect to OVS: no such file"));
+    assert!(!pipe_client(&without_ovs).is_managed_bridge("b", far_deadline()).await.unwrap());
 }
 
 #[tokio::test]

@@ -2,15 +2,17 @@
 
 use serde_json::{Value, json};
 
-use crate::incus::clock::{MILLISECOND, SECOND, UnixNanos};
+use crate::incus::clock::{MILLISECOND, SECOND, UnixNanos, nanos};
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::database::{QueryKind, QueryOutcome};
 use crate::incus::envelope::Answer;
 use crate::incus::event::InstanceName;
 use crate::incus::instance::{Instance, ObservedState};
+use crate::incus::lifecycle::SWITCHING_PROTOCOLS;
 use crate::incus::machine::{Daemon, Machine, Os};
 use crate::incus::operation::{IncusOperation, OperationKind};
 use crate::incus::request::{Call, Caller};
+use crate::incus::request_fault::RequestFault;
 
 /// How long a forwarded request waits for an unreachable member.
 const FORWARD_TIMEOUT: i64 = 10 * SECOND;
@@ -65,10 +67,21 @@ fn not_found() -> RequestStep {
     error(404, "not found")
 }
 
+/// Answers with the entry of `list` that has this name.
+fn find_named(list: &Value, name: &str, missing: &str) -> StepResult {
+    let entry = list.as_array().into_iter().flatten().find(|entry| entry["name"] == name);
+    entry.map(|entry| Answer::sync(entry).into()).ok_or_else(|| error(404, missing))
+}
+
 impl ClusterState {
     /// Tries to answer a request at the time `now`, and returns what the endpoint must do next.
     pub(super) fn advance(&mut self, request: &PendingRequest<'_>, now: UnixNanos) -> RequestStep {
-        self.try_advance(request, now).unwrap_or_else(|step| step)
+        match (self.try_advance(request, now).unwrap_or_else(|step| step), self.request_fault(request.call)) {
+            (RequestStep::Answer(answer), Some(RequestFault::Slow(time))) if answer.status < 300 => {
+                RequestStep::AnswerAt(now + nanos(time), answer)
+            }
+            (step, _) => step,
+        }
     }
 
     fn try_advance(&mut self, request: &PendingRequest<'_>, now: UnixNanos) -> StepResult {
@@ -84,8 +97,11 @@ impl ClusterState {
         if daemon == Some(Daemon::Stopping) && method != "GET" {
             return Err(error(503, "Incus is shutting down"));
         }
-        if self.failing_path.is_some() && self.failing_path.as_deref() == path.first().copied() {
-            return Err(error(500, "database is locked"));
+        match self.request_fault(request.call) {
+            Some(RequestFault::Fails) => return Err(error(500, "database is locked")),
+            Some(RequestFault::Forbidden) => return Err(error(403, "Permission denied")),
+            Some(RequestFault::NotFound) => return Err(not_found()),
+            Some(RequestFault::Slow(_)) | None => {}
         }
         match (method, path.as_slice()) {
             ("GET", ["cluster"]) => {
@@ -155,10 +171,10 @@ impl ClusterState {
                 self.require_database(request, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.pools_json(request.call.project())).into())
             }
-            ("GET", ["storage-pools", pool, "volumes", "custom"]) => {
+            ("GET", ["storage-pools", pool, "volumes", "custom", name]) => {
                 require_project(projects.as_deref(), request.call.project())?;
                 self.require_database(request, QueryKind::Other, now)?;
-                Ok(Answer::sync(&self.volumes_json(request.call.project(), pool)).into())
+                find_named(&self.volumes_json(request.call.project(), pool), name, "Storage volume not found")
             }
             ("GET", ["projects"]) => {
                 self.require_database(request, QueryKind::Other, now)?;
@@ -168,6 +184,15 @@ impl ClusterState {
                 require_project(projects.as_deref(), request.call.project())?;
                 self.require_database(request, QueryKind::Other, now)?;
                 Ok(Answer::sync(&self.networks_json(request.call.project(), request.call.recursion())).into())
+            }
+            ("GET", ["networks", name]) => {
+                require_project(projects.as_deref(), request.call.project())?;
+                self.require_database(request, QueryKind::Other, now)?;
+                find_named(&self.networks_json(request.call.project(), 1), name, "Network not found")
+            }
+            ("GET", ["events"]) => {
+                self.require_database(request, QueryKind::Other, now)?;
+                Ok(Answer { status: SWITCHING_PROTOCOLS, body: Value::Null }.into())
             }
             ("GET", ["warnings"]) => {
                 require_unrestricted(projects.as_ref(), 403)?;

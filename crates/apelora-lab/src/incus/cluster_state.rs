@@ -15,6 +15,7 @@ use crate::incus::machine::{Daemon, Machine, Os};
 use crate::incus::operation::IncusOperation;
 use crate::incus::placement::PlacementRule;
 use crate::incus::plan::ClusterPlan;
+use crate::incus::request_fault::RequestFault;
 use crate::incus::request_log::ApiRequest;
 
 /// The delay between a booted member becoming reachable and starting its instances.
@@ -48,8 +49,10 @@ pub(super) struct ClusterState {
     /// The setting `acme.domain`.
     pub(super) acme_domain: Option<String>,
     pub(super) events: Vec<ClusterEvent>,
-    /// If set, all requests below `/1.0/{failing_path}` fail with HTTP 500.
-    pub(super) failing_path: Option<String>,
+    /// The events for `GET /1.0/events`, as JSON.
+    pub(super) lifecycle_events: Vec<String>,
+    /// The faults of requests, by the beginning of their paths.
+    pub(super) request_faults: BTreeMap<String, RequestFault>,
     /// The configuration keys that were set for each project.
     pub(super) projects: BTreeMap<String, BTreeMap<String, String>>,
     pub(super) placement_rules: Vec<PlacementRule>,
@@ -101,7 +104,8 @@ impl ClusterState {
             certificate,
             acme_domain: None,
             events: Vec::new(),
-            failing_path: None,
+            lifecycle_events: Vec::new(),
+            request_faults: BTreeMap::new(),
             projects: BTreeMap::new(),
             placement_rules: Vec::new(),
             request_log: VecDeque::new(),
@@ -358,7 +362,8 @@ impl ClusterState {
             instance.lease = None;
         }
         let kind = EventKind::Stopped { instance: instance.name(), host: name };
-        let is_ephemeral = instance.plan.ephemeral;
+        let (is_ephemeral, stopped) = (instance.plan.ephemeral, instance.name());
+        self.announce("instance-stopped", &stopped);
         self.record_event(at, kind);
         if is_ephemeral {
             self.instances.remove(position);

@@ -132,13 +132,6 @@ impl Cluster {
         self.with_machine(member, |machine| machine.skew = if ahead { nanos(offset) } else { -nanos(offset) })
     }
 
-    /// Makes all requests below `/1.0/{path}` fail with HTTP 500. `None` clears the fault.
-    ///
-    /// `path` is a single segment, such as `storage-pools`.
-    pub fn set_failing_path(&self, path: Option<&str>) {
-        self.shared.lock_current().0.failing_path = path.map(str::to_owned);
-    }
-
     /// Removes a member and its data from the Incus database, like `incus cluster remove --force`.
     pub fn remove(&self, member: &str) -> Result<(), ClusterError> {
         self.with_state(member, |state, index, _| state.remove_member(index))

@@ -22,6 +22,7 @@ use crate::incus::api::{PendingRequest, RequestStep};
 use crate::incus::clock::UnixNanos;
 use crate::incus::cluster_state::ClusterState;
 use crate::incus::envelope::Answer;
+use crate::incus::lifecycle::SWITCHING_PROTOCOLS;
 use crate::incus::machine::{ApiFault, Daemon, Os};
 use crate::incus::port::ReservedPort;
 use crate::incus::request::{Call, Caller};
@@ -111,7 +112,7 @@ impl MemberEndpoint {
     /// Waits until the member can answer requests, then returns how often it has booted.
     ///
     /// Returns `None` if the connection ends.
-    async fn wait_available(&self, boots: Option<u32>) -> Option<u32> {
+    pub(super) async fn wait_available(&self, boots: Option<u32>) -> Option<u32> {
         loop {
             match self.availability(boots) {
                 (Availability::Open, boots) => return Some(boots),
@@ -207,6 +208,9 @@ impl MemberEndpoint {
             let Some(_) = self.wait_available(Some(boots)).await else { break };
             let Some(reaction) = self.process(caller, &received, boots).await else { break };
             let response = match &reaction {
+                Reaction::Answer(answer) if answer.status == SWITCHING_PROTOCOLS => {
+                    return self.send_events(stream, &received, boots).await;
+                }
                 Reaction::Answer(answer) => FullResponse::json(answer.status, &answer.body),
                 Reaction::Garbage(status) => {
                     FullResponse { body: b"<html>this is no JSON".to_vec(), ..FullResponse::empty(*status) }

@@ -12,8 +12,9 @@
 //! * It refuses moves and starts for Incus' reasons: project restrictions, a placement scriptlet, backups, memory,
 //!   architectures, and volumes that are in use on another member.
 //!
-//! The list of networks is fixed. Images, snapshots, events and Incus' automatic healing are not simulated. The API reports
-//! `cluster.healing_threshold`, but the setting has no effect.
+//! The list of networks is fixed. Of Incus' events, only those of an instance's life are sent. Images, snapshots and
+//! Incus' automatic healing are not simulated. The API reports `cluster.healing_threshold`, but the setting has no
+//! effect.
 
 mod api;
 mod clock;
@@ -27,6 +28,7 @@ mod event;
 mod instance;
 mod instance_fault;
 mod instance_plan;
+mod lifecycle;
 mod machine;
 mod memory;
 mod networks;
@@ -37,6 +39,7 @@ mod plan;
 mod port;
 mod project;
 mod request;
+mod request_fault;
 mod request_log;
 mod resources;
 mod responses;
@@ -52,4 +55,5 @@ pub use instance_plan::InstancePlan;
 pub use machine::{ApiFault, ReportedUptime};
 pub use placement::PlacementRule;
 pub use plan::{ClusterPlan, OfflineMessage, PoolPlan, VolumeLocking};
+pub use request_fault::RequestFault;
 pub use request_log::ApiRequest;

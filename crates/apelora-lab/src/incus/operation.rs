@@ -260,6 +260,7 @@ impl ClusterState {
             instance.location = to;
         }
         let (from, to) = (self.member_name(source), self.member_name(to));
+        self.announce("instance-migrated", name);
         self.record_event(at, EventKind::Moved { instance: name.clone(), from, to });
         Ok(())
     }

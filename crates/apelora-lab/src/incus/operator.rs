@@ -106,6 +106,7 @@ impl ClusterState {
         }
         self.stop_instance(now, position, location);
         self.instances.retain(|instance| instance.name() != *name);
+        self.announce("instance-deleted", name);
         Ok(())
     }
 
@@ -122,6 +123,7 @@ impl ClusterState {
             return refused("Target cluster member is offline");
         }
         let number = self.instances.len();
+        self.announce("instance-created", &instance.name());
         self.instances.push(instance);
         if plan.running {
             self.start_instance(now, number, location, false).or_else(|reason| refused(&reason))

@@ -57,7 +57,9 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         self.with_instance(project, instance, |found| {
             drop(found.plan.config.insert(key.to_owned(), value.to_owned()));
-        })
+        })?;
+        self.announce("instance-updated", project, instance);
+        Ok(())
     }
 
     /// Adds a rule to the placement scriptlet.

@@ -38,6 +38,7 @@ impl ClusterState {
         if std::mem::take(&mut instance.saved_state) && !stateful {
             self.record_event(at, EventKind::StateDiscarded(name.clone()));
         }
+        self.announce("instance-started", &name);
         self.record_event(at, EventKind::Started { instance: name.clone(), host: self.member_name(host) });
         if all.len() > 1 {
             let hosts = all.iter().map(|machine| self.member_name(*machine)).collect();

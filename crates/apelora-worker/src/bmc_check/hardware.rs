@@ -15,9 +15,10 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
 use super::{CONCURRENT_CHECKS, CheckFailure, CheckRow, Unverified};
+use crate::background_read::slow_read_deadline;
 use crate::config::IncusConfig;
 
-/// Time limit for reading the member list, and for the request to each member.
+/// Time limit for reading the member list.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The hardware UUID that each cluster member reports, if it reports one.
@@ -49,10 +50,7 @@ impl ReportedHardware {
 
     async fn query_members(client: &Client, members: Vec<apelora_incus::Member>) -> Self {
         let reports = stream::iter(members).map(|member| async move {
-            let uuid = client
-                .with_own_connection()
-                .hardware_uuid(&member.name, Instant::now() + REQUEST_TIMEOUT)
-                .await;
+            let uuid = client.with_own_connection().hardware_uuid(&member.name, slow_read_deadline()).await;
             let uuid = uuid.ok().flatten().and_then(|uuid| uuid.parse().ok());
             (MemberName::from(member.name.as_str()), uuid.filter(|uuid: &SystemUuid| !uuid.is_placeholder()))
         });

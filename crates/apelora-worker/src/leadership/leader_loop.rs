@@ -26,8 +26,10 @@ use super::node_keeper::NodeKeeper;
 use super::pass::PassReading;
 use super::reporter::{Reporter, report_health};
 use super::status_publisher::StatusPublisher;
+use super::subscription;
 use super::term::LeaderTerm;
 use crate::notice::{Notice, StepDownReason};
+use crate::recovery::MemoryReads;
 
 /// The longest time that the leader loop sleeps.
 ///
@@ -80,6 +82,7 @@ pub(super) struct LeaderLoop {
     /// Whether a pass, a write or a recovery has ended since the status document was last built.
     pub(super) status_changed: bool,
     recovery: Recovery,
+    pub(super) memory: Arc<MemoryReads>,
     /// Why the leadership ends. The loop stops when this is set.
     pub(super) step_down_reason: Option<StepDownReason>,
 }
@@ -120,6 +123,7 @@ impl LeaderLoop {
             leader_loop: sender.clone(),
         };
         tasks.spawn(lease_renewal::run(term.clone(), Arc::clone(&progress), Arc::clone(&renew_now)));
+        tasks.spawn(subscription::run(term.clone()));
         let (node_keeper, task) = NodeKeeper::new(term.clone());
         tasks.spawn(task);
         let (publisher, task) = StatusPublisher::new(term);
@@ -150,6 +154,7 @@ impl LeaderLoop {
             node_keeper,
             status_changed: true,
             recovery: Recovery::default(),
+            memory: Arc::default(),
             step_down_reason: None,
         }
     }
@@ -295,7 +300,7 @@ impl LeaderLoop {
         self.handle_event(Event::Done(ticket, EffectOutcome::Sent(report)));
     }
 
-    fn handle_pass(&mut self, reading: PassReading) {
+    fn handle_pass(&mut self, mut reading: PassReading) {
         if reading.own_host.is_some() && reading.own_host != self.own_host {
             // The state machine must never switch off the worker's own host, and is only given that host when
             // it is created. So step down, and start again with the right host.
@@ -311,6 +316,7 @@ impl LeaderLoop {
         if self.supervisor.in_progress().is_none() {
             self.node_keeper.on_pass(self.context.clock.boot(), &reading.pass);
         }
+        reading.pass.stranded = self.recovery.stranded_members(&self.supervisor);
         self.handle_event(Event::Pass(Box::new(reading.pass)));
     }
 
@@ -326,6 +332,7 @@ impl LeaderLoop {
         let _ = timeout(CLOSE_TIMEOUT, closed).await;
         self.session_tasks.shutdown().await;
         self.tasks.shutdown().await;
+        self.context.cluster.clear_member_reports();
         // If a power-off may be in flight, let the lease expire instead of releasing it, so that no other
         // worker acts yet.
         if !self.is_sending && reason.may_resign() {

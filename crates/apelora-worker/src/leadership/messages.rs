@@ -32,7 +32,7 @@ pub(crate) enum LoopMessage {
     LeaseRenewed(BootTime),
     /// Another worker holds the leader lease.
     LeaseLost,
-    /// An effect of the recovery machine has finished.
+    /// An effect of the recovery machine has finished, or the subscription to the cluster's events has news.
     Recovery(RecoveryEvent),
 }
 
@@ -48,7 +48,8 @@ impl LoopSender {
 
     /// Sends a message, unless the leader loop has ended.
     ///
-    /// An unbounded channel is safe here: each effect or lease renewal sends only one message.
+    /// An unbounded channel is safe here: each effect or lease renewal sends only one message, and the cluster's
+    /// events are combined.
     pub(crate) fn send(&self, message: LoopMessage) {
         let _ = self.0.send(message);
     }

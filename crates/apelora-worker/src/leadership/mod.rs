@@ -26,6 +26,7 @@ mod probe;
 mod reporter;
 mod self_report;
 mod status_publisher;
+mod subscription;
 mod term;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -35,6 +36,8 @@ pub(crate) use context::WorkerContext;
 pub use context::{IdSource, WallClock};
 pub(crate) use database::{StoreDatabase, timed_commit, timed_read, timed_write};
 pub(crate) use election::run;
+#[cfg(test)]
+pub(crate) use member_reports::ReportRequest;
 pub(crate) use messages::LoopMessage;
 pub(crate) use pass::PassReading;
 pub(crate) use term::LeaderTerm;

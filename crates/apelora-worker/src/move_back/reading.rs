@@ -12,7 +12,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{MoveBack, MoveBackError, read_deadline};
-use crate::iso_volumes::IsoVolumes;
+use crate::background_read::slow_read_deadline;
+use crate::iso_volumes::{AttachedVolume, possible_isos};
 use crate::restricted::or_hidden;
 
 /// Time limit for listing all instances. Listing takes 30 s or more while another member is down.
@@ -39,11 +40,8 @@ impl MoveBack {
                 members.into_iter().find(|m| m.name == self.member.as_str() && is_working(&m.status))
             {
                 let elapsed = history_read_at.elapsed();
-                let state = self.client().member_state(&member.name, read_deadline()).await.ok();
-                // Incus reports whole seconds. Zero is no uptime of a server that already answers.
-                let seconds =
-                    state.and_then(|state| u64::try_from(state.uptime).ok()).filter(|seconds| *seconds > 0);
-                cluster.uptime = seconds.map(|seconds| Duration::from_secs(seconds).saturating_sub(elapsed));
+                let uptime = self.client().uptime(&member.name, slow_read_deadline()).await.ok();
+                cluster.uptime = uptime.map(|uptime| uptime.saturating_sub(elapsed));
                 cluster.groups = member.groups;
                 cluster.instances = self.read_instances().await?;
             }
@@ -62,8 +60,13 @@ impl MoveBack {
         {
             pools.extend(or_hidden(client.pools(Some(project), read_deadline()).await)?);
         }
-        let mut isos = IsoVolumes::default();
-        isos.refresh(client, &instances, &Vec::from_iter(&pools), read_deadline()).await?;
+        let mut isos = BTreeSet::new();
+        let volumes = possible_isos(&instances, &Vec::from_iter(&pools));
+        for volume in volumes {
+            if volume.is_iso(client, read_deadline()).await? {
+                isos.insert(volume);
+            }
+        }
         let convert = |instance: &Instance| {
             let project = projects.iter().find(|project| project.name == instance.project);
             let settings =
@@ -89,8 +92,7 @@ pub(super) fn is_running(instance: &Instance) -> Option<bool> {
 }
 
 fn has_volumes(instance: &Instance) -> bool {
-    let has_any = |c: &InstanceConfig| !c.filesystem_volumes().is_empty() || !c.block_volumes().is_empty();
-    instance.config.as_ref().is_some_and(has_any)
+    instance.config.as_ref().is_some_and(InstanceConfig::has_custom_volumes)
 }
 
 /// Converts an instance's settings. An unknown project or pool is assumed to share and bind its volumes.
@@ -99,9 +101,10 @@ fn settings(
     config: &InstanceConfig,
     project: Option<&Project>,
     pools: &[Pool],
-    isos: &IsoVolumes,
+    isos: &BTreeSet<AttachedVolume>,
 ) -> MoveSettings {
-    let is_iso = |pool: &str, volume: &str| isos.contains(&instance.project, pool, volume);
+    let is_iso =
+        |pool: &str, volume: &str| isos.contains(&AttachedVolume::new(&instance.project, pool, volume));
     let volumes = config.exclusive_volumes(|name| pools.iter().find(|pool| pool.name == name), is_iso);
     let owner =
         project.filter(|project| !project.shares_default_volumes).map_or("default", |p| p.name.as_str());

@@ -7,6 +7,7 @@ use apelora_fencing::recovery::{InstanceId, ListedInstance, Listing, OperationRe
 use apelora_incus::{Client, FailureCause, IncusError, OperationId, OperationOutcome, Problem, RefusalKind};
 use tokio::time::Instant;
 
+use crate::background_read::slow_read_deadline;
 use crate::leadership::{ClusterSource, timed_read};
 
 /// Time limit for listing all instances. Incus waits 30 s for a member (tests/data/incus/README.md section 1).
@@ -17,8 +18,6 @@ const LIST_SLACK: Duration = Duration::from_secs(10);
 ///
 /// Incus forwards the request to the instance's member. If that member is down, the request hangs for 10 s.
 const INSTANCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for asking a member for its uptime.
-const UPTIME_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the cluster to accept a move or start request. Incus may need 10 s to refuse one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit for moving an instance. A move copies no data; it only updates Incus's database.
@@ -45,10 +44,7 @@ pub(super) async fn locate(
 }
 
 pub(super) async fn uptime(cluster: &dyn ClusterSource, member: &MemberName) -> Option<Duration> {
-    let state =
-        cluster.client()?.member_state(member.as_str(), Instant::now() + UPTIME_TIMEOUT).await.ok()?;
-    // A server that answers has been up for a while, so zero is no real uptime.
-    u64::try_from(state.uptime).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
+    cluster.client()?.uptime(member.as_str(), slow_read_deadline()).await.ok()
 }
 
 pub(super) async fn move_instance(

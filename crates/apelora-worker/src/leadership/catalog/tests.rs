@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use apelora_incus::{Autostart, Device};
 
 use super::*;
@@ -31,9 +33,10 @@ fn catalog() -> Catalog {
     };
     let pools =
         [pool("shared", "ceph"), pool("fs", "cephfs"), pool("local", "dir"), pool("odd", "new-driver")];
+    let pools = pools.into_iter().chain([("hidden".to_owned(), None)]).collect();
     Catalog {
-        pools: pools.into_iter().chain([("hidden".to_owned(), None)]).collect(),
-        managed_bridges: Some(["incusbr0".to_owned()].into()),
+        storage: PoolCatalog { pools, ..PoolCatalog::default() },
+        bridges: [("incusbr0".to_owned(), Ok(true)), ("br0".to_owned(), Ok(false))].into(),
         ..Catalog::default()
     }
 }
@@ -117,9 +120,27 @@ fn only_a_managed_bridge_lets_an_instance_move() {
 #[test]
 fn a_pool_or_bridge_that_was_never_read_leaves_the_settings_unknown() {
     assert!(with_device(disk("new", Some("data"), "/data"), &[]).is_err());
-    let unread = Catalog { managed_bridges: None, ..catalog() };
+    let unread = Catalog { bridges: BTreeMap::new(), ..catalog() };
     assert!(unread.describe(&instance(|config| config.devices.push(nic("incusbr0"))), &[]).settings.is_err());
     assert!(unread.describe(&instance(|_| {}), &[]).settings.is_ok());
+}
+
+#[test]
+fn an_unknown_bridge_does_not_count_where_something_else_decides() {
+    let changes: [fn(&mut InstanceConfig); 5] = [
+        |config| config.evacuate = Some("migrate".into()),
+        |config| config.evacuate = Some("stop".into()),
+        |config| config.devices.push(disk("local", Some("data"), "/data")),
+        |config| config.devices.push(Device { kind: "gpu".into(), ..Device::default() }),
+        |config| config.devices.push(nic("br0")),
+    ];
+    for (index, change) in changes.into_iter().enumerate() {
+        let listed = instance(|config| {
+            config.devices.push(nic("a-new-one"));
+            change(config);
+        });
+        assert!(catalog().describe(&listed, &[]).settings.is_ok(), "{index}");
+    }
 }
 
 #[test]

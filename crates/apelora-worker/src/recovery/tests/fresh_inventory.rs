@@ -22,8 +22,9 @@ async fn vms_whose_disk_usage_is_slow_to_read_restart_because_no_list_asks_for_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_cluster_is_listed_every_five_seconds() {
+async fn without_events_a_healthy_cluster_is_listed_every_five_seconds() {
     let lab = RecoveryHarness::new(&[container("web")]).await;
+    lab.cluster.set_request_fault("events", Some(apelora_lab::incus::RequestFault::NotFound));
     let _worker = lab.start_settled_worker().await;
     let before = lab.requests("GET", "/1.0/instances").len();
     wait_secs(60).await;
@@ -117,5 +118,7 @@ async fn an_instance_that_was_created_after_the_last_list_is_named() {
 async fn wait_for_next_list(lab: &RecoveryHarness) {
     let lists = || lab.requests("GET", "/1.0/instances?").len();
     let before = lists();
+    // Without an event, a quiet cluster is listed only once a minute.
+    lab.cluster.announce("instance-updated", "default", "any");
     lab.wait_for(10, "a list of the instances", || lists() > before).await;
 }

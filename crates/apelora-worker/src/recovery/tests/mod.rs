@@ -1,6 +1,7 @@
 //! Tests of recovery against a simulated cluster, in virtual time and without a network.
 
 mod certificate_renewal;
+mod events;
 mod external_changes;
 mod faults;
 mod fresh_inventory;
@@ -9,11 +10,13 @@ mod incus_rules;
 mod leader_killed;
 mod memory;
 mod moved_and_not_started;
+mod networks;
 mod normal_operation;
 mod odd_answers;
 mod outcomes;
 mod random_faults;
 mod shared_volumes;
+mod slow_members;
 mod start_order;
 mod switch;
 mod targets;

@@ -1,0 +1,209 @@
+//! Reads what the instances refer to. Each part has a request of its own, so a slow one holds up no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
+use futures_util::future::{BoxFuture, join_all};
+
+use super::{Catalog, PoolCatalog};
+use crate::background_read::{BackgroundRead, ReadPauses, RequestQueue, slow_read_deadline};
+use crate::iso_volumes::{AttachedVolume, possible_isos};
+use crate::restricted::or_hidden;
+use crate::shared_state::lock;
+
+/// How long a list of instances waits for the pools and projects, and then for the bridges and volumes.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The pause between two readings of the pools or the projects.
+const LIST_PAUSE: Duration = Duration::from_secs(60);
+/// That pause while the latest reading lacks a pool or a project that an instance names.
+const INCOMPLETE_PAUSE: Duration = Duration::from_secs(10);
+/// The pauses for a bridge or a volume. Incus loads all instances to describe one, and lets nobody delete or
+/// rename one that is in use.
+const NAMED_PAUSES: ReadPauses = ReadPauses {
+    after_answer: Duration::from_secs(1800),
+    after_failure: Duration::from_secs(30),
+    after_many_failures: Duration::from_secs(120),
+};
+/// How long an answer about a bridge or a volume is kept when no instance names it any more.
+const NAMED_LIFETIME: Duration = Duration::from_secs(7200);
+/// Maximum number of concurrent requests for bridges, and for volumes.
+const CONCURRENT_REQUESTS: usize = 4;
+
+/// Keeps a [`Catalog`] up to date.
+#[derive(Default)]
+pub(in crate::leadership) struct SharedCatalog(Mutex<CatalogReads>);
+
+#[derive(Default)]
+struct CatalogReads {
+    pools: BackgroundRead<PoolCatalog>,
+    projects: BackgroundRead<Vec<Project>>,
+    /// Whether each bridge is managed.
+    bridges: NamedReads<String>,
+    /// Whether each volume is an ISO volume.
+    volumes: NamedReads<AttachedVolume>,
+}
+
+impl SharedCatalog {
+    /// Requests what `instances` need and is unknown or old. Returns the catalog without the slow answers.
+    pub(super) async fn refresh(
+        &self,
+        client: &Client,
+        instances: &[Instance],
+        attested: &[String],
+    ) -> Catalog {
+        let lists = {
+            let mut reads = lock(&self.0);
+            [reads.refresh_pools(client, instances), reads.refresh_projects(client, instances)]
+        };
+        join_all(lists).await;
+        let named = lock(&self.0).refresh_named(client, instances, attested);
+        join_all(named).await;
+        self.current()
+    }
+
+    /// Returns what has been read so far.
+    pub(super) fn current(&self) -> Catalog {
+        let reads = lock(&self.0);
+        let projects = reads.projects.value().unwrap_or_default().into_iter();
+        let bridge = |(name, read): (&String, &BackgroundRead<bool>)| {
+            Some((name.clone(), read.value().map(Ok).or_else(|| read.problem().map(Err))?))
+        };
+        let isos = reads.volumes.reads.iter().filter(|(_, read)| read.value() == Some(true));
+        Catalog {
+            storage: reads.pools.value().unwrap_or_default(),
+            iso_volumes: isos.map(|(volume, _)| volume.clone()).collect(),
+            bridges: reads.bridges.reads.iter().filter_map(bridge).collect(),
+            default_volume_projects: projects.filter(|p| p.shares_default_volumes).map(|p| p.name).collect(),
+        }
+    }
+}
+
+impl CatalogReads {
+    fn refresh_pools(&mut self, client: &Client, instances: &[Instance]) -> BoxFuture<'static, ()> {
+        let mut uses = BTreeSet::new();
+        for instance in instances {
+            let pools = instance.config.iter().flat_map(InstanceConfig::pools);
+            uses.extend(pools.map(|pool| (instance.project.clone(), pool.to_owned())));
+        }
+        let known = self.pools.value().unwrap_or_default();
+        let pause = match known.problem {
+            _ if uses.is_subset(&known.uses) => LIST_PAUSE,
+            Some(_) => INCOMPLETE_PAUSE,
+            None => Duration::ZERO,
+        };
+        if !uses.is_empty() && self.pools.is_due(ReadPauses::fixed(pause)) {
+            let client = client.with_own_connection();
+            self.pools.start(async move { Ok(known.updated(&client, uses).await) });
+        }
+        self.pools.wait(PATIENCE)
+    }
+
+    /// The projects say whose volumes an instance uses. That is clear in the project `default`.
+    fn refresh_projects(&mut self, client: &Client, instances: &[Instance]) -> BoxFuture<'static, ()> {
+        let users =
+            instances.iter().filter(|i| i.config.as_ref().is_some_and(InstanceConfig::has_custom_volumes));
+        let needed: BTreeSet<_> = users.map(|i| &i.project).filter(|project| *project != "default").collect();
+        let known = self.projects.value().unwrap_or_default();
+        let is_complete = needed.iter().all(|name| known.iter().any(|project| project.name == **name));
+        let pause = if is_complete { LIST_PAUSE } else { INCOMPLETE_PAUSE };
+        let pauses = ReadPauses { after_many_failures: LIST_PAUSE, ..ReadPauses::fixed(pause) };
+        if !needed.is_empty() && self.projects.is_due(pauses) {
+            let client = client.with_own_connection();
+            self.projects.start(async move { or_hidden(client.projects(slow_read_deadline()).await) });
+        }
+        self.projects.wait(PATIENCE)
+    }
+
+    fn refresh_named(
+        &mut self,
+        client: &Client,
+        instances: &[Instance],
+        attested: &[String],
+    ) -> Vec<BoxFuture<'static, ()>> {
+        let storage = self.pools.value().unwrap_or_default();
+        let configs = instances.iter().filter_map(|instance| instance.config.as_ref());
+        let bridges = configs.flat_map(|config| storage.deciding_bridges(config, attested));
+        let mut waits = self.bridges.refresh(bridges.collect(), |name| {
+            let client = client.with_own_connection();
+            async move { or_hidden(client.is_managed_bridge(&name, slow_read_deadline()).await) }
+        });
+        let volumes = possible_isos(instances, &Vec::from_iter(storage.pools.values().flatten()));
+        waits.extend(self.volumes.refresh(volumes, |volume| {
+            let client = client.with_own_connection();
+            async move { volume.is_iso(&client, slow_read_deadline()).await }
+        }));
+        waits
+    }
+}
+
+/// One answer for each of several bridges or volumes.
+struct NamedReads<K> {
+    reads: BTreeMap<K, BackgroundRead<bool>>,
+    queue: RequestQueue<CONCURRENT_REQUESTS>,
+}
+
+impl<K> Default for NamedReads<K> {
+    fn default() -> Self {
+        Self { reads: BTreeMap::new(), queue: RequestQueue::default() }
+    }
+}
+
+impl<K: Clone + Ord> NamedReads<K> {
+    /// Sends the requests that are due. Returns the futures that wait for their answers.
+    fn refresh<F>(&mut self, needed: BTreeSet<K>, request: impl Fn(K) -> F) -> Vec<BoxFuture<'static, ()>>
+    where
+        F: Future<Output = Result<bool, IncusError>> + Send + 'static,
+    {
+        self.reads.retain(|_, read| read.age().is_none_or(|age| age < NAMED_LIFETIME));
+        let refresh = |name: K| {
+            let read = self.reads.entry(name.clone()).or_default();
+            if read.is_due(NAMED_PAUSES) {
+                read.start(self.queue.enqueue(request(name)));
+            }
+            read.wait(PATIENCE)
+        };
+        needed.into_iter().map(refresh).collect()
+    }
+}
+
+impl PoolCatalog {
+    /// Reads the pools of `uses`, which are pairs of project and pool. What cannot be read keeps its value.
+    async fn updated(mut self, client: &Client, uses: BTreeSet<(String, String)>) -> Self {
+        let (server, (pools, failure)) =
+            tokio::join!(client.server(slow_read_deadline()), read_pools(client, &uses));
+        self.problem = failure.as_ref().or(server.as_ref().err()).map(ToString::to_string);
+        if let Ok(server) = server {
+            self.remote_drivers = server.remote_drivers;
+        }
+        self.uses.extend(uses.into_iter().filter(|(_, pool)| pools.contains_key(pool)));
+        self.pools.extend(pools);
+        self
+    }
+}
+
+/// Reads the pools of `uses`. A pool can be hidden from every project but the instance's own.
+///
+/// An error for one project leaves out only the pools that no other project shows.
+async fn read_pools(
+    client: &Client,
+    uses: &BTreeSet<(String, String)>,
+) -> (BTreeMap<String, Option<Pool>>, Option<IncusError>) {
+    let (mut pools, mut asked, mut failure) = (BTreeMap::new(), BTreeSet::new(), None);
+    let deadline = slow_read_deadline();
+    for (project, name) in uses {
+        for project in ["default", project.as_str()] {
+            if pools.entry(name.clone()).or_insert(None).is_none() && asked.insert(project) {
+                match or_hidden(client.pools(Some(project), deadline).await) {
+                    Ok(visible) => {
+                        pools.extend(visible.into_iter().map(|pool| (pool.name.clone(), Some(pool))));
+                    }
+                    Err(err) => failure = Some(err),
+                }
+            }
+        }
+    }
+    pools.retain(|_, pool| pool.is_some() || failure.is_none());
+    (pools, failure)
+}

@@ -1,0 +1,98 @@
+//! Tests which networks and volumes the worker asks for, and what a slow one costs.
+
+use apelora_lab::incus::{InstancePlan, PoolPlan, RequestFault};
+
+use super::harness::RecoveryHarness;
+use super::outcomes::container;
+use super::slow_members::slow;
+use crate::leadership::tests::harness::wait_secs;
+
+fn bridged(name: &str, parent: &str) -> InstancePlan {
+    container(name).with_device("eth0", &[("type", "nic"), ("nictype", "bridged"), ("parent", parent)])
+}
+
+fn paths(lab: &RecoveryHarness, prefix: &str) -> Vec<String> {
+    lab.requests("GET", prefix).into_iter().map(|request| request.path).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_bridges_that_decide_something_are_read_and_only_once() {
+    let lab = RecoveryHarness::new(&[
+        bridged("a", "incusbr0"),
+        bridged("b", "incusbr0"),
+        bridged("told", "br0").evacuate("migrate"),
+        bridged("local", "br1").on_pool("local"),
+        container("ovn").with_device("eth0", &[("type", "nic"), ("network", "ovn0")]),
+    ])
+    .await;
+    let _worker = lab.start_settled_worker().await;
+    wait_secs(600).await;
+    lab.fence("s3").await;
+    for name in ["a", "b", "told", "ovn"] {
+        lab.wait_running(20, name).await;
+    }
+    assert_eq!(paths(&lab, "/1.0/networks"), ["/1.0/networks/incusbr0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_stays_if_its_bridge_is_unmanaged_or_missing_on_the_answering_member() {
+    let lab =
+        RecoveryHarness::new(&[bridged("host", "br0"), bridged("missing", "br9"), container("web")]).await;
+    let _worker = lab.start_and_fence().await;
+    lab.wait_running(20, "web").await;
+    for name in ["host", "missing"] {
+        lab.assert_left_in_place(name);
+        assert!(lab.instance_status("s3", "default", name).sentence.contains("device"), "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_networks_and_pools_are_read_in_the_background() {
+    for path in ["networks", "storage-pools"] {
+        let lab = RecoveryHarness::new(&[bridged("web", "incusbr0")]).await;
+        lab.cluster.set_request_fault(path, slow(20));
+        let _worker = lab.start_settled_worker().await;
+        wait_secs(25).await;
+        lab.fence("s3").await;
+        lab.wait_running(20, "web").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_network_is_named_is_asked_for_rarely_and_costs_others_nothing() {
+    for fault in [slow(60), Some(RequestFault::Fails)] {
+        let lab =
+            RecoveryHarness::new(&[bridged("odd", "br0"), bridged("web", "incusbr0"), container("db")]).await;
+        lab.cluster.set_request_fault("networks/br0", fault);
+        let mut worker = lab.start_settled_worker().await;
+        wait_secs(105).await;
+        assert!((2..=3).contains(&paths(&lab, "/1.0/networks/br0").len()), "{fault:?}");
+        wait_secs(60).await;
+        let notices = format!("{:?}", worker.notices());
+        assert!(
+            notices.contains("its bridge br0 is unknown") && notices.contains("GET /1.0/networks/br0"),
+            "{notices}"
+        );
+        lab.fence("s3").await;
+        lab.wait_running(20, "web").await;
+        lab.wait_running(20, "db").await;
+        lab.wait_needs_person(20, "odd").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_block_volumes_with_several_users_are_read() {
+    let attach = |name, volume| {
+        container(name)
+            .virtual_machine()
+            .with_device("d", &[("type", "disk"), ("pool", "drbd"), ("source", volume)])
+    };
+    let instances = [attach("a", "setup.iso"), attach("b", "setup.iso"), attach("c", "own")];
+    let lab =
+        RecoveryHarness::with_plan(&instances, |plan| plan.pools.push(PoolPlan::new("drbd", "linstor")))
+            .await;
+    let _worker = lab.start_settled_worker().await;
+    wait_secs(300).await;
+    let expected = "/1.0/storage-pools/drbd/volumes/custom/setup.iso?project=default";
+    assert_eq!(paths(&lab, "/1.0/storage-pools/drbd"), [expected]);
+}
