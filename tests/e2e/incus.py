@@ -19,6 +19,7 @@ from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_of
                              hands_inside, killed, killed_sender, killed_worker, quorum_lost, returned, switched_on,
                              unguarded)
 from incus_updates import blocked_survivors, daemon_restart
+from incus_witnesses import early_off, new_certificate
 
 
 def witness():
@@ -56,6 +57,8 @@ SCENARIOS = {  # the longest first
     'exchanged': exchanged,
     'booting-after-outage': booting,
     'switched-on-again': switched_on,
+    'early-off': early_off,
+    'new-certificate': new_certificate,
     'false-off': false_off,
     'false-offline': false_offline,
     'quorum': quorum_lost,

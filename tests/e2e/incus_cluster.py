@@ -227,6 +227,17 @@ class Cluster:
                                                    'projects': ['default', PROJECT], 'certificate': body})
         return certificate, key
 
+    def update_certificate(self) -> None:
+        """Gives the cluster a new certificate, as `incus cluster update-certificate` does. The old one's file stays."""
+        folder = pathlib.Path(tempfile.mkdtemp(dir=self.folder))
+        certificate, key = folder / 'cluster.crt', folder / 'cluster.key'
+        subprocess.run(['openssl', 'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-384', '-nodes',
+                        '-days', '30', '-subj', '/CN=cluster', '-addext', 'subjectAltName=DNS:cluster.test',
+                        '-keyout', key, '-out', certificate], check=True, capture_output=True)
+        self.ask('PUT', '/1.0/cluster/certificate',
+                 {'cluster_certificate': certificate.read_text(), 'cluster_certificate_key': key.read_text()})
+        self.settings['SERVER_CERT'] = str(certificate)
+
     # Placement rules
 
     def set_scriptlet(self, source: str) -> None:

@@ -21,7 +21,7 @@ class Worker:
         self.program = program
         self.log_path = pathlib.Path(work) / f'{name}.log'
         self.environment = {**environment, 'APELORA_WORKER_LISTEN': f'127.0.0.1:{free_port()}', 'APELORA_HOST': name,
-                            'APELORA_LOG_FORMAT': 'json'}
+                            'APELORA_LOG_FORMAT': 'json', 'APELORA_INSTALL_ROOT': str(work)}
         self.process = None
         self.notices, self.lines_read = [], 0
 

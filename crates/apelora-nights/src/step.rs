@@ -48,6 +48,9 @@ pub enum ServerEvent {
     ReportUuid(String),
     ReportUuidOf(String),
     ReportSwappedUuid,
+    /// Requests for its hardware UUID take this long.
+    SlowUuid(Duration),
+    PresentUnknownCertificate,
     ReportUptime(Option<Duration>),
     FastClock(Duration),
     Mebibytes(u32),
@@ -80,6 +83,10 @@ pub enum BmcEvent {
     WiredTo(String),
     /// It reports this text as `Status.Health`.
     ReportsHealth(String),
+    IsOpenBmc,
+    ChassisAlwaysOn,
+    ChassisUnreadable,
+    ChassisWithoutPowerState,
 }
 
 #[derive(Debug, Clone)]
@@ -98,6 +105,7 @@ pub enum InstanceEvent {
 pub enum ClusterEvent {
     RestrictProject(String),
     KeepApart(Vec<String>),
+    NewCertificate,
     FalseOffline,
     /// Sets Incus' healing threshold in seconds, or switches healing off.
     Healing(Option<u64>),
@@ -143,6 +151,10 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     ("SERVER reports its hardware UUID in another byte order", |f| {
         servers(f, ServerEvent::ReportSwappedUuid)
     }),
+    ("SERVER tells its hardware UUID after N s", |f| servers(f, ServerEvent::SlowUuid(f.seconds()))),
+    ("SERVER presents a certificate that nothing confirms", |f| {
+        servers(f, ServerEvent::PresentUnknownCertificate)
+    }),
     ("the BMC of SERVER does not answer", |f| bmcs(f, BmcEvent::Unreachable)),
     ("the BMC of SERVER answers after N s", |f| bmcs(f, BmcEvent::Slow(f.seconds()))),
     ("the BMC of SERVER reads On", |f| bmcs(f, BmcEvent::ReadsOn)),
@@ -160,6 +172,10 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     ("the BMC of SERVER switches it on again after N s", |f| bmcs(f, BmcEvent::SwitchesOnAfter(f.seconds()))),
     ("the BMC of SERVER is wired to SERVER", |f| bmcs(f, BmcEvent::WiredTo(f.servers[1].single()?))),
     ("the BMC of SERVER reports the health TEXT", |f| bmcs(f, BmcEvent::ReportsHealth(f.text()))),
+    ("the BMC of SERVER is OpenBMC", |f| bmcs(f, BmcEvent::IsOpenBmc)),
+    ("the chassis of SERVER always reads On", |f| bmcs(f, BmcEvent::ChassisAlwaysOn)),
+    ("the chassis of SERVER cannot be read", |f| bmcs(f, BmcEvent::ChassisUnreadable)),
+    ("the chassis of SERVER has no power state", |f| bmcs(f, BmcEvent::ChassisWithoutPowerState)),
     ("INSTANCE moves to SERVER", |f| instance(f, InstanceEvent::MoveTo(f.servers[0].single()?))),
     ("INSTANCE is started by hand", |f| instance(f, InstanceEvent::Start)),
     ("INSTANCE is stopped by hand", |f| instance(f, InstanceEvent::Stop)),
@@ -196,6 +212,7 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     }),
     ("the cluster heals itself after N s", |f| Ok(Step::Cluster(ClusterEvent::Healing(Some(f.numbers[0]))))),
     ("the cluster no longer heals itself", |_| Ok(Step::Cluster(ClusterEvent::Healing(None)))),
+    ("the cluster gets a new certificate", |_| Ok(Step::Cluster(ClusterEvent::NewCertificate))),
     ("WORKER is killed", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Kill))),
     ("WORKER is stopped", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::End))),
     ("WORKER is started", |f| Ok(Step::Worker(f.workers[0], WorkerEvent::Start))),

@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use apelora_lab::incus::{
     Cluster, ClusterError, InstanceName, InstancePlan, OfflineMessage, PlacementRule, ReportedUptime,
-    VolumeLocking,
+    RequestFault, VolumeLocking,
 };
 use apelora_lab::site::{BmcFault, BmcKind, Site, SiteError, SitePlan};
 use apelora_nights::{
     BOOT_TIME, BmcEvent, ClusterEvent, Heartbeats, Instance, InstanceEvent, OFFLINE_THRESHOLD, Protocol,
     ServerEvent, Setup,
 };
+use serde_json::json;
 use tokio::time::Instant;
 
 const PROJECT: &str = "default";
+/// The chassis that every simulated Redfish system links.
+const CHASSIS: &str = "/redfish/v1/Chassis/1";
 /// The error of a start that a scenario makes fail.
 const START_ERROR: &str = "Failed to start device \"eth0\": Network is unavailable on this server";
 
@@ -83,6 +86,10 @@ pub(super) fn change_server(site: &Site, server: &str, event: &ServerEvent) -> R
             cluster
                 .set_reported_uptime(server, uptime.map_or(ReportedUptime::Missing, ReportedUptime::Fixed))?;
         }
+        ServerEvent::SlowUuid(time) => {
+            cluster.set_request_fault(&format!("resources/{server}"), Some(RequestFault::Slow(*time)));
+        }
+        ServerEvent::PresentUnknownCertificate => drop(cluster.present_other_certificate(server)?),
         ServerEvent::FastClock(time) => cluster.set_skew(server, true, *time)?,
         ServerEvent::Mebibytes(memory) => cluster.set_memory(server, *memory)?,
         ServerEvent::FillPageCache => cluster.fill_page_cache(server)?,
@@ -103,6 +110,7 @@ pub(super) fn change_server(site: &Site, server: &str, event: &ServerEvent) -> R
 pub(super) fn change_bmc(site: &Site, server: &str, event: &BmcEvent) -> Result<(), SiteError> {
     let bmc = site.bmc(server)?;
     let fault = |fault| bmc.set_fault(Some(&fault));
+    let redfish = || bmc.redfish().expect("this needs a Redfish BMC");
     match event {
         BmcEvent::Unreachable => fault(BmcFault::Unreachable),
         BmcEvent::Slow(time) => fault(BmcFault::Slow(*time)),
@@ -120,9 +128,11 @@ pub(super) fn change_bmc(site: &Site, server: &str, event: &BmcEvent) -> Result<
         BmcEvent::SwitchTime(time) => bmc.set_delay(*time),
         BmcEvent::SwitchesOnAfter(time) => site.cluster().switch(server)?.set_restore_delay(Some(*time)),
         BmcEvent::WiredTo(other) => site.wire_bmc(server, other)?,
-        BmcEvent::ReportsHealth(health) => {
-            bmc.redfish().expect("only Redfish has a health").set_health(0, health);
-        }
+        BmcEvent::ReportsHealth(health) => redfish().set_health(0, health),
+        BmcEvent::IsOpenBmc => redfish().set_openbmc(),
+        BmcEvent::ChassisAlwaysOn => redfish().set_resource(CHASSIS, 200, json!({"PowerState": "On"})),
+        BmcEvent::ChassisUnreadable => redfish().set_resource(CHASSIS, 500, json!({})),
+        BmcEvent::ChassisWithoutPowerState => redfish().set_resource(CHASSIS, 200, json!({})),
     }
     Ok(())
 }
@@ -154,6 +164,7 @@ pub(super) fn change_cluster(cluster: &Cluster, event: &ClusterEvent) {
             cluster.set_project_config(PROJECT, "restricted.cluster.groups", group);
         }
         ClusterEvent::KeepApart(names) => cluster.add_placement_rule(PlacementRule::KeepApart(names.clone())),
+        ClusterEvent::NewCertificate => drop(cluster.renew_certificate().expect("a new certificate")),
         ClusterEvent::FalseOffline => cluster.set_false_offline(true),
         ClusterEvent::Healing(threshold) => cluster.set_healing_threshold(*threshold),
     }
