@@ -504,7 +504,8 @@ impl Situation<'_> {
             format!("{summary}{waiting}. If it hangs: `apelora member end-boot {}`", self.facts.name);
         // Instances that cannot move gain nothing from a person while the boot takes its usual time.
         let is_usual = matches!(self.row.map(|row| row.boot), Some(Boot::Since(ago)) if ago < LONG_REBOOT)
-            && self.instances.iter().all(|instance| instance.plan != PlanKind::Restart);
+// A BMC that reads Off now and then makes the boot begin again and again.
+&& silent_for < 2 * LONG_REBOOT && self.instances.iter().all(|instance| instance.plan != PlanKind::Restart);
         let condition =
             Condition::new(MemberState::Booting, sentence).with_needs_person(has_waiting && !is_usual);
         condition.with_reason(ReasonCode::Booting.as_str())
