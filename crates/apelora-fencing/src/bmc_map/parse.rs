@@ -161,7 +161,7 @@ impl EntryChecker<'_> {
         }
     }
 
-    /// A JSON `null` counts as a missing key, so that a template's empty value does not weaken the proof.
+    /// Parses the `chassis` key. A JSON `null` means the default, not `none`, which would weaken the proof.
     fn chassis(&self, value: Option<serde_json::Value>) -> Result<ChassisChoice, MapError> {
         use serde_json::Value;
         let choice = match value {

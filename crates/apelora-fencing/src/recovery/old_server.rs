@@ -374,3 +374,20 @@ pub(super) fn can_tell_uptime(supervisor: &Supervisor, member: &MemberName) -> b
     let status = supervisor.listed_status(member);
     status.is_some_and(|status| status.is_alive() || matches!(status, ListedStatus::Moved(_)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_uptime_shorter_than_the_time_since_shows_a_boot() {
+        let has_booted = |seconds| {
+            let requested_at = BootTime::new(Duration::from_secs(300));
+            let uptime = Some(Uptime { requested_at, uptime: Duration::from_secs(seconds) });
+            OldServer { uptime, ..OldServer::default() }.has_booted_since(BootTime::new(Duration::ZERO))
+        };
+        assert!(has_booted(20));
+        assert!(!has_booted(9_000));
+        assert!(!has_booted(300), "equal ages count as not rebooted");
+    }
+}

@@ -186,7 +186,7 @@ impl CertificateLedger {
         others
     }
 
-    /// The history, unless the pinned file alone says the same.
+    /// Returns the history to store, or `None` if it adds nothing to the file of `incus_server_cert`.
     pub(super) fn history_to_store(&self) -> Option<&CertificateHistory> {
         let CertificateHistory { current, replaced, domains, is_local_daemon_foreign, .. } = &self.history;
         let is_plain = replaced.is_empty()

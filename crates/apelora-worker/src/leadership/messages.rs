@@ -32,7 +32,7 @@ pub(crate) enum LoopMessage {
     LeaseRenewed(BootTime),
     /// Another worker holds the leader lease.
     LeaseLost,
-    /// An effect of the recovery machine has finished, or the subscription to the cluster's events has news.
+    /// Input for the recovery machine: the result of an effect, or a report from the cluster's event stream.
     Recovery(RecoveryEvent),
 }
 
