@@ -3,15 +3,14 @@
 use std::io;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::json;
-use sha1::{Digest as _, Sha1};
+
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::https::ReceivedRequest;
@@ -22,8 +21,6 @@ use crate::incus::event::InstanceName;
 
 /// The HTTP status that begins a WebSocket.
 pub(super) const SWITCHING_PROTOCOLS: u16 = 101;
-/// The text that a server appends to the client's key (RFC 6455, section 1.3).
-const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// How often a connection looks for new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -59,7 +56,7 @@ impl MemberEndpoint {
         boots: u32,
     ) -> io::Result<()> {
         let key = request.header("sec-websocket-key").ok_or(io::ErrorKind::InvalidData)?;
-        let accept = STANDARD.encode(Sha1::digest(format!("{key}{KEY_SUFFIX}")));
+        let accept = derive_accept_key(key.as_bytes());
         let mut sent = self.shared.lock_current().0.lifecycle_events.len();
         let head = format!(
             "HTTP/1.1 101 -\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: {accept}\r\n\r\n"
