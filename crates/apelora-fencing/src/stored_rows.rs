@@ -384,17 +384,22 @@ impl StoredState {
         view: &ClusterView,
         reports: &BTreeMap<MemberName, MemberReport>,
     ) -> Option<bool> {
-        if self.cluster.as_ref().is_none_or(|cluster| cluster == connected || former.contains(cluster)) {
+        if self.cluster.as_ref().is_none_or(|cluster| cluster == connected) {
             return Some(false);
         }
-        let mut is_awaited = false;
+        let (mut is_awaited, mut is_contradicted) = (false, false);
         for (member, stored) in self.members.iter().filter_map(|(member, row)| Some((member, row.hardware?)))
         {
             match reports.get(member).map(|report| report.hardware).unwrap_or_default() {
                 OwnUuid::Known(reported) if reported == stored => return Some(false),
                 OwnUuid::Unread => is_awaited |= view.is_alive(member),
-                OwnUuid::Known(_) | OwnUuid::Missing | OwnUuid::Refused => {}
+                OwnUuid::Known(_) => is_contradicted = true,
+                OwnUuid::Missing | OwnUuid::Refused => {}
             }
+        }
+        // The pinned file may also have the certificates of two different clusters.
+        if !is_contradicted && self.cluster.as_ref().is_some_and(|cluster| former.contains(cluster)) {
+            return Some(false);
         }
         (!is_awaited).then_some(true)
     }

@@ -22,6 +22,7 @@ fn a_followed_certificate_or_a_known_uuid_shows_the_same_cluster() {
     for (connected, former, hardware, expected) in [
         ("old", "", OwnUuid::Known(uuid(2)), Some(false)),
         ("new", "old", OwnUuid::Unread, Some(false)),
+        ("new", "old", OwnUuid::Known(uuid(2)), Some(true)),
         ("new", "other", OwnUuid::Known(uuid(1)), Some(false)),
         ("new", "other", OwnUuid::Unread, None),
         ("new", "other", OwnUuid::Known(uuid(2)), Some(true)),
