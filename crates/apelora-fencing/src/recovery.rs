@@ -138,7 +138,7 @@ impl Recovery {
             RecoveryEvent::Probed(member, answers) => {
                 self.old_server(&member).on_probed(cx, &member, answers);
             }
-            RecoveryEvent::UptimeRead(member, uptime) => self.old_server(&member).on_uptime(uptime),
+            RecoveryEvent::UptimeRead(member, uptime) => self.old_server(&member).on_uptime(cx.now, uptime),
             RecoveryEvent::ProofMarked(member, is_stored) => self.old_server(&member).on_marked(is_stored),
             RecoveryEvent::TakeoverAudited(member, is_stored) => {
                 self.takeovers.entry(member).or_default().on_audited(cx.now, is_stored);

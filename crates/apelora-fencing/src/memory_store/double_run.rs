@@ -25,7 +25,12 @@ impl MemoryStore {
                 row.double_run = Some(found);
                 Some(AuditAction::MayRunTwice)
             }
-            Some(_) => None,
+            Some(found) => {
+                row.double_run
+                    .iter_mut()
+                    .for_each(|stored| stored.has_kept_running |= found.has_kept_running);
+                None
+            }
             None => row.double_run.take().map(|_| AuditAction::DoubleRunEnded),
         };
         audit_rows.extend(action.map(|action| audit(action, member, None)));

@@ -53,7 +53,11 @@ impl Recovery {
                 instances.dedup();
                 Some(warn(cx, server, member, instances, off_at))
             }
-            None if found_since.is_some_and(|since| !server.has_booted_since(since)) => return,
+            None if found_since.is_some_and(|since| !server.has_booted_since(since)) => {
+                let unconfirmed = row.double_run.as_ref().filter(|found| !found.has_kept_running);
+                let Some(found) = unconfirmed.filter(|_| server.uptime.is_some()) else { return };
+                Some(DoubleRun { has_kept_running: true, ..found.clone() })
+            }
             None => None,
         };
         let write = Write::ReturnChecked { member: member.clone(), incarnation: row.incarnation, double_run };
@@ -75,7 +79,8 @@ impl Recovery {
         let taken = self.restarts.iter().filter(|(key, restart)| {
             key.member == *member
                 && (first..row.incarnation).contains(&key.incarnation)
-                && restart.row.step == RestartStep::Done
+                // An instance that has not started elsewhere yet may start there at any time.
+&& (restart.row.moved || restart.row.step == RestartStep::Done)
         });
         taken
             .map(|(key, restart)| {

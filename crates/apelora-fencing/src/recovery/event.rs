@@ -220,7 +220,7 @@ pub enum RecoveryReport {
     TakeoverEnded(LockTakeover),
     /// All restarts of a member have ended, with these rows.
     Finished(MemberName, Vec<RecoveryRow>),
-    /// A member is back, and may still run instances that were started elsewhere.
+    /// A member is back, and may still run instances that were moved away.
     MayRunTwice {
         /// The member.
         member: MemberName,

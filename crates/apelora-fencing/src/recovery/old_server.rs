@@ -35,7 +35,9 @@ pub(super) const READING_LIFETIME: Duration = Duration::from_secs(25);
 /// How often the uptime may be unreadable before a person is asked.
 ///
 /// Incus 7.0 forwards no request to a member until a heartbeat round after it is listed as Online.
-const UPTIME_ATTEMPTS: u32 = 6;
+const UPTIME_ATTEMPTS: u64 = 6;
+/// A request for the uptime that hangs counts as one more attempt for each such period.
+const UPTIME_ATTEMPT_TIME: Duration = Duration::from_secs(10);
 /// The time between two readings of the uptime once it is known, or has failed too often.
 const UPTIME_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -102,7 +104,7 @@ pub(super) struct OldServer {
     uptime_poll: Poll,
     /// The latest uptime in this incarnation.
     pub(super) uptime: Option<Uptime>,
-    uptime_failures: u32,
+    uptime_failures: u64,
     /// The member is known to have begun a boot after this time.
     booted_after: BootTime,
     /// Whether operators were told in this incarnation that the member may run instances a second time.
@@ -345,10 +347,11 @@ impl OldServer {
         }
     }
 
-    pub(super) fn on_uptime(&mut self, uptime: Option<Duration>) {
+    pub(super) fn on_uptime(&mut self, now: BootTime, uptime: Option<Duration>) {
         let requested_at = self.uptime_poll.finish();
         let Some(uptime) = uptime else {
-            self.uptime_failures += 1;
+            let hung = now.since(requested_at).as_secs() / UPTIME_ATTEMPT_TIME.as_secs();
+            self.uptime_failures += 1 + hung;
             return;
         };
         self.uptime = Some(Uptime { requested_at, uptime });
@@ -378,6 +381,15 @@ pub(super) fn can_tell_uptime(supervisor: &Supervisor, member: &MemberName) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_requests_that_hang_end_the_wait_for_the_uptime() {
+        let mut server = OldServer::default();
+        for is_awaited in [true, false] {
+            server.on_uptime(BootTime::default() + Duration::from_secs(30), None);
+            assert_eq!(server.is_uptime_awaited(), is_awaited);
+        }
+    }
 
     #[test]
     fn only_an_uptime_shorter_than_the_time_since_shows_a_boot() {

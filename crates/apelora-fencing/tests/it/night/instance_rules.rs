@@ -3,7 +3,7 @@
 //! * TWICE: no instance runs on two servers, except within the known limits, which are counted.
 //! * DOWN: at the end, an instance that should run does run, or the status names it and asks for a person.
 //!   After a single fault, nobody is ever asked (ASKED).
-//! * TWICE-TOLD: if a server is back with a second copy of a restarted instance, that is stored.
+//! * TWICE-TOLD: if a server is back with a copy of an instance that was moved away, that is stored.
 //! * SEND-USEFUL: a server that answers is not switched off if none of its running instances can move.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,7 +173,7 @@ impl Night {
     pub(super) fn untold_second_copies(&self) -> Vec<usize> {
         let has_copy = |n: usize| {
             let mut taken = self.tables.restarts.iter().filter(|(key, (row, _, _))| {
-                key.member == self.site.servers[n].name && row.step == RestartStep::Done
+                key.member == self.site.servers[n].name && (row.moved || row.step == RestartStep::Done)
             });
             taken.any(|(key, _)| {
                 let guest = &self.guests.all[self.guests.index(&key.instance)];

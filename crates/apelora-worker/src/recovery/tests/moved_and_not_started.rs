@@ -60,12 +60,15 @@ async fn an_unreadable_uptime_asks_for_a_person_until_it_can_be_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_by_hand_ends_the_request_for_a_person_and_the_doubt() {
+async fn a_start_by_hand_ends_the_doubt_and_a_dismissal_the_request_for_a_person() {
     let (lab, _worker) = moved_and_locked().await;
     lab.heal_without_sign_of_boot("s3");
     wait_secs(300).await;
     assert!(lab.condition("s3").needs_person);
     lab.cluster.start_instance("default", "db").await.unwrap();
+    wait_secs(15).await;
+    assert!(lab.condition("s3").sentence.contains("DANGER"), "nothing shows that the old copy is gone");
+    lab.harness.database.store.lock().unwrap().members.get_mut(&"s3".into()).unwrap().double_run = None;
     wait_secs(15).await;
     assert!(!lab.condition("s3").needs_person);
     let second = lab.running_on("default", "db").remove(0);

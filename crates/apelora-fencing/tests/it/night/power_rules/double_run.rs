@@ -55,6 +55,45 @@ fn the_finding_outlasts_the_leader_and_a_short_absence_and_ends_with_a_boot() {
 }
 
 #[test]
+fn an_instance_that_was_moved_and_not_started_is_part_of_the_finding() {
+    play(
+        |_| {},
+        |it| {
+            let own = || it.0.guests.all.iter().enumerate().filter(|(_, guest)| guest.location == VICTIM);
+            let (first, second) = (own().next().unwrap().0, own().nth(1).unwrap().0);
+            for (g, priority) in [(first, 10), (second, 1)] {
+                let guest = &mut it.0.guests.all[g];
+                (guest.runs_on, guest.is_wanted, guest.edit().was_running) = (vec![VICTIM], true, true);
+                guest.edit().priority = priority;
+            }
+            it.0.guests.all[first].edit().delay = std::time::Duration::from_secs(600);
+            it.wait(10);
+            it.run_twice();
+            let waiting = &it.0.guests.all[second];
+            assert!(waiting.location != VICTIM && waiting.runs_on == [VICTIM]);
+            assert!(it.finding().unwrap().instances.contains(&format!("default/{}", waiting.settings.name)));
+        },
+    );
+}
+
+#[test]
+fn a_late_uptime_confirms_the_finding() {
+    play(
+        |_| {},
+        |it| {
+            it.fault(Fault::Partition(Partition::ClusterAndWorkers));
+            false_proof(it, FENCED_IN);
+            it.wait(90);
+            (it.victim_mut().bmc, it.victim_mut().off_at) = (BmcBehaviour::Good(1_000), None);
+            it.fault(Fault::Instances(InstanceFault::NoUptime(120_000)));
+            it.fault(Fault::Reconnect);
+            it.within(80, |it| it.finding().is_some_and(|finding| !finding.has_kept_running));
+            it.within(160, |it| it.finding().is_some_and(|finding| finding.has_kept_running));
+        },
+    );
+}
+
+#[test]
 fn a_proof_ends_the_finding_and_a_second_false_one_brings_it_back() {
     play(
         |_| {},
