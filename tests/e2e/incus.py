@@ -19,7 +19,7 @@ from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_of
                              hands_inside, killed, killed_sender, killed_worker, quorum_lost, returned, switched_on,
                              unguarded)
 from incus_updates import blocked_survivors, daemon_restart
-from incus_witnesses import early_off, new_certificate
+from incus_witnesses import early_off, new_certificate, nothing_restarts
 
 
 def witness():
@@ -59,6 +59,7 @@ SCENARIOS = {  # the longest first
     'switched-on-again': switched_on,
     'early-off': early_off,
     'new-certificate': new_certificate,
+    'nothing-restarts': nothing_restarts,
     'false-off': false_off,
     'false-offline': false_offline,
     'quorum': quorum_lost,

@@ -1,6 +1,9 @@
-"""The scenarios of incus.py in which the BMC's word or the cluster's certificate is not what it seems."""
+"""The scenarios of incus.py in which a BMC's word, a certificate or a member's silence is not what it seems."""
+
+import time
 
 from harness import equal, eventually
+from incus_cluster import FENCE_AFTER
 from incus_lab import Site
 from incus_scenarios import LONG
 
@@ -44,3 +47,22 @@ def new_certificate(site: Site) -> None:
         site.runs_elsewhere(instance, "m3")
     site.power_offs(m3=1)
     equal(site.told("stepped_down"), [])
+
+
+def nothing_restarts(site: Site) -> None:
+    """A member's daemon freezes, and its only container is on a local disk: it is left on, and a person is asked."""
+    local = site.make("stays-local", "m2", pool="local")
+    site.worker()
+    site.knows()
+    site.broken()
+    site.cluster.script("freeze", "m2")
+
+    def is_asked() -> bool:
+        condition = site.member("m2")["member"]["condition"]
+        return bool(condition["needs_person"] and condition["reason"] == "nothing_to_restart")
+
+    eventually(is_asked, LONG, "a person is asked about m2")
+    time.sleep(FENCE_AFTER)
+    assert is_asked()
+    equal(local.where(), ["m2"])
+    site.power_offs()

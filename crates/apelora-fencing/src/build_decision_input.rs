@@ -63,13 +63,7 @@ pub(crate) fn build_world(pass: &Pass, stored: &StoredState, inputs: &WorldInput
                 others.any(|(_, uuid)| uuid.could_be(mapped))
             });
         facts.hardware = if belongs_to_other { HardwareMatch::Different } else { compared };
-        // A server that does not answer is taken for dead, so a power-off ends nothing.
-        facts.stranded = pass.stranded.contains(name)
-            && inputs
-                .tracker
-                .members
-                .get(name)
-                .is_some_and(|tracked| tracked.answers_while_offline(inputs.now));
+        facts.stranded = pass.stranded.contains(name);
         facts.with_last_send(stored, row, entry)
     });
     World {

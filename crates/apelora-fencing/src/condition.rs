@@ -346,16 +346,6 @@ impl Situation<'_> {
         if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {
             return self.describe_booting(boot_left, heartbeat.max(offline_for));
         }
-        let still_runs =
-            self.verdict.findings.iter().find(|finding| finding.refusal == Some(ReasonCode::StillRuns));
-        if let Some((life, &MeasuredValue::Time { limit, .. })) =
-            self.facts.life.zip(still_runs.map(|f| &f.measured))
-        {
-            return self.describe_still_running(life, offline_for, limit);
-        }
-        if self.facts.stranded && self.power_off.is_none() {
-            return self.describe_stranded(&silent, left);
-        }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.
             let mismatch = (self.facts.mapped && self.facts.hardware == HardwareMatch::Different)
@@ -383,6 +373,16 @@ impl Situation<'_> {
                 )),
                 _ => Some((reason, persistent_reason_text(reason)?)),
             });
+        let still_runs =
+            self.verdict.findings.iter().find(|finding| finding.refusal == Some(ReasonCode::StillRuns));
+        if let Some((life, &MeasuredValue::Time { limit, .. })) =
+            self.facts.life.zip(still_runs.map(|f| &f.measured))
+        {
+            return self.describe_still_running(life, (offline_for, limit), blocker.is_some());
+        }
+        if let Some((ReasonCode::NothingToRestart, cause)) = blocker {
+            return Self::describe_stranded(&silent, cause, left);
+        }
         if !left.is_zero() {
             return match blocker {
                 None => {
@@ -418,27 +418,25 @@ impl Situation<'_> {
     }
 
     /// Describes a member that is left on because nothing would restart. `left` is the rest of its grace period.
-    fn describe_stranded(&self, silent: &str, left: Duration) -> Condition {
-        let reason = ReasonCode::NothingToRestart;
-        let cause = persistent_reason_text(reason).unwrap_or_default();
+    fn describe_stranded(silent: &str, cause: &str, left: Duration) -> Condition {
         let condition = if left.is_zero() {
             let sentence = format!(
-                "NOT PROVEN OFF, {silent}, and left on: {cause}. Look at the server and its network; if it is off: \
-             `apelora member confirm-off {}`",
-                self.facts.name
+                "NOT PROVEN OFF, {silent}, and left on: {cause}. Look at the server and its network, and reboot it if it \
+                 hangs"
             );
             Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true)
         } else {
             Condition::new(MemberState::Silent, format!("{silent}, and left on: {cause}"))
         };
-        condition.with_reason(reason.as_str())
+        condition.with_reason(ReasonCode::NothingToRestart.as_str())
     }
 
+    /// `is_blocked` says that something else would forbid the power-off after the `limit`.
     fn describe_still_running(
         &self,
         life: LastSignOfLife,
-        offline_for: Duration,
-        limit: Duration,
+        (offline_for, limit): (Duration, Duration),
+        is_blocked: bool,
     ) -> Condition {
         let sign = match life.sign {
             SignOfLife::ReachesDatabase => {
@@ -458,9 +456,10 @@ impl Situation<'_> {
             )
         } else if life.age < PROBE_TOLERANCE {
             let (name, left) = (&self.facts.name, format_duration(limit.saturating_sub(offline_for)));
+            let then = if is_blocked { "" } else { ", and then switched off" };
             format!(
-                "but {sign}; it is left on for {left} more, and then switched off. Look at Incus on {name}; for \
-                 longer work: `apelora member work start {name}`"
+                "but {sign}; it is left on for {left} more{then}. Look at Incus on {name}; for longer work: \
+                 `apelora member work start {name}`"
             )
         } else {
             let (ago, left) =
@@ -504,8 +503,9 @@ impl Situation<'_> {
             format!("{summary}{waiting}. If it hangs: `apelora member end-boot {}`", self.facts.name);
         // Instances that cannot move gain nothing from a person while the boot takes its usual time.
         let is_usual = matches!(self.row.map(|row| row.boot), Some(Boot::Since(ago)) if ago < LONG_REBOOT)
-// A BMC that reads Off now and then makes the boot begin again and again.
-&& silent_for < 2 * LONG_REBOOT && self.instances.iter().all(|instance| instance.plan != PlanKind::Restart);
+            // A BMC that reads Off now and then makes the boot begin again and again.
+            && silent_for < 2 * LONG_REBOOT
+            && self.instances.iter().all(|instance| instance.plan != PlanKind::Restart);
         let condition =
             Condition::new(MemberState::Booting, sentence).with_needs_person(has_waiting && !is_usual);
         condition.with_reason(ReasonCode::Booting.as_str())

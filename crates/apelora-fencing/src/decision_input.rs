@@ -141,7 +141,7 @@ pub struct MemberFacts {
     /// Whether no leader has had an answer to the request for the member's hardware UUID yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hardware_unread: bool,
-    /// Whether the member answers and may run instances, and none would restart elsewhere after a power-off.
+    /// Whether the member may run instances, and none would restart elsewhere after a power-off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stranded: bool,
 }

@@ -96,20 +96,6 @@ impl TrackedMember {
         self.reachability == Reachability::Answers
     }
 
-    /// Whether the member answers, or has only just stopped although it answered long after it went Offline.
-    pub(crate) fn answers_while_offline(&self, now: BootTime) -> bool {
-        /// For this long, unanswered probes do not show that a member has died.
-        const TOLERANCE: std::time::Duration = std::time::Duration::from_secs(15);
-        match self.reachability {
-            Reachability::Answers => true,
-            Reachability::Silent { since, answered: true } => {
-                now.since(since) < TOLERANCE
-                    && self.offline_since.is_some_and(|offline| since.since(offline) >= TOLERANCE)
-            }
-            Reachability::Silent { .. } | Reachability::Unknown => false,
-        }
-    }
-
     /// Stores a reading of the member's BMC.
     pub(crate) fn record_power(&mut self, reading: &Reading, now: BootTime) {
         self.read_at = Some(reading.began());

@@ -151,8 +151,8 @@ reasons! {
         "The cluster presents a new certificate that the worker cannot verify, so it could not restart any instance.",
         "On each worker's host, run `apelora setup`, or add a member's /var/lib/incus/cluster.crt to the file in APELORA_INCUS_SERVER_CERT. No restart is needed.";
     NothingToRestart, "nothing_to_restart", Guard,
-        "A power-off would end the member's running instances, and none of them would restart elsewhere.",
-        "Look at the server and its network. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is switched off.";
+        "The member's instances may still run, and after a power-off none of them could restart elsewhere.",
+        "Look at the server and its network, and reboot it if it hangs. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is switched off.";
     IncusHealingOn, "incus_healing_on", Guard,
         "The cluster's own healing is switched on or cannot be read; it restarts instances without a proof.",
         "Run `incus config set cluster.healing_threshold=0`, or attest it with APELORA_INCUS_HEALING_OFF=1.";

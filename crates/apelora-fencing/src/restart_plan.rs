@@ -192,6 +192,8 @@ pub struct Capacity {
     pub members: Vec<MemberCapacity>,
     /// `restricted.cluster.groups` of each project that is limited to certain cluster groups.
     pub project_groups: BTreeMap<String, Vec<String>>,
+    /// How long before this reading the oldest figure of free memory was requested. A slow member gives an old one.
+    pub memory_age: Duration,
 }
 
 /// Why an instance is not moved.

@@ -94,8 +94,8 @@ fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
     match condition.state {
         _ if server.is_off() => ("is off", "are off"),
         _ if condition.reason.as_deref() == Some(ReasonCode::NothingToRestart.as_str()) => (
-            "is silent and is left on, since nothing would restart",
-            "are silent and are left on, since nothing would restart",
+            "is Offline and is left on, since nothing would restart",
+            "are Offline and are left on, since nothing would restart",
         ),
         MemberState::NotProvenOff => {
             ("is silent and was not switched off", "are silent and were not switched off")

@@ -33,7 +33,7 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
             "the worker cannot verify the cluster's new certificate, so nothing could restart"
         }
         R::NothingToRestart => {
-            "a power-off would end its running instances, and none of them would restart elsewhere"
+            "its instances may still run, and after a power-off none of them could restart elsewhere"
         }
         R::PasswordChangeRequired => "its BMC demands a new password for the worker's account",
         R::ChassisUnreadable => "its BMC does not show whether the chassis has power",

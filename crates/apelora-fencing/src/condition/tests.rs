@@ -445,3 +445,14 @@ fn states_of_another_version_are_read() {
     }
     assert_eq!(serde_json::from_str::<MemberState>("\"of_tomorrow\"").unwrap(), MemberState::Unknown);
 }
+
+#[test]
+fn a_power_off_is_announced_for_a_running_server_only_if_nothing_else_forbids_it() {
+    for dry_run in [false, true] {
+        let mut case = MemberCase { dry_run, ..MemberCase::new("Offline") };
+        case.facts().life = Some(LastSignOfLife { sign: SignOfLife::DaemonAway, age: secs(1) });
+        let sentence = case.condition().sentence;
+        assert!(sentence.contains("it is left on for 6 min more"), "{sentence}");
+        assert_eq!(sentence.contains("and then switched off"), !dry_run, "{sentence}");
+    }
+}

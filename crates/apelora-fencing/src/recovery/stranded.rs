@@ -1,4 +1,6 @@
 //! Finds the members whose power-off would end running instances and restart none.
+//!
+//! Silence does not show that a member is dead: its daemon may be frozen, or only its instances' network may work.
 
 use std::collections::BTreeSet;
 
@@ -6,50 +8,64 @@ use super::Recovery;
 use super::event::InstanceId;
 use super::inventory::Entry;
 use super::row::RestartStep;
+use crate::cluster_view::ClusterView;
 use crate::ids::MemberName;
+use crate::member_tracker::TrackedMember;
 use crate::restart_plan::{Request, RestartPlan};
 use crate::supervisor::Supervisor;
 
 impl Recovery {
-    /// Returns the members that are down, may still run instances, and have no instance that would restart.
+    /// Returns the members that are down in `view`, and whose power-off would only end instances.
     ///
-    /// The worker passes them on in each [`Pass`](crate::event::Pass). The supervisor leaves such a member on
-    /// while it answers at its own address.
-    pub fn stranded_members(&self, supervisor: &Supervisor) -> BTreeSet<MemberName> {
-        let members = supervisor.latest.iter().flat_map(|latest| &latest.stored.members);
-        // A second copy of an instance is a reason for a power-off.
-        let down = members.filter(|(member, row)| {
-            !supervisor.is_up(member) && !row.is_proven_off() && row.double_run.is_none()
-        });
-        down.map(|(member, _)| member)
-            .filter(|member| self.is_stranded(supervisor, member))
+    /// The worker passes them on in the [`Pass`](crate::event::Pass) of that view, and the supervisor leaves them on.
+    pub fn stranded_members(&self, supervisor: &Supervisor, view: &ClusterView) -> BTreeSet<MemberName> {
+        let down =
+            view.members().iter().filter(|listed| !listed.status.is_alive()).map(|listed| &listed.name);
+        down.filter(|member| supervisor.stored_row(member).is_some_and(|row| !row.is_proven_off()))
+            .filter(|member| self.would_end_instances(supervisor, member))
+            .filter(|member| {
+                !self.is_proof_needed(supervisor, member) && !self.would_restart(supervisor, member)
+            })
             .cloned()
             .collect()
     }
 
-    fn is_stranded(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
-        let entries: Vec<_> = self.inventory.on_member(member).collect();
-        let may_run = |entry: &Entry| entry.settings.as_ref().is_none_or(|settings| settings.is_running);
-        // An instance that has left already starts only after a proof of this member.
+    /// Whether instances ran on the member, and its BMC has not read Off since.
+    ///
+    /// An answer of the member overrules its BMC, and makes instances of an unknown state count as running.
+    fn would_end_instances(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
+        let tracked = supervisor.tracker.members.get(member);
+        let answers = tracked.is_some_and(TrackedMember::answers);
+        let reads_off = tracked.is_some_and(|tracked| tracked.off_at > tracked.alive_at);
+        let ran = |entry: &Entry| entry.settings.as_ref().map_or(answers, |settings| settings.is_running);
+        (answers || !reads_off) && self.inventory.on_member(member).any(|(_, entry)| ran(entry))
+    }
+
+    /// Whether instances on other members are in danger, or stay down, until this one is proven off.
+    fn is_proof_needed(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
+        let has_second_copy = supervisor.stored_row(member).is_some_and(|row| row.double_run.is_some());
         let is_awaited = self.restarts.iter().any(|(key, restart)| {
             key.member == *member
                 && restart.row.start
                 && restart.row.moved
                 && restart.row.may_run_on_old_server()
         });
-        if is_awaited || !entries.iter().any(|(_, entry)| may_run(entry)) {
-            return false;
-        }
-        let Some(targets) = self.targets(supervisor, Some(member), &[]) else { return true };
-        let (is_missed, requests): (Vec<_>, Vec<_>) = entries
-            .iter()
+        has_second_copy || is_awaited || supervisor.casts_doubt_on_a_proof(member)
+    }
+
+    /// Whether the plan restarts an instance of the member that is missed. There is no plan without the capacity.
+    fn would_restart(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
+        let Some(targets) = self.targets(supervisor, Some(member), &[]) else { return false };
+        let (is_missed, requests): (Vec<_>, Vec<_>) = self
+            .inventory
+            .on_member(member)
             .filter_map(|(id, entry)| {
                 let (instance, start) = (entry.settings.as_deref()?, self.should_start(id)?);
                 Some((self.is_missed(id, entry), Request { instance, start, excluded: Vec::new() }))
             })
             .unzip();
         let mut plans = targets.plan(&requests).into_iter().zip(is_missed);
-        !plans.any(|(plan, is_missed)| is_missed && matches!(plan, RestartPlan::Restart(_)))
+        plans.any(|(plan, is_missed)| is_missed && matches!(plan, RestartPlan::Restart(_)))
     }
 
     /// Whether the instance ran or was about to start, unlike one that its owner has stopped.

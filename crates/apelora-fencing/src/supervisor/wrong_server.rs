@@ -98,7 +98,10 @@ impl Supervisor {
                 return None;
             }
             let unread_for = now.since(silent_since.unwrap_or(self.active_from));
-            let is_overdue = unread_for > self.limits.open_deadline + self.limits.read_deadline;
+            // A power-off ends the reading in flight, and its own reading begins anew.
+            let is_being_read = self.in_progress().is_some_and(|(target, _)| target == other);
+            let is_overdue =
+                unread_for > self.limits.open_deadline + self.limits.read_deadline && !is_being_read;
             Some(if tracked.read_at > silent_since || is_overdue {
                 Suspicion::NotOn
             } else {
@@ -156,6 +159,17 @@ impl Supervisor {
         latest: &'a LatestPass,
     ) -> Option<&'a MemberName> {
         self.swap_suspect(member, latest.stored.members.get(member)?.valid_proof()?.age, latest)
+    }
+
+    /// Whether the restarts of another member wait because its BMC could be that of `member`.
+    pub(crate) fn casts_doubt_on_a_proof(&self, member: &MemberName) -> bool {
+        self.latest.as_deref().is_some_and(|latest| {
+            latest
+                .stored
+                .members
+                .keys()
+                .any(|other| self.possibly_swapped_with(other, latest) == Some(member))
+        })
     }
 
     /// Like [`Self::possibly_swapped_with`], for a proof of the given age.

@@ -66,7 +66,7 @@ impl LeaderLoop {
             effect => {
                 let (context, lease) = (Arc::clone(&self.context), Arc::clone(&self.lease));
                 let term = LeaderTerm { context, lease, leader_loop: self.sender.clone() };
-                self.tasks.spawn(recovery::execute(term, Arc::clone(&self.memory), effect));
+                self.tasks.spawn(recovery::execute(term, Arc::clone(&self.capacity), effect));
             }
         }
     }

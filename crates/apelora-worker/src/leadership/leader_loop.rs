@@ -29,7 +29,7 @@ use super::status_publisher::StatusPublisher;
 use super::subscription;
 use super::term::LeaderTerm;
 use crate::notice::{Notice, StepDownReason};
-use crate::recovery::MemoryReads;
+use crate::recovery::CapacityReads;
 
 /// The longest time that the leader loop sleeps.
 ///
@@ -82,7 +82,7 @@ pub(super) struct LeaderLoop {
     /// Whether a pass, a write or a recovery has ended since the status document was last built.
     pub(super) status_changed: bool,
     recovery: Recovery,
-    pub(super) memory: Arc<MemoryReads>,
+    pub(super) capacity: Arc<CapacityReads>,
     /// Why the leadership ends. The loop stops when this is set.
     pub(super) step_down_reason: Option<StepDownReason>,
 }
@@ -154,7 +154,7 @@ impl LeaderLoop {
             node_keeper,
             status_changed: true,
             recovery: Recovery::default(),
-            memory: Arc::default(),
+            capacity: Arc::default(),
             step_down_reason: None,
         }
     }
@@ -316,7 +316,9 @@ impl LeaderLoop {
         if self.supervisor.in_progress().is_none() {
             self.node_keeper.on_pass(self.context.clock.boot(), &reading.pass);
         }
-        reading.pass.stranded = self.recovery.stranded_members(&self.supervisor);
+        if let Ok(view) = &reading.pass.view {
+            reading.pass.stranded = self.recovery.stranded_members(&self.supervisor, view);
+        }
         self.handle_event(Event::Pass(Box::new(reading.pass)));
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::restart_plan::{Capacity, FreeMemory, MemberCapacity, Scheduler};
-use apelora_incus::{Client, IncusError, Member};
+use apelora_incus::{Client, IncusError, Member, Project};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
@@ -16,16 +16,17 @@ use crate::background_read::{BackgroundRead, ReadPauses, RequestQueue, slow_read
 use crate::leadership::{WorkerContext, timed_read};
 use crate::shared_state::lock;
 
-/// Time limit for reading the member list, the projects, or which nodes are in maintenance.
+/// Time limit for reading the member list, or which nodes are in maintenance.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a reading waits for the members' free memory. For a slower member, its previous answer counts.
+/// How long a reading waits for the projects and the members' free memory. After that, the previous answer counts.
 ///
 /// Members without an answer are the last choice as restart targets.
-const MEMORY_PATIENCE: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of concurrent requests for the members' free memory.
 const CONCURRENT_REQUESTS: usize = 16;
 
-pub(super) async fn read(context: &WorkerContext, memory: &MemoryReads) -> Result<Capacity, String> {
+pub(super) async fn read(context: &WorkerContext, reads: &CapacityReads) -> Result<Capacity, String> {
+    let began = Instant::now();
     let client = context.cluster.client().ok_or(NO_ENDPOINT)?;
     let listed = client.members(Instant::now() + READ_TIMEOUT).await.map_err(|err| err.to_string())?;
     let name = |member: &Member| MemberName::from(member.name.as_str());
@@ -33,33 +34,48 @@ pub(super) async fn read(context: &WorkerContext, memory: &MemoryReads) -> Resul
         timed_read(READ_TIMEOUT, context.database.in_maintenance(&listed.iter().map(name).collect())).await?;
     let alive = listed.iter().filter(|member| ListedStatus::from_name(&member.status).is_alive()).map(name);
     let candidates = alive.filter(|member| !in_maintenance.contains(member)).collect();
-    let (free, projects) =
-        tokio::join!(memory.read(&client, candidates), client.projects(Instant::now() + READ_TIMEOUT));
+    let (free, projects) = tokio::join!(reads.free_memory(&client, candidates), reads.projects(&client));
     // Without the projects, Incus still refuses a forbidden target, and the next one is tried.
     let project_groups =
-        projects.into_iter().flatten().filter_map(|project| Some((project.name, project.allowed_groups?)));
+        projects.into_iter().filter_map(|project| Some((project.name, project.allowed_groups?)));
     let capacity = |member: &Member| MemberCapacity {
         member: name(member),
         in_maintenance: in_maintenance.contains(&name(member)),
         architectures: member.supported_architectures(),
         groups: member.groups.clone(),
         scheduler: Scheduler::from_setting(member.scheduler.as_deref()),
-        free: free.get(&name(member)).copied(),
+        free: free.get(&name(member)).map(|(_, free)| *free),
         health: context.hardware_health.get(&name(member)),
     };
-    Ok(Capacity { members: listed.iter().map(capacity).collect(), project_groups: project_groups.collect() })
+    Ok(Capacity {
+        members: listed.iter().map(capacity).collect(),
+        project_groups: project_groups.collect(),
+        memory_age: free
+            .values()
+            .map(|(at, _)| began.saturating_duration_since(*at))
+            .max()
+            .unwrap_or_default(),
+    })
 }
 
-/// The requests for the members' free memory. They outlast the reading that sent them.
+/// A member's free memory, and when it was requested.
+type MemoryAnswer = (Instant, FreeMemory);
+
+/// The requests that may be slow. They outlast the reading that sent them.
 #[derive(Default)]
-pub(crate) struct MemoryReads {
-    members: Mutex<BTreeMap<MemberName, BackgroundRead<FreeMemory>>>,
+pub(crate) struct CapacityReads {
+    members: Mutex<BTreeMap<MemberName, BackgroundRead<MemoryAnswer>>>,
+    projects: Mutex<BackgroundRead<Vec<Project>>>,
     queue: RequestQueue<CONCURRENT_REQUESTS>,
 }
 
-impl MemoryReads {
+impl CapacityReads {
     /// Asks the members for their free memory, and returns their latest answers.
-    async fn read(&self, client: &Client, members: BTreeSet<MemberName>) -> BTreeMap<MemberName, FreeMemory> {
+    async fn free_memory(
+        &self,
+        client: &Client,
+        members: BTreeSet<MemberName>,
+    ) -> BTreeMap<MemberName, MemoryAnswer> {
         lock(&self.members).retain(|member, _| members.contains(member));
         let request = |member: MemberName| {
             let mut reads = lock(&self.members);
@@ -67,17 +83,33 @@ impl MemoryReads {
             if read.is_due(ReadPauses::fixed(Duration::ZERO)) {
                 read.start(self.queue.enqueue(free_memory(client.with_own_connection(), member)));
             }
-            read.wait(MEMORY_PATIENCE)
+            read.wait(PATIENCE)
         };
         let answers: Vec<_> = members.into_iter().map(request).collect();
         join_all(answers).await;
         let reads = lock(&self.members);
         reads.iter().filter_map(|(member, read)| Some((member.clone(), read.confirmed_value()?))).collect()
     }
+
+    /// Asks for the projects, and returns the latest answer even if later requests have failed.
+    async fn projects(&self, client: &Client) -> Vec<Project> {
+        let answer = {
+            let mut read = lock(&self.projects);
+            if read.is_due(ReadPauses::fixed(Duration::ZERO)) {
+                let client = client.with_own_connection();
+                read.start(async move { client.projects(slow_read_deadline()).await });
+            }
+            read.wait(PATIENCE)
+        };
+        answer.await;
+        lock(&self.projects).value().unwrap_or_default()
+    }
 }
 
-async fn free_memory(client: Client, member: MemberName) -> Result<FreeMemory, IncusError> {
+async fn free_memory(client: Client, member: MemberName) -> Result<MemoryAnswer, IncusError> {
+    let requested_at = Instant::now();
     let memory = client.memory(member.as_str(), slow_read_deadline()).await?;
     let ordinary = memory.total.saturating_sub(memory.used);
-    Ok(FreeMemory { ordinary, hugepages: memory.hugepages_total.saturating_sub(memory.hugepages_used) })
+    let hugepages = memory.hugepages_total.saturating_sub(memory.hugepages_used);
+    Ok((requested_at, FreeMemory { ordinary, hugepages }))
 }

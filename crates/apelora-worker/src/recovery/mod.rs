@@ -13,7 +13,7 @@ use apelora_fencing::recovery::{RecoveryEffect, RecoveryEvent, RestartKey};
 use apelora_fencing::write::{CommitError, Write};
 use tracing::{debug, warn};
 
-pub(crate) use self::capacity::MemoryReads;
+pub(crate) use self::capacity::CapacityReads;
 pub(crate) use self::report::report;
 use crate::leadership::{LeaderTerm, LoopMessage, timed_commit, timed_read, timed_write};
 
@@ -27,7 +27,7 @@ const LOG_TARGETS: &str = "apelora_worker::recovery::targets";
 const LOG_INVENTORY: &str = "apelora_worker::leadership::inventory";
 
 /// Carries out one effect and sends its result to the leader loop.
-pub(crate) async fn execute(term: LeaderTerm, memory: Arc<MemoryReads>, effect: RecoveryEffect) {
+pub(crate) async fn execute(term: LeaderTerm, reads: Arc<CapacityReads>, effect: RecoveryEffect) {
     let LeaderTerm { context, lease, leader_loop } = &term;
     let cluster = &*context.cluster;
     let event = match effect {
@@ -48,7 +48,7 @@ pub(crate) async fn execute(term: LeaderTerm, memory: Arc<MemoryReads>, effect: 
             }),
         ),
         RecoveryEffect::ReadCapacity => {
-            RecoveryEvent::CapacityRead(capacity::read(context, &memory).await.inspect_err(|problem| {
+            RecoveryEvent::CapacityRead(capacity::read(context, &reads).await.inspect_err(|problem| {
                 debug!(target: LOG_TARGETS, problem, "the capacity of the members could not be read");
             }))
         }

@@ -458,7 +458,8 @@ impl Night {
                 let (view, second, healing) = self.site.views(requested_at, self.now, &mut self.rng);
                 self.ids += 1;
                 let Worker { supervisor, recovery, .. } = &self.workers[w];
-                let stranded = supervisor.as_ref().map(|supervisor| recovery.stranded_members(supervisor));
+                let known = supervisor.as_ref().zip(view.as_ref().ok());
+                let stranded = known.map(|(supervisor, view)| recovery.stranded_members(supervisor, view));
                 let pass = Pass {
                     ticket,
                     view,

@@ -250,7 +250,7 @@ async fn what_was_moved_before_a_member_came_back_is_started_when_it_fails_again
 async fn what_had_no_place_and_was_moved_by_hand_ends() {
     let lab = RecoveryHarness::new(&[plan("huge", "s3").virtual_machine().memory(1 << 20)]).await;
     let mut worker = lab.start_settled_worker().await;
-    lab.fence("s3").await;
+    lab.cut_power("s3").await;
     lab.harness
         .wait_until(60, "a row", |harness| !harness.database.restarts.lock().unwrap().is_empty())
         .await;

@@ -325,7 +325,7 @@ async fn restarts_that_wait_for_an_unreadable_list_ask_for_a_person() {
     let lab = RecoveryHarness::new(&[plan("a", "s3")]).await;
     *lab.harness.database.in_maintenance.lock().unwrap() = MEMBERS.map(Into::into).into();
     let _worker = lab.start_settled_worker().await;
-    lab.fence("s3").await;
+    lab.cut_power("s3").await;
     wait_secs(10).await;
     lab.cluster.set_failing_path(Some("instances"));
     lab.harness.database.in_maintenance.lock().unwrap().clear();

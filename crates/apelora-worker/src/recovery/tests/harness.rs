@@ -122,6 +122,13 @@ impl RecoveryHarness {
         self.harness.wait_until(120, "the proof", |harness| harness.is_fenced(member)).await;
     }
 
+    /// Cuts a member's power and waits until it is proven off. Unlike a crash, that works if nothing can restart.
+    pub(super) async fn cut_power(&self, member: &str) {
+        self.harness.bmcs.power.lock().unwrap().insert(member.into(), PowerState::Off);
+        self.cluster.lose_power(member).unwrap();
+        self.harness.wait_until(120, "the proof", |harness| harness.is_fenced(member)).await;
+    }
+
     /// Simulates a person's confirmation that a member is off.
     pub(super) fn confirm_off(&self, member: &str) {
         let mut store = self.harness.database.store.lock().unwrap();

@@ -87,7 +87,8 @@ async fn an_instance_with_a_device_of_its_host_stays_and_is_named() {
         bridged(container("unmanaged"), "br0"),
     ];
     let lab = RecoveryHarness::new(&instances).await;
-    let _worker = lab.start_and_fence().await;
+    let _worker = lab.start_settled_worker().await;
+    lab.cut_power(FAILED).await;
     lab.wait_ended(20, instances.len()).await;
     lab.wait_needs_person(20, "gpu").await;
     for instance in &instances {
@@ -175,7 +176,8 @@ async fn only_a_vm_with_saved_memory_is_started_statefully() {
 async fn an_instance_that_is_protected_from_starts_is_moved_and_left_stopped() {
     let protected = container("template").autostart(true).with_config("security.protection.start", "true");
     let lab = RecoveryHarness::new(&[protected]).await;
-    let _worker = lab.start_and_fence().await;
+    let _worker = lab.start_settled_worker().await;
+    lab.cut_power(FAILED).await;
     wait_secs(60).await;
     lab.assert_moved_and_stopped("template");
     assert_eq!(lab.start_requests("template"), []);

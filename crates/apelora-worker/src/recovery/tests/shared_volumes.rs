@@ -82,7 +82,8 @@ async fn on_linstor_a_block_volume_ties_instances_together_and_an_iso_does_not()
 async fn if_one_instance_of_a_shared_volume_must_stay_all_stay() {
     let instances = [container("free"), container("tied").with_local_device()];
     let lab = RecoveryHarness::new(&instances.map(|instance| instance.with_volume("shared", "data"))).await;
-    let _worker = lab.start_and_fence().await;
+    let _worker = lab.start_settled_worker().await;
+    lab.cut_power(FAILED).await;
     lab.wait_needs_person(20, "free").await;
     lab.assert_left_in_place("free");
     assert!(lab.instance_status(FAILED, "default", "free").sentence.contains("shares a volume"));

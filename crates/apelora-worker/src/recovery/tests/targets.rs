@@ -119,7 +119,8 @@ async fn an_instance_of_a_cluster_group_goes_to_a_member_of_that_group_that_is_n
 async fn an_instance_whose_group_has_no_other_member_waits_and_is_named() {
     let lab = RecoveryHarness::new(&[container("train").with_config("volatile.cluster.group", "gpu")]).await;
     lab.cluster.set_groups(FAILED, &["gpu"]).unwrap();
-    let _worker = lab.start_and_fence().await;
+    let _worker = lab.start_settled_worker().await;
+    lab.cut_power(FAILED).await;
     lab.wait_needs_person(20, "train").await;
     lab.assert_left_in_place("train");
     lab.cluster.set_groups("s4", &["gpu"]).unwrap();

@@ -45,7 +45,12 @@ fn nothing_is_switched_off_until_a_new_connection_works() {
 
 #[test]
 fn a_server_whose_instances_cannot_move_is_left_on_and_its_bmc_is_watched() {
-    for fault in [Fault::Partition(Partition::Cluster), Fault::Daemon(Daemon::Away, 9 * END)] {
+    for fault in [
+        Fault::Partition(Partition::Cluster),
+        Fault::Partition(Partition::ClusterAndWorkers),
+        Fault::Daemon(Daemon::Away, 9 * END),
+        Fault::Hang,
+    ] {
         play(
             |_| {},
             |it| {
@@ -67,18 +72,35 @@ fn a_server_whose_instances_cannot_move_is_left_on_and_its_bmc_is_watched() {
 }
 
 #[test]
-fn a_server_that_stops_answering_is_switched_off_after_a_few_probes() {
+fn a_server_whose_bmc_reads_off_is_proven_off_without_the_minute_of_a_watch() {
     play(
         |_| {},
         |it| {
             it.keep_local(0);
-            it.fault(Fault::Partition(Partition::Cluster));
-            it.during(100, Incident::is_spared);
-            it.fault(Fault::Hang);
-            it.during(10, Incident::is_spared);
-            it.within(30, Incident::is_switched_off);
+            it.fault(Fault::PowerLoss { with_bmc: false });
+            it.within(FENCED_IN + 15, |it| !it.0.invariants.proven.is_empty());
         },
     );
+}
+
+#[test]
+fn a_server_is_left_on_unless_the_restarts_of_another_one_wait_for_its_proof() {
+    const OTHER: usize = 3;
+    for has_uuids in [true, false] {
+        play(
+            |site| site.capabilities.reports_hardware = has_uuids,
+            |it| {
+                it.keep_local(0);
+                it.fault(Fault::Hang);
+                it.during(200, Incident::is_spared);
+                it.fault_of(OTHER, Fault::Hang);
+                it.within(FENCED_IN + 120, |it| {
+                    it.0.guests.all.iter().all(|guest| guest.location != OTHER) && !it.nothing_started()
+                });
+                assert_eq!(it.is_spared(), has_uuids, "without UUIDs, the two BMCs could be swapped");
+            },
+        );
+    }
 }
 
 #[test]
