@@ -18,6 +18,22 @@ pub enum ChassisReading {
     Unreadable,
 }
 
+impl ChassisReading {
+    /// Whether this chassis could not confirm an Off, or would do so too early. `system` was read with it.
+    pub const fn is_faulty(self, system: PowerState) -> bool {
+        match self {
+            Self::Unreadable | Self::Power(PowerState::Unknown) => true,
+            Self::Power(PowerState::Off) => matches!(system, PowerState::On),
+            Self::Power(_) | Self::Absent => false,
+        }
+    }
+
+    /// Whether a power-off would give no proof, or none that can be relied on.
+    pub const fn prevents_proof(self, system: PowerState, firmware: Firmware) -> bool {
+        self.is_faulty(system) && !matches!(firmware, Firmware::Other)
+    }
+}
+
 /// The software of a BMC, according to the name of its manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Firmware {
@@ -65,6 +81,22 @@ mod tests {
     use super::ChassisReading::{Absent, Power, Unreadable};
     use super::*;
     use crate::proof::PowerState::{Off, On, PoweringOff, Unknown};
+
+    #[test]
+    fn a_faulty_chassis_prevents_a_proof_unless_the_firmware_is_known_to_be_another() {
+        for (chassis, system, is_faulty) in [
+            (Unreadable, On, true),
+            (Power(Unknown), On, true),
+            (Power(Off), On, true),
+            (Power(Off), Off, false),
+            (Power(On), Off, false),
+            (Absent, On, false),
+        ] {
+            let firmwares = [Firmware::OpenBmc, Firmware::Unknown, Firmware::Other];
+            let prevents = firmwares.map(|firmware| chassis.prevents_proof(system, firmware));
+            assert_eq!(prevents, [is_faulty, is_faulty, false], "{chassis:?} with {system:?}");
+        }
+    }
 
     #[test]
     fn only_the_chassis_confirms_an_off() {

@@ -126,6 +126,12 @@ pub enum OwnUuid {
 }
 
 impl OwnUuid {
+    /// Interprets a member's answer. An invalid UUID or a placeholder counts as missing.
+    pub fn from_reported(text: Option<&str>) -> Self {
+        let uuid = text.and_then(|text| text.parse::<SystemUuid>().ok());
+        uuid.filter(|uuid| !uuid.is_placeholder()).map_or(Self::Missing, Self::Known)
+    }
+
     /// The UUID, if it is known.
     pub const fn known(self) -> Option<SystemUuid> {
         match self {

@@ -39,7 +39,7 @@
 //!   calls open additional connections. [`Client::view`] needs the same connection for two requests, so calls
 //!   that may overlap with it need their own client ([`Client::with_own_connection`]).
 //! * **Trust.** All members share one self-signed certificate that names a single host. It is therefore
-//!   pinned ([`apelora_http::Trust::pinned_leaf_file`]), and the peer must prove that it has the key. The
+//!   pinned ([`apelora_http::Trust::Renewable`]), and the peer must prove that it has the key. The
 //!   certificate does not identify a member, so [`ServerInfo::name`] is unverified. Incus uses TLS 1.3. The
 //!   client certificate ([`apelora_http::ClientIdentity`]) is sent only to a trusted peer that asks for it.
 //! * **Deadlines** are absolute. They include waiting for the connection, name resolution, TLS and every

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::BmcMap;
-use apelora_fencing::identity::SystemUuid;
+use apelora_fencing::identity::{OwnUuid, SystemUuid};
 use apelora_fencing::{MemberName, ReasonCode};
 use apelora_incus::Client;
 use futures_util::future::BoxFuture;
@@ -51,8 +51,10 @@ impl ReportedHardware {
     async fn query_members(client: &Client, members: Vec<apelora_incus::Member>) -> Self {
         let reports = stream::iter(members).map(|member| async move {
             let uuid = client.with_own_connection().hardware_uuid(&member.name, slow_read_deadline()).await;
-            let uuid = uuid.ok().flatten().and_then(|uuid| uuid.parse().ok());
-            (MemberName::from(member.name.as_str()), uuid.filter(|uuid: &SystemUuid| !uuid.is_placeholder()))
+            (
+                MemberName::from(member.name.as_str()),
+                OwnUuid::from_reported(uuid.ok().flatten().as_deref()).known(),
+            )
         });
         Self(reports.buffer_unordered(CONCURRENT_CHECKS).collect().await)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apelora_fencing::cluster_view::{ClusterView, ListedMember};
 use apelora_fencing::event::{MemberReport, SignOfLife};
-use apelora_fencing::identity::{OwnUuid, SystemUuid};
+use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::{BootTime, Clock, MemberName, Supervisor};
 use apelora_incus::{Client, IncusError, RefusalKind};
 use futures_util::future::{BoxFuture, join_all};
@@ -209,11 +209,7 @@ fn boot_time(
 /// Asks the cluster for a member's hardware UUID. A refusal does not replace an `earlier` UUID.
 async fn read_hardware(client: Client, member: MemberName, earlier: OwnUuid) -> Result<OwnUuid, IncusError> {
     match client.hardware_uuid(member.as_str(), slow_read_deadline()).await {
-        Ok(uuid) => {
-            let uuid =
-                uuid.and_then(|uuid| uuid.parse().ok()).filter(|uuid: &SystemUuid| !uuid.is_placeholder());
-            Ok(uuid.map_or(OwnUuid::Missing, OwnUuid::Known))
-        }
+        Ok(uuid) => Ok(OwnUuid::from_reported(uuid.as_deref())),
         Err(err) if err.code() == Some(403) || err.refusal() == Some(RefusalKind::Restricted) => {
             Ok(earlier.known().map_or(OwnUuid::Refused, OwnUuid::Known))
         }

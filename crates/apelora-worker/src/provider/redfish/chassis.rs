@@ -100,18 +100,10 @@ impl ChassisCheck {
         })
     }
 
-    /// Whether the chassis of the latest reading could not have confirmed an Off, or would have done so too early.
-    fn is_faulty(&self) -> bool {
-        self.latest.as_ref().is_some_and(|(system, report)| match report.reading {
-            ChassisReading::Unreadable | ChassisReading::Power(PowerState::Unknown) => true,
-            ChassisReading::Power(PowerState::Off) => *system == PowerState::On,
-            ChassisReading::Power(_) | ChassisReading::Absent => false,
-        })
-    }
-
     /// Says why a power-off would give no proof, or none that can be relied on.
     pub(super) fn obstacle(&self) -> Option<String> {
-        self.detail().filter(|_| self.is_faulty() && self.firmware() != Firmware::Other)
+        let (system, report) = self.latest.as_ref()?;
+        self.detail().filter(|_| report.reading.prevents_proof(*system, self.firmware()))
     }
 
     /// Says what delays the proof, or may prevent it.
@@ -123,7 +115,9 @@ impl ChassisCheck {
             (ChassisReading::Absent, _) if self.choice == ChassisChoice::None => {
                 return Some("`chassis` is \"none\", so a proof takes 30 s".to_owned());
             }
-            (ChassisReading::Power(PowerState::Off), _) if self.is_faulty() => " although the server is on",
+            (reading @ ChassisReading::Power(PowerState::Off), _) if reading.is_faulty(*system) => {
+                " although the server is on"
+            }
             (ChassisReading::Power(PowerState::Off), _) => return None,
             (
                 ChassisReading::Absent
