@@ -22,6 +22,17 @@ INTERFACES = 60
 OFFLINE_THRESHOLD = 20
 # How long the worker runs before it counts as settled, in seconds.
 START_TIME = 60
+# The worker's regular requests, and how often each is repeated to measure it.
+REQUESTS = {
+    "/1.0": 100,
+    "/1.0/cluster/members?recursion=1": 100,
+    "/1.0/instances?recursion=1&all-projects=true": 10,
+    "/1.0/storage-pools?recursion=1": 10,
+    "/1.0/networks/br0": 10,
+    "/1.0/projects?recursion=1": 10,
+    "/1.0/resources?target=m2": 10,
+    "/1.0/cluster/members/m2/state": 10,
+}
 
 
 def fill(cluster: Cluster) -> None:
@@ -57,6 +68,15 @@ def load(cluster: Cluster, seconds: float) -> float:
     return 100 * (processor_seconds(cluster) - before) / (time.monotonic() - began)
 
 
+def cost(cluster: Cluster, path: str, idle: float) -> float:
+    """The daemons' processor time for one request, in milliseconds. `idle` is their load without any."""
+    began, before = time.monotonic(), processor_seconds(cluster)
+    for _ in range(REQUESTS[path]):
+        cluster.ask("GET", path, member="m1")
+    used = processor_seconds(cluster) - before - (time.monotonic() - began) * idle / 100
+    return 1000 * used / REQUESTS[path]
+
+
 def measure(series: str, seconds: int) -> dict[str, str]:
     cluster = Cluster(series, OFFLINE_THRESHOLD)
     end_at([cluster], signal.SIGINT, signal.SIGTERM)
@@ -70,6 +90,7 @@ def measure(series: str, seconds: int) -> dict[str, str]:
         api = stack.enter_context(harness.Server(work, database.url)).api()
         time.sleep(OFFLINE_THRESHOLD)
         idle = load(cluster, seconds)
+        costs = {f"one `GET {path}`": f"{cost(cluster, path, idle):.0f} ms" for path in REQUESTS}
         worker = Worker(work, "worker", worker_environment(cluster, database.url, bmcs), harness.APELORA).start()
         stack.callback(worker.stop)
         starting, leading = load(cluster, START_TIME), load(cluster, seconds)
@@ -81,4 +102,5 @@ def measure(series: str, seconds: int) -> dict[str, str]:
             "in a worker's first minute": f"{starting:.1f} %",
             "with a leading worker": f"{leading:.1f} %",
             "the worker's share": f"{leading - idle:.1f} %",
+            **costs,
         }
