@@ -51,6 +51,8 @@ pub enum Gap {
     UuidUnreadable,
     /// Its uptime cannot be read.
     Uptime,
+    /// Its free memory cannot be read.
+    Memory,
 }
 
 /// Why the leader cannot promise a recovery, although no guard may refuse it.
@@ -107,10 +109,11 @@ impl Recovery {
             doubts.extend(is_busy.then_some(Doubt::OtherFailure));
             let suspect = supervisor.swap_suspect(&facts.name, Duration::MAX, latest);
             doubts.extend(suspect.map(|_| Doubt::MayBeSwapped));
+            let memory = (is_overdue && self.is_room_assumed(&facts.name)).then_some(Gap::Memory);
             let forecast = Forecast {
                 refusals: refusals.into_iter().map(OpenEnum::Known).collect(),
                 doubts: doubts.into_iter().map(OpenEnum::Known).collect(),
-                gaps: gaps(latest, facts, is_overdue).map(OpenEnum::Known).collect(),
+                gaps: gaps(latest, facts, is_overdue).chain(memory).map(OpenEnum::Known).collect(),
             };
             (facts.name.clone(), forecast)
         };
@@ -124,7 +127,7 @@ fn gaps(latest: &LatestPass, facts: &MemberFacts, is_overdue: bool) -> impl Iter
     let is_stored = latest.stored.members.get(&facts.name).is_some_and(|row| row.hardware.is_some());
     let is_unverified = facts.mapped && facts.hardware == HardwareMatch::Unverified;
     let uuid = match report.hardware {
-        // In the last two cases, a guard refuses and says why.
+        // While the UUID is unread or required, the guard `hardware` refuses and says why.
         _ if !is_unverified || facts.hardware_unread || latest.world.verified_only => None,
         _ if is_stored => Some(Gap::UuidCloned),
         OwnUuid::Missing => Some(Gap::UuidMissing),

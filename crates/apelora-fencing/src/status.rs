@@ -53,6 +53,9 @@ pub struct PassStatus<W = World> {
     pub second: Option<MemberName>,
     /// Why the member list could not be read.
     pub problem: Option<String>,
+    /// Whether new connections fail because the cluster's certificate cannot be verified.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub refuses_certificate: bool,
     /// How long ago this leader last read the member list, or was elected.
     #[serde(default)]
     pub list_age_ms: u64,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use apelora_api::Level;
-use apelora_fencing::MemberName;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::status::{InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::worker_report::WorkerReport;
+use apelora_fencing::{MemberName, ReasonCode};
 
 /// How long the member list may be unreadable before a person is asked. An election in Incus is over sooner.
 const UNREADABLE_LIMIT: Duration = Duration::from_secs(45);
@@ -48,6 +48,8 @@ pub struct CurrentPass<'a> {
     pub worker: Option<&'a WorkerReport>,
     /// Why the member list could not be read, and for how long it has not been.
     pub problem: Option<(&'a str, Duration)>,
+    /// Whether the leader cannot verify the cluster's certificate.
+    pub refuses_certificate: bool,
     /// The leader's BMC map.
     pub map: &'a MapStatus,
     /// Where storage leases would not do what they are configured for.
@@ -92,6 +94,17 @@ impl<'a> LeaderView<'a> {
     /// Returns the leader's pass, if it shows the members as they are now.
     pub(crate) fn usable(&self) -> Result<&CurrentPass<'a>, MissingView> {
         let (code, level, needs_person, headline, sentence) = match self {
+            Self::Current(CurrentPass { problem: Some(_), refuses_certificate: true, .. }) => (
+                "cluster_unreadable",
+                Level::Down,
+                true,
+                "The worker cannot verify the cluster's new certificate, so no server is protected.",
+                format!(
+                    "{} {}",
+                    ReasonCode::ClusterCertificate.sentence(),
+                    ReasonCode::ClusterCertificate.remedy()
+                ),
+            ),
             Self::Current(CurrentPass { problem: Some((problem, time)), .. }) => (
                 "cluster_unreadable",
                 Level::Down,

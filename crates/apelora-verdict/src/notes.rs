@@ -102,6 +102,14 @@ fn gaps(facts: &Facts<'_>) -> Vec<Draft> {
                         .with_command(command),
                 );
             }
+            Gap::Memory => {
+                let sentence = format!(
+                    "The free memory of {names} cannot be read, so restart plans assume that there is room, and a \
+                     virtual machine may fail to start there."
+                );
+                let note = finding("memory_unreadable", Level::Protected, sentence).about(&names);
+                return Some(note.with_command(format!("incus info --resources --target {}", names.first())));
+            }
         };
         let sentence = format!(
             "{cause}, so swapped entries in the BMC map would go unnoticed, and the wrong server would be switched off."
@@ -109,7 +117,8 @@ fn gaps(facts: &Facts<'_>) -> Vec<Draft> {
         let note = finding("uuid_unverified", Level::Protected, sentence).about(&names);
         Some(note.with_command("apelora bmc check".to_owned()))
     };
-    let all = [Gap::UuidMissing, Gap::UuidRefused, Gap::UuidCloned, Gap::UuidUnreadable, Gap::Uptime];
+    let all =
+        [Gap::UuidMissing, Gap::UuidRefused, Gap::UuidCloned, Gap::UuidUnreadable, Gap::Uptime, Gap::Memory];
     all.into_iter().filter_map(describe).collect()
 }
 

@@ -178,7 +178,8 @@ impl Cause {
             }
             Self::SuccessorLacksCluster(worker) => {
                 return format!(
-                    "worker {worker} could lead, and does not get the member list from two members, or no new connection"
+                    "worker {worker} could lead, and does not get the member list from two members, a new connection or \
+                     the healing setting"
                 );
             }
             Self::SuccessorLacksCertificate(worker) => {

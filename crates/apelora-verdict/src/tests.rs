@@ -160,6 +160,7 @@ impl Cluster {
         judge(&Facts {
             watch: watch.unwrap_or(LeaderView::Current(CurrentPass {
                 worker: self.workers.first(),
+                refuses_certificate: false,
                 problem: None,
                 map: &map,
                 lease_problems: &self.lease_problems,
@@ -419,7 +420,13 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
     };
     let unreadable = |secs| {
         let problem = Some(("no answer", std::time::Duration::from_secs(secs)));
-        LeaderView::Current(CurrentPass { worker: None, problem, map: &map, lease_problems: &[] })
+        LeaderView::Current(CurrentPass {
+            worker: None,
+            problem,
+            refuses_certificate: false,
+            map: &map,
+            lease_problems: &[],
+        })
     };
     for (watch, needs_person) in
         [(LeaderView::Changing(String::new()), false), (unreadable(10), false), (unreadable(45), true)]
@@ -537,6 +544,14 @@ fn a_uuid_that_verifies_nothing_is_a_note_and_an_unread_one_is_a_risk() {
         assert_eq!(
             (cluster.verdict().level().exit_code(), cluster.findings()),
             (0, vec!["uuid_unverified s2".into()])
+        );
+    }
+    for gap in ["uptime", "memory"] {
+        let mut cluster = Cluster::new();
+        cluster.member("s2").status.forecast.as_mut().unwrap().gaps.push(gap.into());
+        assert_eq!(
+            (cluster.verdict().level().exit_code(), cluster.findings()),
+            (0, vec![format!("{gap}_unreadable s2")])
         );
     }
     let mut cluster = Cluster::new();

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapEntry, MapState};
-use apelora_fencing::cluster_view::{ClusterView, SecondView};
+use apelora_fencing::cluster_view::{ClusterView, NewConnection, SecondView};
 use apelora_fencing::condition::{Condition, PowerLock, Situation};
 use apelora_fencing::dry_run::{SETTING, SWITCH_SOURCE};
 use apelora_fencing::proof::PowerState;
@@ -188,6 +188,7 @@ impl StatusBuilder {
             responder: self.view.as_ref().map(|view| view.responder().clone()),
             second: self.second.clone(),
             problem: self.problem.clone(),
+            refuses_certificate: world.connection == NewConnection::Certificate,
             list_age_ms: millis(now.since(listed_at)),
             world: world.clone(),
         }

@@ -66,6 +66,13 @@ impl CapacityCache {
 }
 
 impl Recovery {
+    /// Whether the plans assume that `member` has room, because its free memory is unknown.
+    pub(crate) fn is_room_assumed(&self, member: &MemberName) -> bool {
+        let mut members = self.capacity.latest.iter().flat_map(|(_, capacity)| &capacity.members);
+        members
+            .any(|capacity| capacity.member == *member && !capacity.in_maintenance && capacity.free.is_none())
+    }
+
     /// Returns the members that can take the instances of `failed`; `None` before the capacity was read.
     ///
     /// Memory is booked for instances that were started after the reading, or are about to start. The
@@ -77,13 +84,15 @@ impl Recovery {
         replanned: &[RestartKey],
     ) -> Option<Targets<'_>> {
         let (read_at, capacity) = self.capacity.latest.as_ref()?;
+        let measured_at = read_at.earlier(capacity.memory_age);
         let counts = self.inventory.counts();
         let mut targets = Targets::new(capacity, |member| {
             (Some(member) != failed && supervisor.is_up(member))
                 .then(|| counts.get(member).copied().unwrap_or(0))
         });
         for (key, Restart { row, ended_at, .. }) in &self.restarts {
-            let is_uncounted = !row.step.is_final() || (row.step == RestartStep::Done && ended_at >= read_at);
+            let is_uncounted =
+                !row.step.is_final() || (row.step == RestartStep::Done && *ended_at >= measured_at);
             if let (true, Some(target)) = (row.start && is_uncounted && !replanned.contains(key), &row.target)
                 && let Some(settings) = self.inventory.settings(&key.instance)
             {

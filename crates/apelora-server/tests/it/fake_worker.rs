@@ -229,6 +229,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             responder: Some("s1".into()),
             second: Some("s3".into()),
             problem: None,
+            refuses_certificate: false,
             world,
         }),
         in_progress: None,

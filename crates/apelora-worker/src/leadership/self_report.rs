@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::MapState;
-use apelora_fencing::cluster_view::NewConnection;
+use apelora_fencing::cluster_view::{Healing, NewConnection};
 use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::worker_report::{Host, REPORT_INTERVAL, WorkerReport};
 use apelora_fencing::{HolderId, MemberName};
@@ -134,9 +134,9 @@ async fn report(
     timed_read(DATABASE_TIMEOUT, context.database.report(holder, Some(&report))).await
 }
 
-/// Whether the worker gets the member lists that the guards ask for, and whether a new connection works.
+/// Whether the worker gets the member lists and the setting that the guards ask for, and whether a new connection works.
 async fn check_cluster(context: &WorkerContext) -> (bool, NewConnection) {
     let reading = read_cluster(&*context.cluster, &context.clock).await;
     let is_confirmed = |view| context.config.incus.single_view || reading.second.witness(view).is_some();
-    (reading.view.as_ref().is_ok_and(is_confirmed), reading.connection)
+    (reading.view.as_ref().is_ok_and(is_confirmed) && reading.healing != Healing::Unknown, reading.connection)
 }

@@ -199,7 +199,9 @@ fn silent_outlook(member: &Member) -> String {
     let condition = &member.condition;
     let restart = "Apelora is about to restart its instances elsewhere";
     match condition.state {
-        MemberState::Healthy => format!("If it stays silent, {restart}, and a lock would stop that."),
+        MemberState::Healthy => {
+            format!("If it is protected and stays silent, {restart}, and a lock would stop that.")
+        }
         MemberState::Silent if condition.will_be_switched_off => {
             format!("{restart}, and a lock would stop that.")
         }

@@ -132,6 +132,7 @@ fn report(age: Duration) -> StatusDocument {
             responder: Some("s1".into()),
             second: Some("s4".into()),
             problem: None,
+            refuses_certificate: false,
             world,
         }),
         in_progress: None,

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{Level, Status};
+use apelora_fencing::cluster_view::NewConnection;
 use apelora_fencing::status::{MapCondition, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::worker_report::{Host, WorkerReport};
@@ -101,6 +102,7 @@ impl Watched {
         };
         let watch = match leader.zip(world) {
             Some(((w, _), world)) => LeaderView::Current(CurrentPass {
+                refuses_certificate: world.connection == NewConnection::Certificate,
                 lease_problems: &[],
                 worker: workers[w].as_ref(),
                 problem: (!world.view.readable).then_some(("no answer", ms(0))),

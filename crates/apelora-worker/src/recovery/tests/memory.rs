@@ -2,8 +2,9 @@
 
 use apelora_lab::incus::{EventKind, InstancePlan};
 
-use super::harness::RecoveryHarness;
+use super::harness::{RecoveryHarness, plan};
 use super::outcomes::{FAILED, SURVIVORS, container, vm};
+use crate::leadership::tests::harness::wait_secs;
 
 /// The memory that a simulated member uses without any instance, in MiB.
 const SYSTEM_MEMORY: u32 = 2048;
@@ -96,4 +97,33 @@ async fn a_vm_restarts_although_no_member_reports_its_resources() {
     lab.cluster.set_failing_path(Some("resources"));
     lab.fence(FAILED).await;
     lab.wait_running(20, "db").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_figure_of_a_slow_member_does_not_offer_the_memory_of_a_restarted_vm_again() {
+    let other = plan("cache", "s1").virtual_machine().memory(4000);
+    let lab = with_unused_memory(&[vm("db", 4000), other], [500, 5000, 500, 500]).await;
+    lab.cluster.set_memory(FAILED, SYSTEM_MEMORY + 4500).unwrap();
+    lab.cluster.set_request_fault("resources", super::slow_members::slow(25));
+    let _worker = lab.start_settled_worker().await;
+    wait_secs(70).await;
+    assert_eq!(lab.instance_status("s1", "default", "cache").target, Some("s2".into()));
+    lab.fence(FAILED).await;
+    assert_eq!(lab.wait_running(20, "db").await, "s2");
+    for second in 0..120 {
+        wait_secs(1).await;
+        assert_eq!(lab.instance_status("s1", "default", "cache").target, None, "after {second} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn memory_that_cannot_be_read_is_a_gap_of_the_forecast() {
+    let lab = RecoveryHarness::new(&[vm("db", 4000)]).await;
+    let _worker = lab.start_settled_worker().await;
+    let gaps = || lab.harness.status().members[0].forecast.clone().unwrap().gaps;
+    wait_secs(100).await;
+    assert!(!gaps().contains(&"memory".into()));
+    lab.cluster.set_request_fault("resources", Some(apelora_lab::incus::RequestFault::Fails));
+    wait_secs(45).await;
+    assert!(gaps().contains(&"memory".into()));
 }

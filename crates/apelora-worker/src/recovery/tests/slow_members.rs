@@ -174,3 +174,16 @@ async fn a_slow_uptime_shows_that_a_fenced_server_has_rebooted() {
     assert!(!worker.notice_kinds().contains(&"may_run_twice"));
     lab.assert_needs_nobody();
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_groups_of_a_project_still_count_while_the_projects_cannot_be_read() {
+    let lab = RecoveryHarness::new(&[vm("db", 4000)]).await;
+    lab.cluster.set_project_config("default", "restricted", "true");
+    lab.cluster.set_project_config("default", "restricted.cluster.groups", "blue");
+    lab.cluster.set_groups(FAILED, &["blue"]).unwrap();
+    let _worker = lab.start_settled_worker().await;
+    lab.cluster.set_request_fault("projects", Some(RequestFault::Fails));
+    wait_secs(100).await;
+    let sentence = lab.instance_status(FAILED, "default", "db").sentence;
+    assert!(sentence.contains("restricted.cluster.groups"), "{sentence}");
+}
