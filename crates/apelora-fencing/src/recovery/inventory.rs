@@ -53,6 +53,8 @@ pub(super) struct Entry {
     pub(super) sighting: Option<Sighting>,
     /// Set while the instance is stopped although nobody seems to have stopped it.
     pub(super) awaited_start: Option<AwaitedStart>,
+    /// Whether the settings have changed and were not read again since. A start often follows a creation or a move.
+    pub(super) is_changing: bool,
 }
 
 /// The start that an instance needs after its member shut down or failed, and came back.
@@ -121,7 +123,7 @@ impl Inventory {
             let awaited = AwaitedStart { since: BootTime::default(), is_after_outage: true };
             let awaited_start = std::mem::take(&mut instance.awaits_start).then_some(awaited);
             self.entries
-                .insert(id, Entry { settings: Some(Arc::new(instance)), sighting: None, awaited_start });
+                .insert(id, Entry { settings: Some(Arc::new(instance)), awaited_start, ..Entry::default() });
         }
     }
 
@@ -289,6 +291,7 @@ impl Inventory {
         let missing_since = entry.sighting.as_ref().and_then(|seen| Some(seen.problem.as_ref()?.1));
         let problem =
             settings.as_ref().err().map(|problem| (Arc::clone(problem), missing_since.unwrap_or(now)));
+        entry.is_changing &= settings.is_err();
         let relocated = || {
             let known = entry.settings.as_ref().filter(|known| known.member != member)?;
             Some(Arc::new(Instance { member: member.clone(), ..Instance::clone(known) }))
@@ -296,6 +299,7 @@ impl Inventory {
         if let Some(settings) =
             settings.ok().or_else(relocated).filter(|new| entry.settings.as_ref() != Some(new))
         {
+            (entry.is_changing, self.unchanged_since) = (true, None);
             self.unsaved.extend(entry.settings.replace(settings).map(|old| old.member.clone()));
             self.unsaved.insert(member.clone());
         }

@@ -30,15 +30,13 @@ impl Recovery {
             .collect()
     }
 
-    /// Whether instances ran on the member, and its BMC has not read Off since.
+    /// Whether instances ran on the member. Those of an unknown state count if the member answers.
     ///
-    /// An answer of the member overrules its BMC, and makes instances of an unknown state count as running.
+    /// An Off of its BMC changes nothing. It may be false, and if it lasts, the watch gives the proof.
     fn would_end_instances(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
-        let tracked = supervisor.tracker.members.get(member);
-        let answers = tracked.is_some_and(TrackedMember::answers);
-        let reads_off = tracked.is_some_and(|tracked| tracked.off_at > tracked.alive_at);
+        let answers = supervisor.tracker.members.get(member).is_some_and(TrackedMember::answers);
         let ran = |entry: &Entry| entry.settings.as_ref().map_or(answers, |settings| settings.is_running);
-        (answers || !reads_off) && self.inventory.on_member(member).any(|(_, entry)| ran(entry))
+        self.inventory.on_member(member).any(|(_, entry)| ran(entry))
     }
 
     /// Whether instances on other members are in danger, or stay down, until this one is proven off.
@@ -61,7 +59,10 @@ impl Recovery {
             .on_member(member)
             .filter_map(|(id, entry)| {
                 let (instance, start) = (entry.settings.as_deref()?, self.should_start(id)?);
-                Some((self.is_missed(id, entry), Request { instance, start, excluded: Vec::new() }))
+                // Only a move shows whether it was started in the last seconds before the failure.
+                let may_be_started = entry.is_changing && instance.autostart != Some(false);
+                let request = Request { instance, start: start || may_be_started, excluded: Vec::new() };
+                Some((may_be_started || self.is_missed(id, entry), request))
             })
             .unzip();
         let mut plans = targets.plan(&requests).into_iter().zip(is_missed);

@@ -72,13 +72,39 @@ fn a_server_whose_instances_cannot_move_is_left_on_and_its_bmc_is_watched() {
 }
 
 #[test]
-fn a_server_whose_bmc_reads_off_is_proven_off_without_the_minute_of_a_watch() {
+fn a_false_off_sends_no_power_off() {
     play(
         |_| {},
         |it| {
             it.keep_local(0);
-            it.fault(Fault::PowerLoss { with_bmc: false });
-            it.within(FENCED_IN + 15, |it| !it.0.invariants.proven.is_empty());
+            it.fault(Fault::Partition(Partition::ClusterAndWorkers));
+            it.during(100, Incident::is_spared);
+            it.victim_mut().reads_off_until = it.0.now + 20_000;
+            it.during(200, |it| it.is_spared() && it.0.invariants.proven.is_empty());
+        },
+    );
+}
+
+#[test]
+fn an_instance_that_was_seen_between_its_stop_and_its_start_is_restarted() {
+    play(
+        |_| {},
+        |it| {
+            it.keep_local(1);
+            let g = it.0.guests.all.iter().position(|guest| guest.location == VICTIM).unwrap();
+            let was_listed = |it: &Incident, is_running| {
+                let stored = it.0.tables.inventory[&it.victim().name].iter();
+                stored
+                    .filter(|stored| stored.name == it.0.guests.all[g].settings.name)
+                    .all(|stored| stored.is_running == is_running)
+            };
+            assert!(was_listed(it, true));
+            it.0.guests.all[g].stop();
+            it.within(8, |it| was_listed(it, false));
+            let guest = &mut it.0.guests.all[g];
+            (guest.runs_on, guest.is_wanted, guest.edit().was_running) = (vec![VICTIM], true, true);
+            it.fault(Fault::Hang);
+            it.within(FENCED_IN + 60, |it| it.0.guests.all[g].runs_on.iter().any(|host| *host != VICTIM));
         },
     );
 }
@@ -126,6 +152,7 @@ fn a_movable_instance_that_its_owner_has_stopped_is_not() {
             first.edit().autostart = Some(true);
             (second.runs_on, second.is_wanted, second.edit().was_running) = (vec![VICTIM], true, true);
             it.keep_local(1);
+            it.wait(10);
             it.fault(Fault::Partition(Partition::Cluster));
             it.during(200, Incident::is_spared);
         },
