@@ -422,7 +422,7 @@ impl Situation<'_> {
         let condition = if left.is_zero() {
             let sentence = format!(
                 "NOT PROVEN OFF, {silent}, and left on: {cause}. Look at the server and its network, and reboot it if it \
-                 hangs"
+                 hangs. If its instances only lack a target, make room on another server"
             );
             Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true)
         } else {

@@ -61,7 +61,7 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     let mut urgent =
         status.findings.iter().filter(|finding| finding.needs_person && finding.level == Level::Down);
     // "Until you switch it on" asks for a person already.
-    let is_said = !outcome.waiting.is_empty() && outcome.stuck.is_empty();
+    let is_said = !outcome.waiting.is_empty() && outcome.stuck.is_empty() && outcome.left_on.is_empty();
     if urgent.any(|finding| !is_said || finding.members.iter().any(|member| !off.0.contains(member))) {
         sentences.push("You are needed.".to_owned());
     } else if status.level() == Level::Protected {
@@ -88,12 +88,16 @@ fn describe_servers(failed: &[&Server<'_>]) -> Vec<String> {
         .collect()
 }
 
+fn is_left_on(server: &Server<'_>) -> bool {
+    server.condition.reason.as_deref() == Some(ReasonCode::NothingToRestart.as_str())
+}
+
 /// What is said about a failed server, in the singular and in the plural.
 fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
     let condition = &server.condition;
     match condition.state {
         _ if server.is_off() => ("is off", "are off"),
-        _ if condition.reason.as_deref() == Some(ReasonCode::NothingToRestart.as_str()) => (
+        _ if is_left_on(server) => (
             "is Offline and is left on, since nothing would restart",
             "are Offline and are left on, since nothing would restart",
         ),
@@ -128,6 +132,8 @@ struct Outcome {
     restarting: Names,
     /// They cannot move, and their server is off.
     waiting: Names,
+    /// Their server is left on, so they may still run.
+    left_on: Names,
     /// They are down for any other reason.
     stuck: Names,
 }
@@ -148,6 +154,7 @@ impl Outcome {
                 () if is_off && status.plan == PlanKind::Stay && instance.is_immovable() => {
                     &mut outcome.waiting
                 }
+                () if server.is_some_and(|server| is_left_on(server)) => &mut outcome.left_on,
                 () if status.needs_person || is_blocked => &mut outcome.stuck,
                 () if is_off || is_restarting(status) => &mut outcome.restarting,
                 () if server.is_some() => &mut outcome.stuck,
@@ -161,11 +168,12 @@ impl Outcome {
 
     /// `off` names the servers that are off.
     fn describe(&self, off: &Names) -> Vec<String> {
-        let Self { restarted, restarting, waiting, stuck } = self;
+        let Self { restarted, restarting, waiting, left_on, stuck } = self;
         let sentences = [
             (restarted, format!("{restarted} {} again.", restarted.pick("runs", "run"))),
             (restarting, format!("{restarting} {} being restarted.", restarting.is())),
             (stuck, format!("{stuck} {} down.", stuck.is())),
+            (left_on, format!("{left_on} may be down.")),
             (waiting, format!("{waiting} {} down until you switch {off} on.", waiting.is())),
         ];
         sentences.into_iter().filter(|(names, _)| !names.is_empty()).map(|(_, sentence)| sentence).collect()

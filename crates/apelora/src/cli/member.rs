@@ -89,7 +89,7 @@ pub(crate) struct WorkStopArgs {
     /// Why it is safe to release another person's lock. It is written to the audit trail
     #[arg(long, value_name = "TEXT")]
     pub(crate) note: Option<String>,
-    /// Release the power lock even if the member is not Online. The member is then switched off
+    /// Release the power lock even if the member is not Online. The member then counts as failed
     #[arg(long)]
     pub(crate) switch_off: bool,
     /// End the member's evacuation even if it was not started by `member work start`

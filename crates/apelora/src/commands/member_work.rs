@@ -341,7 +341,7 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
                  {member}`."
             ));
         } else if after.is_offline() && !after.fenced && !released.is_empty() {
-            text.push_str(" It is not Online, so it is switched off now.");
+            text.push_str(" It is not Online, so it is switched off now, unless none of its running instances could restart elsewhere.");
         } else {
             text.push_str(" From now on it is switched off again if it fails.");
         }
