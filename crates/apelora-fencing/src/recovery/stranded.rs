@@ -34,7 +34,7 @@ impl Recovery {
     ///
     /// An Off of its BMC changes nothing. It may be false, and if it lasts, the watch gives the proof.
     fn would_end_instances(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
-        let answers = supervisor.tracker.members.get(member).is_some_and(TrackedMember::answers);
+        let answers = answers(supervisor, member);
         let ran = |entry: &Entry| entry.settings.as_ref().map_or(answers, |settings| settings.is_running);
         self.inventory.on_member(member).any(|(_, entry)| ran(entry))
     }
@@ -51,7 +51,9 @@ impl Recovery {
         has_second_copy || is_awaited || supervisor.casts_doubt_on_a_proof(member)
     }
 
-    /// Whether the plan restarts an instance of the member that is missed. There is no plan without the capacity.
+    /// Whether the plan restarts an instance of the member. There is no plan without the capacity.
+    ///
+    /// A member that answers surely runs, so it is not given up for an instance that its owner has stopped.
     fn would_restart(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
         let Some(targets) = self.targets(supervisor, Some(member), &[]) else { return false };
         let (is_missed, requests): (Vec<_>, Vec<_>) = self
@@ -65,8 +67,9 @@ impl Recovery {
                 Some((may_be_started || self.is_missed(id, entry), request))
             })
             .unzip();
+        let is_silent = !answers(supervisor, member);
         let mut plans = targets.plan(&requests).into_iter().zip(is_missed);
-        plans.any(|(plan, is_missed)| is_missed && matches!(plan, RestartPlan::Restart(_)))
+        plans.any(|(plan, is_missed)| (is_missed || is_silent) && matches!(plan, RestartPlan::Restart(_)))
     }
 
     /// Whether the instance ran or was about to start, unlike one that its owner has stopped.
@@ -77,4 +80,8 @@ impl Recovery {
                 restart.row.start && restart.row.step != RestartStep::Done && !restart.row.settled
             })
     }
+}
+
+fn answers(supervisor: &Supervisor, member: &MemberName) -> bool {
+    supervisor.tracker.members.get(member).is_some_and(TrackedMember::answers)
 }

@@ -142,7 +142,7 @@ fn one_instance_that_would_restart_is_enough() {
 }
 
 #[test]
-fn a_movable_instance_that_its_owner_has_stopped_is_not() {
+fn a_movable_instance_that_its_owner_has_stopped_is_enough_only_for_a_silent_server() {
     play(
         |_| {},
         |it| {
@@ -155,6 +155,8 @@ fn a_movable_instance_that_its_owner_has_stopped_is_not() {
             it.wait(10);
             it.fault(Fault::Partition(Partition::Cluster));
             it.during(200, Incident::is_spared);
+            it.fault(Fault::Hang);
+            it.within(30, Incident::is_switched_off);
         },
     );
 }
