@@ -277,7 +277,8 @@ pub fn check_target<'a>(
             Ok(Ok(mut session)) => {
                 let read_began = Instant::now();
                 let read_by = deadline.min(read_began + providers.limits.read_deadline);
-                let read = timeout_at(read_by, session.read(read_by)).await;
+                let read =
+                    timeout_at(deadline.min(read_by + session.overtime()), session.read(read_by)).await;
                 let read_time = read_began.elapsed();
                 let details = session.details();
                 row.round_trip_ms =

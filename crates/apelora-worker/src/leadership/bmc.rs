@@ -1,5 +1,7 @@
 //! BMC access: the traits through which the leader uses the providers.
 
+use std::time::Duration;
+
 use apelora_fencing::bmc_map::MapEntry;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{Reading, Reported, SendPermit, SendReport};
@@ -50,6 +52,10 @@ pub(crate) trait BmcSession: Send {
     fn health(&self) -> Option<Health> {
         None
     }
+    /// How long a reading may outlast its deadline.
+    fn overtime(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Logs out and disconnects.
     fn close(self: Box<Self>) -> BoxFuture<'static, ()>;
 }
@@ -75,6 +81,10 @@ impl BmcConnector for Providers {
 }
 
 impl BmcSession for ProviderSession {
+    fn overtime(&self) -> Duration {
+        Self::overtime(self)
+    }
+
     fn certificate_expiry(&self) -> Option<i64> {
         Self::certificate_expiry(self)
     }

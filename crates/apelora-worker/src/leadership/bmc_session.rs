@@ -127,7 +127,7 @@ impl SessionTask {
 
     async fn read(&self, session: &mut dyn BmcSession, deadline: Instant) -> LoopMessage {
         let began = self.context.clock.boot();
-        let read = timeout_at(deadline + DEADLINE_SLACK, session.read(deadline)).await;
+        let read = timeout_at(deadline + session.overtime() + DEADLINE_SLACK, session.read(deadline)).await;
         let result = read.unwrap_or_else(|_| Err(deadline_error()));
         let ended = self.context.clock.boot();
         let failure = result.as_ref().err().map(|error| error.reason);

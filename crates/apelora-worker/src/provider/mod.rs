@@ -116,6 +116,9 @@ impl Providers {
             Some(second) => self.open_with_fallback(target, second, deadline).await?,
             None => (self.open_protocol(target, deadline).await?, None),
         };
+        if let ProtocolSession::Redfish(session) = &mut session {
+            session.overtime = 2 * self.limits.read_deadline;
+        }
         let entry = second.as_ref().map_or(&target.entry, |second| &second.entry);
         let mut first_error = None;
         if target.mode == SessionMode::Check {
@@ -241,6 +244,14 @@ impl ProtocolSession {
 }
 
 impl ProviderSession {
+    /// How long a reading may outlast its deadline, because a slow BMC is asked several questions.
+    pub(crate) fn overtime(&self) -> Duration {
+        match &self.session {
+            ProtocolSession::Redfish(session) => session.overtime,
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Reads the server's identity and power state.
     ///
     /// # Errors

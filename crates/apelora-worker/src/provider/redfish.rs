@@ -36,6 +36,8 @@ pub(super) struct RedfishSession {
     redactor: Redactor,
     certificate: Option<CertificateSummary>,
     chassis: ChassisCheck,
+    /// How long after a reading's deadline the chassis and the manager may answer. The system must answer before it.
+    pub(super) overtime: Duration,
 }
 
 impl RedfishSession {
@@ -51,7 +53,14 @@ impl RedfishSession {
         let client =
             Conversation::open(&bmc, &password, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::from_der);
-        Ok(Self { client, latest: None, redactor, certificate, chassis: ChassisCheck::new(target, firmware) })
+        Ok(Self {
+            client,
+            latest: None,
+            redactor,
+            certificate,
+            chassis: ChassisCheck::new(target, firmware),
+            overtime: Duration::ZERO,
+        })
     }
 
     async fn read_system(&mut self, deadline: Instant) -> Result<apelora_redfish::SystemReading, BmcError> {
@@ -62,7 +71,7 @@ impl RedfishSession {
     pub(super) async fn read(&mut self, deadline: Instant) -> Result<Reported, BmcError> {
         let began = Instant::now();
         let reading = self.read_system(deadline).await?;
-        let judged = self.chassis.judge(&mut self.client, &reading, (began, deadline)).await;
+        let judged = self.chassis.judge(&mut self.client, &reading, (began, deadline + self.overtime)).await;
         let chassis = self.chassis.detail().map(|detail| format!(", {detail}")).unwrap_or_default();
         let state = format!("{}, PowerState {}{chassis}", reading.system, reading.power_state);
         let judged = judged.map_err(|reason| transient_error(reason, self.redactor.text(&state)))?;

@@ -91,3 +91,16 @@ async fn a_faulty_chassis_fails_the_check_of_openbmc_and_is_advice_elsewhere() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_chassis_of_a_slow_bmc_has_time_of_its_own() {
+    let factory = BmcFactory::new();
+    let bmc = factory.redfish().await;
+    bmc.bmc().set_openbmc();
+    bmc.bmc().set_power(0, RedfishPower::Off);
+    let target = target_in(SessionMode::Normal, &bmc.entry);
+    let mut session = providers().open(Ticket(1), &target, soon()).await.unwrap();
+    bmc.bmc().set_fault(Some(RedfishFault::Slow(Duration::from_secs(4))));
+    let reported = session.read(tokio::time::Instant::now() + Duration::from_secs(7)).await.unwrap();
+    assert_eq!((reported.power, reported.is_tentative), (PowerState::Off, false));
+}

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::{Access, ChassisChoice};
 use apelora_fencing::chassis::{self, ChassisReading, Firmware, JudgedPower};
 use apelora_fencing::event::{SessionMode, Target};
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::{Limits, ReasonCode};
 use apelora_redfish::{ChassisReport, Conversation, SystemReading};
 use tokio::time::Instant;
 
@@ -55,7 +55,7 @@ impl ChassisCheck {
         if power != PowerState::Off && !self.is_check {
             return Ok(JudgedPower { power, is_tentative: false });
         }
-        let timeout = MIN_TIMEOUT.max(3 * began.elapsed());
+        let timeout = (3 * began.elapsed()).clamp(MIN_TIMEOUT, Limits::PRODUCTION.read_deadline);
         let limit = || (Instant::now() + timeout + DEADLINE_MARGIN).min(deadline) - DEADLINE_MARGIN;
         let report = client.read_chassis(system, &self.choice, limit()).await;
         let reading = report.reading;
