@@ -288,7 +288,7 @@ fn dismiss_card(viewer: &Viewer, member: &Member) -> Markup {
     html! {
         section.card {
             details #dismiss open[refused.is_some()] data-keep[refused.is_some()] {
-                summary { "No instance runs twice" }
+                summary { "Dismiss the warning" }
                 p {
                     "Look at the processes on " (member.name) " itself: Incus does not list a copy that was left behind. "
                     "The warning ends by itself when the server reboots."

@@ -417,7 +417,7 @@ async fn a_double_run_shows_without_a_leader_and_is_dismissed_on_the_page_of_its
     worker.resign().await;
     assert_eq!(lab.get("/apelora/v1/status").await["findings"][0]["code"], "may_run_twice");
     let page = open(&lab, "/ui/servers/s2").await;
-    assert_contains(&page, &["No instance runs twice", "It may still run"]);
+    assert_contains(&page, &["Dismiss the warning", "It may still run"]);
     assert!(!page.contains("<b>web"), "{page}");
 
     let dismiss = |reason| [("action", "dismiss"), ("reason", reason)];
