@@ -28,7 +28,7 @@ impl ChassisReading {
         }
     }
 
-    /// Whether a power-off would give no proof, or none that can be relied on.
+    /// Whether the chassis is faulty on a BMC that may be OpenBMC, where only the chassis shows that the power is gone.
     pub const fn prevents_proof(self, system: PowerState, firmware: Firmware) -> bool {
         self.is_faulty(system) && !matches!(firmware, Firmware::Other)
     }

@@ -76,11 +76,11 @@ impl Recovery {
         }
         // A new finding replaces the stored one, so it must cover those instances too.
         let first = if row.double_run.is_some() { Incarnation(0) } else { row.checked_return };
+        // An instance that has not started elsewhere yet may start there at any time.
         let taken = self.restarts.iter().filter(|(key, restart)| {
             key.member == *member
                 && (first..row.incarnation).contains(&key.incarnation)
-                // An instance that has not started elsewhere yet may start there at any time.
-&& (restart.row.moved || restart.row.step == RestartStep::Done)
+                && (restart.row.moved || restart.row.step == RestartStep::Done)
         });
         taken
             .map(|(key, restart)| {

@@ -30,7 +30,7 @@ impl Recovery {
             .collect()
     }
 
-    /// Whether instances ran on the member. Those of an unknown state count if the member answers.
+    /// Whether an instance ran on the member. If the member answers, so may one whose settings were never read.
     ///
     /// An Off of its BMC changes nothing. It may be false, and if it lasts, the watch gives the proof.
     fn would_end_instances(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
