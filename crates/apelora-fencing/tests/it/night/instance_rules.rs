@@ -1,6 +1,6 @@
 //! Checks the two rules about instances against the simulated truth, independently of the recovery machine.
 //!
-//! * TWICE: no instance runs on two servers, except within the known limits, which are counted.
+//! * TWICE: no instance runs on two servers, unless [a lie](super::excuses) has caused that.
 //! * DOWN: at the end, an instance that should run does run, or the status names it and asks for a person.
 //!   After a single fault, nobody is ever asked (ASKED).
 //! * TWICE-TOLD: if a server is back with a copy of an instance that was moved away, that is stored.
@@ -13,14 +13,12 @@ use apelora_fencing::recovery::{RecoveryEvent, RestartKey, RestartStep};
 use apelora_fencing::status::InstanceStatus;
 use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
 
+use super::excuses::Excuse;
 use super::instances::{Guest, Workload};
 use super::recovery_effects::SLOWEST_LIST;
 use super::server::BmcBehaviour;
 use super::site::ms;
 use super::workers::Night;
-
-/// The known limit that explains why an instance is moved or started although it runs; `None` if none does.
-pub(crate) type Excuse = Option<&'static str>;
 
 /// How long a leader may need to store that a member has answered, in milliseconds.
 const TIME_TO_STORE: u64 = 15_000;
@@ -125,7 +123,7 @@ impl Night {
     }
 
     /// Returns why worker `w` may believe that instance `g` does not run on server `n`, although it does.
-    fn excuse(&mut self, w: usize, n: usize, g: usize) -> Excuse {
+    pub(super) fn excuse(&self, w: usize, n: usize, g: usize) -> Excuse {
         // A copy that a known limit has caused stays, whatever happens to the other copy later.
         if self.rules.judged.contains(&(g, n)) {
             return Some("limit: restarted again after it had run twice");
@@ -139,7 +137,7 @@ impl Night {
         if answers && proof.kind != ProofKind::Person {
             return None;
         }
-        self.invariants.excuse(w, self.now, n, &self.site, &self.store)
+        self.invariants.excuse(self.now, n, &self.site, &self.store)
     }
 
     /// Notes that a restart that had ended is taken up again. A slow list may predate a recent stop.
@@ -249,7 +247,7 @@ impl Night {
         let others = guest.runs_on.iter().filter(|n| **n != guest.location);
         let is_known = others.filter(|n| self.rules.judged.insert((g, **n))).count() == 0;
         let now = self.now;
-        match excuse {
+        match excuse.filter(|_| !self.is_honest) {
             _ if is_known => {}
             Some(limit) => self.invariants.count(limit),
             None => self

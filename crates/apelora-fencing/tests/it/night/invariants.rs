@@ -17,11 +17,9 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{Epoch, MemberName, ReasonCode, RecordId};
 
-use super::instance_rules::Excuse;
+use super::excuses::Testimony;
 use super::server::{BmcAnswer, BmcBehaviour, Daemon};
 use super::site::Site;
-
-pub(super) const MISLED: &str = "limit: started twice, because the BMC did not tell the truth";
 
 /// The last member list that a worker read successfully.
 #[derive(Clone, Debug, Default)]
@@ -31,20 +29,12 @@ struct LastView {
     total: usize,
 }
 
-/// The last reading of a member's BMC: when it was taken, and whether it matched the real power state.
-#[derive(Clone, Copy, Debug)]
-struct LastReading {
-    at: u64,
-    is_true: bool,
-}
-
 /// A power-off request that was sent.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     at: u64,
     db_at: u64,
-    /// Whether the server behind the BMC was reachable when the request was sent.
-    answered: bool,
+
     /// Whether the BMC refused every request of this permit, and has read nothing but On since.
     is_refused: Option<bool>,
 }
@@ -57,13 +47,13 @@ pub(crate) struct Invariants {
     /// For each member, when its BMC last read Off and which worker read it. A member is removed from this
     /// map once it is Online.
     reads_off: BTreeMap<usize, (u64, usize)>,
-    last_readings: BTreeMap<usize, LastReading>,
+    /// What each member's BMC has said, and whether its proof was true.
+    pub(super) testimonies: BTreeMap<usize, Testimony>,
     /// The members that have answered a request for their hardware UUID.
     hardware_answers: BTreeSet<MemberName>,
     /// When each member was last listed as Online.
     online: BTreeMap<usize, u64>,
-    /// Members that a person wrongly confirmed to be off, each with the database's time of that word.
-    pub(crate) wrongly_confirmed: Vec<(MemberName, Duration)>,
+
     /// For each member, the time before which its BMC wants no new request, and the leader that was told.
     retry_after: BTreeMap<MemberName, (u64, Epoch)>,
     /// The latest finding of each member's regular check.
@@ -137,18 +127,12 @@ impl Invariants {
 
     /// Records that worker `w` has read the BMC mapped to member `n`.
     pub(crate) fn read(&mut self, w: usize, n: usize, now: u64, answer: &BmcAnswer, site: &Site) {
-        let power = answer.result.as_ref().ok().map(|reported| reported.power.is_running());
-        let is_true = answer.is_true && power == Some(site.servers[n].powered);
-        let is_covered =
-            power.is_some() && site.controlled_server(n) == n && site.servers[n].is_early_without_excuse();
-        if is_covered && !is_true {
-            self.count("an Off came before the power went");
-        }
-        self.last_readings.insert(n, LastReading { at: now, is_true: is_true || is_covered });
+        let power = answer.as_ref().ok().map(|reported| reported.power.is_running());
+        self.hear_bmc(n, now, answer, site);
         if power == Some(false) {
             self.reads_off.insert(n, (now, w));
         }
-        if let (Ok(reported), Some(permit)) = (&answer.result, self.permits.get_mut(&site.servers[n].name))
+        if let (Ok(reported), Some(permit)) = (answer, self.permits.get_mut(&site.servers[n].name))
             && reported.power != PowerState::On
             && self.open_record.is_some()
         {
@@ -219,9 +203,7 @@ impl Invariants {
         let controlled = site.controlled_server(n);
         let server = &site.servers[controlled];
         self.check("PROOF-IDENTITY", server.bmc != BmcBehaviour::Stranger, || format!("{member}'s BMC"));
-        if let Some(permit) = self.permits.get_mut(member) {
-            permit.answered = site.capabilities.probes_members && server.answers(now);
-        }
+
         if controlled != n {
             // Swapped map entries are excused only if the members do not report their hardware UUIDs.
             self.check("SEND-HARDWARE", !site.capabilities.reports_hardware, || format!("{member} at {now}"));
@@ -249,10 +231,8 @@ impl Invariants {
                 self.reads_off.get(&n).is_some_and(|(at, _)| (server.off_since..server.on_at).contains(at));
             let outage = site.outage_at.is_some_and(|at| (server.off_since..server.on_at).contains(&at));
             // The BMC is read before the permit, so the power can come back between that reading and the request.
-            let is_just_on = self
-                .last_readings
-                .get(&n)
-                .is_some_and(|last| last.at <= server.on_at && now <= last.at + 20_000);
+            let read_at = self.testimonies.get(&n).and_then(|it| it.read_at);
+            let is_just_on = read_at.is_some_and(|at| at <= server.on_at && now <= at + 20_000);
             self.check("SEND-BOOTING", (is_just_on || !read_off) && !outage, || {
                 format!("{member} at {now}, on since {}: read Off {read_off}, outage {outage}", server.on_at)
             });
@@ -288,7 +268,7 @@ impl Invariants {
             // For the invariants, a power-off counts as sent once its permit is committed.
             Write::Permit(request) => {
                 let member = member_of(request.record());
-                let sent = Sent { at: now, db_at: db_now, answered: false, is_refused: None };
+                let sent = Sent { at: now, db_at: db_now, is_refused: None };
                 self.open_record = Some(request.record());
                 let row = &store.members[&member];
                 // No simulated site with shutdown locks has a shorter boot time.
@@ -353,7 +333,10 @@ impl Invariants {
                         *self.finals.entry(record).or_default() += 1;
                     }
                 }
-                AuditAction::Fenced => drop(self.proven.entry(row.member.clone()).or_insert(now)),
+                AuditAction::Fenced => {
+                    self.proven.entry(row.member.clone()).or_insert(now);
+                    self.on_proof(now, site.index(&row.member), site, store);
+                }
                 AuditAction::ProofWithdrawn => self.count(row.reason.map_or("no reason", ReasonCode::as_str)),
                 AuditAction::Returned => self.count("returned"),
                 AuditAction::ProofLapsed => self.count("lapsed"),
@@ -373,7 +356,12 @@ impl Invariants {
         if !site.servers[n].is_up(now) {
             return;
         }
-        let lies = self.last_readings.get(&n).is_some_and(|reading| !reading.is_true);
+        let lies = self.testimonies.get(&n).is_some_and(Testimony::is_latest_off_false);
+        // The server may have booted while the proof waited for the database.
+        let off_at = self.testimonies.get(&n).and_then(|it| it.off_at);
+        if off_at.is_some_and(|at| at < site.servers[n].on_at) {
+            return self.count("limit: proven off by readings from before its boot");
+        }
         let is_limit = match proof.origin() {
             _ if site.controlled_server(n) != n => !site.capabilities.reports_hardware,
             // A BMC that reads Off after the request, but acts late or never, looks like a good one.
@@ -383,54 +371,6 @@ impl Invariants {
         };
         self.check("PROOF-READBACK", is_limit, || format!("{member} runs at {now}, {:?}", proof.origin()));
         self.count("limit: proven off by readings that were not true");
-    }
-
-    /// Returns the known limit that lets worker `w` believe that the running server `n` is off.
-    pub(crate) fn excuse(
-        &mut self,
-        w: usize,
-        now: u64,
-        n: usize,
-        site: &Site,
-        store: &MemoryStore,
-    ) -> Excuse {
-        let server = &site.servers[n];
-        let proof = store.members[&server.name].proof?;
-        if proof.kind == ProofKind::Person
-            && self.wrongly_confirmed.contains(&(server.name.clone(), proof.at))
-        {
-            return Some("limit: a person called a server off that ran");
-        }
-        // No BMC can be read while the map is invalid.
-        let is_latest_possible =
-            |reading: &LastReading| now <= reading.at.max(site.map_invalid_until) + 30_000;
-        let reading = self.last_readings.get(&n).copied().filter(is_latest_possible);
-        let is_faulty = now < server.bmc_away_until.max(server.reads_off_until) || server.refused_logins > 0;
-        if site.controlled_server(n) != n {
-            let answered = self.permits.get(&server.name).is_some_and(|permit| permit.answered);
-            // A BMC that reads Off too early proves the member off before the other server is off.
-            let other = &site.servers[site.controlled_server(n)];
-            let both_read_off =
-                store.members[&other.name].proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff);
-            // Both servers would be off if this server's own BMC told the truth.
-            if both_read_off && is_faulty {
-                return Some(MISLED);
-            }
-            let requested_at = self.last_views.get(&w).map_or(0, |view| view.requested_at);
-            let was_silent = !other.powered && other.off_since < requested_at;
-            self.check("TWICE: although another member fell silent", !(answered && was_silent), || {
-                format!("{} at {now}", server.name)
-            });
-            let is_offline = self.last_views.get(&w).is_some_and(|view| view.offline.contains(&other.name));
-            self.check(
-                "TWICE: by the Off of an Offline member",
-                !(was_silent && is_offline) || both_read_off,
-                || format!("{} at {now}", server.name),
-            );
-            return Some("limit: exchanged entries, and nobody heard the other one fall silent");
-        }
-        let is_misled = is_faulty || reading.is_some_and(|reading| !reading.is_true);
-        is_misled.then_some(MISLED)
     }
 
     /// Whether the record `id` was opened before `time`.

@@ -7,6 +7,7 @@ use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost,
 use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::LockTakeover;
 
+use super::server::Watchdog;
 use super::site::Site;
 use super::workers::Night;
 
@@ -15,6 +16,10 @@ const LOCKSPACE: &str = "lvm_vg0";
 const IO_TIMEOUT: u64 = 10;
 /// The time between two renewals of a lease, and between two looks of the observer, in milliseconds.
 pub(super) const RENEWAL: u64 = 2_000 * IO_TIMEOUT;
+/// How long after its last renewal sanlock gives a lease up, in milliseconds.
+pub(super) const FAIL_TIME: u64 = 8_000 * IO_TIMEOUT;
+/// The latest time after the last renewal at which a watchdog fires, in milliseconds.
+pub(super) const DEAD_TIME: u64 = FAIL_TIME + 60_000;
 /// Added to all times of sanlock, for which zero means that a lease is free.
 const EPOCH: u64 = 1_000;
 
@@ -22,7 +27,7 @@ impl Site {
     pub(crate) fn lease_config(&self) -> LeaseConfig {
         let host = |id: usize| LeaseHost {
             host_ids: BTreeMap::from([(LOCKSPACE.to_owned(), id as u64 + 1)]),
-            watchdog: self.has_watchdogs,
+            watchdog: self.servers[id].watchdog != Watchdog::Absent,
         };
         let members = self.servers.iter().enumerate().filter(|_| self.has_leases);
         LeaseConfig {

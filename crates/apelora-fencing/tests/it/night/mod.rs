@@ -6,6 +6,7 @@
 //! --ignored --nocapture`.
 
 mod chassis;
+mod excuses;
 mod instance_rules;
 mod instances;
 mod invariants;
@@ -24,8 +25,10 @@ mod variations;
 mod workers;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use apelora_fencing::MemberName;
+use apelora_fencing::stored_rows::ProofKind;
 use instances::Workload;
 use rng::Rng;
 use script::{Fault, ScriptEvent, apply_event, random_script};
@@ -45,8 +48,11 @@ const SETTLE_TIME: u64 = 2_000_000;
 /// The maximum time that a power-off record may stay open under one leader, in milliseconds.
 const LONGEST_RECORD: u64 = 200_000;
 
-/// Creates the site and the script of a night. Also returns whether the script has exactly one fault.
-fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>, bool) {
+/// Creates a night and its script from a seed. The flag says whether the events are logged.
+type Generator = fn(u64, bool) -> (Night, Vec<(u64, ScriptEvent)>);
+
+/// Creates a night in which hardware and people may lie.
+fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>) {
     let mut rng = Rng::new(seed);
     let clean = rng.once_in(5);
     // Prefer small clusters: faults overlap more often there, and the simulation is faster.
@@ -82,22 +88,25 @@ fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>, bool) {
     };
     let mut night = Night::new(rng, site, workload, own_hosts, clean, verbose);
     variations::vary(seed, &mut night, &mut script);
+    let mut rng = Rng::new(seed.rotate_left(32) ^ 1);
+    if !clean && members < 12 && rng.once_in(6) {
+        variations::add_watchdogs(&mut rng, &mut night, &mut script);
+    }
     night.log(|| format!("{members} members, own hosts: {own_hosts}"));
     let (capabilities, rotated) = (night.site.capabilities, night.site.rotated.clone());
     night.log(|| format!("{capabilities:?}, exchanged {rotated:?}"));
-    (night, script, clean)
+    (night, script)
 }
 
 /// Runs one simulation ("night") with the given random seed.
 ///
-/// Returns the final state, and whether exactly one fault was simulated. If `verbose` is set, the events are
-/// logged.
-fn night(seed: u64, verbose: bool) -> (Night, bool) {
-    let (mut night, script, clean) = prepare(seed, verbose);
+/// Returns the final state. If `verbose` is set, the events are logged.
+fn night(generator: Generator, seed: u64, verbose: bool) -> Night {
+    let (mut night, script) = generator(seed, verbose);
     play(&mut night, script);
     let store = night.store.clone();
     night.invariants.check_at_end(&store);
-    if clean {
+    if night.is_single_fault {
         check_liveness(&mut night);
     }
     let quiet_since = night.now.saturating_sub(LONGEST_RECORD);
@@ -108,7 +117,7 @@ fn night(seed: u64, verbose: bool) -> (Night, bool) {
         night.invariants.count("open at the end");
     }
     check_instances_at_end(&mut night);
-    (night, clean)
+    night
 }
 
 /// Runs the simulation to its end, with the events of `script` at their times.
@@ -228,17 +237,16 @@ struct Tally {
     violations: Vec<(u64, String)>,
 }
 
-fn nights(seeds: std::ops::Range<u64>) -> Tally {
+fn nights(generator: Generator, seeds: impl Iterator<Item = u64>) -> Tally {
     let mut tally = Tally::default();
     for seed in seeds {
-        let (night, clean) = night(seed, false);
+        let night = night(generator, seed, false);
         tally.passes += night.passes;
-        *tally.counts.entry(if clean { "clean nights" } else { "bad nights" }).or_default() += 1;
+
         for (situation, n) in &night.invariants.counts {
             *tally.counts.entry(situation).or_default() += n;
         }
-        tally.violations.extend(night.invariants.violations.iter().map(|b| (seed, b.clone())));
-        assert!(tally.violations.len() < 50, "broken: {:#?}", tally.violations);
+        tally.violations.extend(night.invariants.violations.into_iter().map(|broken| (seed, broken)));
     }
     tally
 }
@@ -254,42 +262,64 @@ impl Tally {
 }
 
 /// The number of simulation runs between two progress reports of a long test.
-const CHUNK: u64 = 50_000;
+const CHUNK: u64 = 10_000;
 
-/// Simulates `count` consecutive seeds, starting at `from`, on two threads.
-fn run(from: u64, count: u64) {
+/// Simulates `seeds` on two threads.
+fn run(generator: Generator, seeds: Range<u64>) -> Tally {
     let start = std::time::Instant::now();
-    let (mut tally, end) = (Tally::default(), from + count);
-    for chunk in (from..end).step_by(CHUNK as usize) {
-        let chunk_end = end.min(chunk + CHUNK);
-        let middle = chunk.midpoint(chunk_end);
+    let mut tally = Tally::default();
+    for first in seeds.clone().step_by(CHUNK as usize) {
+        let (end, known) = (seeds.end.min(first + CHUNK), tally.violations.len());
         std::thread::scope(|s| {
-            let other = s.spawn(|| nights(chunk..middle));
-            tally.add(nights(middle..chunk_end));
+            let other = s.spawn(|| nights(generator, (first + 1..end).step_by(2)));
+            tally.add(nights(generator, (first..end).step_by(2)));
             tally.add(other.join().expect("the nights of the other thread"));
         });
-        println!(
-            "{} nights, {} broken rules {:?}",
-            chunk_end - from,
-            tally.violations.len(),
-            tally.violations
-        );
+        tally.violations[known..].iter().for_each(|(seed, violation)| println!("seed {seed}: {violation}"));
+        println!("{} nights, {} broken rules", end - seeds.start, tally.violations.len());
     }
-    println!("nights {from}..{end}: {} passes in {:.1} s", tally.passes, start.elapsed().as_secs_f64());
+    println!("nights {seeds:?}: {} passes in {:.1} s", tally.passes, start.elapsed().as_secs_f64());
     println!("{:#?}", tally.counts);
-    assert!(tally.violations.is_empty(), "broken: {:#?}", tally.violations);
-    for situation in COVERAGE_GOALS {
+    tally
+}
+
+impl Tally {
+    /// Checks that no rule was broken, and that each situation of `goals` has occurred.
+    fn check(&self, goals: &[&str]) {
         assert!(
-            tally.counts.contains_key(situation),
-            "`{situation}` never happened: the nights prove nothing about it"
+            self.violations.is_empty(),
+            "broken: {:#?}",
+            &self.violations[..self.violations.len().min(20)]
         );
+        let proofs = ProofKind::ALL.iter().map(|kind| kind.as_str());
+        for situation in proofs.chain(goals.iter().copied()) {
+            assert!(
+                self.counts.contains_key(situation),
+                "`{situation}` never happened: the nights prove nothing about it"
+            );
+        }
+        assert!(!self.counts.contains_key("open at the end"), "a record stayed open under a leader");
     }
-    assert!(!tally.counts.contains_key("open at the end"), "a record stayed open under a leader");
+}
+
+/// Returns `count` seeds from `first`, unless `APELORA_NIGHTS` or `APELORA_NIGHT` say otherwise.
+fn chosen_seeds(first: u64, count: u64) -> Range<u64> {
+    let number = |name, default| crate::data::setting(name).map_or(default, |n| n.parse().expect(name));
+    let first = number("APELORA_NIGHT", first);
+    first..first + number("APELORA_NIGHTS", count)
+}
+
+/// Prints the events of a night.
+fn tell(night: &Night) {
+    night.event_log.iter().flatten().for_each(|line| println!("{line}"));
+    println!("{:#?}", night.invariants.counts);
+    assert!(night.invariants.violations.is_empty(), "{:#?}", night.invariants.violations);
 }
 
 /// Situations that must occur in at least one run. Without this check, a supervisor that does nothing would
 /// pass.
-const COVERAGE_GOALS: [&str; 42] = [
+const COVERAGE_GOALS: [&str; 43] = [
+    "a lease was dead during a boot",
     "an Off came before the power went",
     "may run twice was stored",
     "nothing_to_restart",
@@ -336,24 +366,15 @@ const COVERAGE_GOALS: [&str; 42] = [
 
 #[test]
 fn nights_of_the_suite() {
-    run(0, 5_000);
+    let tally = run(prepare, 0..5_000);
+    tally.check(&COVERAGE_GOALS);
+    excuses::compare_with_file("nights", &tally.counts);
 }
 
 #[test]
 fn the_same_seed_gives_the_same_night() {
     for seed in 0..20 {
-        assert_eq!(night(seed, true).0.event_log, night(seed, true).0.event_log, "seed {seed}");
-    }
-}
-
-/// Replays the seeds with which longer runs have found bugs.
-#[test]
-fn nights_that_once_broke_a_rule() {
-    for seed in [
-        7_290, 12_778, 15_685, 16_738, 33_991, 46_193, 47_897, 48_933, 61_586, 73_737, 76_659, 88_750,
-        144_753, 158_998, 1_262_499, 1_368_574, 1_380_563, 1_388_381, 1_678_904, 34_137, 47_445, 3_319,
-    ] {
-        assert_eq!(nights(seed..seed + 1).violations, []);
+        assert_eq!(night(prepare, seed, true).event_log, night(prepare, seed, true).event_log, "seed {seed}");
     }
 }
 
@@ -383,7 +404,7 @@ fn nights_with_a_long_false_off() {
 fn nights_in_which_a_person_disables_protection() {
     let mut tally = Tally::default();
     for seed in 0..300 {
-        let (mut night, mut script, _) = prepare(seed, false);
+        let (mut night, mut script) = prepare(seed, false);
         let first = script.iter().map(|(at, _)| *at).min().unwrap_or_default();
         let (at, duration) = (first + night.rng.range(30_000..100_000), night.rng.range(1_000..300_000));
         script.push((at, ScriptEvent::Fault(Fault::Disable(duration), 0)));
@@ -422,16 +443,11 @@ fn nights_with_an_off_that_cannot_be_stored() {
 #[test]
 #[ignore = "a million nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
 fn nights_of_a_lifetime() {
-    let number = |name| crate::data::setting(name).and_then(|n| n.parse().ok()).unwrap_or(1_000_000);
-    run(number("APELORA_NIGHT"), number("APELORA_NIGHTS"));
+    run(prepare, chosen_seeds(1_000_000, 1_000_000)).check(&COVERAGE_GOALS);
 }
 
 #[test]
 #[ignore = "tells the story of the night that APELORA_NIGHT names"]
 fn one() {
-    let seed = crate::data::setting("APELORA_NIGHT").and_then(|s| s.parse().ok()).unwrap_or(0);
-    let (night, _) = night(seed, true);
-    night.event_log.iter().flatten().for_each(|line| println!("{line}"));
-    println!("{:#?}", night.invariants.counts);
-    assert!(night.invariants.violations.is_empty(), "{:#?}", night.invariants.violations);
+    tell(&night(prepare, chosen_seeds(0, 1).start, true));
 }

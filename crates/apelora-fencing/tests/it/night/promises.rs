@@ -17,14 +17,14 @@ use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
 
-use super::instance_rules::Excuse;
+use super::excuses::{self, Excuse};
 use super::instances::Workload;
 use super::rng::Rng;
 use super::script::{Fault, ScriptEvent};
 use super::server::{BmcBehaviour, Partition};
 use super::site::{Site, ms};
 use super::workers::{Action, Night};
-use super::{END, perform, prepare};
+use super::{END, chosen_seeds, perform, prepare, tell};
 
 /// The time between two looks at the instances. All times are in milliseconds.
 const TICK: u64 = 5_000;
@@ -32,6 +32,9 @@ const TICK: u64 = 5_000;
 const RECOVERY_TIME: u64 = 240_000;
 /// How long a locked server may be away before that is more than planned work.
 const PLANNED_REBOOT: u64 = 600_000;
+/// How long a server that is back may take for its starts, and what each instance adds besides its delay.
+const START_TIME: u64 = 120_000;
+const TIME_PER_START: u64 = 5_000;
 /// How long the cluster and the leader may need to notice that something has changed.
 const TIME_TO_NOTICE: u64 = 60_000;
 /// How long the instances of a protected member get. It covers slow BMCs, refusals and start delays.
@@ -206,11 +209,22 @@ impl Watched {
             .locked_away
             .get(&n)
             .is_some_and(|(at, since)| *at == now && now < since + PLANNED_REBOOT + TIME_TO_NOTICE);
+        let own = night.guests.all.iter().filter(|guest| guest.location == n);
+        let start_time = own
+            .fold(START_TIME, |time, guest| time + TIME_PER_START + guest.settings.delay.as_millis() as u64);
+        let elected_at = night.leader().map(|w| night.workers[w].elected_at);
+        let back_at = night.site.servers[n].beats_since.filter(|since| *since > self.down_since[&g]);
+        let is_starting = back_at
+            .zip(elected_at)
+            .is_some_and(|(back, elected)| now < back.max(elected) + start_time + TIME_TO_NOTICE);
         match () {
             () if night.looks_stopped(g).is_some() => {
                 Some("RED limit: it looks as if its owner had stopped it")
             }
             () if is_planned => Some("RED limit: a locked server has been away for less than ten minutes"),
+            () if is_starting => {
+                Some("RED limit: a server that is back gets time for its starts, anew from each leader")
+            }
             () => None,
         }
     }
@@ -294,7 +308,9 @@ impl Watched {
         let server = &site.servers[n];
         let stored = self.night.store.read(self.night.db_now());
         let proven_off = || site.servers.iter().filter(|other| stored.members[&other.name].is_proven_off());
-        let has_bmc_fault = now < server.bmc_away_until.max(server.wrong_password_until);
+        let checked_at = self.night.invariants.testimonies.get(&n).and_then(|it| it.read_at);
+        let has_bmc_fault = now < server.bmc_away_until.max(server.wrong_password_until)
+            && checked_at <= Some(server.bmc_failed_at);
         match () {
             () if site.controlled_server(n) != n && !site.capabilities.reports_hardware => {
                 Some("PROTECTED limit: exchanged entries, and members that do not tell their hardware")
@@ -302,9 +318,7 @@ impl Watched {
             () if server.bmc == BmcBehaviour::Ignores => {
                 Some("PROTECTED limit: the BMC passes its check and ignores the power-off")
             }
-            () if matches!(server.bmc, BmcBehaviour::Flickers | BmcBehaviour::Early(_))
-                && !server.is_early_without_excuse() =>
-            {
+            () if server.has_lying_bmc() => {
                 Some("PROTECTED limit: the BMC passes its check and reads Off while the server runs")
             }
             () if proven_off().any(|other| other.reads_off_until > 0 && other.powered) => {
@@ -325,9 +339,9 @@ impl Watched {
 }
 
 fn night(seed: u64, verbose: bool) -> Night {
-    let (mut night, script, clean) = prepare(seed, verbose);
+    let (mut night, script) = prepare(seed, verbose);
     // The rules about single faults do not expect a second one.
-    night.is_single_fault = false;
+    let clean = std::mem::take(&mut night.is_single_fault);
     if clean && night.rng.once_in(2) {
         for (worker, server) in night.workers.iter_mut().zip(&night.site.servers) {
             worker.host = Some(server.name.clone());
@@ -349,7 +363,7 @@ fn night(seed: u64, verbose: bool) -> Night {
 }
 
 /// Simulates `seeds` on two threads.
-fn run(seeds: std::ops::Range<u64>) {
+fn run(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
     let half = |parity: u64| {
         let (mut counts, mut violations) = (Vec::new(), Vec::new());
         for seed in seeds.clone().filter(|seed| seed % 2 == parity) {
@@ -379,6 +393,7 @@ fn run(seeds: std::ops::Range<u64>) {
             "{promise}: too rarely checked"
         );
     }
+    counts
 }
 
 impl Watched {
@@ -416,8 +431,7 @@ fn an_instance_that_fails_to_start_after_a_clean_reboot_needs_a_person_under_any
         site.night.guests.all[g].fails_on = Some(2);
         site.fault(Fault::Shutdown { reboots: true }, 2);
         assert_eq!(site.wait(50), (Level::AtRisk, false), "a reboot is planned work");
-        // RED does not hold while the member gets its time for the starts.
-        site.night.guests.all[g].is_wanted = false;
+
         assert_eq!(site.wait(250), (Level::Down, true));
         site.fault(Fault::Kill, 0);
         assert_eq!(site.wait(250), (Level::Down, true), "the next leader knows it too");
@@ -455,30 +469,17 @@ fn a_bmc_that_misses_one_check_needs_nobody() {
 
 #[test]
 fn the_verdict_keeps_its_promises() {
-    run(0..2_000);
-}
-
-/// Replays the seeds with which longer runs have found false verdicts.
-#[test]
-fn nights_that_once_broke_a_promise() {
-    for seed in [3_857, 5_373, 20_681, 58_748, 96_566, 96_627] {
-        assert_eq!(night(seed, false).invariants.violations, [""; 0], "seed {seed}");
-    }
+    excuses::compare_with_file("promises", &run(0..2_000));
 }
 
 #[test]
 #[ignore = "100,000 nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
 fn the_verdict_keeps_its_promises_for_long() {
-    let number = |name, default| crate::data::setting(name).and_then(|n| n.parse().ok()).unwrap_or(default);
-    let first = number("APELORA_NIGHT", 0);
-    run(first..first + number("APELORA_NIGHTS", 100_000));
+    run(chosen_seeds(0, 100_000));
 }
 
 #[test]
 #[ignore = "tells the story of the night that APELORA_NIGHT names"]
 fn one() {
-    let night =
-        night(crate::data::setting("APELORA_NIGHT").and_then(|seed| seed.parse().ok()).unwrap_or(0), true);
-    night.event_log.iter().flatten().for_each(|line| println!("{line}"));
-    assert!(night.invariants.violations.is_empty(), "{:#?}", night.invariants.violations);
+    tell(&night(chosen_seeds(0, 1).start, true));
 }

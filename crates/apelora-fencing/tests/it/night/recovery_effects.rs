@@ -10,8 +10,7 @@ use apelora_fencing::recovery::{
 use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::write::{CommitError, Write};
 
-use super::instance_rules::Excuse;
-use super::invariants::MISLED;
+use super::excuses::{Excuse, LATE_MOVE};
 use super::site::ms;
 use super::workers::{Action, Answer, Night};
 
@@ -50,8 +49,8 @@ pub(crate) struct Operation {
     excuse: Excuse,
     /// Whether the instance's owner expected it to run at the time of the request.
     was_wanted: bool,
-    /// Whether the instance ran nowhere at the time of the request.
-    was_down: bool,
+    /// How long after its effect the operation is answered.
+    answer_delay: u64,
 }
 
 impl Night {
@@ -150,7 +149,7 @@ impl Night {
             }
             RecoveryEffect::Probe(member) => {
                 let answers = self.site.capabilities.probes_members
-                    && self.site.servers[self.site.index(&member)].answers(now);
+                    && self.site.servers[self.site.index(&member)].answers_probe(now);
                 after = if answers { 20 } else { 1_000 };
                 RecoveryEvent::Probed(member, answers)
             }
@@ -280,14 +279,19 @@ impl Night {
         }
         let executor = self.site.is_connected(from).then(|| (from, self.site.servers[from].on_at));
         let was_wanted = self.guests.all[g].is_wanted;
-        let was_down = self.guests.all[g].runs_on.is_empty();
-        let operation = Operation { key, target, executor, requester, excuse, was_wanted, was_down };
-        self.schedule(self.now + takes, Action::Operation(Box::new(operation)));
+        // Incus moves an instance from an Offline member in its database first, and is slow only afterwards.
+        let is_effect_first = self.is_honest && target.is_some() && executor.is_none();
+        let late = takes.saturating_sub(self.delays.operation.end);
+        let answer_delay = if is_effect_first { late } else { 0 };
+        let is_overtaken = late > answer_delay && target.is_some() && self.guests.all[g].runs_on.is_empty();
+        let excuse = excuse.or(is_overtaken.then_some(LATE_MOVE));
+        let operation = Operation { key, target, executor, requester, excuse, was_wanted, answer_delay };
+        self.schedule(self.now + takes - answer_delay, Action::Operation(Box::new(operation)));
     }
 
     /// Lets an operation take effect, and answers its worker.
     pub(super) fn finish_operation(&mut self, operation: Operation) {
-        let Operation { key, target, executor, requester, excuse, was_wanted, was_down } = operation;
+        let Operation { key, target, executor, requester, excuse, was_wanted, answer_delay } = operation;
         let g = self.guests.index(&key.instance);
         let location = self.guests.all[g].location;
         let is_dead = executor
@@ -301,9 +305,9 @@ impl Night {
                 OperationResult::Failed("it runs".into())
             }
             Some(to) => {
-                // The old server can finish a boot during a slow move. Only its BMC would have shown that boot.
-                let is_unseen_boot = was_down && self.now < self.site.servers[location].bmc_away_until;
-                self.on_moved(g, to, excuse.or_else(|| is_unseen_boot.then_some(MISLED)));
+                // A short move meets a boot only if no probe can show that boot.
+                let unseen = || self.invariants.unseen_boot(self.now, location, &self.site);
+                self.on_moved(g, to, excuse.or_else(unseen));
                 self.guests.all[g].relocate(to, &self.site);
                 OperationResult::Succeeded
             }
@@ -322,7 +326,7 @@ impl Night {
         if let Some((w, term)) = requester {
             let answer = Answer::Recovery(Box::new(RecoveryEvent::OperationEnded(key, result)));
             self.schedule(
-                self.now + if is_dead { OPERATION_TIMEOUT } else { 5 },
+                self.now + if is_dead { OPERATION_TIMEOUT } else { 5 + answer_delay },
                 Action::Answer(w, term, answer),
             );
         }

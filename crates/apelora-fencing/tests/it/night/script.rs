@@ -76,6 +76,16 @@ pub(crate) enum Fault {
     Instances(InstanceFault),
 }
 
+impl Fault {
+    /// Whether a BMC or a person says that a running server is off.
+    pub(crate) const fn is_lie(self) -> bool {
+        matches!(
+            self,
+            Self::BmcRestarts(_) | Self::WrongPerson(_) | Self::Instances(InstanceFault::FalseOff(_))
+        )
+    }
+}
+
 /// A scheduled fault, or a follow-up such as its repair.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ScriptEvent {
@@ -173,16 +183,14 @@ pub(super) fn apply_event(night: &mut Night, event: ScriptEvent) -> Vec<(u64, Sc
             Vec::new()
         }
         ScriptEvent::Confirm { target, checks_power } => {
-            let server = night.site.servers[target].clone();
+            let server = &night.site.servers[target];
             // The confirmation is for the incarnation that the person saw.
             let incarnation = night.store.members.get(&server.name).map_or(Incarnation(0), |m| m.incarnation);
             if (!checks_power || !server.powered) && now >= night.db_away_until {
                 let at = night.db_now();
                 if night.store.confirm_off(at, &server.name, incarnation, false).is_ok() {
                     night.invariants.count("a person confirmed");
-                    if server.powered {
-                        night.invariants.wrongly_confirmed.push((server.name, at));
-                    }
+                    night.invariants.on_proof(now, target, &night.site, &night.store);
                 }
             }
             Vec::new()
@@ -194,6 +202,11 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
     let now = night.now;
     let mut follow_ups = Vec::new();
     let server = &mut night.site.servers[target];
+    let has_working_bmc = now >= server.bmc_away_until.max(server.wrong_password_until);
+    if has_working_bmc {
+        // It counts only if this fault ends that.
+        server.bmc_failed_at = now;
+    }
     match fault {
         Fault::PowerLoss { with_bmc } => {
             if with_bmc {

@@ -9,7 +9,7 @@ use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
 use apelora_fencing::reason::ReasonCode;
 
 use super::chassis::Chassis;
-use super::leases::RENEWAL;
+use super::leases::{FAIL_TIME, RENEWAL};
 use super::rng::Rng;
 use crate::data::uuid;
 
@@ -44,6 +44,19 @@ pub(crate) enum BmcBehaviour {
 pub(crate) enum Partition {
     Cluster,
     ClusterAndWorkers,
+    /// The storage is cut off too.
+    Everything,
+}
+
+/// The watchdog that guards a server's storage lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watchdog {
+    /// None is attested.
+    Absent,
+    /// It resets the server this many milliseconds after the last renewal. The BMC reads On all the time.
+    Fires(u64),
+    /// It is attested, and does nothing.
+    Broken,
 }
 
 /// The state of a running server's Incus daemon. Only one that is up accepts heartbeats.
@@ -74,6 +87,8 @@ pub(crate) struct Server {
     pub(crate) off_since: u64,
     /// Duration of a boot.
     pub(crate) boot_duration: u64,
+    /// How long before the end of a boot its kernel refuses connections, and so answers a probe.
+    pub(crate) kernel_lead: u64,
     /// Whether the server has started its instances. After a boot, it can only do so once the cluster's
     /// database is available.
     started: bool,
@@ -93,7 +108,10 @@ pub(crate) struct Server {
     pub(crate) lease_name: String,
     /// The generation of that lease, and the start of the boot in which the server took it.
     pub(crate) lease_generation: (u64, u64),
-    /// Since when the server has worked without interruption.
+    /// Whether the server renews that lease.
+    renews: bool,
+    pub(crate) watchdog: Watchdog,
+    /// Since when the server has worked and reached its storage without interruption.
     pub(crate) works_since: Option<u64>,
     /// Whether sanlock was told that the lease is dead. It cannot be renewed then.
     pub(crate) is_declared_dead: bool,
@@ -117,6 +135,8 @@ pub(crate) struct Server {
     pub(crate) uuid_unread_until: u64,
     /// The time until which the server's BMC does not answer.
     pub(crate) bmc_away_until: u64,
+    /// When the BMC last stopped answering, or began to refuse the worker's password.
+    pub(crate) bmc_failed_at: u64,
     /// The time until which the server's BMC falsely reads Off after a BMC restart.
     pub(crate) reads_off_until: u64,
     /// Whether the BMC falsely reads Off for longer than the gap between the two readings of a watch.
@@ -145,6 +165,7 @@ impl Server {
             on_at: 0,
             off_since: 0,
             boot_duration,
+            kernel_lead: 0,
             started: true,
             hung: false,
             partition: None,
@@ -155,6 +176,8 @@ impl Server {
             lease_renewed_at: 0,
             lease_name: format!("s{i:02}"),
             lease_generation: (1, 0),
+            renews: true,
+            watchdog: Watchdog::Absent,
             works_since: Some(0),
             is_declared_dead: false,
             bmc_delay: 0,
@@ -169,6 +192,7 @@ impl Server {
             firmware: Firmware::Other,
             uuid_unread_until: 0,
             bmc_away_until: 0,
+            bmc_failed_at: 0,
             reads_off_until: 0,
             reads_off_for_minutes: false,
             reads: None,
@@ -236,7 +260,12 @@ impl Server {
 
     /// Whether the server answers requests that a worker sends directly to its address.
     pub(crate) fn answers(&self, now: u64) -> bool {
-        self.is_up(now) && !self.hung && self.partition != Some(Partition::ClusterAndWorkers)
+        self.is_up(now) && !self.hung && matches!(self.partition, None | Some(Partition::Cluster))
+    }
+
+    /// Whether the server answers, or is about to start Incus and refuses the connection.
+    pub(crate) fn answers_probe(&self, now: u64) -> bool {
+        self.answers(now + self.kernel_lead)
     }
 
     /// What a probe shows of a server that the cluster does not list as alive.
@@ -258,19 +287,18 @@ impl Server {
             self.boot(back);
             self.partition = None;
         }
+        if let Some(reset) =
+            is_due(self.reset_at(now)).filter(|reset| self.off_at.is_none_or(|off| *reset < off))
+        {
+            self.off_since = reset;
+            self.boot(reset);
+        }
         if let Some(off) = is_due(self.off_at) {
             self.times_switched_off += 1;
             self.power_off(off);
         }
         let works = self.is_up(now) && !self.hung;
-        self.works_since = works.then(|| self.works_since.unwrap_or(now));
-        if works && self.lease_generation.1 != self.on_at {
-            (self.lease_generation, self.is_declared_dead) =
-                ((self.lease_generation.0 + 1, self.on_at), false);
-        }
-        if works && !self.is_declared_dead {
-            self.lease_renewed_at = now - now % RENEWAL;
-        }
+        self.renew_lease(now);
         let beats = works && self.partition.is_none() && self.daemon == Daemon::Up;
         self.started |= beats;
         self.beats_since = self.beats_since.filter(|_| beats).or_else(|| beats.then_some(now));
@@ -279,13 +307,44 @@ impl Server {
             self.heartbeat = round;
         }
     }
+
+    fn reaches_storage(&self, now: u64) -> bool {
+        self.is_up(now) && !self.hung && self.partition != Some(Partition::Everything)
+    }
+
+    /// Whether the server took its lease in its current boot.
+    pub(crate) fn holds_lease(&self) -> bool {
+        self.powered && self.lease_generation.1 == self.on_at
+    }
+
+    /// Whether the server cannot renew its lease. After [`FAIL_TIME`], sanlock gives a guarded lease up for good.
+    fn is_losing_lease(&self, now: u64) -> bool {
+        let is_given_up =
+            self.watchdog != Watchdog::Absent && !self.renews && now >= self.lease_renewed_at + FAIL_TIME;
+        !self.reaches_storage(now) || self.is_declared_dead || is_given_up
+    }
+
+    /// When the watchdog resets the server, unless the lease is renewed first.
+    fn reset_at(&self, now: u64) -> Option<u64> {
+        let Watchdog::Fires(after) = self.watchdog else { return None };
+        (self.holds_lease() && self.is_losing_lease(now)).then_some(self.lease_renewed_at + after)
+    }
+
+    fn renew_lease(&mut self, now: u64) {
+        let works = self.reaches_storage(now);
+        self.works_since = works.then(|| self.works_since.unwrap_or(now));
+        if works && !self.holds_lease() {
+            self.lease_generation = (self.lease_generation.0 + 1, self.on_at);
+            (self.is_declared_dead, self.renews) = (false, true);
+        }
+        self.renews = !self.is_losing_lease(now);
+        if self.renews {
+            self.lease_renewed_at = now - now % RENEWAL;
+        }
+    }
 }
 
-/// A BMC's answer, and whether that answer matches the server's real state.
-pub(crate) struct BmcAnswer {
-    pub(crate) result: Result<Reported, BmcError>,
-    pub(crate) is_true: bool,
-}
+pub(crate) type BmcAnswer = Result<Reported, BmcError>;
 
 fn unreachable() -> BmcError {
     BmcError { reason: ReasonCode::BmcUnreachable, transient: true, detail: String::new() }
@@ -308,16 +367,9 @@ impl Server {
 
     /// Simulates a reading of the server's BMC.
     pub(crate) fn read(&mut self, now: u64, rng: &mut Rng) -> BmcAnswer {
-        let failed = |error| BmcAnswer { result: Err(error), is_true: false };
-        if let Err(error) = self.open(now) {
-            return failed(error);
-        }
+        self.open(now)?;
         if self.bmc == BmcBehaviour::Rejects || !self.log_in(now) {
-            return failed(BmcError {
-                reason: ReasonCode::Credential,
-                transient: false,
-                detail: String::new(),
-            });
+            return Err(BmcError { reason: ReasonCode::Credential, transient: false, detail: String::new() });
         }
         let owner = if self.bmc == BmcBehaviour::Stranger { uuid(u8::MAX) } else { self.hardware };
         let lies = match self.bmc {
@@ -336,19 +388,21 @@ impl Server {
             lies && self.powered && self.reads.is_none() && matches!(self.bmc, BmcBehaviour::Early(_));
         let JudgedPower { power, is_tentative } = match self.chassis.judge(power, is_early, self.firmware) {
             Ok(judged) => judged,
-            Err(reason) => return failed(BmcError { reason, transient: true, detail: String::new() }),
+            Err(reason) => return Err(BmcError { reason, transient: true, detail: String::new() }),
         };
         let identity = RawIdentity::Text(owner.to_string());
-        let is_true = self.powered == power.is_running();
+
         let obstacle = match self.bmc {
             BmcBehaviour::CannotSwitch => Some(ReasonCode::ResetNotOffered),
             _ => (self.chassis == Chassis::Unreadable && self.firmware != Firmware::Other)
                 .then_some(ReasonCode::ChassisUnreadable),
         };
-        BmcAnswer {
-            result: Ok(Reported { identity, power, is_tentative, obstacle, detail: String::new() }),
-            is_true,
-        }
+        Ok(Reported { identity, power, is_tentative, obstacle, detail: String::new() })
+    }
+
+    /// Whether the BMC can give a false Off that the worker has no means to see through.
+    pub(crate) fn has_lying_bmc(&self) -> bool {
+        matches!(self.bmc, BmcBehaviour::Flickers | BmcBehaviour::Early(_)) && !self.is_early_without_excuse()
     }
 
     /// Whether the BMC reads Off early in a way that is no known limit, and so excuses nothing.

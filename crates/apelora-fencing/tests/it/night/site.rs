@@ -21,6 +21,9 @@ use crate::data::bmc_map;
 /// How long healthy members are wrongly listed as Offline after the Incus database leader changes.
 const FALSE_OFFLINE_FOR: u64 = 3_000;
 
+/// How long a booting server has its network before Incus starts instances.
+const KERNEL_LEAD: u64 = 5_000;
+
 /// What information the simulated site makes available to workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capabilities {
@@ -51,8 +54,7 @@ pub(crate) struct Site {
     pub(crate) updated: Option<usize>,
     pub(crate) reports_uptimes: bool,
     pub(crate) has_leases: bool,
-    /// Whether the watchdogs are attested, so that a dead lease is a proof.
-    pub(crate) has_watchdogs: bool,
+
     /// Whether the workers take over the locks of a member that is switched off.
     pub(crate) takes_over_locks: bool,
     /// Why sanlock cannot do that.
@@ -105,7 +107,9 @@ impl Site {
         };
         let servers = (0..members).map(|i| {
             let bmc = bmc(rng);
-            Server::new(i, bmc, rng.range(40_000..280_000))
+            let mut server = Server::new(i, bmc, rng.range(40_000..280_000));
+            server.kernel_lead = KERNEL_LEAD;
+            server
         });
         let servers = servers.collect();
         let capabilities = Capabilities {
@@ -137,7 +141,7 @@ impl Site {
             updated: None,
             reports_uptimes: true,
             has_leases: false,
-            has_watchdogs: false,
+
             takes_over_locks: false,
             takeover_limit: None,
             has_second_providers: false,
@@ -179,7 +183,7 @@ impl Site {
     pub(crate) fn read_bmc(&mut self, n: usize, now: u64, rng: &mut Rng) -> BmcAnswer {
         let (mapped, controlled) = (self.mapped_server(n), self.controlled_server(n));
         let mut answer = self.servers[controlled].read(now, rng);
-        if let Ok(reported) = &mut answer.result
+        if let Ok(reported) = &mut answer
             && mapped != controlled
         {
             reported.identity = RawIdentity::Text(self.servers[mapped].hardware.to_string());

@@ -64,7 +64,7 @@ pub(super) fn random_story(rng: &mut Rng, members: usize) -> Vec<(u64, ScriptEve
         // The server is back for a moment while its instances wait, and the leader changes.
         vec![
             (0, Fault::Hang),
-            (0, Fault::Instances(NoTargets(secs(300..600)))),
+            (secs(45..55), Fault::Instances(NoTargets(secs(300..600)))),
             (secs(70..120), Fault::Instances(BackUnnoticed(secs(1..9)))),
             (secs(250..500), Fault::Kill),
         ],

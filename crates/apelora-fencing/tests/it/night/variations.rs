@@ -5,10 +5,12 @@
 use apelora_fencing::chassis::Firmware;
 use apelora_fencing::cluster_view::NewConnection;
 
+use super::END;
 use super::chassis::{Chassis, LONGEST_LAG};
+use super::leases::{DEAD_TIME, FAIL_TIME};
 use super::rng::Rng;
 use super::script::{Fault, ScriptEvent};
-use super::server::{BmcBehaviour, Partition};
+use super::server::{BmcBehaviour, Partition, Watchdog};
 use super::stories::InstanceFault;
 use super::workers::Night;
 
@@ -55,5 +57,31 @@ pub(super) fn vary(seed: u64, night: &mut Night, script: &mut Vec<(u64, ScriptEv
         }
         4 => add(at, Fault::Partition(Partition::ClusterAndWorkers)),
         _ => {}
+    }
+}
+
+/// Gives the site storage leases with watchdogs, and adds a failure that only a dead lease can prove.
+///
+/// In a night that is not honest, a third of the watchdogs are broken.
+pub(super) fn add_watchdogs(rng: &mut Rng, night: &mut Night, script: &mut Vec<(u64, ScriptEvent)>) {
+    (night.site.has_leases, night.site.takes_over_locks) = (true, rng.once_in(2));
+    for server in &mut night.site.servers {
+        let is_broken = !night.is_honest && rng.once_in(3);
+        server.watchdog =
+            if is_broken { Watchdog::Broken } else { Watchdog::Fires(rng.range(FAIL_TIME..DEAD_TIME + 1)) };
+    }
+    let Some(&(at, ScriptEvent::Fault(_, victim))) = script.first() else { return };
+    let failure = rng.pick(&[
+        Fault::PowerLoss { with_bmc: true },
+        Fault::Hang,
+        Fault::Partition(Partition::Everything),
+    ]);
+    let mut add = |at, fault| script.push((at, ScriptEvent::Fault(fault, victim)));
+    add(at, failure);
+    if !rng.once_in(3) {
+        add(at, Fault::BmcAway(END));
+    }
+    if rng.once_in(3) {
+        add(at + rng.range(20_000..400_000), Fault::Reconnect);
     }
 }

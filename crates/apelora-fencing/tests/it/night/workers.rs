@@ -23,7 +23,7 @@ use super::invariants::Invariants;
 use super::recovery_effects::{Operation, RecoveryTables};
 use super::rng::Rng;
 use super::script::ScriptEvent;
-use super::server::BmcAnswer;
+
 use super::site::{Site, ms};
 use super::timing::Delays;
 
@@ -72,6 +72,7 @@ pub(crate) struct Worker {
     /// Why the latest power-off of each member ended without a proof. The status document shows this.
     pub(super) failures: BTreeMap<MemberName, ReasonCode>,
     pub(super) epoch: Epoch,
+    pub(super) elected_at: u64,
     /// How often this worker has been elected. Used to ignore answers left over from an earlier term.
     pub(super) term: u64,
     wakes: u64,
@@ -106,6 +107,8 @@ pub(crate) struct Night {
     pub(super) rules: InstanceRules,
     /// Whether only one server fails, so that nobody may be asked for help.
     pub(super) is_single_fault: bool,
+    /// Whether nothing lies, so that nothing excuses a double start.
+    pub(super) is_honest: bool,
     pub(crate) event_log: Option<Vec<String>>,
     /// Whether random delays and lost answers are disabled.
     pub(crate) calm: bool,
@@ -132,6 +135,7 @@ impl Night {
             recovery_wake: None,
             failures: BTreeMap::new(),
             epoch: Epoch(0),
+            elected_at: 0,
             term: 0,
             wakes: 0,
             away_until: 0,
@@ -158,6 +162,7 @@ impl Night {
             tables: RecoveryTables::default(),
             rules: InstanceRules::default(),
             is_single_fault: calm,
+            is_honest: false,
             event_log: verbose.then(Vec::new),
             calm,
             rng,
@@ -283,7 +288,7 @@ impl Night {
                 ..SupervisorSettings::default()
             };
             let worker = &mut self.workers[w];
-            worker.epoch = epoch;
+            (worker.epoch, worker.elected_at) = (epoch, self.now);
             worker.term += 1;
             worker.sessions.clear();
             (worker.recovery, worker.recovery_wake) = (Recovery::default(), None);
@@ -497,7 +502,7 @@ impl Night {
                     let controlled = self.site.controlled_server(self.site.index(&member));
                     let result = self.site.servers[controlled].open(self.now);
                     if let Err(error) = &result {
-                        let failed = BmcAnswer { result: Err(error.clone()), is_true: false };
+                        let failed = Err(error.clone());
                         self.invariants.read(w, self.site.index(&member), self.now, &failed, &self.site);
                     }
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Opened(result)));
@@ -510,10 +515,10 @@ impl Night {
                     if is_late {
                         let error =
                             BmcError { reason: ReasonCode::Deadline, transient: true, detail: String::new() };
-                        reading = BmcAnswer { result: Err(error), is_true: false };
+                        reading = Err(error);
                     }
                     self.invariants.read(w, n, self.now, &reading, &self.site);
-                    let done = ReadDone { began, ended: boot, result: reading.result };
+                    let done = ReadDone { began, ended: boot, result: reading };
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Read(done)));
                 }
             }

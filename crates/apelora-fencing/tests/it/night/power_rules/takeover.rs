@@ -3,6 +3,8 @@
 use apelora_fencing::storage_lease::TakeoverLimit;
 
 use super::{BmcBehaviour, END, FENCED_IN, Fault, Incident, Partition, Site, VICTIM, false_proof, play};
+use crate::night::leases::DEAD_TIME;
+use crate::night::server::Watchdog;
 
 fn with_takeover(site: &mut Site) {
     (site.has_leases, site.takes_over_locks) = (true, true);
@@ -114,7 +116,8 @@ fn a_lease_with_the_hardware_uuid_of_another_member_is_not_declared_dead() {
 fn a_lease_with_the_hardware_uuid_of_another_member_is_no_proof() {
     for (named_after, is_proof) in [(VICTIM, true), (VICTIM + 1, false)] {
         let set_up = |site: &mut Site| {
-            (site.has_leases, site.has_watchdogs) = (true, true);
+            site.has_leases = true;
+            site.servers[VICTIM].watchdog = Watchdog::Fires(DEAD_TIME);
             site.servers[VICTIM].lease_name = format!("{}.s02", site.servers[named_after].hardware);
         };
         play(set_up, |it| {
