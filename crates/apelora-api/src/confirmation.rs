@@ -1,6 +1,6 @@
 //! Requests and responses for an operator's confirmations about a member, for example that it is off.
 
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

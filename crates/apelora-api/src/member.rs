@@ -6,8 +6,9 @@ use apelora_fencing::cluster_view::{EvacuationStatus, ListedStatus};
 use apelora_fencing::condition::{self, MemberState};
 use apelora_fencing::decide::Action;
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::status::{MapCondition, MapStatus};
-use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
+use apelora_fencing::stored_rows::RecordStatus;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

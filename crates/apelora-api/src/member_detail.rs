@@ -3,10 +3,11 @@
 use apelora_fencing::ReasonCode;
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::guard::Guard;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{GuardStatus, MappedStatus};
-use apelora_fencing::stored_rows::{ProofKind, VoidReason};
+use apelora_fencing::stored_rows::VoidReason;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;

@@ -21,7 +21,7 @@ use crate::guard::MeasuredValue;
 use crate::reason::ReasonCode;
 use crate::restart_plan::PlanKind;
 use crate::status::{Activity, CheckStatus, InstanceStatus};
-use crate::stored_rows::{Boot, MemberRow, ProofKind, ProofRow, RecordStatus};
+use crate::stored_rows::{Boot, MemberRow, ProofRow, RecordStatus};
 use crate::supervisor::{Obstacle, Retries};
 use crate::time::format_duration;
 
@@ -546,11 +546,8 @@ impl Situation<'_> {
 
     fn describe_proven_off(&self, proof: &ProofRow) -> Condition {
         let ago = format_duration(proof.age + self.age);
-        let off = match proof.kind {
-            ProofKind::PowerOff => format!("proven off {ago} ago"),
-            ProofKind::LeaseDead => format!("proven off {ago} ago by its storage lease"),
-            ProofKind::Person => format!("confirmed off by a person {ago} ago"),
-        };
+        let (verb, source) = proof.kind.rules().condition;
+        let off = format!("{verb} {ago} ago{source}");
         let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {
             let sentence = format!("{off}, {}", restarts.describe(&self.facts.name));

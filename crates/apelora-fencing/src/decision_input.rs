@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::cluster_view::{Healing, ListedStatus, NewConnection};
 use crate::event::SignOfLife;
 use crate::ids::MemberName;
+use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
-use crate::stored_rows::ProofKind;
 
 /// The input of one decision. The default is a cluster of which nothing is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -10,8 +10,8 @@ use strum::IntoStaticStr;
 use crate::cluster_view::{Healing, ListedStatus, NewConnection, dead_domains, is_minority};
 use crate::decision_input::{HardwareMatch, MemberFacts, World};
 use crate::limits::Limits;
+use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
-use crate::stored_rows::ProofKind;
 
 /// A condition for switching a member off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, IntoStaticStr)]
@@ -313,11 +313,7 @@ fn mapping(input: &GuardInput<'_>) -> GuardResult {
 }
 
 fn proof(input: &GuardInput<'_>) -> GuardResult {
-    let refusal = input.member.proof.map(|kind| match kind {
-        ProofKind::Person => ReasonCode::PersonConfirmed,
-        ProofKind::PowerOff | ProofKind::LeaseDead => ReasonCode::AlreadyFenced,
-    });
-    (refusal, MeasuredValue::Flag)
+    (input.member.proof.map(ProofKind::refusal), MeasuredValue::Flag)
 }
 
 fn power_lock(input: &GuardInput<'_>) -> GuardResult {

@@ -14,8 +14,9 @@ use crate::bmc_map::MapSha;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
 use crate::limits::Limits;
+use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
-use crate::stored_rows::{Boot, BootSign, OpenRecord, ProofKind, RecordStatus, SendRow, StoredState};
+use crate::stored_rows::{Boot, BootSign, OpenRecord, RecordStatus, SendRow, StoredState};
 use crate::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
     FinalRecord, Intent, LockTakeover, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal,
@@ -311,7 +312,9 @@ impl MemoryStore {
             Some(Ok(())) => (AuditAction::LocksTakenOver, RecordOutcome::Success),
             Some(Err(_)) => (AuditAction::LocksTakenOver, RecordOutcome::Failed),
             None if self.enabled == Some(false) => return refused(ReasonCode::DryRun),
-            None if proof.is_some_and(|proof| proof.kind == ProofKind::PowerOff && !proof.seen_alive) => {
+            None if proof
+                .is_some_and(|proof| proof.kind.rules().allows_lock_takeover && !proof.seen_alive) =>
+            {
                 (AuditAction::TakeoverPermitted, RecordOutcome::Success)
             }
             None => return refused(ReasonCode::BackOnline),
@@ -539,7 +542,7 @@ impl MemoryStore {
             row.proof =
                 Some(StoredProof { kind, incarnation, at: now, recovery_started: false, seen_alive: false });
         }
-        if kind == ProofKind::PowerOff {
+        if kind.rules().includes_off_reading {
             row.boot = row.boot.after(BootSign::ReadsOff, now);
         }
         true
@@ -552,10 +555,10 @@ impl MemoryStore {
             return;
         };
         let Some(proof) = row.valid_proof() else { return };
-        // An On reading contradicts a person's confirmation only if the member is stored as having been off.
+
         let is_contradicted = match contradiction {
-            Contradiction::Reads(_) => proof.kind == ProofKind::PowerOff || row.boot.was_off(),
-            Contradiction::FellSilent(_) => proof.kind == ProofKind::PowerOff,
+            Contradiction::Reads(_) => proof.kind.rules().includes_off_reading || row.boot.was_off(),
+            Contradiction::FellSilent(_) => proof.kind.rules().may_hit_another_server,
         };
         if !is_contradicted {
             return;

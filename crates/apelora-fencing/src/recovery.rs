@@ -111,7 +111,7 @@ impl Recovery {
     }
 
     fn update_old_servers(&mut self, cx: &RecoveryContext<'_>) {
-        let rows = cx.supervisor.latest.iter().flat_map(|latest| &latest.stored.members);
+        let rows = cx.supervisor.stored().into_iter().flat_map(|stored| &stored.members);
         for (member, _) in rows.filter(|(_, row)| row.proof.is_some() || row.double_run.is_some()) {
             self.old_servers.entry(member.clone()).or_default();
         }
@@ -163,7 +163,7 @@ impl Recovery {
         let row = &mut stored.row;
         if row.is_unresolved() && row.tried.is_empty() && !row.moved {
             let has_returned =
-                cx.supervisor.stored_row(&row.member).is_some_and(|now| now.incarnation > row.incarnation);
+                cx.supervisor.member(&row.member).row().is_some_and(|now| now.incarnation > row.incarnation);
             let settings = self.inventory.settings(&InstanceId::new(&row.project, &row.instance));
             let waits =
                 row.step == RestartStep::ProofLost && settings.is_some_and(|settings| settings.should_run());
@@ -177,7 +177,7 @@ impl Recovery {
 
     /// Starts all actions that are due. This runs after every event.
     fn run_due_actions(&mut self, cx: &mut RecoveryContext<'_>) {
-        if cx.supervisor.latest.is_none() {
+        if cx.supervisor.stored().is_none() {
             return;
         }
         if !self.is_loaded {
@@ -186,7 +186,7 @@ impl Recovery {
         let mut needs_list = false;
         // A dry run shows the plan, and restarts nothing. Unless the flag forbids that too, it still stores what has
         // become of the requests that were sent before `apelora disable`.
-        if !cx.supervisor.settings.dry_run {
+        if !cx.supervisor.settings().dry_run {
             self.old_servers.iter_mut().for_each(|(member, server)| server.check_storage_leases(cx, member));
             self.take_over_locks(cx);
             let acts = !cx.supervisor.is_dry_run();
@@ -216,7 +216,7 @@ impl Recovery {
     }
 
     fn take_over_locks(&mut self, cx: &mut RecoveryContext<'_>) {
-        if cx.supervisor.settings.take_over_locks {
+        if cx.supervisor.settings().take_over_locks {
             for (member, server) in &mut self.old_servers {
                 self.takeovers.entry(member.clone()).or_default().advance(cx, member, server);
             }

@@ -22,8 +22,8 @@ use crate::decision_input::{LeaseFacts, MemberFacts, ViewFacts, World};
 use crate::guard::Guard;
 use crate::ids::MemberName;
 use crate::limits::Limits;
+use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
-use crate::stored_rows::ProofKind;
 
 /// The maximum size of a JSON document in the input, in bytes.
 const MAX_BYTES: usize = 4 << 20;

@@ -428,6 +428,21 @@ impl LeaseWatch {
         })
     }
 
+    /// Whether the leases of a running member would give a proof if they were not renewed any more.
+    pub fn could_prove(&self, config: &LeaseConfig, member: &MemberName, recorded: &[RecordedLease]) -> bool {
+        let live = self.live_leases(config, member);
+        let is_guarded = |lease: &RecordedLease| {
+            self.trusted_row(&lease.lockspace, lease.host_id)
+                .is_some_and(|(_, row)| !row.is_unguarded && row.io_timeout != 0)
+        };
+        let has_lease = |space: &String| {
+            live.iter().any(|it| it.lockspace == *space && recorded.contains(it) && is_guarded(it))
+        };
+        config.members.get(member).is_some_and(|host| host.watchdog)
+            && !live.is_empty()
+            && config.lockspaces.iter().all(has_lease)
+    }
+
     /// Returns a proof if the storage lease of `member` is dead in every configured lockspace.
     ///
     /// `recorded` contains the storage leases that the member held while it was Online.

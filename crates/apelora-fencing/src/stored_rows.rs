@@ -12,6 +12,7 @@ use crate::cluster_view::{ClusterView, HeartbeatTime};
 use crate::event::MemberReport;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Epoch, HolderId, Incarnation, MemberName, RecordId};
+use crate::proof_kind::ProofKind;
 use crate::storage_lease::RecordedLease;
 
 /// The status of a fence record.
@@ -68,30 +69,6 @@ pub struct OpenRecord {
     pub epoch: Epoch,
     /// The worker process that made the last write.
     pub holder: HolderId,
-}
-
-/// The kind of proof that a member is off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
-#[serde(rename_all = "kebab-case")]
-#[strum(serialize_all = "kebab-case")]
-pub enum ProofKind {
-    /// The member's storage leases are dead.
-    LeaseDead,
-    /// A person confirmed that the member is off.
-    Person,
-    /// The member's BMC reads Off.
-    PowerOff,
-}
-
-impl ProofKind {
-    /// All kinds.
-    pub const ALL: &[Self] = Self::VARIANTS;
-
-    /// The stable name, as stored and shown.
-    pub fn as_str(self) -> &'static str {
-        self.into()
-    }
 }
 
 /// Why a proof no longer counts.

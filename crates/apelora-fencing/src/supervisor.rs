@@ -2,12 +2,15 @@
 
 mod boot;
 mod dispatch;
+mod foresight;
+mod member_view;
 mod outage;
 mod pass;
 mod pass_timing;
 mod readings;
 mod recovery_obstacle;
 mod shutdown;
+pub mod state_hash;
 mod wrong_server;
 
 use std::collections::BTreeMap;
@@ -19,11 +22,11 @@ use crate::cluster_view::{ClusterView, Healing, ListedStatus};
 use crate::decide::Decision;
 use crate::decision_input::World;
 use crate::dry_run::OwnMode;
-use crate::event::{MemberReport, SignOfLife};
+use crate::event::MemberReport;
 use crate::ids::{Epoch, HolderId, MemberName, RecordId, Ticket};
 use crate::limits::Limits;
 use crate::login_backoff::LoginBackoff;
-use crate::member_tracker::{MemberTracker, TrackedMember};
+use crate::member_tracker::MemberTracker;
 use crate::power_off::PowerOff;
 use crate::read_session::ReadSessions;
 use crate::storage_lease::{LeaseConfig, LeaseWatch};
@@ -32,6 +35,7 @@ use crate::time::BootTime;
 use crate::write_queue::WriteQueue;
 
 pub use crate::power_off::retries::Retries;
+pub use member_view::MemberView;
 pub use recovery_obstacle::Obstacle;
 
 /// The supervisor's settings, apart from [`Limits`].
@@ -81,15 +85,15 @@ pub struct Leadership {
 /// The results of the latest pass.
 #[derive(Clone, Debug)]
 pub(crate) struct LatestPass {
-    pub(crate) view: Option<ClusterView>,
-    pub(crate) healing: Healing,
-    pub(crate) stored: StoredState,
-    pub(crate) map: MapState,
+    view: Option<ClusterView>,
+    healing: Healing,
+    stored: StoredState,
+    map: MapState,
     /// What the members reported about themselves. It is for the forecast only.
-    pub(crate) reports: BTreeMap<MemberName, MemberReport>,
-    pub(crate) world: Arc<World>,
-    pub(crate) decision: Arc<Decision>,
-    pub(crate) decided_at: BootTime,
+    reports: BTreeMap<MemberName, MemberReport>,
+    world: Arc<World>,
+    decision: Arc<Decision>,
+    decided_at: BootTime,
 }
 
 /// Runs the fencing protocol for one term as leader.
@@ -98,31 +102,31 @@ pub(crate) struct LatestPass {
 /// leader.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
-    pub(crate) limits: Arc<Limits>,
-    pub(crate) settings: Arc<SupervisorSettings>,
-    pub(crate) leadership: Leadership,
+    limits: Arc<Limits>,
+    settings: Arc<SupervisorSettings>,
+    leadership: Leadership,
     /// The earliest time at which this leader may act: the time of its election plus `Limits::lease_margin`.
-    pub(crate) active_from: BootTime,
-    pub(crate) stepped_down: bool,
-    pub(crate) last_ticket: u64,
+    active_from: BootTime,
+    stepped_down: bool,
+    last_ticket: u64,
     /// The pass whose result is awaited, and when it was requested.
-    pub(crate) awaited_pass: Option<(Ticket, BootTime)>,
-    pub(crate) next_pass_at: BootTime,
+    awaited_pass: Option<(Ticket, BootTime)>,
+    next_pass_at: BootTime,
     /// The last ticket issued before this leader's latest change to the rows that a pass reads. A pass with
     /// this or an earlier ticket may have read outdated rows.
-    pub(crate) stale_passes: Ticket,
-    pub(crate) tracker: MemberTracker,
-    pub(crate) logins: LoginBackoff,
-    pub(crate) lease_watch: LeaseWatch,
-    pub(crate) writes: WriteQueue,
-    pub(crate) power_off: Option<PowerOff>,
-    pub(crate) sessions: ReadSessions,
-    pub(crate) drill: Drill,
+    stale_passes: Ticket,
+    tracker: MemberTracker,
+    logins: LoginBackoff,
+    lease_watch: LeaseWatch,
+    writes: WriteQueue,
+    power_off: Option<PowerOff>,
+    sessions: ReadSessions,
+    drill: Drill,
     /// The results of the latest pass. The `Arc` lets the exhaustive tests clone a supervisor cheaply.
-    pub(crate) latest: Option<Arc<LatestPass>>,
-    pub(crate) wake_at: Option<BootTime>,
+    latest: Option<Arc<LatestPass>>,
+    wake_at: Option<BootTime>,
     /// When an early renewal of the leader lease was last requested.
-    pub(crate) renewal_requested_at: Option<BootTime>,
+    renewal_requested_at: Option<BootTime>,
 }
 
 impl Supervisor {
@@ -196,24 +200,31 @@ impl Supervisor {
         self.power_off.as_ref().map(|e| (&e.member, e.record))
     }
 
-    /// Whether `member` answered the latest request sent directly to its address.
-    pub fn answers(&self, member: &MemberName) -> bool {
-        self.tracker.members.get(member).is_some_and(TrackedMember::answers)
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.limits
     }
 
-    /// Whether `member` has only just begun to reach the cluster's database again.
-    ///
-    /// A member that comes back does so until the cluster's next heartbeat finds it.
-    pub fn may_be_returning(&self, now: BootTime, member: &MemberName) -> bool {
-        let Some(tracked) = self.tracker.members.get(member) else { return false };
-        let time_to_list = self.limits.heartbeat_round + self.limits.pass_interval;
-        matches!(tracked.life, Some((SignOfLife::ReachesDatabase, _)))
-            && tracked.life_since.is_some_and(|since| now.since(since) < time_to_list)
+    pub(crate) fn settings(&self) -> &SupervisorSettings {
+        &self.settings
     }
 
-    /// Whether the power-off of `member` is being repeated, and with what prospects.
-    pub fn retries(&self, member: &MemberName) -> Retries {
-        self.tracker.members.get(member).map(|tracked| tracked.attempts.retries).unwrap_or_default()
+    /// The member list of the latest pass.
+    pub(crate) fn view(&self) -> Option<&ClusterView> {
+        self.latest.as_ref()?.view.as_ref()
+    }
+
+    /// The rows that the latest pass has read.
+    pub(crate) fn stored(&self) -> Option<&StoredState> {
+        self.latest.as_ref().map(|latest| &latest.stored)
+    }
+
+    /// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
+    pub fn lease_problems(&self) -> Vec<String> {
+        // Leases are observed only together with the member list.
+        let Some(view) = self.view() else { return Vec::new() };
+        let names = view.members().iter().map(|listed| &listed.name);
+        let running: Vec<_> = names.filter(|name| self.member(name).is_up()).collect();
+        self.lease_watch.problems(&self.settings.leases, &running, self.settings.take_over_locks)
     }
 
     /// Whether the next pass should probe each member directly, at its own address.
@@ -250,10 +261,5 @@ impl Supervisor {
         member: &MemberName,
     ) -> Option<&'a Arc<MapEntry>> {
         map.entry(member).filter(|e| self.settings.may_use(Some(e)))
-    }
-
-    /// Returns the database row of `member`, as read in the latest pass.
-    pub(crate) fn stored_row(&self, member: &MemberName) -> Option<&MemberRow> {
-        self.latest.as_ref()?.stored.members.get(member)
     }
 }

@@ -21,9 +21,10 @@ use crate::decision_input::World;
 use crate::identity::{OwnUuid, SystemUuid};
 use crate::ids::{ClusterId, Incarnation, MemberName, RecordId};
 use crate::proof::{PermitRequest, PowerOffProof, PowerState, SendAnswer};
+use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
 use crate::storage_lease::{LeaseDeadProof, RecordedLease};
-use crate::stored_rows::{BootSign, DoubleRun, ProofKind, RecordStatus};
+use crate::stored_rows::{BootSign, DoubleRun, RecordStatus};
 
 /// One transaction of the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -3,9 +3,10 @@
 use apelora_api::{FenceRecord, Instance, MemberDetail, OpenEnum, Recovery, StoredProof};
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::stored_rows::{EvidenceTopic, ProofKind, RecordStatus};
+use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
 use maud::{Markup, html};
 
 use crate::documents;

@@ -10,8 +10,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapState, Provider};
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::storage_lease::LeaseReading;
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode};
 use prometheus_client::encoding::text;

@@ -121,8 +121,8 @@ impl StatusBuilder {
                 age_ms: millis(now.since(*at)),
                 state: OpenEnum::Known(*power),
             });
-            status.answers = supervisor.answers(&status.member);
-            status.may_be_returning = supervisor.may_be_returning(now, &status.member);
+            status.answers = supervisor.member(&status.member).answers();
+            status.may_be_returning = supervisor.member(&status.member).may_be_returning(now);
             status.instances = input.recovery.instances(now, supervisor, &status.member);
             status.condition = self.condition(input, status);
         }
@@ -166,7 +166,7 @@ impl StatusBuilder {
                 .get(member)
                 .copied()
                 .filter(|it| *it != ReasonCode::DryRun || supervisor.is_dry_run()),
-            retries: supervisor.retries(member),
+            retries: supervisor.member(member).retries(),
             obstacle: obstacle.as_ref(),
             instances: &status.instances,
             check: status.check.as_ref(),

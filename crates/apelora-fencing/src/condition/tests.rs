@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::ProofKind;
 use crate::cluster_view::Healing;
 use crate::decide::decide;
 use crate::decision_input::{LeaseFacts, ViewFacts};

@@ -5,8 +5,9 @@ use std::time::Duration;
 use crate::bmc_map::MapSha;
 use crate::identity::SystemUuid;
 use crate::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
+use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
-use crate::stored_rows::{Boot, MemberColumns, MemberRow, ProofKind, ProofRow, RecordStatus, is_proof_valid};
+use crate::stored_rows::{Boot, MemberColumns, MemberRow, ProofRow, RecordStatus, is_proof_valid};
 
 /// A time on the database's clock.
 pub type DbTime = Duration;
@@ -133,10 +134,8 @@ impl StoredMember {
         if self.online || self.incarnation != incarnation {
             return Some(ReasonCode::BackOnline);
         }
-        match self.valid_proof() {
-            Some(StoredProof { kind: ProofKind::Person, .. }) => return Some(ReasonCode::PersonConfirmed),
-            Some(_) => return Some(ReasonCode::AlreadyFenced),
-            None => {}
+        if let Some(proof) = self.valid_proof() {
+            return Some(proof.kind.refusal());
         }
         let row = self.row(now);
         let flags = [

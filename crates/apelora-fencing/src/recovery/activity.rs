@@ -13,7 +13,7 @@ use crate::forecast::Doubt;
 use crate::ids::{Incarnation, MemberName};
 use crate::restart_plan::PlanKind;
 use crate::status::{Activity, InstanceStatus};
-use crate::stored_rows::{MemberRow, ProofRow};
+use crate::stored_rows::ProofRow;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 
@@ -58,8 +58,8 @@ impl Recovery {
         id: &InstanceId,
         (entry, location): (&Entry, &MemberName),
     ) -> Activity {
-        let listed = supervisor.listed_status(location);
-        let is_off = supervisor.stored_row(location).is_some_and(MemberRow::is_proven_off);
+        let listed = supervisor.member(location).status();
+        let is_off = supervisor.member(location).proof().is_some();
         let is_offline = listed == Some(&ListedStatus::Offline);
         let state = entry.sighting.as_ref().filter(|_| !is_off && !is_offline).map(|seen| seen.state);
         if state == Some(InstanceState::Running) {
@@ -74,7 +74,7 @@ impl Recovery {
             || entry.settings.as_ref().is_none_or(|settings| settings.is_running && !is_off)
             || (is_off && self.should_start(id) == Some(true) && !self.is_parked(supervisor, location, id));
         let is_silent = is_off
-            || (is_offline && !supervisor.answers(location))
+            || (is_offline && !supervisor.member(location).answers())
             || (is_evacuated && entry.sighting.as_ref().is_some_and(|seen| seen.problem.is_some()));
         match (is_expected, is_silent || state == Some(InstanceState::Stopped)) {
             (false, _) => Activity::Stopped,
@@ -121,7 +121,7 @@ impl Recovery {
             return None;
         }
         // The instances of a member that has just come back were unreadable for a good reason.
-        let online_since = supervisor.tracker.members.get(member).and_then(|tracked| tracked.online_since);
+        let online_since = supervisor.member(member).online_since();
         let since = unreadable_since.or(read_at).max(online_since).unwrap_or(now);
         Some(if now.since(since) >= UNREADABLE_LIMIT { Doubt::InventoryStale } else { Doubt::NotListedYet })
     }
@@ -129,15 +129,15 @@ impl Recovery {
 
 /// Whether a locked member is proven off, and has not been away for longer than a reboot takes.
 fn is_off_for_work(supervisor: &Supervisor, member: &MemberName) -> bool {
-    let Some(row) = supervisor.stored_row(member).filter(|row| row.is_locked()) else { return false };
-    let heartbeat = || Some(supervisor.latest.as_ref()?.view.as_ref()?.listed(member)?.heartbeat?.age);
+    let Some(row) = supervisor.member(member).row().filter(|row| row.is_locked()) else { return false };
+    let heartbeat = || Some(supervisor.member(member).listed()?.heartbeat?.age);
     let away_for = |proof: &ProofRow| Some(proof.age).max(heartbeat()).max(row.sole_shutdown_lock());
     row.valid_proof().is_some_and(|proof| away_for(proof) < Some(LONG_REBOOT))
 }
 
 /// For how long the instance has waited for its start while `member` was Online.
 fn time_waited((now, supervisor): (BootTime, &Supervisor), entry: &Entry, member: &MemberName) -> Duration {
-    let online_since = supervisor.tracker.members.get(member).and_then(|tracked| tracked.online_since);
+    let online_since = supervisor.member(member).online_since();
     entry
         .awaited_start
         .zip(online_since)

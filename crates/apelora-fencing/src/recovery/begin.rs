@@ -8,7 +8,6 @@ use super::row::{RecoveryRow, RestartStep};
 use crate::cluster_view::{EvacuationStatus, ListedStatus};
 use crate::ids::MemberName;
 use crate::restart_plan::StayReason;
-use crate::stored_rows::ProofKind;
 use crate::supervisor::Supervisor;
 
 impl Recovery {
@@ -44,14 +43,14 @@ impl Recovery {
     /// Evacuated servers are often switched off on purpose, so such an instance is not restarted unless a
     /// person confirms that the member is off. It does follow a running instance that shares a volume with it.
     pub(super) fn is_parked(&self, supervisor: &Supervisor, member: &MemberName, id: &InstanceId) -> bool {
-        if supervisor.listed_status(member) != Some(&ListedStatus::Moved(EvacuationStatus::Evacuated)) {
+        if supervisor.member(member).status() != Some(&ListedStatus::Moved(EvacuationStatus::Evacuated)) {
             return false;
         }
-        let proof = supervisor.stored_row(member).and_then(|row| row.valid_proof());
+        let proof = supervisor.member(member).proof();
         let Some(own) = self.inventory.settings(id) else { return false };
         let mut neighbours =
             self.inventory.on_member(member).filter_map(|(_, entry)| entry.settings.as_deref());
-        proof.is_none_or(|proof| proof.kind != ProofKind::Person)
+        proof.is_none_or(|proof| !proof.kind.rules().is_persons_word)
             && !own.is_running
             && !neighbours.any(|other| other.is_running && other.shares_volume_with(own))
             && self

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::event::{RecoveryEffect, RecoveryReport};
-use crate::cluster_view::ListedStatus;
-use crate::ids::{MemberName, Ticket};
-use crate::stored_rows::MemberRow;
+use crate::ids::Ticket;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 
@@ -39,19 +37,6 @@ impl RecoveryContext<'_> {
 
     pub(super) fn report(&mut self, report: RecoveryReport) {
         self.effects.push(RecoveryEffect::Report(report));
-    }
-}
-
-impl Supervisor {
-    /// The member's status in the latest pass; `None` if the member list was unreadable or lacks it.
-    pub(super) fn listed_status(&self, member: &MemberName) -> Option<&ListedStatus> {
-        self.latest.as_ref()?.view.as_ref()?.status(member)
-    }
-
-    /// Whether the member is listed as alive and has no valid proof.
-    pub(crate) fn is_up(&self, member: &MemberName) -> bool {
-        self.listed_status(member).is_some_and(ListedStatus::is_alive)
-            && !self.stored_row(member).is_some_and(MemberRow::is_proven_off)
     }
 }
 

@@ -17,11 +17,11 @@ use crate::write::Write;
 
 impl Recovery {
     pub(super) fn check_returns(&mut self, cx: &mut RecoveryContext<'_>) {
-        let Some(latest) = &cx.supervisor.latest else { return };
-        for (member, row) in &latest.stored.members {
+        let Some((stored, read_at)) = cx.supervisor.stored().zip(cx.supervisor.decided_at()) else { return };
+        for (member, row) in &stored.members {
             let is_open = row.checked_return < row.incarnation || row.double_run.is_some();
-            if is_open && !row.is_proven_off() && can_tell_uptime(cx.supervisor, member) {
-                self.check_return(cx, (member, row), latest.decided_at);
+            if is_open && !row.is_proven_off() && can_tell_uptime(cx.supervisor.member(member)) {
+                self.check_return(cx, (member, row), read_at);
             }
         }
     }

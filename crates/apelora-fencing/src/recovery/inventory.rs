@@ -192,7 +192,7 @@ impl Inventory {
     /// than `outdated`, because it may hang on a member that has died since.
     pub(super) fn request_list(&mut self, cx: &mut RecoveryContext<'_>, urgent: bool, outdated: Ticket) {
         // No event says that a member's instances have become unreadable, or readable again.
-        let view = cx.supervisor.latest.as_ref().and_then(|latest| latest.view.as_ref());
+        let view = cx.supervisor.view();
         let are_all_up =
             view.is_some_and(|view| view.members().iter().all(|listed| listed.status.is_alive()));
         if !self.is_subscribed || !are_all_up || self.unreadable.is_some() || urgent {
@@ -247,13 +247,13 @@ impl Inventory {
         self.listed_at = Some(cx.now);
         if self.listed.replace(request.0).is_none() {
             // Earlier leaders may have stored an instance under two members.
-            let view = cx.supervisor.latest.as_ref().and_then(|latest| latest.view.as_ref());
+            let view = cx.supervisor.view();
             self.unsaved
                 .extend(view.into_iter().flat_map(ClusterView::members).map(|listed| listed.name.clone()));
         }
         for listed in listing.instances {
             if let (None, Err(reason)) = (&problem, &listed.settings)
-                && cx.supervisor.is_up(&listed.member)
+                && cx.supervisor.member(&listed.member).is_up()
             {
                 let ListedInstance { id, member, .. } = &listed;
                 problem =

@@ -10,8 +10,8 @@ use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
 use super::event::RecoveryEffect;
 use crate::cluster_view::ListedStatus;
 use crate::ids::{Incarnation, MemberName, Ticket};
-use crate::stored_rows::{Boot, ProofKind, ProofRow};
-use crate::supervisor::{Obstacle, Supervisor};
+use crate::stored_rows::{Boot, ProofRow};
+use crate::supervisor::{MemberView, Obstacle, Supervisor};
 use crate::time::BootTime;
 use crate::write::Write;
 
@@ -114,7 +114,7 @@ pub(super) struct OldServer {
 impl OldServer {
     /// Takes over the supervisor's latest knowledge of the member.
     pub(super) fn update(&mut self, cx: &RecoveryContext<'_>, member: &MemberName) {
-        let (Some(row), Some(read_at)) = (cx.supervisor.stored_row(member), cx.supervisor.decided_at())
+        let (Some(row), Some(read_at)) = (cx.supervisor.member(member).row(), cx.supervisor.decided_at())
         else {
             return;
         };
@@ -139,7 +139,7 @@ impl OldServer {
             noticed_ticket: cx.last_ticket,
             obstacle: None,
             probed: None,
-            ignores_answers: stored.kind == ProofKind::Person && !stored.seen_alive,
+            ignores_answers: stored.kind.rules().overrules_signs_of_life && !stored.seen_alive,
             is_life_stored: false,
             lease_timestamps: BTreeMap::new(),
         });
@@ -155,9 +155,9 @@ impl OldServer {
         self.proof.as_ref().filter(|proof| proof.obstacle.is_none())
     }
 
-    /// Returns the proof if the BMC gave it, and nothing but a storage lease stands in the way of restarts.
-    pub(super) fn uncontradicted_power_off(&self) -> Option<&Proof> {
-        let proof = self.proof.as_ref().filter(|proof| proof.row.kind == ProofKind::PowerOff)?;
+    /// Returns the proof if it allows a takeover of locks, and nothing but a storage lease stands in the way of restarts.
+    pub(super) fn proof_for_takeover(&self) -> Option<&Proof> {
+        let proof = self.proof.as_ref().filter(|proof| proof.row.kind.rules().allows_lock_takeover)?;
         matches!(self.with_sign_of_life(proof.obstacle.clone()), None | Some(Obstacle::StorageLease))
             .then_some(proof)
     }
@@ -165,10 +165,10 @@ impl OldServer {
     /// Whether the member has just left a probe unanswered, and its BMC has kept reading Off until lately.
     pub(super) fn is_off_now(&self, cx: &RecoveryContext<'_>, member: &MemberName) -> bool {
         let probed = self.proof.as_ref().and_then(|proof| proof.probed);
-        let off = cx.supervisor.tracker.members.get(member).and_then(|it| it.off_since.zip(it.off_at));
+        let off = cx.supervisor.member(member).off_readings();
         probed.is_some_and(|(began, is_alive)| !is_alive && cx.now.since(began) <= PROBE_LIFETIME)
             && off.is_some_and(|(first, last)| {
-                last.since(first) >= cx.supervisor.limits.off_hold && cx.now.since(last) <= READING_LIFETIME
+                last.since(first) >= cx.supervisor.limits().off_hold && cx.now.since(last) <= READING_LIFETIME
             })
     }
 
@@ -183,10 +183,9 @@ impl OldServer {
     /// Returns the sign of life that contradicts the proof, if any.
     pub(super) fn sign_of_life(&self) -> Option<Obstacle> {
         let proof = self.proof.as_ref()?;
-        let earliest_proof_time = match proof.row.kind {
-            ProofKind::Person => proof.proven_at,
-            ProofKind::PowerOff | ProofKind::LeaseDead => proof.proven_at.earlier(PROOF_TIME_MARGIN),
-        };
+        let overrules = proof.row.kind.rules().overrules_signs_of_life;
+        let earliest_proof_time =
+            proof.proven_at.earlier(if overrules { Duration::ZERO } else { PROOF_TIME_MARGIN });
         let was_alive = proof.row.seen_alive || self.alive_at.is_some_and(|at| at >= earliest_proof_time);
         match proof.probed {
             Some((_, true)) => Some(Obstacle::Answers),
@@ -219,23 +218,24 @@ impl OldServer {
         // goes unanswered, the member has not started this instance, and will not.
         let is_fresh = |began: BootTime| now.since(began) <= PROBE_LIFETIME && Some(began) >= moved_at;
         let is_silent = proof.probed.is_some_and(|(began, _)| is_fresh(began));
+        let view = supervisor.member(member);
         let awaits_bmc = match moved_at {
-            Some(_) => supervisor.sessions.is_holding(member),
-            None => is_recheck_due(now, supervisor, member),
+            Some(_) => view.is_off_held(),
+            // An old proof is rechecked only once a minute.
+            None => view.rechecked_at().is_some_and(|at| now.since(at) > READING_LIFETIME),
         };
         let is_checked = is_silent && !awaits_bmc;
         if is_checked && proof.row.recovery_started { Clearance::Clear } else { Clearance::Checking }
     }
 
     /// Looks for a renewal of the member's storage lease after its proof. Only a running kernel renews a lease.
-    ///
-    /// A person's confirmation overrules this sign of life.
+
     pub(super) fn check_storage_leases(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
-        let Some(proof) = self.proof.as_mut().filter(|proof| proof.row.kind != ProofKind::Person) else {
+        let Some(proof) = self.proof.as_mut().filter(|proof| !proof.row.kind.rules().overrules_signs_of_life)
+        else {
             return;
         };
-        let Supervisor { lease_watch, settings, .. } = cx.supervisor;
-        let mut timestamps = lease_watch.timestamps_after(&settings.leases, member, proof.proven_at);
+        let mut timestamps = cx.supervisor.member(member).lease_timestamps(proof.proven_at);
         if timestamps.any(|(lockspace, timestamp)| {
             *proof.lease_timestamps.entry(lockspace.clone()).or_insert(timestamp) != timestamp
         }) {
@@ -246,12 +246,12 @@ impl OldServer {
 
     /// Whether the member is booting, or is back and has not told its uptime yet.
     fn is_coming_back(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
-        if can_tell_uptime(supervisor, member) {
+        if can_tell_uptime(supervisor.member(member)) {
             return self.is_uptime_awaited();
         }
-        let boot = supervisor.stored_row(member).map(|row| row.boot).unwrap_or_default();
+        let boot = supervisor.member(member).row().map(|row| row.boot).unwrap_or_default();
         matches!(boot, Boot::Since(_) | Boot::Paused(_))
-            && boot.time_left(supervisor.limits.boot_time).is_some()
+            && boot.time_left(supervisor.limits().boot_time).is_some()
     }
 
     /// Whether the latest uptime shows a boot after `time`.
@@ -341,7 +341,7 @@ impl OldServer {
 
     /// Asks the member for its uptime, if it may be able to answer.
     pub(super) fn request_uptime(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
-        if self.proof.is_none() && can_tell_uptime(cx.supervisor, member) {
+        if self.proof.is_none() && can_tell_uptime(cx.supervisor.member(member)) {
             let interval = if self.is_uptime_awaited() { RETRY_PAUSE } else { UPTIME_INTERVAL };
             self.uptime_poll.request(cx, interval, || RecoveryEffect::ReadUptime(member.clone()));
         }
@@ -361,21 +361,9 @@ impl OldServer {
     }
 }
 
-/// Whether the member's BMC was last read too long ago for a move. An old proof is rechecked once a minute.
-fn is_recheck_due(now: BootTime, supervisor: &Supervisor, member: &MemberName) -> bool {
-    let has_bmc = supervisor
-        .latest
-        .as_ref()
-        .is_some_and(|latest| supervisor.allowed_entry(&latest.map, member).is_some());
-    let tracked = supervisor.tracker.members.get(member);
-    let read_at = tracked.and_then(|tracked| tracked.rechecked_at.max(tracked.off_at));
-    has_bmc && read_at.is_some_and(|at| now.since(at) > READING_LIFETIME)
-}
-
 /// Whether the cluster would forward a request to the member. An evacuated member may be up.
-pub(super) fn can_tell_uptime(supervisor: &Supervisor, member: &MemberName) -> bool {
-    let status = supervisor.listed_status(member);
-    status.is_some_and(|status| status.is_alive() || matches!(status, ListedStatus::Moved(_)))
+pub(super) fn can_tell_uptime(member: MemberView<'_>) -> bool {
+    member.status().is_some_and(ListedStatus::is_alive) || member.is_evacuated()
 }
 
 #[cfg(test)]

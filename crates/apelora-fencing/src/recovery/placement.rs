@@ -87,7 +87,7 @@ impl Recovery {
         let measured_at = read_at.earlier(capacity.memory_age);
         let counts = self.inventory.counts();
         let mut targets = Targets::new(capacity, |member| {
-            (Some(member) != failed && supervisor.is_up(member))
+            (Some(member) != failed && supervisor.member(member).is_up())
                 .then(|| counts.get(member).copied().unwrap_or(0))
         });
         for (key, Restart { row, ended_at, .. }) in &self.restarts {
@@ -105,8 +105,10 @@ impl Recovery {
     /// Whether the restart has no target, or one that cannot take the instance.
     fn needs_target(&self, cx: &RecoveryContext<'_>, restart: &Restart) -> bool {
         let Some(target) = &restart.row.target else { return true };
-        let is_down =
-            || cx.supervisor.listed_status(&restart.row.member).is_some() && !cx.supervisor.is_up(target);
+        let is_down = || {
+            cx.supervisor.member(&restart.row.member).status().is_some()
+                && !cx.supervisor.member(target).is_up()
+        };
         restart.avoids(cx.now, target)
             || match restart.row.step {
                 RestartStep::Planned => is_down() || self.capacity.is_in_maintenance(target),

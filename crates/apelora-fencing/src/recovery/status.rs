@@ -11,7 +11,7 @@ use super::reports::WARNING_DELAY;
 use super::restart::Restart;
 use super::row::{RecoveryRow, RestartStep};
 use crate::OpenEnum;
-use crate::cluster_view::ListedStatus;
+
 use crate::ids::MemberName;
 use crate::restart_plan::{PlanKind, Request, RestartPlan, StayReason};
 use crate::status::InstanceStatus;
@@ -47,8 +47,8 @@ impl Recovery {
             }
         }
         // An evacuated member that is back is not listed as alive.
-        let is_back = supervisor.is_up(member)
-            || (proof.is_none() && matches!(supervisor.listed_status(member), Some(ListedStatus::Moved(_))));
+        let is_back = supervisor.member(member).is_up()
+            || (proof.is_none() && supervisor.member(member).is_evacuated());
         for (key, restart) in self.restarts.iter().filter(|(key, _)| key.member == *member) {
             if !(restart.row.moved && restart.row.may_run_on_old_server() && is_back) {
                 continue;
@@ -87,7 +87,7 @@ impl Recovery {
         let proof = self.old_servers.get(member).and_then(|server| server.usable_proof());
         let is_proven_off = self.old_servers.get(member).is_some_and(|server| server.proof.is_some());
         // The cluster never lists an evacuated member as Offline, so its failure shows only in its instances.
-        let is_evacuated = matches!(supervisor.listed_status(member), Some(ListedStatus::Moved(_)));
+        let is_evacuated = supervisor.member(member).is_evacuated();
         let failure = self.inventory.failure.as_ref().or(self.capacity.failure.as_ref());
         let stall =
             failure.filter(|_| proof.is_some_and(|proof| now.since(proof.noticed_at) >= WARNING_DELAY));
@@ -104,7 +104,7 @@ impl Recovery {
             if let Some(stall) = stall {
                 (status.sentence, status.needs_person) =
                     (format!("It waits. The cluster cannot be read: {stall}."), true);
-            } else if let Some((problem, since)) = problem.filter(|_| supervisor.is_up(member)) {
+            } else if let Some((problem, since)) = problem.filter(|_| supervisor.member(member).is_up()) {
                 status.sentence =
                     format!("{} The cluster does not show its settings: {problem}.", status.sentence);
                 status.needs_person = entry.settings.is_none() && now.since(*since) >= UNREADABLE_LIMIT;
@@ -128,7 +128,7 @@ impl Recovery {
             (id, status)
         };
         // Without a power lock, nothing shows that the server is off on purpose.
-        let is_unplanned = !supervisor.stored_row(member).is_some_and(MemberRow::is_locked);
+        let is_unplanned = !supervisor.member(member).row().is_some_and(MemberRow::is_locked);
         let stays = |(id, entry): (&'a InstanceId, &Entry)| {
             let problem = entry.sighting.as_ref().and_then(|sighting| sighting.problem.as_ref());
             let is_dead =

@@ -130,7 +130,7 @@ impl Recovery {
         if let (Some((member, state)), Some(_), false) =
             (doubtful, &restart.row.target, restart.is_operating())
         {
-            let reason = match (state, cx.supervisor.is_up(member)) {
+            let reason = match (state, cx.supervisor.member(member).is_up()) {
                 (Clearance::Blocked(obstacle), _) => {
                     format!("It may still run on {member}: {}.", obstacle.clause(member))
                 }
@@ -186,8 +186,9 @@ impl Recovery {
             return Next::Wait;
         }
         let next = if restart.row.step < RestartStep::Moved {
-            let may_move =
-                slots.may_move_to(target) && !restart.avoids(cx.now, target) && cx.supervisor.is_up(target);
+            let may_move = slots.may_move_to(target)
+                && !restart.avoids(cx.now, target)
+                && cx.supervisor.member(target).is_up();
             may_move.then(|| Next::Move(target.clone()))
         } else if let Some((partner, waiting)) = self.awaited_partner(key) {
             let has_problems = !waiting.row.detail.is_empty();
@@ -337,7 +338,7 @@ fn objection(
                 .then(|| format!("it runs on {member}, which may be back"));
         }
         // An earlier target has no proof, so it must say itself that the instance is stopped.
-        Next::Move(_) => is_stopped && cx.supervisor.is_up(member),
+        Next::Move(_) => is_stopped && cx.supervisor.member(member).is_up(),
         Next::Start => is_stopped,
         Next::AwaitTurn if !restart.row.start => {
             let (problem, _) = sighting.problem.as_ref()?;

@@ -10,7 +10,7 @@ use super::inventory::Entry;
 use super::row::RestartStep;
 use crate::cluster_view::ClusterView;
 use crate::ids::MemberName;
-use crate::member_tracker::TrackedMember;
+
 use crate::restart_plan::{Request, RestartPlan};
 use crate::supervisor::Supervisor;
 
@@ -21,7 +21,7 @@ impl Recovery {
     pub fn stranded_members(&self, supervisor: &Supervisor, view: &ClusterView) -> BTreeSet<MemberName> {
         let down =
             view.members().iter().filter(|listed| !listed.status.is_alive()).map(|listed| &listed.name);
-        down.filter(|member| supervisor.stored_row(member).is_some_and(|row| !row.is_proven_off()))
+        down.filter(|member| supervisor.member(member).row().is_some_and(|row| !row.is_proven_off()))
             .filter(|member| self.would_end_instances(supervisor, member))
             .filter(|member| {
                 !self.is_proof_needed(supervisor, member) && !self.would_restart(supervisor, member)
@@ -34,14 +34,14 @@ impl Recovery {
     ///
     /// An Off of its BMC changes nothing. It may be false, and if it lasts, the watch gives the proof.
     fn would_end_instances(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
-        let answers = answers(supervisor, member);
+        let answers = supervisor.member(member).answers();
         let ran = |entry: &Entry| entry.settings.as_ref().map_or(answers, |settings| settings.is_running);
         self.inventory.on_member(member).any(|(_, entry)| ran(entry))
     }
 
     /// Whether instances on other members are in danger, or stay down, until this one is proven off.
     fn is_proof_needed(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
-        let has_second_copy = supervisor.stored_row(member).is_some_and(|row| row.double_run.is_some());
+        let has_second_copy = supervisor.member(member).row().is_some_and(|row| row.double_run.is_some());
         let is_awaited = self.restarts.iter().any(|(key, restart)| {
             key.member == *member
                 && restart.row.start
@@ -67,7 +67,7 @@ impl Recovery {
                 Some((may_be_started || self.is_missed(id, entry), request))
             })
             .unzip();
-        let is_silent = !answers(supervisor, member);
+        let is_silent = !supervisor.member(member).answers();
         let mut plans = targets.plan(&requests).into_iter().zip(is_missed);
         plans.any(|(plan, is_missed)| (is_missed || is_silent) && matches!(plan, RestartPlan::Restart(_)))
     }
@@ -80,8 +80,4 @@ impl Recovery {
                 restart.row.start && restart.row.step != RestartStep::Done && !restart.row.settled
             })
     }
-}
-
-fn answers(supervisor: &Supervisor, member: &MemberName) -> bool {
-    supervisor.tracker.members.get(member).is_some_and(TrackedMember::answers)
 }

@@ -61,7 +61,8 @@ impl Takeover {
                 Step::Permitting(due, cx.now)
             }
             (Step::Permitted(permit, at), due)
-                if due.as_ref() != Some(&permit) || cx.now.since(at) > cx.supervisor.limits.permit_valid =>
+                if due.as_ref() != Some(&permit)
+                    || cx.now.since(at) > cx.supervisor.limits().permit_valid =>
             {
                 self.next_at = cx.now + RETRY_PAUSE;
                 Step::Idle
@@ -80,14 +81,9 @@ impl Takeover {
 
     /// Returns the next lease to declare dead, if the member's proof and all its leases allow that.
     fn due(&self, cx: &RecoveryContext<'_>, member: &MemberName, server: &OldServer) -> Option<LockTakeover> {
-        let proof = server.uncontradicted_power_off().filter(|_| !cx.supervisor.is_dry_run())?;
-        let (supervisor, incarnation) = (cx.supervisor, proof.row.incarnation);
-        let recorded = supervisor.latest.as_ref()?.stored.own_leases(member);
-        let leases = supervisor.lease_watch.abandoned_leases(
-            &supervisor.settings.leases,
-            (member, &recorded),
-            proof.proven_at,
-        );
+        let proof = server.proof_for_takeover().filter(|_| !cx.supervisor.is_dry_run())?;
+        let (incarnation, leases) =
+            (proof.row.incarnation, cx.supervisor.member(member).abandoned_leases(proof.proven_at));
         let has_permit =
             |lease: &RecordedLease| matches!(&self.step, Step::Permitted(it, _) if it.lease == *lease);
         let may_try = |lease: &RecordedLease| has_permit(lease) || self.attempts_left.get(lease) != Some(&0);

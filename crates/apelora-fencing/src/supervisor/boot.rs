@@ -11,7 +11,7 @@ use crate::event::Pass;
 use crate::ids::MemberName;
 use crate::member_tracker::TrackedMember;
 use crate::proof::{PowerState, Reading};
-use crate::stored_rows::{Boot, BootSign, MemberRow, ProofKind, StoredState};
+use crate::stored_rows::{Boot, BootSign, MemberRow, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::write::{Contradiction, Withdrawal};
@@ -98,7 +98,7 @@ impl Supervisor {
             let running = self.tracker.members.get(member).and_then(|tracked| tracked.running);
             if withdrawals.iter().any(|withdrawal| withdrawal.member == *member) {
                 row.proof = None;
-            } else if let Some(power) = running.filter(|_| proof.kind == ProofKind::PowerOff) {
+            } else if let Some(power) = running.filter(|_| proof.kind.rules().includes_off_reading) {
                 let contradiction = Contradiction::Reads(power);
                 withdrawals.push(Withdrawal {
                     member: member.clone(),
@@ -128,10 +128,10 @@ impl Supervisor {
             }
             return;
         };
-        // Without an earlier Off, an On does not contradict a person's confirmation or a dead lease.
+
         let was_off = row.boot.was_off() || read_off;
         let proof = row.valid_proof().filter(|_| power.is_running());
-        let contradicted = proof.filter(|proof| was_off || proof.kind == ProofKind::PowerOff).copied();
+        let contradicted = proof.filter(|proof| was_off || proof.kind.rules().includes_off_reading).copied();
         let came_back = was_off || row.boot == Boot::Awaited || contradicted.is_some();
         let sign = match power {
             PowerState::Off => BootSign::ReadsOff,

@@ -233,7 +233,7 @@ impl Supervisor {
         let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(&intent.member)).cloned() else {
             return;
         };
-        let was_off = self.stored_row(&intent.member).is_some_and(|row| row.boot.was_off());
+        let was_off = self.member(&intent.member).row().is_some_and(|row| row.boot.was_off());
         let use_second =
             entry.second.is_some() && self.tracker.member_mut(&intent.member).attempts.use_second;
         let mode = if use_second { SessionMode::SecondFirst } else { SessionMode::Normal };

@@ -12,7 +12,7 @@ use crate::event_context::EventContext;
 use crate::ids::MemberName;
 use crate::read_session::{FinishedRead, ReadPurpose};
 use crate::reason::ReasonCode;
-use crate::stored_rows::{MemberRow, StoredState};
+use crate::stored_rows::StoredState;
 use crate::supervisor::{Retries, Supervisor};
 use crate::time::BootTime;
 use crate::write::{NewProof, ProofSource};
@@ -79,7 +79,9 @@ impl Supervisor {
         let is_busy = now < self.active_from
             || self.logins.pause(entry, now).is_some()
             || self.sessions.is_reading(member)
-            || self.in_progress().is_some_and(|(target, _)| target == member && !self.is_proven_off(member))
+            || self
+                .in_progress()
+                .is_some_and(|(target, _)| target == member && self.member(member).proof().is_none())
             || self.sessions.count(ReadPurpose::Recheck) >= self.limits.max_concurrent_reads;
         if !is_busy {
             let target =
@@ -88,10 +90,6 @@ impl Supervisor {
                 EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
             self.sessions.start(&mut cx, target, ReadPurpose::Recheck);
         }
-    }
-
-    fn is_proven_off(&self, member: &MemberName) -> bool {
-        self.stored_row(member).is_some_and(MemberRow::is_proven_off)
     }
 
     /// Records whether a BMC accepted the account. `failure` is `None` after a successful reading.
@@ -127,10 +125,10 @@ impl Supervisor {
         if let (Ok(reading), false) = (&result, is_wrong_server) {
             self.handle_power_state(now, member, reading);
         }
-        let row = self.stored_row(member);
+        let row = self.member(member).row();
         let incarnation = row.map(|r| r.incarnation);
         let distrusted = row.is_some_and(|r| r.distrusted);
-        let is_proven_off = self.is_proven_off(member);
+        let is_proven_off = self.member(member).proof().is_some();
         let tracked = self.tracker.member_mut(member);
         match session.purpose {
             ReadPurpose::Recheck => tracked.rechecked_at = is_proven_off.then_some(now),

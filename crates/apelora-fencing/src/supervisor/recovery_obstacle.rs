@@ -5,11 +5,13 @@ use std::fmt;
 use strum::IntoStaticStr;
 
 use crate::bmc_map::MapState;
-use crate::cluster_view::{Healing, ListedStatus};
+use crate::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus};
 use crate::ids::MemberName;
-use crate::stored_rows::ProofKind;
-use crate::supervisor::Supervisor;
+use crate::member_tracker::TrackedMember;
+use crate::proof_kind::Recheck;
+use crate::stored_rows::{MemberRow, ProofRow};
 use crate::supervisor::wrong_server::Suspicion;
+use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 
 /// Why instances of a member may not be restarted elsewhere now.
@@ -103,106 +105,136 @@ impl fmt::Display for Obstacle {
     }
 }
 
-impl Supervisor {
-    /// Returns one sentence for each lockspace whose leases are unusable, or whose locks cannot be taken over.
-    pub fn lease_problems(&self) -> Vec<String> {
-        // Leases are observed only together with the member list.
-        let Some(view) = self.latest.as_ref().and_then(|latest| latest.view.as_ref()) else {
-            return Vec::new();
-        };
-        let running: Vec<_> =
-            view.members().iter().map(|listed| &listed.name).filter(|name| self.is_up(name)).collect();
-        self.lease_watch.problems(&self.settings.leases, &running, self.settings.take_over_locks)
-    }
+/// A member that is proven off and listed in a recent pass.
+struct Case<'a> {
+    supervisor: &'a Supervisor,
+    now: BootTime,
+    latest: &'a LatestPass,
+    view: &'a ClusterView,
+    listed: &'a ListedMember,
+    row: &'a MemberRow,
+    proof: &'a ProofRow,
+    tracked: Option<&'a TrackedMember>,
+}
 
+/// All checks must pass before a restart. The first obstacle is shown.
+///
+/// [`storage_lease`] must stay last: locks are taken over if it is the only obstacle.
+const CHECKS: [fn(&Case<'_>) -> Option<Obstacle>; 8] =
+    [status, unstored_return, absence, healing, recheck, silenced_neighbour, swap, storage_lease];
+
+impl Supervisor {
     /// Whether instances of `member` may be restarted elsewhere now.
     pub fn may_recover(&self, now: BootTime, member: &MemberName) -> bool {
         self.recovery_obstacle(now, member).is_none()
     }
 
     /// Why instances of `member` may not be restarted elsewhere now; `None` if they may.
-    ///
-    /// Restarts are allowed only if all of the following hold:
-    ///
-    /// * A valid proof exists, and the member has not come back since the proof was stored.
-    /// * The latest pass is at most two pass intervals old.
-    /// * That pass lists the member as Offline or as evacuated.
-    /// * The cluster does not restart instances itself.
-    /// * If the proof may be stale, the leader has tried to read the BMC again.
-    ///
-    /// A `power-off` proof has three more conditions:
-    ///
-    /// * No other member fell silent right after the power-off, unless its own BMC shows that it is on.
-    /// * The member's BMC is not suspected of being swapped with another silent member's.
-    /// * The member's storage lease is released or dead, or should be by now according to sanlock's timeouts.
     pub fn recovery_obstacle(&self, now: BootTime, member: &MemberName) -> Option<Obstacle> {
-        let latest = self.latest.as_ref().filter(|_| self.is_leading(now));
-        let Some(latest) = latest else { return Some(Obstacle::NotLeading) };
-        let Some(row) = latest.stored.members.get(member) else { return Some(Obstacle::NotProven) };
-        let Some(proof) = row.valid_proof() else { return Some(Obstacle::NotProven) };
-        if self.tracker.series_view_at.is_none_or(|view_at| now.since(view_at) > self.limits.pass_gap()) {
-            return Some(Obstacle::Unreadable);
-        }
-        let Some(view) = &latest.view else { return Some(Obstacle::Unreadable) };
-        let Some(listed) = view.listed(member) else { return Some(Obstacle::NotListed) };
-        if !matches!(listed.status, ListedStatus::Offline | ListedStatus::Moved(_)) {
-            return Some(Obstacle::Listed(listed.status.clone()));
-        }
-        if self.writes.has_unstored_return(member) {
-            return Some(Obstacle::NotProven);
-        }
-        let is_away_since_proof = self.is_away_since_proof(view.requested_at(), member, row);
-        let stayed_away = match (row.heartbeat, listed.heartbeat) {
-            (Some(before), Some(heartbeat)) => before == heartbeat.at,
-            _ => is_away_since_proof,
-        };
-        let tracked = self.tracker.members.get(member);
-        // An evacuated member has no heartbeat to compare, so a new leader repeats the readings of a watch.
-        let off = tracked.and_then(|tracked| tracked.off_since.zip(tracked.off_at));
-        match off.filter(|_| listed.status != ListedStatus::Offline) {
-            _ if stayed_away => {}
-            Some((first, last)) if last.since(first) >= self.limits.off_gap_watched => {}
-            Some((first, _)) if now.since(first) < 3 * self.limits.off_gap_watched => {
-                return Some(Obstacle::NotReadAgain);
-            }
-            _ => return Some(Obstacle::NotWatched),
-        }
-        if latest.healing != Healing::Off {
-            return Some(Obstacle::Healing(latest.healing));
-        }
-        // Require a new BMC reading if the proof may be stale, for example because the database was slow or
-        // another leader stored it. The server may have been switched on since, and sends no heartbeat while
-        // it boots.
-        let is_power = proof.kind == ProofKind::PowerOff;
-        let is_confirmed = proof.kind == ProofKind::Person && row.boot.was_off();
-        let is_rechecked = tracked.is_some_and(|tracked| {
-            let off = tracked.off_at.is_some_and(|at| now.since(at) <= self.limits.recheck_interval);
-            off || tracked.rechecked_at.is_some()
-        });
-        if !is_rechecked && (is_power || is_confirmed || !is_away_since_proof) {
-            // With an invalid map, it is unknown whether the member has a BMC.
-            if latest.map == MapState::Invalid {
-                return Some(Obstacle::InvalidMap);
-            }
-            if latest.map.entry(member).is_some() {
-                return Some(Obstacle::NotReadAgain);
-            }
-        }
-        if !is_power {
-            return None;
-        }
-        let suspects =
-            self.silenced_by_power_off_of(latest.decided_at, member, view, &latest.map, &latest.stored);
-        match suspects.iter().find(|(_, suspicion)| *suspicion != Suspicion::Unread) {
-            Some((other, _)) => return Some(Obstacle::FellSilent((*other).clone())),
-            None if !suspects.is_empty() => return Some(Obstacle::NotReadAgain),
-            None => {}
-        }
-        let earlier_suspect = || tracked?.swap_suspect.as_ref();
-        if let Some(other) = self.possibly_swapped_with(member, latest).or_else(earlier_suspect) {
-            return Some(Obstacle::MayBeSwapped(other.clone()));
-        }
-        let wait = self.lease_watch.lease_wait(&self.settings.leases, member);
-        wait.is_some_and(|wait| proof.age < wait).then_some(Obstacle::StorageLease)
+        self.case(now, member).map_or_else(Some, |case| CHECKS.iter().find_map(|check| check(&case)))
     }
+
+    /// Collects what the checks need, or says what is missing.
+    fn case(&self, now: BootTime, member: &MemberName) -> Result<Case<'_>, Obstacle> {
+        let latest = self.latest.as_deref().filter(|_| self.is_leading(now)).ok_or(Obstacle::NotLeading)?;
+        let row = latest.stored.members.get(member).ok_or(Obstacle::NotProven)?;
+        let proof = row.valid_proof().ok_or(Obstacle::NotProven)?;
+        let is_old =
+            self.tracker.series_view_at.is_none_or(|view_at| now.since(view_at) > self.limits.pass_gap());
+        let view = latest.view.as_ref().filter(|_| !is_old).ok_or(Obstacle::Unreadable)?;
+        let listed = view.listed(member).ok_or(Obstacle::NotListed)?;
+        Ok(Case {
+            supervisor: self,
+            now,
+            latest,
+            view,
+            listed,
+            row,
+            proof,
+            tracked: self.tracker.members.get(member),
+        })
+    }
+}
+
+impl Case<'_> {
+    fn is_away_since_proof(&self) -> bool {
+        self.supervisor.is_away_since_proof(self.view.requested_at(), &self.listed.name, self.row)
+    }
+}
+
+fn status(Case { listed, .. }: &Case<'_>) -> Option<Obstacle> {
+    let may_run = !matches!(listed.status, ListedStatus::Offline | ListedStatus::Moved(_));
+    may_run.then(|| Obstacle::Listed(listed.status.clone()))
+}
+
+fn unstored_return(case: &Case<'_>) -> Option<Obstacle> {
+    case.supervisor.writes.has_unstored_return(&case.listed.name).then_some(Obstacle::NotProven)
+}
+
+/// The member has stayed away since its proof.
+fn absence(case: &Case<'_>) -> Option<Obstacle> {
+    let stayed_away = match (case.row.heartbeat, case.listed.heartbeat) {
+        (Some(before), Some(heartbeat)) => before == heartbeat.at,
+        _ => case.is_away_since_proof(),
+    };
+    // An evacuated member has no heartbeat to compare, so a new leader repeats the readings of a watch.
+    let off = case.tracked.and_then(|tracked| tracked.off_since.zip(tracked.off_at));
+    let gap = case.supervisor.limits.off_gap_watched;
+    match off.filter(|_| case.listed.status != ListedStatus::Offline) {
+        _ if stayed_away => None,
+        Some((first, last)) if last.since(first) >= gap => None,
+        Some((first, _)) if case.now.since(first) < 3 * gap => Some(Obstacle::NotReadAgain),
+        _ => Some(Obstacle::NotWatched),
+    }
+}
+
+fn healing(Case { latest, .. }: &Case<'_>) -> Option<Obstacle> {
+    (latest.healing != Healing::Off).then_some(Obstacle::Healing(latest.healing))
+}
+
+/// The leader has tried to read the BMC again if the proof may be stale, as after a slow commit or a new election.
+///
+/// The server may have been switched on since, and sends no heartbeat while it boots.
+fn recheck(case: &Case<'_>) -> Option<Obstacle> {
+    let is_needed = match case.proof.kind.rules().recheck {
+        Recheck::Always => true,
+        Recheck::AfterOffOrGap => case.row.boot.was_off() || !case.is_away_since_proof(),
+        Recheck::AfterGap => !case.is_away_since_proof(),
+    };
+    let is_recent = |at: BootTime| case.now.since(at) <= case.supervisor.limits.recheck_interval;
+    let is_done =
+        case.tracked.is_some_and(|it| it.off_at.is_some_and(is_recent) || it.rechecked_at.is_some());
+    match &case.latest.map {
+        _ if is_done || !is_needed => None,
+        // It is unknown whether the member has a BMC.
+        MapState::Invalid => Some(Obstacle::InvalidMap),
+        map => map.entry(&case.listed.name).map(|_| Obstacle::NotReadAgain),
+    }
+}
+
+/// No other member fell silent right after the power-off, unless its own BMC shows that it is on.
+fn silenced_neighbour(Case { supervisor, latest, view, listed, .. }: &Case<'_>) -> Option<Obstacle> {
+    let suspects = supervisor.silenced_by_power_off_of(
+        latest.decided_at,
+        &listed.name,
+        view,
+        &latest.map,
+        &latest.stored,
+    );
+    match suspects.iter().find(|(_, suspicion)| *suspicion != Suspicion::Unread) {
+        Some((other, _)) => Some(Obstacle::FellSilent((*other).clone())),
+        None => suspects.first().map(|_| Obstacle::NotReadAgain),
+    }
+}
+
+fn swap(case: &Case<'_>) -> Option<Obstacle> {
+    let earlier = || case.tracked?.swap_suspect.as_ref();
+    let suspect = case.supervisor.possibly_swapped_with(&case.listed.name, case.latest).or_else(earlier);
+    suspect.filter(|_| case.proof.kind.rules().may_hit_another_server).cloned().map(Obstacle::MayBeSwapped)
+}
+
+/// The member's storage lease is released or dead, or should be by now according to sanlock's timeouts.
+fn storage_lease(Case { supervisor, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
+    let wait = supervisor.lease_watch.lease_wait(&supervisor.settings.leases, &listed.name)?;
+    (proof.kind.rules().waits_for_storage_lease && proof.age < wait).then_some(Obstacle::StorageLease)
 }

@@ -9,7 +9,7 @@ use crate::decision_input::HardwareMatch;
 use crate::event::{Effect, Pass};
 use crate::ids::MemberName;
 use crate::member_tracker::{Reachability, TrackedMember};
-use crate::stored_rows::{ProofKind, StoredState};
+use crate::stored_rows::StoredState;
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::write::{Contradiction, Withdrawal};
@@ -79,7 +79,7 @@ impl Supervisor {
         };
         let proof = stored.members.get(member).and_then(|row| row.valid_proof());
         let Some((proof, sent)) =
-            proof.filter(|proof| proof.kind == ProofKind::PowerOff).zip(last_send(member))
+            proof.filter(|proof| proof.kind.rules().may_hit_another_server).zip(last_send(member))
         else {
             return Vec::new();
         };
@@ -185,7 +185,7 @@ impl Supervisor {
             return None;
         }
         let suspect = unverified().find(|other| {
-            let reads_off = other.proof == Some(ProofKind::PowerOff)
+            let reads_off = other.proof.is_some_and(|kind| kind.rules().includes_off_reading)
                 && self.tracker.members.get(&other.name).is_some_and(|tracked| tracked.off_at.is_some());
             // A member that was removed from the cluster counts for as long as the BMC map names it.
             let may_be_off = other.status.is_none() || self.may_be_off(&other.name, proof_age);

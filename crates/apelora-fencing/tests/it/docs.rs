@@ -1,6 +1,7 @@
 //! Compares `docs/fencing.md` with the code.
 
 use apelora_fencing::guard::Finding;
+use apelora_fencing::proof_kind::{ProofKind, ProofRules, Recheck};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::{Limits, decide};
 
@@ -18,6 +19,43 @@ fn every_reason_is_documented_with_its_sentence_and_remedy() {
         .filter(|row| !page.contains(row))
         .collect();
     assert!(missing.is_empty(), "docs/fencing.md lacks:\n{}", missing.join("\n"));
+}
+
+#[test]
+fn the_table_of_proofs_is_that_of_the_rules() {
+    type Cell = fn(ProofRules) -> &'static str;
+    fn yes(holds: bool) -> &'static str {
+        if holds { "yes" } else { "no" }
+    }
+    let rows: [(&str, Cell); 8] = [
+        ("holds because", |rules| rules.evidence),
+        ("given by", |rules| if rules.is_persons_word { "a person" } else { "the leader" }),
+        (
+            "ends when the BMC reads On",
+            |rules| if rules.includes_off_reading { "always" } else { "after an Off" },
+        ),
+        ("the BMC is read again before a restart", |rules| match rules.recheck {
+            Recheck::Always => "always",
+            Recheck::AfterOffOrGap => "after an Off or a gap",
+            Recheck::AfterGap => "after a gap",
+        }),
+        ("is checked for [the wrong server](#further-safeguards)", |rules| yes(rules.may_hit_another_server)),
+        ("overrules [signs of life](recovery.md#when-restarts-wait)", |rules| {
+            yes(rules.overrules_signs_of_life)
+        }),
+        ("restarts wait for the storage lease", |rules| yes(rules.waits_for_storage_lease)),
+        ("locks may be [taken over](storage-leases.md#take-the-locks-over)", |rules| {
+            yes(rules.allows_lock_takeover)
+        }),
+    ];
+    let line = |first: &str, cell: &dyn Fn(ProofKind) -> String| {
+        let cells: Vec<_> = ProofKind::ALL.iter().map(|kind| cell(*kind)).collect();
+        format!("| {first} | {} |\n", cells.join(" | "))
+    };
+    let mut table = line("rule", &|kind| format!("`{}`", kind.as_str()));
+    table += &format!("|---|{}\n", "---|".repeat(ProofKind::ALL.len()));
+    table.extend(rows.map(|(name, cell)| line(name, &|kind| cell(kind.rules()).to_owned())));
+    assert!(page().contains(&table), "docs/fencing.md must have this table:\n{table}");
 }
 
 #[test]

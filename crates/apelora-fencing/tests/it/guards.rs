@@ -5,9 +5,9 @@ use std::time::Duration;
 use apelora_fencing::cluster_view::{Healing, ListedStatus};
 use apelora_fencing::decide::{Action, decide};
 use apelora_fencing::decision_input::{BmcPause, MemberFacts, World};
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::replay::Case;
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::{Limits, MemberName};
 
 #[derive(serde::Deserialize)]

@@ -8,8 +8,8 @@ use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::decide::{Action, decide};
 use apelora_fencing::decision_input::{BmcPause, LastSignOfLife, LeaseFacts, MemberFacts, ViewFacts, World};
 use apelora_fencing::event::SignOfLife;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::reason::ReasonCode;
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::{Limits, MemberName};
 use proptest::prelude::*;
 

@@ -3,7 +3,6 @@
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::proof::PowerState;
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::time::format_duration;
 
 use super::snapshot::ClusterSnapshot;
@@ -13,7 +12,7 @@ pub(super) fn for_member(snapshot: &ClusterSnapshot, name: &MemberName) -> Condi
     let verdict = snapshot.verdict(name);
     let last = verdict.and_then(|verdict| verdict.condition.as_ref());
     let proof = snapshot.stored_member(name).and_then(|stored| stored.row.valid_proof());
-    if let Some(proof) = proof.filter(|proof| proof.kind == ProofKind::Person)
+    if let Some(proof) = proof.filter(|proof| proof.kind.rules().is_persons_word)
         && !last.is_some_and(|last| is_off(last.state))
     {
         return Condition::just_confirmed(proof.age);

@@ -12,7 +12,7 @@ use apelora_api::{
 };
 use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName};
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, NodeFacts, Scope};
 use apelora_store::{OffConfirmation, OperatorWriteError};
 use axum::extract::Path;

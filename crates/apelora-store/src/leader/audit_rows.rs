@@ -4,7 +4,7 @@ use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::IdentityMatch;
 use apelora_fencing::ids::{Epoch, HolderId, MemberName};
 use apelora_fencing::proof::{OffOrigin, PowerOffProof};
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, FinalRecord, GuardValues, ProofSource, RecordOutcome,
 };
@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::evidence::{self, NewEvidence};
 use super::fence_record::StoredRecord;
 use super::member::lease_json;
-use super::proof::kind_phrase;
+
 use super::transaction::to_i64;
 use crate::engine::DbTime;
 use crate::table::audit::NewAuditRow;
@@ -278,7 +278,7 @@ pub(super) fn source_json(source: &ProofSource) -> (Value, Option<String>) {
 
 /// Returns the audit summary for a member that has just been proven off.
 pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
-    format!("{member} is proven off: {}. Its instances may be restarted elsewhere.", kind_phrase(kind))
+    format!("{member} is proven off: {}. Its instances may be restarted elsewhere.", kind.rules().evidence)
 }
 
 /// Returns the default audit summary of `event`.

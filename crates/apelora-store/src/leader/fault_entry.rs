@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use apelora_fencing::ids::{Incarnation, MemberName};
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Plan, Stamp, plan};
 use serde_json::Map;
 

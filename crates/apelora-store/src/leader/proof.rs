@@ -1,7 +1,8 @@
 //! Proofs that a member is off, table `apelora_proof`. Rows are never deleted.
 
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
-use apelora_fencing::stored_rows::{ProofKind, VoidReason};
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::stored_rows::VoidReason;
 use sea_query::{Expr, ExprTrait, Order, Query, SelectStatement};
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -83,15 +84,6 @@ pub(super) struct NewProofRow<'a> {
     pub(super) record: Option<RecordId>,
     pub(super) evidence: &'a Value,
     pub(super) recovery_started: bool,
-}
-
-/// Returns a phrase for a kind of proof, for use within a sentence.
-pub(super) const fn kind_phrase(kind: ProofKind) -> &'static str {
-    match kind {
-        ProofKind::LeaseDead => "its storage lease is dead",
-        ProofKind::Person => "a person confirmed that it is off",
-        ProofKind::PowerOff => "its BMC reads Off",
-    }
 }
 
 fn parse_kind(text: &str) -> Result<ProofKind, DbError> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::{
     AuditAction, AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, ObservedMember,
     Write,

@@ -8,8 +8,9 @@ use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::status::{self, Health};
-use apelora_fencing::stored_rows::{ProofKind, StoredState};
+use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, NewProof, RecordOutcome, Write,
 };
@@ -133,11 +134,10 @@ impl Reporter {
     /// The worker learns of these confirmations only from the database.
     fn report_confirmations(&mut self, context: &WorkerContext, stored: &StoredState) {
         for (member, row) in &stored.members {
-            let by_person = row.valid_proof().is_some_and(|proof| proof.kind == ProofKind::Person);
-            if by_person
+            let kind = row.valid_proof().map(|proof| proof.kind).filter(|kind| kind.rules().is_persons_word);
+            if kind.is_some()
                 && self.confirmed_off.insert(member.clone(), row.incarnation) != Some(row.incarnation)
             {
-                let kind = Some(ProofKind::Person);
                 context.notices.send(Notice::Fenced { member: member.clone(), kind });
             }
         }

@@ -5,7 +5,6 @@ use std::fmt;
 use apelora_fencing::event::StepDownCause;
 use apelora_fencing::proof::SendAnswer;
 use apelora_fencing::status::Health;
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{ReasonCode, RecordId};
 
@@ -106,12 +105,7 @@ impl fmt::Display for Notice {
                 ),
             },
             Self::Fenced { member, kind } => {
-                let source = match kind {
-                    Some(ProofKind::PowerOff) => " by its power",
-                    Some(ProofKind::LeaseDead) => " by its storage lease",
-                    Some(ProofKind::Person) => " by a person's confirmation",
-                    None => "",
-                };
+                let source = kind.map(|kind| format!(" by {}", kind.rules().source)).unwrap_or_default();
                 write!(f, "{member} is proven off{source}: its instances may start elsewhere.")
             }
             Self::PowerOffEnded { member, outcome: RecordOutcome::Success, reason } => {

@@ -2,7 +2,7 @@
 //! power-off.
 
 use apelora_fencing::condition::MemberState;
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_fencing::{OpenEnum, ReasonCode};
 use apelora_lab::https::CertificateAuthority;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::status::StatusDocument;
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::{BootTime, Clock};
 use apelora_lab::site::{Site, SitePlan};
 use apelora_maintenance::{Authority, Scope, Stamp};

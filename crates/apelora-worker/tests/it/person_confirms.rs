@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::RecordOutcome;
 use apelora_lab::incus::InstancePlan;
 use apelora_lab::site::{BmcFault, SitePlan};

@@ -8,7 +8,7 @@ use std::hash::{Hash, Hasher};
 
 use apelora_fencing::cluster_view::HeartbeatTime;
 use apelora_fencing::memory_store::RecordRow;
-use apelora_fencing::state_hash::{StateHashers, StateSink};
+use apelora_fencing::supervisor::state_hash::{StateHashers, StateSink};
 
 /// A fast hash function: it multiplies by an odd number and folds the 128-bit product.
 ///

@@ -6,7 +6,8 @@
 
 use super::model::*;
 
-use apelora_fencing::stored_rows::{BootSign, ProofKind, RecordStatus};
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::stored_rows::{BootSign, RecordStatus};
 use apelora_fencing::write::{
     AuditAction, CommitError, Committed, Contradiction, ObservedMember, Withdrawal, Write,
 };

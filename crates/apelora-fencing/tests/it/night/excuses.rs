@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 
 use super::invariants::Invariants;
 use super::server::{BmcAnswer, Watchdog};

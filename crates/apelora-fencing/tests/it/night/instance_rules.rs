@@ -9,9 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::condition::{Condition, Situation};
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::{RecoveryEvent, RestartKey, RestartStep};
 use apelora_fencing::status::InstanceStatus;
-use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
+use apelora_fencing::stored_rows::RecordStatus;
 
 use super::excuses::Excuse;
 use super::instances::{Guest, Workload};
@@ -274,7 +275,7 @@ impl Night {
             power_off: is_in_progress
                 .then(|| stored.open.as_ref().map_or(RecordStatus::Intent, |open| open.status)),
             last_failure: worker.failures.get(member).copied(),
-            retries: supervisor.retries(member),
+            retries: supervisor.member(member).retries(),
             obstacle: obstacle.as_ref(),
             instances: &instances,
             check: None,

@@ -10,7 +10,8 @@ use apelora_fencing::event::Pass;
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{OffOrigin, PowerOffProof, PowerState, SendAnswer};
-use apelora_fencing::stored_rows::{Boot, ProofKind, RecordStatus};
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::stored_rows::{Boot, RecordStatus};
 use apelora_fencing::write::{
     AuditAction, AuditRow, CheckFinding, CommitError, Committed, FinalRecord, LockTakeover, NewProof,
     ObservedMember, ProofSource, Write,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use apelora_fencing::BootTime;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::write::LockTakeover;
 
 use super::server::Watchdog;

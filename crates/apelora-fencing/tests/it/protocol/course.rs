@@ -5,7 +5,8 @@ use std::time::Duration;
 use apelora_fencing::ReasonCode;
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::proof::{PowerState, Reported, SendAnswer};
-use apelora_fencing::stored_rows::{ProofKind, RecordStatus};
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::supervisor::Retries;
 use apelora_fencing::supervisor::SupervisorSettings;
 use apelora_fencing::write::CommitError;
@@ -188,9 +189,9 @@ fn a_permit_that_ends_before_the_request_sends_nothing_and_two_need_a_person() {
         assert_eq!(rig.call_times("send").len(), sends, "{slow}");
         if sends == 0 {
             assert_eq!(rig.closed_records(), [("refused", ReasonCode::PermitExpired, false)]);
-            assert_eq!(rig.supervisor.retries(&rig.names[0]), Retries::Hopeful);
+            assert_eq!(rig.supervisor.member(&rig.names[0]).retries(), Retries::Hopeful);
             rig.run(85_000);
-            assert_eq!(rig.supervisor.retries(&rig.names[0]), Retries::Failing);
+            assert_eq!(rig.supervisor.member(&rig.names[0]).retries(), Retries::Failing);
         }
     }
 }

@@ -4,7 +4,7 @@ use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::event::BmcError;
 use apelora_fencing::identity::{OwnUuid, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported};
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{Limits, ReasonCode};

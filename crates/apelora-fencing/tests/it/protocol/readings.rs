@@ -2,8 +2,8 @@
 
 use apelora_fencing::BootTime;
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::storage_lease::{HostRow, HostState, LeaseConfig, LeaseHost, LeaseReading, Observer};
-use apelora_fencing::stored_rows::ProofKind;
 use apelora_fencing::supervisor::{Obstacle, SupervisorSettings};
 use apelora_fencing::write::AuditAction;
 use apelora_fencing::{MemberName, ReasonCode};

@@ -4,7 +4,8 @@ use apelora_fencing::cluster_view::{HeartbeatTime, LastHeartbeat};
 use apelora_fencing::identity::OwnUuid;
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::proof::{OffOrigin, PowerState};
-use apelora_fencing::stored_rows::{BootSign, ProofKind, RecordStatus};
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::stored_rows::{BootSign, RecordStatus};
 use apelora_fencing::write::{
     AuditedRefusal, Check, CheckFinding, Contradiction, FinalRecord, GuardValues, Observation,
     ObservedMember, OnlineDetails, RecordOutcome, Withdrawal,

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apelora_fencing::ids::{Epoch, Incarnation};
-use apelora_fencing::stored_rows::{ProofKind, RecordStatus, VoidReason};
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::stored_rows::{RecordStatus, VoidReason};
 use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{AuditedRefusal, CommitError, Committed, GuardValues};
 use apelora_fencing::{Limits, ReasonCode, Write};

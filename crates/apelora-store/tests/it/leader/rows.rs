@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use apelora_fencing::ids::Incarnation;
 use apelora_fencing::proof::PowerState;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::restart_plan::{Evacuate, Instance};
-use apelora_fencing::stored_rows::{ProofKind, RecordStatus, VoidReason};
+use apelora_fencing::stored_rows::{RecordStatus, VoidReason};
 use apelora_fencing::write::{
     AuditAction, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction, GuardValues,
     OnlineDetails, Withdrawal,

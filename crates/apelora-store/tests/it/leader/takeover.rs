@@ -1,7 +1,7 @@
 //! Tests the audit rows around a takeover of storage locks.
 
 use apelora_fencing::ids::Incarnation;
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::write::{CommitError, Committed, LockTakeover};
 use apelora_fencing::{ReasonCode, Write};
 use serde_json::Value;

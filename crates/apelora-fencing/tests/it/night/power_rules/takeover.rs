@@ -1,5 +1,6 @@
 //! Incidents in which the workers may take over the locks of a member that is switched off.
 
+use apelora_fencing::ProofKind;
 use apelora_fencing::storage_lease::TakeoverLimit;
 
 use super::{BmcBehaviour, END, FENCED_IN, Fault, Incident, Partition, Site, VICTIM, false_proof, play};
@@ -126,6 +127,32 @@ fn a_lease_with_the_hardware_uuid_of_another_member_is_no_proof() {
             it.victim_mut().power_off(now);
             it.wait(300);
             assert_eq!(it.0.invariants.proven.contains_key(&it.victim().name), is_proof);
+        });
+    }
+}
+
+#[test]
+fn the_forecast_names_the_proofs_that_would_come() {
+    use ProofKind::{LeaseDead, PowerOff};
+    let works = Watchdog::Fires(DEAD_TIME);
+    for (watchdog, bmc, expected) in [
+        (works, BmcBehaviour::Good(1_000), &[LeaseDead, PowerOff][..]),
+        (works, BmcBehaviour::Rejects, &[LeaseDead]),
+        (Watchdog::Absent, BmcBehaviour::Good(1_000), &[PowerOff]),
+        (Watchdog::Absent, BmcBehaviour::Rejects, &[]),
+    ] {
+        let set_up = |site: &mut Site| {
+            (site.has_leases, site.servers[VICTIM].watchdog, site.servers[VICTIM].bmc) =
+                (true, watchdog, bmc);
+        };
+        play(set_up, |it| {
+            let (w, name) = (it.0.leader().unwrap(), it.victim().name.clone());
+            let leader = &it.0.workers[w];
+            let forecasts = leader.recovery.forecasts(it.0.boot(w), leader.supervisor.as_ref().unwrap());
+            assert_eq!(forecasts[&name].proofs, expected);
+            it.fault(Fault::PowerLoss { with_bmc: false });
+            it.wait(300);
+            assert_eq!(it.0.store.members[&name].proof.map(|proof| proof.kind), expected.last().copied());
         });
     }
 }

@@ -1,0 +1,116 @@
+//! Defines each kind of proof: what it means for the decisions, and the words for it.
+//!
+//! Code that decides something asks [`ProofKind::rules`], and never compares kinds. A new kind therefore cannot
+//! inherit an answer that nobody has chosen for it. `docs/fencing.md` has a table that is generated from the rules.
+
+use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr, VariantArray};
+
+use crate::reason::ReasonCode;
+
+/// The kind of proof that a member is off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Serialize, Deserialize, EnumString, VariantArray, IntoStaticStr)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum ProofKind {
+    /// The member's storage leases are dead.
+    LeaseDead,
+    /// A person confirmed that the member is off.
+    Person,
+    /// The member's BMC reads Off.
+    PowerOff,
+}
+
+/// When the BMC is read once more before restarts rely on a proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recheck {
+    /// Unless it has just read Off.
+    Always,
+    /// If the member is stored as having been off, or this leader has not seen it down ever since the proof.
+    AfterOffOrGap,
+    /// If this leader has not seen the member down ever since the proof.
+    AfterGap,
+}
+
+/// What one kind of proof means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProofRules {
+    /// Whether it includes an Off of the member's BMC, so that any On ends it. Others end at an On after an Off.
+    pub includes_off_reading: bool,
+    /// When restarts wait for another reading of the BMC.
+    pub recheck: Recheck,
+    /// Whether it may be about another server, if the BMC map is wrong.
+    pub may_hit_another_server: bool,
+    /// Whether it outweighs a storage lease that is renewed, and answers that have never stopped.
+    pub overrules_signs_of_life: bool,
+    /// Whether restarts wait until the member's storage lease has ended.
+    pub waits_for_storage_lease: bool,
+    /// Whether sanlock may be told that the member is dead.
+    pub allows_lock_takeover: bool,
+    /// Whether a person gives it, and not a worker. It then also restarts what an evacuation has stopped.
+    pub is_persons_word: bool,
+    /// Why the member counts as off, as a clause for the audit trail.
+    pub evidence: &'static str,
+    /// What has proven it off, for the worker's log.
+    pub source: &'static str,
+    /// The words of a member's condition, before and after the proof's age.
+    pub condition: (&'static str, &'static str),
+}
+
+impl ProofKind {
+    /// All kinds.
+    pub const ALL: &[Self] = Self::VARIANTS;
+
+    /// The stable name, as stored and shown.
+    pub fn as_str(self) -> &'static str {
+        self.into()
+    }
+
+    /// What this kind of proof means.
+    pub const fn rules(self) -> ProofRules {
+        match self {
+            Self::PowerOff => ProofRules {
+                includes_off_reading: true,
+                recheck: Recheck::Always,
+                may_hit_another_server: true,
+                overrules_signs_of_life: false,
+                waits_for_storage_lease: true,
+                allows_lock_takeover: true,
+                is_persons_word: false,
+                evidence: "its BMC reads Off",
+                source: "its power",
+                condition: ("proven off", ""),
+            },
+            Self::LeaseDead => ProofRules {
+                includes_off_reading: false,
+                recheck: Recheck::AfterGap,
+                may_hit_another_server: false,
+                overrules_signs_of_life: false,
+                waits_for_storage_lease: false,
+                allows_lock_takeover: false,
+                is_persons_word: false,
+                evidence: "its storage lease is dead",
+                source: "its storage lease",
+                condition: ("proven off", " by its storage lease"),
+            },
+            Self::Person => ProofRules {
+                includes_off_reading: false,
+                recheck: Recheck::AfterOffOrGap,
+                may_hit_another_server: false,
+                overrules_signs_of_life: true,
+                waits_for_storage_lease: false,
+                allows_lock_takeover: false,
+                is_persons_word: true,
+                evidence: "a person confirmed that it is off",
+                source: "a person's confirmation",
+                condition: ("confirmed off by a person", ""),
+            },
+        }
+    }
+
+    /// Why a member with such a proof is not switched off.
+    pub(crate) const fn refusal(self) -> ReasonCode {
+        if self.rules().is_persons_word { ReasonCode::PersonConfirmed } else { ReasonCode::AlreadyFenced }
+    }
+}

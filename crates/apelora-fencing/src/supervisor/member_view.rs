@@ -1,0 +1,113 @@
+//! What the supervisor knows about one member, for the recovery and the status.
+
+use crate::cluster_view::{ListedMember, ListedStatus};
+use crate::event::SignOfLife;
+use crate::ids::MemberName;
+use crate::member_tracker::TrackedMember;
+use crate::storage_lease::RecordedLease;
+use crate::stored_rows::{MemberRow, ProofRow};
+use crate::supervisor::{Retries, Supervisor};
+use crate::time::BootTime;
+
+/// A read-only view of one member.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberView<'a> {
+    supervisor: &'a Supervisor,
+    name: &'a MemberName,
+}
+
+impl Supervisor {
+    /// Returns what is known about the member `name`.
+    pub const fn member<'a>(&'a self, name: &'a MemberName) -> MemberView<'a> {
+        MemberView { supervisor: self, name }
+    }
+}
+
+impl<'a> MemberView<'a> {
+    fn tracked(self) -> Option<&'a TrackedMember> {
+        self.supervisor.tracker.members.get(self.name)
+    }
+
+    /// Its row, as the latest pass has read it.
+    pub(crate) fn row(self) -> Option<&'a MemberRow> {
+        self.supervisor.stored()?.members.get(self.name)
+    }
+
+    /// Its valid proof.
+    pub(crate) fn proof(self) -> Option<&'a ProofRow> {
+        self.row()?.valid_proof()
+    }
+
+    /// Its entry in the latest pass; `None` if the member list was unreadable or lacks it.
+    pub(crate) fn listed(self) -> Option<&'a ListedMember> {
+        self.supervisor.view()?.listed(self.name)
+    }
+
+    pub(crate) fn status(self) -> Option<&'a ListedStatus> {
+        self.listed().map(|listed| &listed.status)
+    }
+
+    /// Whether it is listed as alive and has no valid proof.
+    pub(crate) fn is_up(self) -> bool {
+        self.status().is_some_and(ListedStatus::is_alive) && self.proof().is_none()
+    }
+
+    /// Whether it is listed as Evacuated, Evacuating or Restoring, which does not show whether it runs.
+    pub(crate) fn is_evacuated(self) -> bool {
+        matches!(self.status(), Some(ListedStatus::Moved(_)))
+    }
+
+    pub(crate) fn online_since(self) -> Option<BootTime> {
+        self.tracked()?.online_since
+    }
+
+    /// Whether it answered the latest request of a pass to its own address.
+    pub fn answers(self) -> bool {
+        self.tracked().is_some_and(TrackedMember::answers)
+    }
+
+    /// Whether it has only just begun to reach the cluster's database again.
+    ///
+    /// A member that comes back does so until the cluster's next heartbeat finds it.
+    pub fn may_be_returning(self, now: BootTime) -> bool {
+        let time_to_list = self.supervisor.limits.heartbeat_round + self.supervisor.limits.pass_interval;
+        self.tracked().is_some_and(|tracked| {
+            matches!(tracked.life, Some((SignOfLife::ReachesDatabase, _)))
+                && tracked.life_since.is_some_and(|since| now.since(since) < time_to_list)
+        })
+    }
+
+    /// Whether its power-off is being repeated, and with what prospects.
+    pub fn retries(self) -> Retries {
+        self.tracked().map(|tracked| tracked.attempts.retries).unwrap_or_default()
+    }
+
+    /// The first and the latest Off of its BMC since that last reported a running system.
+    pub(crate) fn off_readings(self) -> Option<(BootTime, BootTime)> {
+        self.tracked().and_then(|tracked| tracked.off_since.zip(tracked.off_at))
+    }
+
+    /// Whether its BMC is still being read to see that the Off holds.
+    pub(crate) fn is_off_held(self) -> bool {
+        self.supervisor.sessions.is_holding(self.name)
+    }
+
+    /// When its BMC last read Off or was asked about its proof; `None` if it has no usable BMC.
+    pub(crate) fn rechecked_at(self) -> Option<BootTime> {
+        self.supervisor.allowed_entry(&self.supervisor.latest.as_ref()?.map, self.name)?;
+        self.tracked().and_then(|tracked| tracked.rechecked_at.max(tracked.off_at))
+    }
+
+    /// The timestamps of its storage leases that cannot predate a power-off at `off_at`, by lockspace.
+    pub(crate) fn lease_timestamps(self, off_at: BootTime) -> impl Iterator<Item = (&'a String, u64)> {
+        self.supervisor.lease_watch.timestamps_after(&self.supervisor.settings.leases, self.name, off_at)
+    }
+
+    /// Its storage leases that still hold locks after a power-off at `off_at`, if they may be taken over.
+    pub(crate) fn abandoned_leases(self, off_at: BootTime) -> Vec<(RecordedLease, u64)> {
+        let Supervisor { lease_watch, settings, .. } = self.supervisor;
+        let recorded =
+            self.supervisor.stored().map(|stored| stored.own_leases(self.name)).unwrap_or_default();
+        lease_watch.abandoned_leases(&settings.leases, (self.name, &recorded), off_at)
+    }
+}
