@@ -123,6 +123,9 @@ pub struct Condition {
     pub reason: Option<String>,
     /// The condition in one sentence.
     pub sentence: String,
+    /// The sentence without the state's name, the command that confirms that the member is off, and a person's power lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub brief: Option<String>,
 }
 
 /// A decision about a member.
@@ -337,7 +340,9 @@ impl From<&MapStatus> for BmcMapStatus {
 
 impl From<condition::Condition> for Condition {
     fn from(condition: condition::Condition) -> Self {
-        let condition::Condition { state, needs_person, will_be_switched_off, reason, sentence } = condition;
-        Self { state, needs_person, will_be_switched_off, reason, sentence }
+        let condition::Condition {
+            state, needs_person, will_be_switched_off, reason, sentence, brief, ..
+        } = condition;
+        Self { state, needs_person, will_be_switched_off, reason, sentence, brief }
     }
 }

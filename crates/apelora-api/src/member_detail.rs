@@ -78,6 +78,9 @@ pub struct GuardOutcome {
     pub reason: Option<OpenEnum<ReasonCode>>,
     /// The result in one sentence, including the values that the guard checked.
     pub sentence: String,
+    /// Those values alone, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<String>,
     /// What to do if the guard refuses.
     pub remedy: Option<String>,
 }
@@ -184,6 +187,7 @@ impl From<&GuardStatus> for GuardOutcome {
             holds: guard.reason.is_none(),
             reason: guard.reason.clone(),
             sentence: guard.sentence.clone(),
+            values: guard.values.clone(),
             remedy: guard.remedy.clone(),
         }
     }

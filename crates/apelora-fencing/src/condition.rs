@@ -107,12 +107,40 @@ pub struct Condition {
     pub reason: Option<String>,
     /// The full explanation in one sentence, without the member's name and the final period.
     pub sentence: String,
+    /// The sentence without the state's name in capitals, if it begins with that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unlabelled: Option<String>,
+    /// The sentence without that name, the command that confirms, and a person's power lock, whose reason is user text.
+    ///
+    /// It is `None` if the leader's version is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub brief: Option<String>,
 }
 
 impl Condition {
     fn new(state: MemberState, sentence: String) -> Self {
         let will_be_switched_off = state == MemberState::BeingSwitchedOff;
-        Self { state, needs_person: false, will_be_switched_off, reason: None, sentence }
+        let brief = Some(sentence.clone());
+        Self {
+            state,
+            needs_person: false,
+            will_be_switched_off,
+            reason: None,
+            sentence,
+            unlabelled: None,
+            brief,
+        }
+    }
+
+    /// Adds a clause that the brief form lacks, and so does everything after it.
+    fn with_aside(self, clause: &str) -> Self {
+        Self { sentence: format!("{}; {clause}", self.sentence), ..self }
+    }
+
+    fn with_clause(self, clause: &str) -> Self {
+        let is_whole = self.brief.as_ref() == Some(&self.sentence);
+        let longer = self.with_aside(clause);
+        Self { brief: if is_whole { Some(longer.sentence.clone()) } else { longer.brief }, ..longer }
     }
 
     fn with_reason(self, reason: &str) -> Self {
@@ -131,10 +159,14 @@ impl Condition {
         let Some(age) = age else {
             return Self::new(MemberState::Unknown, "not known: no worker has looked yet".to_owned());
         };
-        let before = last.map(|last| format!("; before that: {}", last.sentence)).unwrap_or_default();
-        let sentence = format!("not known: nobody has looked for {}{before}", format_duration(age));
-        Self::new(MemberState::Unknown, sentence)
-            .with_needs_person(last.is_some_and(|last| last.needs_person))
+        let unknown = Self::new(
+            MemberState::Unknown,
+            format!("not known: nobody has looked for {}", format_duration(age)),
+        );
+        let Some(last) = last else { return unknown };
+        let brief = last.brief.as_ref().map(|brief| format!("{}; before that: {brief}", unknown.sentence));
+        let unknown = unknown.with_aside(&format!("before that: {}", last.sentence));
+        Self { brief: brief.or(unknown.brief), needs_person: last.needs_person, ..unknown }
     }
 
     /// Describes a member that a person has just confirmed to be off. No worker has processed the
@@ -209,20 +241,23 @@ impl Situation<'_> {
     pub fn condition(&self) -> Condition {
         let mut condition = self.describe_server();
         if self.row.is_some_and(|row| row.double_run.is_some()) {
-            let server =
-                if condition.state == MemberState::Healthy { "running" } else { &condition.sentence };
-            condition.sentence = format!("{server}; DANGER: it may still run instances that were moved away");
-            condition.needs_person = true;
+            if condition.state == MemberState::Healthy {
+                condition = Condition::new(MemberState::Healthy, "running".to_owned());
+            }
+            condition = condition
+                .with_clause("DANGER: it may still run instances that were moved away")
+                .with_needs_person(true);
         }
         let is_proven_off =
             matches!(condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere);
-        match describe_instances_in_need(self.instances).filter(|_| !is_proven_off) {
-            Some(clause) => {
-                let sentence = format!("{}; {clause}", condition.sentence);
-                Condition { sentence, needs_person: true, ..condition }
-            }
-            None => condition,
+        if let Some(clause) = describe_instances_in_need(self.instances).filter(|_| !is_proven_off) {
+            condition = condition.with_clause(&clause).with_needs_person(true);
         }
+        if condition.state == MemberState::NotProvenOff {
+            let labelled = format!("NOT PROVEN OFF, {}", condition.sentence);
+            condition.unlabelled = Some(std::mem::replace(&mut condition.sentence, labelled));
+        }
+        condition
     }
 
     fn describe_server(&self) -> Condition {
@@ -258,7 +293,7 @@ impl Situation<'_> {
     fn describe_running(&self, status: &ListedStatus) -> Condition {
         let name = &self.facts.name;
         if self.facts.power_locked {
-            return Condition::new(MemberState::Locked, format!("running; {}", self.lock_clause()));
+            return self.with_lock(Condition::new(MemberState::Locked, "running".to_owned()));
         }
         let unprotected = |reason: ReasonCode, cause: String| {
             let unprotected = Condition::new(MemberState::Unprotected, format!("running, but {cause}"));
@@ -306,29 +341,27 @@ impl Situation<'_> {
     }
 
     fn describe_evacuated(&self, moved: EvacuationStatus) -> Condition {
-        let lock = if self.facts.power_locked { format!("; {}", self.lock_clause()) } else { String::new() };
         if let Some(silent_for) = self.facts.silent_for.filter(|time| *time >= PROBE_TOLERANCE) {
             let is_booting =
                 self.facts.boot_left.is_some() && self.row.is_some_and(|row| !row.boot.was_off());
-            let outlook = match self.verdict.action {
-                _ if is_booting => "its power has come back, so it may be booting".to_owned(),
-                Action::Watch => "it counts as off once its BMC has read Off for a minute".to_owned(),
-                _ => format!("if it is off: `apelora member confirm-off {}`", self.facts.name),
-            };
             let (time, status) = (format_duration(silent_for + self.age), ListedStatus::Moved(moved));
-            let sentence = format!(
-                "silent for {time} while the cluster lists it as {}; {outlook}{lock}",
-                status.as_str()
-            );
-            return Condition::new(MemberState::Silent, sentence)
-                .with_reason(ReasonCode::NotOffline.as_str());
+            let silent = format!("silent for {time} while the cluster lists it as {}", status.as_str());
+            let silent =
+                Condition::new(MemberState::Silent, silent).with_reason(ReasonCode::NotOffline.as_str());
+            return self.with_lock(match self.verdict.action {
+                _ if is_booting => silent.with_clause("its power has come back, so it may be booting"),
+                Action::Watch => {
+                    silent.with_clause("it counts as off once its BMC has read Off for a minute")
+                }
+                _ => self.with_confirmation(silent),
+            });
         }
         let sentence = match moved {
             EvacuationStatus::Evacuated => "evacuated: its instances were moved away on purpose",
             EvacuationStatus::Evacuating => "being evacuated: its instances are moved away on purpose",
             EvacuationStatus::Restoring => "coming back: its instances are moved back to it",
         };
-        Condition::new(MemberState::Evacuated, format!("{sentence}{lock}"))
+        self.with_lock(Condition::new(MemberState::Evacuated, sentence.to_owned()))
     }
 
     fn describe_silent(&self) -> Condition {
@@ -336,9 +369,8 @@ impl Situation<'_> {
         let left = self.world.fence_after.saturating_sub(offline_for);
         let heartbeat = self.heartbeat.map(|ago| ago + self.age).unwrap_or_default();
         let silent = format!("silent for {}", format_duration(heartbeat.max(offline_for)));
-        let name = &self.facts.name;
         if self.facts.power_locked {
-            let locked = Condition::new(MemberState::Locked, format!("{silent}; {}", self.lock_clause()));
+            let locked = self.with_lock(Condition::new(MemberState::Locked, silent));
             let away_for = self.shutdown_age().unwrap_or_else(|| heartbeat.max(offline_for));
             let needs_person = away_for >= LONG_REBOOT && self.has_waiting_instances();
             return locked.with_needs_person(needs_person).with_reason(ReasonCode::PowerLocked.as_str());
@@ -398,12 +430,9 @@ impl Situation<'_> {
             };
         }
         if let Some((reason, cause)) = blocker {
-            let sentence = format!(
-                "NOT PROVEN OFF, {silent}: {cause}. {}; if it is off: `apelora member confirm-off {name}`",
-                inspection_hint(reason)
-            );
+            let sentence = format!("{silent}: {cause}. {}", inspection_hint(reason));
             let condition = Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true);
-            return condition.with_reason(reason.as_str());
+            return self.with_confirmation(condition).with_reason(reason.as_str());
         }
         match refusals().find_map(|reason| Some((reason, transient_reason_text(reason)?))) {
             Some((reason, cause)) if self.power_off.is_none() => {
@@ -421,7 +450,7 @@ impl Situation<'_> {
     fn describe_stranded(silent: &str, cause: &str, left: Duration) -> Condition {
         let condition = if left.is_zero() {
             let sentence = format!(
-                "NOT PROVEN OFF, {silent}, and left on: {cause}. Look at the server and its network, and reboot it if it \
+                "{silent}, and left on: {cause}. Look at the server and its network, and reboot it if it \
                  hangs. If its instances only lack a target, make room on another server"
             );
             Condition::new(MemberState::NotProvenOff, sentence).with_needs_person(true)
@@ -523,16 +552,23 @@ impl Situation<'_> {
         self.row?.sole_shutdown_lock()
     }
 
-    /// Returns the part of the summary sentence that says who set the power lock, why and when.
-    fn lock_clause(&self) -> String {
+    fn with_confirmation(&self, condition: Condition) -> Condition {
+        condition.with_aside(&format!("if it is off: `apelora member confirm-off {}`", self.facts.name))
+    }
+
+    /// Adds who set the member's power lock, why and when, if it has one.
+    fn with_lock(&self, condition: Condition) -> Condition {
+        if !self.facts.power_locked {
+            return condition;
+        }
         if let Some(age) = self.shutdown_age() {
             let ago = format_duration(age + self.age);
-            return format!(
+            return condition.with_clause(&format!(
                 "it began a clean shutdown {ago} ago, and is not switched off until it has had time to boot"
-            );
+            ));
         }
         let Some(PowerLock { set_by: by, reason, since }) = self.lock else {
-            return "it stays on: its node has a power lock".to_owned();
+            return condition.with_clause("it stays on: its node has a power lock");
         };
         let purpose = reason.as_ref().map(|reason| format!(" for \"{reason}\"")).unwrap_or_default();
         let age = self.now.saturating_sub(*since);
@@ -541,7 +577,7 @@ impl Situation<'_> {
         } else {
             format!("for {}", format_duration(age))
         };
-        format!("it stays on: locked by {by}{purpose} {since}")
+        condition.with_aside(&format!("it stays on: locked by {by}{purpose} {since}"))
     }
 
     fn describe_proven_off(&self, proof: &ProofRow) -> Condition {

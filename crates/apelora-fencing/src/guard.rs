@@ -128,25 +128,32 @@ impl fmt::Display for Finding {
             None => write!(f, "The guard `{}` holds", self.guard.as_str())?,
             Some(reason) => f.write_str(reason.sentence().trim_end_matches('.'))?,
         }
-        match &self.measured {
-            MeasuredValue::Flag => {}
-            MeasuredValue::Status(Some(status)) => write!(f, " (the cluster says {})", status.as_str())?,
-            MeasuredValue::Status(None) => f.write_str(" (the cluster says nothing)")?,
-            // With a limit of zero, `value` is the remaining time of a wait.
-            MeasuredValue::Time { value: Some(value), limit } if limit.is_zero() => {
-                write!(f, " (for {:.1} s more)", value.as_secs_f64())?;
-            }
-            MeasuredValue::Time { value: Some(value), limit } => {
-                write!(f, " ({:.1} s, the limit is {:.1} s)", value.as_secs_f64(), limit.as_secs_f64())?;
-            }
-            MeasuredValue::Time { value: None, limit } => {
-                write!(f, " (never, the limit is {:.1} s)", limit.as_secs_f64())?;
-            }
-            MeasuredValue::Offline { offline, total } => {
-                write!(f, " ({offline} of {total} members count as Offline)")?;
-            }
+        match self.measured {
+            MeasuredValue::Flag => f.write_str("."),
+            _ => write!(f, " ({}).", self.measured),
         }
-        f.write_str(".")
+    }
+}
+
+impl fmt::Display for MeasuredValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Flag => Ok(()),
+            Self::Status(status) => {
+                write!(f, "the cluster says {}", status.as_ref().map_or("nothing", ListedStatus::as_str))
+            }
+            // With a limit of zero, `value` is the remaining time of a wait.
+            Self::Time { value: Some(value), limit } if limit.is_zero() => {
+                write!(f, "for {:.1} s more", value.as_secs_f64())
+            }
+            Self::Time { value: Some(value), limit } => {
+                write!(f, "{:.1} s, the limit is {:.1} s", value.as_secs_f64(), limit.as_secs_f64())
+            }
+            Self::Time { value: None, limit } => {
+                write!(f, "never, the limit is {:.1} s", limit.as_secs_f64())
+            }
+            Self::Offline { offline, total } => write!(f, "{offline} of {total} members count as Offline"),
+        }
     }
 }
 

@@ -3,11 +3,14 @@
 //! The document is informational and affects no decision. Fields may be added, so readers ignore unknown
 //! fields. Ages are relative to the time at which the document was written.
 
+mod builder;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::builder::{JudgedReading, PassNotes, StatusBuilder};
 use crate::bmc_map::Provider;
 use crate::condition::Condition;
-use crate::decide::{Action, Decision, Verdict};
+use crate::decide::Action;
 use crate::decision_input::World;
 use crate::forecast::Forecast;
 use crate::guard::{Finding, Guard};
@@ -159,6 +162,9 @@ pub struct GuardStatus {
     pub reason: Option<OpenEnum<ReasonCode>>,
     /// The guard's result as one sentence that includes the measured values.
     pub sentence: String,
+    /// The measured values alone; `None` if the guard has none, or the leader's version is too old.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<String>,
     /// What to do if the guard refuses.
     pub remedy: Option<String>,
 }
@@ -279,36 +285,13 @@ pub enum ValueSource {
     Flag,
 }
 
-impl MemberStatus {
-    /// Builds the status of all members from a decision. BMC checks and restarts are not filled in.
-    pub fn from_decision(decision: &Decision) -> Vec<Self> {
-        decision.verdicts.iter().map(Self::from_verdict).collect()
-    }
-
-    fn from_verdict(verdict: &Verdict) -> Self {
-        Self {
-            member: verdict.member.clone(),
-            condition: None,
-            action: OpenEnum::Known(verdict.action),
-            sentence: verdict.sentence(),
-            guards: verdict.findings.iter().map(GuardStatus::from_finding).collect(),
-            check: None,
-            power: None,
-            health: None,
-            answers: false,
-            may_be_returning: false,
-            instances: Vec::new(),
-            forecast: None,
-        }
-    }
-}
-
-impl GuardStatus {
-    fn from_finding(finding: &Finding) -> Self {
+impl From<&Finding> for GuardStatus {
+    fn from(finding: &Finding) -> Self {
         Self {
             guard: OpenEnum::Known(finding.guard),
             reason: finding.refusal.map(OpenEnum::Known),
             sentence: finding.to_string(),
+            values: Some(finding.measured.to_string()).filter(|values| !values.is_empty()),
             remedy: finding.refusal.map(|reason| reason.remedy().to_owned()),
         }
     }

@@ -55,6 +55,11 @@ pub trait Clock: Send + Sync {
     fn boot(&self) -> BootTime;
 }
 
+/// Converts a duration to whole milliseconds.
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Formats a duration for people: `12 s`, `4 min`, `3 h`, `2 days`.
 pub fn format_duration(duration: Duration) -> String {
     match duration.as_secs() {

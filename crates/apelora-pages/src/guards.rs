@@ -67,10 +67,9 @@ pub(crate) fn list(guards: &[GuardOutcome], hidden: &[Guard]) -> Markup {
 
 /// Describes a satisfied guard, with its measured values.
 fn met_guard(guard: &GuardOutcome) -> Markup {
-    let values = guard.sentence.split_once(" holds").map(|(_, values)| values.trim_end_matches('.'));
     html! {
-        @match (guard.guard.known().map(description), values) {
-            (Some(description), Some(values)) => { (description) span.quiet { (values) } }
+        @match (guard.guard.known().map(description), &guard.values) {
+            (Some(description), Some(values)) => { (description) span.quiet { " (" (values) ")" } }
             (Some(description), None) => (description),
             (None, _) => (prose(&guard.sentence)),
         }

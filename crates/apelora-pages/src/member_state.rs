@@ -62,13 +62,11 @@ pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, &'stati
 }
 
 /// Returns the sentence that explains the member's condition.
-///
-/// It omits what pages show separately: the state's name, the command that confirms a power-off, and a person's
-/// power lock. The lock's reason is user text, which must not become part of Apelora's own sentence.
+
 pub(crate) fn explanation(member: &Member) -> String {
-    let clause = member.condition.sentence.trim_start_matches("NOT PROVEN OFF, ");
-    let clause = clause.split("; it stays on: locked by ").next().unwrap_or_default();
-    sentence(clause.split("; if it is off:").next().unwrap_or_default())
+    // An older leader has no brief form.
+    let whole = Some(&member.condition.sentence).filter(|_| !member.has_work_lock());
+    member.condition.brief.as_ref().or(whole).map(|clause| sentence(clause)).unwrap_or_default()
 }
 
 /// Whether the cluster lists the member as Evacuated, Evacuating or Restoring.

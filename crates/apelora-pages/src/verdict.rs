@@ -111,7 +111,11 @@ fn item(finding: &Finding, server: Option<&str>) -> Markup {
     let runbook = RUNBOOKS.iter().find(|(codes, ..)| codes.contains(&finding.code.as_str()));
     let command = finding.command.as_deref().filter(|command| !finding.sentence.contains(command));
     // A page replaces the commands that only show something.
-    let shown_server = command.and_then(|command| command.strip_prefix("apelora member show "));
+    let shown_server = finding
+        .members
+        .first()
+        .filter(|name| command == Some(&format!("apelora member show {name}")))
+        .map(String::as_str);
     let shows_instances = command == Some("apelora instance list");
     html! {
         li {

@@ -29,7 +29,7 @@ pub(crate) fn findings(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding>
 /// Describes a server that does not simply run. `down` names the instances that are down on it.
 fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
     let (name, condition) = (server.name, &server.condition);
-    let explanation = format!("{name}: {}.", condition.sentence.trim_start_matches("NOT PROVEN OFF, "));
+    let explanation = format!("{name}: {}.", condition.unlabelled.as_ref().unwrap_or(&condition.sentence));
     let is_recovering =
         condition.state == MemberState::RestartingElsewhere || server.instances().iter().any(is_restarting);
     let (level, sentence) = match condition.state {

@@ -30,7 +30,15 @@ const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
 
 fn condition(state: MemberState, needs_person: bool) -> Option<Condition> {
     let sentence = state.as_str().replace('_', " ");
-    Some(Condition { state, needs_person, will_be_switched_off: false, reason: None, sentence })
+    Some(Condition {
+        state,
+        needs_person,
+        will_be_switched_off: false,
+        reason: None,
+        sentence,
+        unlabelled: None,
+        brief: None,
+    })
 }
 
 fn host(name: &str) -> Host {

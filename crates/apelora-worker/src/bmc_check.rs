@@ -11,6 +11,7 @@ use apelora_fencing::event::{BmcError, SessionMode, Target};
 use apelora_fencing::identity::{ByteOrder, IdentityMatch, RawIdentity};
 use apelora_fencing::proof::{PowerState, Reported};
 use apelora_fencing::status::Health;
+use apelora_fencing::time::millis;
 use apelora_fencing::{MemberName, ReasonCode, Ticket};
 use apelora_http::CertificateSummary;
 use apelora_maintenance::json::format_iso;
@@ -22,7 +23,6 @@ use tokio::time::{Instant, timeout_at};
 
 pub use crate::provider::Unverified;
 use crate::provider::{Providers, SessionDetails, explain_maas};
-use crate::status::millis;
 pub use hardware::ReportedHardware;
 
 /// Number of BMCs that are checked at the same time.

@@ -228,6 +228,9 @@ fn a_member_that_is_silent() {
     let unreachable = "NOT PROVEN OFF, silent for 4 min: its BMC cannot be reached. Look at the server; if it is off: \
                        `apelora member confirm-off s4`";
     assert_condition(&case, NotProvenOff, true, unreachable);
+    let Condition { unlabelled, brief, .. } = case.condition();
+    assert_eq!(format!("NOT PROVEN OFF, {}", unlabelled.unwrap()), unreachable);
+    assert_eq!(brief.unwrap(), "silent for 4 min: its BMC cannot be reached. Look at the server");
     (case.power_off, case.world.open) = (None, None);
     assert_condition(&case, NotProvenOff, true, unreachable);
     // The sentence reports why the power-off failed, not merely that one was sent recently.
@@ -254,6 +257,13 @@ fn somebody_works_on_it() {
     let locked = "silent for 4 min; it stays on: locked by ada for \"new disk\" since 21:03 UTC";
     case = case.with_instance("web", None, Some("s2"), "It would be moved to s2 and started there.");
     assert_condition(&case, MemberState::Locked, false, locked);
+    assert_eq!(case.condition().brief.as_deref(), Some("silent for 4 min"));
+    let outdated = Condition::outdated(Some(&case.condition()), Some(secs(50)));
+    assert_eq!(outdated.sentence, format!("not known: nobody has looked for 50 s; before that: {locked}"));
+    assert_eq!(
+        outdated.brief.unwrap(),
+        "not known: nobody has looked for 50 s; before that: silent for 4 min"
+    );
     case.facts().offline_for = Some(secs(600));
     assert!(case.condition().needs_person, "its instance has been down for longer than a reboot takes");
     case.instances[0].activity = Some("stopped".into());

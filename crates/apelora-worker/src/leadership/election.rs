@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::event::StepDownCause;
+use apelora_fencing::time::millis;
 use apelora_fencing::{HolderId, MemberName};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -18,7 +19,6 @@ use super::member_reports::ReportRequest;
 use super::reporter::Reporter;
 use super::self_report::{self, ElectionState};
 use crate::notice::{Notice, StepDownReason};
-use crate::status::millis;
 
 /// Time limit for one attempt to acquire the leader lease.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use apelora_fencing::event::EffectOutcome;
 use apelora_fencing::proof::{SendPermit, SendReport};
 use apelora_fencing::recovery::RecoveryEvent;
-use apelora_fencing::stored_rows::StoredState;
+
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Event, HolderId, MemberName, Recovery, Supervisor, Ticket};
@@ -75,8 +75,7 @@ pub(super) struct LeaderLoop {
     pub(super) renew_now: Arc<Notify>,
     progress: Arc<LoopProgress>,
     reporter: Reporter,
-    /// The fencing rows from the most recent successful database read.
-    stored: StoredState,
+
     publisher: StatusPublisher,
     node_keeper: NodeKeeper,
     /// Whether a pass, a write or a recovery has ended since the status document was last built.
@@ -149,7 +148,7 @@ impl LeaderLoop {
             renew_now,
             progress,
             reporter,
-            stored: StoredState::default(),
+
             publisher,
             node_keeper,
             status_changed: true,
@@ -210,7 +209,7 @@ impl LeaderLoop {
             && self.publisher.is_due(now, std::mem::take(&mut self.status_changed))
         {
             // This plans the restarts of all members, and the loop handles no event meanwhile.
-            let status = self.reporter.status(&self.context, &self.supervisor, &self.stored, &self.recovery);
+            let status = self.reporter.status(&self.context, &self.supervisor, &self.recovery);
             self.publisher.publish(now, &status, self.recovery.is_loaded());
             let seconds = self.context.clock.boot().since(now).as_secs_f64();
             debug!(seconds, "the status document was built");
@@ -295,7 +294,7 @@ impl LeaderLoop {
 
     fn handle_power_off(&mut self, ticket: Ticket, report: SendReport) {
         if let Some(session) = self.sessions.get(&ticket) {
-            self.reporter.on_power_off_sent(&self.context, &session.target.member, &report);
+            self.reporter.on_power_off_sent(&self.context, &self.supervisor, &session.target.member, &report);
         }
         self.handle_event(Event::Done(ticket, EffectOutcome::Sent(report)));
     }
@@ -310,9 +309,7 @@ impl LeaderLoop {
         }
         self.status_changed = true;
         self.reporter.on_pass_read(&self.context, &reading);
-        if let Some(stored) = &reading.pass.stored {
-            self.stored = stored.clone();
-        }
+
         if self.supervisor.in_progress().is_none() {
             self.node_keeper.on_pass(self.context.clock.boot(), &reading.pass);
         }

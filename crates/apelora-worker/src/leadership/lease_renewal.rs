@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use apelora_fencing::time::millis;
 use apelora_fencing::write::CommitError;
 use apelora_fencing::{BootTime, Limits};
 use tokio::sync::Notify;
@@ -13,7 +14,6 @@ use tracing::{error, warn};
 use super::messages::LoopMessage;
 use super::term::LeaderTerm;
 use crate::metrics::RenewalResult;
-use crate::status::millis;
 
 /// Number of pass intervals without progress after which the leader loop counts as stuck.
 const STUCK_AFTER_PASSES: u32 = 3;

@@ -39,5 +39,5 @@ pub(crate) use election::run;
 #[cfg(test)]
 pub(crate) use member_reports::ReportRequest;
 pub(crate) use messages::LoopMessage;
-pub(crate) use pass::PassReading;
+
 pub(crate) use term::LeaderTerm;

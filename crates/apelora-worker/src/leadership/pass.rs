@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::condition::PowerLock;
 use apelora_fencing::event::Pass;
 use apelora_fencing::ids::RecordId;
+use apelora_fencing::status::PassNotes;
 use apelora_fencing::{MemberName, Ticket};
 use tokio::time::{Instant, timeout};
 
@@ -30,14 +30,9 @@ pub(crate) struct PassReading {
     pub(crate) pass: Pass,
     /// Why the database could not be read.
     pub(crate) database_problem: Option<String>,
-    /// Why the BMC map is invalid.
-    pub(crate) map_problem: Option<String>,
-    /// Warnings about a valid BMC map.
-    pub(crate) map_warnings: Vec<String>,
+    pub(crate) notes: PassNotes,
     /// The member that this worker runs on, if it runs on one.
     pub(crate) own_host: Option<MemberName>,
-    /// Maintenance entries that forbid switching members off.
-    pub(crate) power_locks: BTreeMap<MemberName, PowerLock>,
 }
 
 /// Reads the input for the pass identified by `ticket`, and sends that input to the leader loop.
@@ -90,6 +85,7 @@ pub(super) async fn read_pass(
         stranded: std::collections::BTreeSet::new(),
         fresh_id,
     };
-    let reading = PassReading { pass, database_problem, map_problem, map_warnings, own_host, power_locks };
+    let notes = PassNotes { map_problem, map_warnings, power_locks };
+    let reading = PassReading { pass, database_problem, notes, own_host };
     leader_loop.send(LoopMessage::PassRead(Box::new(reading)));
 }

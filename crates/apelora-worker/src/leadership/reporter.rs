@@ -9,7 +9,7 @@ use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
 use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::status::{self, Health};
+use apelora_fencing::status::{Health, JudgedReading, StatusBuilder, StatusDocument};
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, NewProof, RecordOutcome, Write,
@@ -20,7 +20,7 @@ use super::context::WorkerContext;
 use super::pass::PassReading;
 use crate::metrics::PassResult;
 use crate::notice::Notice;
-use crate::status::{LastCheck, StatusBuilder, StatusInput};
+use crate::status::settings;
 
 /// Remembers the last reported state, so that only changes are reported.
 ///
@@ -55,19 +55,12 @@ impl Reporter {
         &mut self,
         context: &WorkerContext,
         supervisor: &Supervisor,
-        stored: &StoredState,
         recovery: &Recovery,
-    ) -> status::StatusDocument {
-        let input = StatusInput {
-            now: context.clock.boot(),
-            wall_clock: (context.wall_clock)(),
-            config: &context.config,
-            supervisor,
-            stored,
-            power_off_sent: self.power_off_sent_at.is_some(),
-            recovery,
-        };
-        let mut status = self.status.build(&input);
+    ) -> StatusDocument {
+        let mut status =
+            self.status.build((context.clock.boot(), (context.wall_clock)()), supervisor, recovery);
+        (status.worker, status.settings) =
+            (context.config.host.clone(), settings(&context.config, self.status.enabled()));
         for member in &mut status.members {
             member.health = context.hardware_health.get(&member.member).map(OpenEnum::Known);
             if let Some(condition) = &member.condition {
@@ -126,7 +119,7 @@ impl Reporter {
             context.notices.send(Notice::StoreUnreadable { problem: problem.clone() });
         }
         self.report_map(context, reading);
-        self.status.record_pass(reading);
+        self.status.record_pass(pass, reading.notes.clone());
     }
 
     /// Reports members that a person has newly confirmed to be off.
@@ -172,7 +165,7 @@ impl Reporter {
 
     fn report_map(&mut self, context: &WorkerContext, reading: &PassReading) {
         let map = match &reading.pass.map {
-            MapState::Invalid => Err(reading.map_problem.clone()),
+            MapState::Invalid => Err(reading.notes.map_problem.clone()),
             map => Ok(map.clone()),
         };
         if self.map.as_ref() == Some(&map) {
@@ -247,6 +240,7 @@ impl Reporter {
         for row in audit {
             let kind = self.proof_kind(row, write);
             context.metrics.record_audit_row(row, kind);
+            self.status.record_audit_row(context.clock.boot(), row);
             self.report_audit_row(context, row, kind);
         }
     }
@@ -262,7 +256,7 @@ impl Reporter {
                 if let Some(sent_at) = self.power_off_sent_at.take().filter(|_| is_proven) {
                     context.metrics.observe_power_off_duration(context.clock.boot().since(sent_at));
                 }
-                self.status.record_power_off(&member, (outcome != RecordOutcome::Success).then_some(reason));
+
                 Notice::PowerOffEnded { member, outcome, reason }
             }
             AuditAction::Fenced => Notice::Fenced { member, kind },
@@ -272,12 +266,7 @@ impl Reporter {
             AuditAction::BmcDistrusted => {
                 // Correct the gauge: the reading that led to the distrust was first recorded as good.
                 context.metrics.record_bmc_check(&member, false, (context.wall_clock)());
-                let at = context.clock.boot();
-                let detail = row
-                    .reason
-                    .map_or_else(|| power_detail(PowerState::Off), |reason| reason.sentence().to_owned());
-                let reason = row.reason.or(Some(ReasonCode::Distrusted));
-                self.status.record_bmc_check(&member, LastCheck { at, reason, detail });
+
                 Notice::Distrusted { member }
             }
             AuditAction::ConfirmedOff
@@ -309,9 +298,11 @@ impl Reporter {
     pub(super) fn on_power_off_sent(
         &mut self,
         context: &WorkerContext,
+        supervisor: &Supervisor,
         member: &MemberName,
         report: &SendReport,
     ) {
+        self.status.record_send(supervisor, report);
         if report.may_have_been_sent() && self.power_off_sent_at.is_none() {
             self.power_off_sent_at = Some(report.began);
         }
@@ -327,61 +318,26 @@ impl Reporter {
         result: Result<&Reported, &BmcError>,
     ) {
         let member = target.member.clone();
-        let facts = supervisor.world().and_then(|w| w.members.iter().find(|m| m.name == member));
-        let is_distrusted = facts.is_some_and(|m| m.distrusted);
+
         // Without a power-off in progress, the reading is a regular check.
         let is_check = supervisor.in_progress().is_none_or(|(subject, _)| *subject != member);
-        let matched = result.map_err(|e| (e.reason, e.detail.clone())).and_then(|reported| {
-            match target.entry.identity.check(&reported.identity) {
-                Ok(_) => Ok(reported.power),
-                Err(mismatch) => Err((mismatch.reason(), mismatch.to_string())),
-            }
-        });
-        let matched = match matched {
-            Ok(_) if is_check && facts.is_some_and(|m| m.hardware == HardwareMatch::Different) => {
-                let detail = "the member's own hardware UUID is not the mapped one".to_owned();
-                Err((ReasonCode::HardwareMismatch, detail))
-            }
-            Ok(PowerState::Off) if is_check && is_distrusted => {
-                Err((ReasonCode::Distrusted, power_detail(PowerState::Off)))
-            }
-            Ok(PowerState::Unknown) if is_check => {
-                let detail = result.map_or_else(|_| String::new(), |reported| reported.detail.clone());
-                Err((ReasonCode::PowerStateUnknown, detail))
-            }
-            matched => matched,
-        };
-        // Every reading repeats the obstacle that the latest check found.
-        let (reason, detail) = match (&matched, result) {
-            (Ok(power), Ok(Reported { obstacle: Some(reason), detail, .. })) => {
-                (Some(*reason), format!("{}, but a power-off would fail: {detail}", power_detail(*power)))
-            }
-            (Ok(power), _) => {
-                let unverified = context.bmcs.unverified(target).into_iter();
-                let notes = unverified.map(|(subject, cause)| format!("; {subject}: {cause}"));
-                (None, notes.fold(power_detail(*power), |detail, note| detail + &note))
-            }
-            (Err((reason, detail)), _) => (Some(*reason), detail.clone()),
-        };
-        let at = context.clock.boot();
-        self.status.record_power(at, &member, matched.as_ref().ok().copied());
-        let check = LastCheck { at, reason, detail: detail.clone() };
-        let has_changed = self.status.record_bmc_check(&member, check);
+        let unverified = context.bmcs.unverified(target).into_iter();
+        let notes: Vec<_> = unverified.map(|(subject, cause)| format!("; {subject}: {cause}")).collect();
+        let (JudgedReading { power, reason, detail }, has_changed) =
+            self.status.record_reading((context.clock.boot(), supervisor), target, result, &notes.concat());
         let should_notify = if is_check {
             context.metrics.record_bmc_check(&member, reason.is_none(), (context.wall_clock)());
             has_changed && reason.is_some()
         } else {
-            let reading = Some((member.clone(), matched.as_ref().copied().map_err(|(reason, _)| *reason)));
-            let should_notify = self.power_off_reading != reading;
-            self.power_off_reading = reading;
-            should_notify
+            let reading = (member.clone(), power);
+            self.power_off_reading.replace(reading.clone()) != Some(reading)
         };
         if !should_notify {
             return;
         }
-        context.notices.send(match (matched, reason.filter(|_| is_check)) {
+        context.notices.send(match (power, reason.filter(|_| is_check)) {
             (Ok(power), None) => Notice::PowerRead { member, power },
-            (Err((reason, _)), _) | (Ok(_), Some(reason)) => {
+            (Err(reason), _) | (Ok(_), Some(reason)) => {
                 Notice::BmcFailed { member, provider: target.entry.provider(), reason, detail }
             }
         });
@@ -406,11 +362,6 @@ pub(super) fn report_health(
     if !is_other_server && !may_be_other_provider && context.hardware_health.record(member, health) {
         context.notices.send(Notice::HealthChanged { member: member.clone(), health });
     }
-}
-
-/// Describes a power reading for the status document.
-fn power_detail(power: PowerState) -> String {
-    format!("the mapped server reads {}", power.as_str())
 }
 
 fn report_refusal(context: &WorkerContext, supervisor: &Supervisor, refusal: &AuditedRefusal) {

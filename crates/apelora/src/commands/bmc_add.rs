@@ -130,7 +130,7 @@ impl Walk<'_> {
         let mut entry = answers.entry(self.files.secret_name(member, &answers.account)?, existing);
         let mut row = self.check(member, &entry, password)?;
         // Some firmware orders the bytes differently over Redfish, where the UUID must match exactly.
-        if let Some(spelling) = reported_spelling(&row, answers.uuid).filter(|uuid| *uuid != answers.uuid) {
+        if let Some(spelling) = reported_spelling(&row, answers.uuid, answers.uuid) {
             entry.identity = MappedIdentity::Exact(spelling);
             row = self.check(member, &entry, password)?;
         }
@@ -141,7 +141,7 @@ impl Walk<'_> {
         let mut rows = [&[row], self.stored.as_slice()].concat();
         fail_shared_keys(&mut rows);
         let row = rows.swap_remove(0);
-        if let Some(stop) = self.refusal(&row) {
+        if let Some(stop) = self.refusal(&row, answers.uuid) {
             return Err(stop);
         }
         let outcome = if self.files.store(member, &entry, password)? { "stored" } else { "unchanged" };
@@ -187,10 +187,11 @@ impl Walk<'_> {
     }
 
     /// Explains a failed check to a person who has just typed the answers, and has no entry to correct.
-    fn refusal(&self, row: &CheckRow) -> Option<Stop> {
+    fn refusal(&self, row: &CheckRow, expected: SystemUuid) -> Option<Stop> {
         let failure = row.failure.as_ref()?;
         let mut others = self.hardware.members().filter(|(other, _)| **other != row.member);
-        let owner = others.find(|(_, uuid)| uuid.is_some_and(|uuid| reported_spelling(row, uuid).is_some()));
+        let owner = others
+            .find(|(_, uuid)| uuid.is_some_and(|uuid| reported_spelling(row, uuid, expected).is_some()));
         let sentence = match (owner, failure.reason) {
             (Some((owner, _)), _) => format!("This is the BMC of {owner}."),
             (None, ReasonCode::UuidMismatch) => "This is the BMC of another server.".to_owned(),
@@ -220,13 +221,13 @@ impl Walk<'_> {
 }
 
 /// Returns `uuid` in the byte order in which a BMC has reported it instead of the expected one, if it has.
-fn reported_spelling(row: &CheckRow, uuid: SystemUuid) -> Option<SystemUuid> {
+fn reported_spelling(row: &CheckRow, uuid: SystemUuid, expected: SystemUuid) -> Option<SystemUuid> {
     let failure = row.failure.as_ref().filter(|failure| failure.reason == ReasonCode::UuidMismatch)?;
-    // A search by UUID reads no system, and lists those that it has seen after the expected one.
-    let seen = row.reported.as_deref().or_else(|| Some(failure.detail.split_once(", it has ")?.1))?;
-    let seen = seen.to_lowercase().replace('-', "");
+    // A search by UUID reads no system, and its error names those that it has seen.
+    let seen = row.reported.as_ref().unwrap_or(&failure.detail).to_lowercase().replace('-', "");
     let mut spellings = ByteOrder::ALL.into_iter().map(|order| SystemUuid::from_bytes(uuid.encoded(order)));
-    spellings.find(|spelling| seen.contains(&spelling.to_uuid().simple().to_string()))
+    spellings
+        .find(|spelling| *spelling != expected && seen.contains(&spelling.to_uuid().simple().to_string()))
 }
 
 /// Adds what the check advises: the system's path, or the better cipher suite alone. Returns whether it did.

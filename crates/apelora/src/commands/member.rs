@@ -365,6 +365,7 @@ mod tests {
     fn every_reason_is_explained_with_its_sentence_and_its_remedy() {
         for reason in ReasonCode::ALL {
             let guard = GuardOutcome {
+                values: None,
                 guard: "offline".into(),
                 holds: false,
                 reason: Some(OpenEnum::Known(*reason)),

@@ -8,11 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_fencing::condition::{Condition, Situation};
+use apelora_fencing::condition::Condition;
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::recovery::{RecoveryEvent, RestartKey, RestartStep};
 use apelora_fencing::status::InstanceStatus;
-use apelora_fencing::stored_rows::RecordStatus;
 
 use super::excuses::Excuse;
 use super::instances::{Guest, Workload};
@@ -259,31 +258,10 @@ impl Night {
 
     /// Returns the leader's condition and instances of member `n`, as the status document has them.
     pub(super) fn status(&self, w: usize, n: usize) -> Option<(Condition, Vec<InstanceStatus>)> {
-        let (worker, now, member) = (&self.workers[w], self.boot(w), &self.site.servers[n].name);
-        let supervisor = worker.supervisor.as_ref()?;
-        let (world, stored) = (supervisor.world()?, self.store.read(self.db_now()));
-        let instances = worker.recovery.instances(now, supervisor, member);
-        let obstacle = worker.recovery.obstacle(now, supervisor, member);
-        let is_in_progress = supervisor.in_progress().is_some_and(|(target, _)| target == member);
-        let situation = Situation {
-            world,
-            facts: world.members.iter().find(|facts| facts.name == *member)?,
-            verdict: supervisor.decision()?.verdict(member)?,
-            row: stored.members.get(member),
-            age: now.since(supervisor.decided_at()?),
-            heartbeat: None,
-            power_off: is_in_progress
-                .then(|| stored.open.as_ref().map_or(RecordStatus::Intent, |open| open.status)),
-            last_failure: worker.failures.get(member).copied(),
-            retries: supervisor.member(member).retries(),
-            obstacle: obstacle.as_ref(),
-            instances: &instances,
-            check: None,
-            lock: None,
-            dry_run: supervisor.is_dry_run(),
-            now: ms(self.now),
-        };
-        Some((situation.condition(), instances))
+        let (worker, name) = (&self.workers[w], &self.site.servers[n].name);
+        let at = (self.boot(w), ms(self.now));
+        let status = worker.status.member(at, worker.supervisor.as_ref()?, &worker.recovery, name)?;
+        Some((status.condition?, status.instances))
     }
 
     pub(super) fn leader(&self) -> Option<usize> {

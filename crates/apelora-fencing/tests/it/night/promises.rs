@@ -11,8 +11,7 @@
 use std::collections::BTreeMap;
 
 use apelora_api::{Level, Status};
-use apelora_fencing::cluster_view::NewConnection;
-use apelora_fencing::status::{MapCondition, MapStatus, MemberStatus};
+
 use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
@@ -80,11 +79,18 @@ impl Watched {
             })?;
             (night.boot(w).since(supervisor.decided_at()?) <= ms(30_000)).then_some((w, supervisor))
         });
-        let members = leader.map(|(w, _)| self.member_statuses(w)).unwrap_or_default();
-        let world = leader.and_then(|(_, supervisor)| supervisor.world());
+        let document = leader.map(|(w, supervisor)| {
+            night.workers[w].status.build(
+                (night.boot(w), ms(night.now)),
+                supervisor,
+                &night.workers[w].recovery,
+            )
+        });
+        let pass = document.as_ref().and_then(|document| document.pass.as_ref());
+        let (members, world) = (document.iter().flat_map(|it| &it.members), pass.map(|pass| &pass.world));
         let stored = night.store.read(night.db_now());
         let servers =
-            members.iter().zip(world.iter().flat_map(|world| &world.members)).map(|(status, facts)| Server {
+            members.zip(world.iter().flat_map(|world| &world.members)).map(|(status, facts)| Server {
                 name: &status.member,
                 listed: facts.status.clone(),
                 condition: status.condition.clone().expect("the leader describes every member"),
@@ -96,20 +102,13 @@ impl Watched {
                 former_node: None,
                 is_in_maintenance: false,
             });
-        let map = MapStatus {
-            condition: MapCondition::Valid,
-            sha256: None,
-            problem: None,
-            warnings: Vec::new(),
-            members: Vec::new(),
-        };
-        let watch = match leader.zip(world) {
-            Some(((w, _), world)) => LeaderView::Current(CurrentPass {
-                refuses_certificate: world.connection == NewConnection::Certificate,
-                lease_problems: &[],
+        let watch = match leader.zip(document.as_ref()).zip(pass) {
+            Some((((w, _), document), pass)) => LeaderView::Current(CurrentPass {
+                refuses_certificate: pass.refuses_certificate,
+                lease_problems: &document.lease_problems,
                 worker: workers[w].as_ref(),
-                problem: (!world.view.readable).then_some(("no answer", ms(0))),
-                map: &map,
+                problem: pass.problem.as_deref().map(|problem| (problem, ms(pass.list_age_ms))),
+                map: &document.map,
             }),
             None => LeaderView::Stale(String::new()),
         };
@@ -120,21 +119,6 @@ impl Watched {
             failing_targets: Vec::new(),
             has_targets: true,
         }))
-    }
-
-    /// Returns what worker `w` would publish about the members.
-    fn member_statuses(&self, w: usize) -> Vec<MemberStatus> {
-        let (night, worker) = (&self.night, &self.night.workers[w]);
-        let supervisor = worker.supervisor.as_ref().expect("a leader");
-        let mut forecasts = worker.recovery.forecasts(night.boot(w), supervisor);
-        let mut members = supervisor.decision().map(MemberStatus::from_decision).unwrap_or_default();
-        for status in &mut members {
-            let (condition, instances) =
-                night.status(w, night.site.index(&status.member)).expect("a listed member");
-            (status.condition, status.instances) = (Some(condition), instances);
-            status.forecast = forecasts.remove(&status.member);
-        }
-        members
     }
 
     /// Lets time pass until `end`, and checks RED. Scripted events happen only if `is_scripted` is set.

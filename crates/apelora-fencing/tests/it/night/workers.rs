@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use apelora_fencing::event::{
-    BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, SessionMode, StepDownCause,
-};
+use apelora_fencing::condition::PowerLock;
+use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, Pass, ReadDone, StepDownCause, Target};
 use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::proof::{SendAnswer, SendPermit, SendReport};
 use apelora_fencing::recovery::RecoveryEvent;
+use apelora_fencing::status::{PassNotes, StatusBuilder};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::write::{AuditAction, CommitError, RecordOutcome, Write};
+use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{
     BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Recovery, Supervisor, Ticket,
 };
@@ -24,6 +24,7 @@ use super::recovery_effects::{Operation, RecoveryTables};
 use super::rng::Rng;
 use super::script::ScriptEvent;
 
+use super::server::BmcAnswer;
 use super::site::{Site, ms};
 use super::timing::Delays;
 
@@ -69,8 +70,7 @@ pub(crate) struct Worker {
     pub(super) recovery: Recovery,
     /// The earliest time for which a timer of the recovery machine is set.
     pub(super) recovery_wake: Option<u64>,
-    /// Why the latest power-off of each member ended without a proof. The status document shows this.
-    pub(super) failures: BTreeMap<MemberName, ReasonCode>,
+    pub(super) status: StatusBuilder,
     pub(super) epoch: Epoch,
     pub(super) elected_at: u64,
     /// How often this worker has been elected. Used to ignore answers left over from an earlier term.
@@ -78,7 +78,7 @@ pub(crate) struct Worker {
     wakes: u64,
     /// The time until which the worker is down or suspended.
     pub(crate) away_until: u64,
-    sessions: BTreeMap<Ticket, (MemberName, SessionMode)>,
+    sessions: BTreeMap<Ticket, Target>,
     permit: Option<SendPermit>,
     pub(super) barred: bool,
 }
@@ -133,7 +133,7 @@ impl Night {
             supervisor: None,
             recovery: Recovery::default(),
             recovery_wake: None,
-            failures: BTreeMap::new(),
+            status: StatusBuilder::default(),
             epoch: Epoch(0),
             elected_at: 0,
             term: 0,
@@ -259,7 +259,7 @@ impl Night {
         worker.supervisor = None;
         worker.sessions.clear();
         worker.permit = None;
-        worker.failures.clear();
+        worker.status = StatusBuilder::default();
         worker.term += 1;
         // A new process has a new holder id.
         worker.holder = HolderId(Uuid::from_u128(worker.holder.0.as_u128() + 2));
@@ -361,7 +361,7 @@ impl Night {
                 self.schedule_answer(w, after, Answer::Commit(ticket, Box::new(Write::Permit(request))));
             }
             Effect::Open(ticket, target, _) => {
-                self.workers[w].sessions.insert(ticket, (target.member, target.mode));
+                self.workers[w].sessions.insert(ticket, target);
                 let after = if self.random_fault(20) {
                     self.rng.range(2_000..6_000)
                 } else {
@@ -410,13 +410,13 @@ impl Night {
     }
 
     fn bmc_delay(&self, w: usize, session: Ticket) -> u64 {
-        let n = self.site.index(&self.workers[w].sessions[&session].0);
+        let n = self.site.index(&self.workers[w].sessions[&session].member);
         self.site.servers[self.site.controlled_server(n)].bmc_delay
     }
 
     fn send_off(&mut self, w: usize, ticket: Ticket, deadline: BootTime) {
         let (now, boot) = (self.now, self.boot(w));
-        let (member, mode) = self.workers[w].sessions[&ticket].clone();
+        let Target { member, mode, .. } = self.workers[w].sessions[&ticket].clone();
         let n = self.site.index(&member);
         let controlled = self.site.controlled_server(n);
         let mut answer = SendAnswer::NotSent(ReasonCode::PermitExpired);
@@ -482,11 +482,10 @@ impl Night {
                     fresh_id: RecordId(Uuid::from_u128(self.ids)),
                 };
                 self.invariants.on_pass(w, self.now, &pass, boot.since(requested_at));
-                if let Ok(view) = &pass.view {
-                    self.workers[w]
-                        .failures
-                        .retain(|member, _| view.status(member).is_some_and(|status| !status.is_alive()));
-                }
+                let locked = self.store.members.iter().filter(|(_, row)| row.power_locked);
+                let lock = PowerLock { set_by: "operator".to_owned(), reason: None, since: ms(0) };
+                let power_locks = locked.map(|(name, _)| (name.clone(), lock.clone())).collect();
+                self.workers[w].status.record_pass(&pass, PassNotes { power_locks, ..PassNotes::default() });
                 self.deliver(w, Event::Pass(Box::new(pass)));
                 if self.is_single_fault {
                     self.check_nobody_is_asked(w);
@@ -498,35 +497,43 @@ impl Night {
             }
             Answer::Commit(ticket, write) => self.commit(w, ticket, &write),
             Answer::Opened(ticket) => {
-                if let Some((member, _)) = self.workers[w].sessions.get(&ticket).cloned() {
-                    let controlled = self.site.controlled_server(self.site.index(&member));
+                if let Some(target) = self.workers[w].sessions.get(&ticket).cloned() {
+                    let controlled = self.site.controlled_server(self.site.index(&target.member));
                     let result = self.site.servers[controlled].open(self.now);
                     if let Err(error) = &result {
-                        let failed = Err(error.clone());
-                        self.invariants.read(w, self.site.index(&member), self.now, &failed, &self.site);
+                        self.record_reading(w, &target, &Err(error.clone()));
                     }
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Opened(result)));
                 }
             }
             Answer::Read(ticket, began, is_late) => {
-                if let Some((member, _)) = self.workers[w].sessions.get(&ticket).cloned() {
-                    let n = self.site.index(&member);
+                if let Some(target) = self.workers[w].sessions.get(&ticket).cloned() {
+                    let n = self.site.index(&target.member);
                     let mut reading = self.site.read_bmc(n, self.now, &mut self.rng);
                     if is_late {
                         let error =
                             BmcError { reason: ReasonCode::Deadline, transient: true, detail: String::new() };
                         reading = Err(error);
                     }
-                    self.invariants.read(w, n, self.now, &reading, &self.site);
+                    self.record_reading(w, &target, &reading);
                     let done = ReadDone { began, ended: boot, result: reading };
                     self.deliver(w, Event::Done(ticket, EffectOutcome::Read(done)));
                 }
             }
             Answer::Renew => self.renew(w),
             Answer::Sent(ticket, report) => {
+                let Worker { supervisor, status, .. } = &mut self.workers[w];
+                status.record_send(supervisor.as_ref().expect("a leader"), &report);
                 self.deliver(w, Event::Done(ticket, EffectOutcome::Sent(report)));
             }
         }
+    }
+
+    fn record_reading(&mut self, w: usize, target: &Target, answer: &BmcAnswer) {
+        self.invariants.read(w, self.site.index(&target.member), self.now, answer, &self.site);
+        let now = self.boot(w);
+        let Worker { supervisor, status, .. } = &mut self.workers[w];
+        status.record_reading((now, supervisor.as_ref().expect("a leader")), target, answer.as_ref(), "");
     }
 
     fn commit(&mut self, w: usize, ticket: Ticket, write: &Write) {
@@ -537,15 +544,11 @@ impl Night {
         if is_applied {
             let (answer, rows) = self.store.commit(self.db_now(), (epoch, holder), write);
             self.invariants.check_commit(self.clocks(), write, &answer, &rows, &self.site, &self.store);
-            for row in
-                rows.iter().filter(|row| !lost && row.action == AuditAction::PowerOff && row.record.is_some())
-            {
-                match row.reason.filter(|_| row.outcome != Some(RecordOutcome::Success)) {
-                    Some(reason) => self.workers[w].failures.insert(row.member.clone(), reason),
-                    None => self.workers[w].failures.remove(&row.member),
-                };
-            }
+            let now = self.boot(w);
             for row in &rows {
+                if !lost {
+                    self.workers[w].status.record_audit_row(now, row);
+                }
                 self.log(|| format!("audit: {row:?}"));
             }
             if answer.is_err() || matches!(write, Write::Intent(_) | Write::Permit(_) | Write::Adopt(_)) {
