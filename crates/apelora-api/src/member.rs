@@ -150,7 +150,7 @@ pub struct MemberVerdict {
 /// A proof that a member was off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Proof {
-    /// `power-off`, `lease-dead` or `person`.
+    /// `power-off`, `lease-dead` or `person`. Any other kind is from a newer version, and does not stand.
     #[schema(value_type = String)]
     pub kind: OpenEnum<ProofKind>,
     /// The incarnation of the member that the proof is for.

@@ -112,6 +112,7 @@ fn member_facts(
         own_host: inputs.settings.own_host.as_ref() == Some(name),
         ever_online: row.is_some_and(|r| r.incarnation.0 > 0),
         proof: row.and_then(MemberRow::valid_proof).map(|p| p.kind),
+        unknown_proof: row.is_some_and(MemberRow::has_unknown_proof),
         power_locked: row.is_some_and(|r| r.is_kept_on(inputs.boot_time)),
         disable_power_off: row.is_some_and(|r| r.disable_power_off),
         life: tracked.and_then(|t| t.life).map(|(sign, at)| LastSignOfLife { sign, age: age(at) }),

@@ -144,6 +144,9 @@ pub struct MemberFacts {
     /// Whether the member may run instances, and none would restart elsewhere after a power-off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stranded: bool,
+    /// Whether the member has a proof of a kind that the worker does not know.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unknown_proof: bool,
 }
 
 /// A sign of life, and its age.
@@ -212,6 +215,7 @@ impl MemberFacts {
             silent_for: None,
             hardware_unread: false,
             stranded: false,
+            unknown_proof: false,
         }
     }
 }

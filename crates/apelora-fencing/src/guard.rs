@@ -44,7 +44,7 @@ pub enum Guard {
     Lab,
     /// The worker does not run on the member.
     OwnHost,
-    /// The member is not yet proven off.
+    /// The member is not yet proven off, and has no proof of an unknown kind.
     Proof,
     /// The member's node has no power lock, and no `disable_power_off`.
     #[serde(rename = "held")]
@@ -320,7 +320,8 @@ fn mapping(input: &GuardInput<'_>) -> GuardResult {
 }
 
 fn proof(input: &GuardInput<'_>) -> GuardResult {
-    (input.member.proof.map(ProofKind::refusal), MeasuredValue::Flag)
+    let unknown = input.member.unknown_proof.then_some(ReasonCode::UnknownProof);
+    (input.member.proof.map(ProofKind::refusal).or(unknown), MeasuredValue::Flag)
 }
 
 fn power_lock(input: &GuardInput<'_>) -> GuardResult {

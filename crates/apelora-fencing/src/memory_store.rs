@@ -163,6 +163,7 @@ impl MemoryStore {
         }
         let row = self.members.entry(member.clone()).or_default();
         let recovery_started = row.valid_proof().is_some_and(|p| p.recovery_started);
+        row.unknown_proof = None;
         row.proof = Some(StoredProof {
             kind: ProofKind::Person,
             incarnation,
@@ -351,7 +352,7 @@ impl MemoryStore {
             let row = self.members.entry(member.clone()).or_default();
             // The new incarnation invalidates a valid proof.
             let mut start = |row: &mut StoredMember, action| {
-                if row.valid_proof().is_some() {
+                if row.valid_proof().is_some() || row.has_unknown_proof() {
                     audit_rows.push(audit(action, member, None));
                 }
                 row.start_incarnation(now);
@@ -497,7 +498,8 @@ impl MemoryStore {
             && self.store_proof(now, &record.member, record.incarnation, ProofKind::PowerOff);
         if outcome == RecordOutcome::Success && !proven {
             outcome = if closing.sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
-            reason = ReasonCode::BackOnline;
+            let is_kept = self.members.get(&record.member).is_some_and(StoredMember::has_unknown_proof);
+            reason = if is_kept { ReasonCode::UnknownProof } else { ReasonCode::BackOnline };
         }
         if let Some(row) = self.open_record_mut(epoch, closing.record) {
             row.status = match (outcome, reason) {
@@ -538,9 +540,13 @@ impl MemoryStore {
         else {
             return false;
         };
+        if row.has_unknown_proof() {
+            return false;
+        }
         if row.valid_proof().is_none() {
             row.proof =
                 Some(StoredProof { kind, incarnation, at: now, recovery_started: false, seen_alive: false });
+            row.unknown_proof = None;
         }
         if kind.rules().includes_off_reading {
             row.boot = row.boot.after(BootSign::ReadsOff, now);

@@ -129,6 +129,9 @@ reasons! {
     AlreadyFenced, "already_fenced", Guard,
         "The member is already proven off for this failure.",
         "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+    UnknownProof, "unknown_proof", Guard,
+        "A newer version of Apelora has stored a kind of proof for this member that the worker does not know.",
+        "Upgrade this worker, or let a newer one lead. If the server is off: `apelora member confirm-off MEMBER`.";
     PowerLocked, "held", Guard,
         "This member's node has a power lock (a maintenance entry that prevents a power-off).",
         "Release the entry if the server may be switched off. The lock of a clean shutdown ends by itself, or with `apelora member end-boot MEMBER --reason TEXT`.";

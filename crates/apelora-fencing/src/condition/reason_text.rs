@@ -18,6 +18,9 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
             "half of the members or more are silent, so this side may be the one that is cut off"
         }
         R::PoweredOffRecently => "it was sent a power-off a few minutes ago, but it is not proven off",
+        R::UnknownProof => {
+            "its stored proof is from a newer version of Apelora, and the leading worker does not know that kind"
+        }
         R::NotMapped => "the BMC map does not name it",
         R::MappingInvalid => "the BMC map is invalid, so nothing is switched off",
         R::LabNotAllowed => "its entry in the BMC map is for a lab, which the worker's settings do not allow",
@@ -101,6 +104,7 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
 pub(super) const fn inspection_hint(reason: ReasonCode) -> &'static str {
     match reason {
         ReasonCode::NotMinority | ReasonCode::FailureDomain => "Look at network and power first",
+        ReasonCode::UnknownProof => "Upgrade the worker, or look at the server",
         _ if reason.is_refused_login() => {
             "Correct the account (`apelora bmc check` tests it), or look at the server"
         }

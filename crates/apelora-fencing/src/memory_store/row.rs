@@ -83,6 +83,7 @@ impl StoredMember {
                 recovery_started: p.recovery_started,
                 seen_alive: p.seen_alive,
             }),
+            unknown_proof: self.unknown_proof,
             power_locked: self.power_locked,
             shutdown_lock: self.shutdown_lock.map(|at| now.saturating_sub(at)),
             disable_power_off: self.disable_power_off,
@@ -139,6 +140,7 @@ impl StoredMember {
         }
         let row = self.row(now);
         let flags = [
+            (self.has_unknown_proof(), ReasonCode::UnknownProof),
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
             (row.is_kept_on(boot_time), ReasonCode::PowerLocked),
             (self.disable_power_off, ReasonCode::PowerOffDisabled),

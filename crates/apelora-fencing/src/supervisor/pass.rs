@@ -15,7 +15,7 @@ use crate::identity::OwnUuid;
 use crate::ids::MemberName;
 use crate::power_off::PowerOff;
 use crate::reason::ReasonCode;
-use crate::stored_rows::{Boot, MemberRow, ProofRow, StoredState};
+use crate::stored_rows::{Boot, MemberRow, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::write::{
@@ -137,16 +137,16 @@ impl Supervisor {
     ) -> Option<ObservedMember> {
         let heartbeat = listed.heartbeat.map(|heartbeat| heartbeat.at);
         // The cluster does not show that an evacuated member is back. Only the member itself can.
-        let is_back = |proof: &ProofRow| {
+        let proof_age = row
+            .valid_proof()
+            .map(|proof| proof.age)
+            .or(row.has_unknown_proof().then(|| self.limits.pass_gap()));
+        let is_back = |age: Duration| {
             let life = self.tracker.members.get(&listed.name).and_then(|tracked| tracked.life);
-            life.is_some_and(|(sign, at)| {
-                sign == SignOfLife::ReachesDatabase && at > read_at.earlier(proof.age)
-            })
+            life.is_some_and(|(sign, at)| sign == SignOfLife::ReachesDatabase && at > read_at.earlier(age))
         };
         match (row.heartbeat, heartbeat) {
-            _ if matches!(listed.status, ListedStatus::Moved(_))
-                && row.valid_proof().is_some_and(is_back) =>
-            {
+            _ if matches!(listed.status, ListedStatus::Moved(_)) && proof_age.is_some_and(is_back) => {
                 Some(ObservedMember::WasBack(None))
             }
             (Some(before), Some(after)) if before != after => Some(ObservedMember::WasBack(listed.heartbeat)),
@@ -313,17 +313,14 @@ impl Supervisor {
     ///
     /// Booting members are skipped: they have power again, although their leases still look dead.
     fn queue_lease_proofs(&mut self, pass: &Pass, stored: &StoredState) {
+        let is_open = |row: &MemberRow| !row.is_proven_off() && !row.has_unknown_proof();
         // Drops proofs that are stored by now, and those of an earlier incarnation.
         self.writes.pending.proofs.retain(|member, proof| {
-            stored
-                .members
-                .get(member)
-                .is_some_and(|r| r.incarnation == proof.incarnation && !r.is_proven_off())
+            stored.members.get(member).is_some_and(|r| r.incarnation == proof.incarnation && is_open(r))
         });
         let Ok(view) = &pass.view else { return };
         for listed in view.members().iter().filter(|l| l.status == ListedStatus::Offline) {
-            let Some(row) =
-                stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && !r.is_proven_off())
+            let Some(row) = stored.members.get(&listed.name).filter(|r| r.incarnation.0 > 0 && is_open(r))
             else {
                 continue;
             };
@@ -467,7 +464,7 @@ fn is_stored(state: &ObservedMember, row: &MemberRow) -> bool {
         ObservedMember::Unwatched(heartbeat) => *heartbeat,
         ObservedMember::Online(_) | ObservedMember::Away(_) => return false,
     };
-    !row.online && !row.is_proven_off() && row.heartbeat == heartbeat
+    !row.online && !row.is_proven_off() && !row.has_unknown_proof() && row.heartbeat == heartbeat
 }
 
 fn guard_values(world: &World, offline_for: Option<Duration>) -> GuardValues {

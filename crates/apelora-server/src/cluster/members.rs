@@ -138,8 +138,8 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         online: row.online,
         last_online_secs: row.last_online.map(secs),
         fenced: row.is_proven_off(),
-        proof: row.proof.as_ref().map(|proof| Proof {
-            kind: OpenEnum::Known(proof.kind),
+        proof: stored.and_then(|stored| stored.proof.as_ref()).map(|proof| Proof {
+            kind: proof.kind.clone(),
             incarnation: proof.incarnation.0,
             age_secs: secs(proof.age),
             stands: row.is_proven_off(),
@@ -273,14 +273,14 @@ async fn member_detail(
 fn proof(row: &ProofDetails) -> StoredProof {
     StoredProof {
         id: row.id.to_string(),
-        kind: OpenEnum::Known(row.kind),
+        kind: row.kind.clone(),
         incarnation: row.incarnation.0,
         at: format_iso(row.at),
         age_secs: secs(row.age),
         record: row.record.map(|record| record.0.to_string()),
         evidence: serde_json::from_str::<Value>(&row.evidence).ok(),
         recovery_started: row.recovery_started,
-        voided: row.voided.map(OpenEnum::Known),
+        voided: row.voided.clone(),
     }
 }
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::condition::Situation;
+use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::status::{
-    CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    SettingStatus, StatusDocument,
+    CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
+    PassStatus, SettingStatus, StatusDocument,
 };
 use apelora_fencing::supervisor::Retries;
 use apelora_fencing::write::{
@@ -21,6 +22,7 @@ use apelora_fencing::write::{
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_store::{LeaderConfig, LeaderHandle, Store};
+use serde_json::json;
 
 use crate::lab::new_id;
 
@@ -178,7 +180,12 @@ pub(crate) fn world(members: &[(&str, &str)]) -> World {
 pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     let world = world(members);
     let decision = decide(&world, &Limits::PRODUCTION);
-    let mut verdicts = MemberStatus::from_decision(&decision);
+    let status = |verdict: &Verdict| {
+        let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
+        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.sentence(), "guards": guards, "instances": []});
+        serde_json::from_value(status).unwrap()
+    };
+    let mut verdicts: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
     for (member, facts) in verdicts.iter_mut().zip(&world.members) {
         member.check = Some(CheckStatus { age_ms: 4_000, reason: None, detail: "no word".to_owned() });
         member.instances = vec![InstanceStatus {

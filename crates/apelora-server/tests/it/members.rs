@@ -225,6 +225,7 @@ async fn every_reason_has_its_sentence_and_its_remedy() {
     let mut told = report(&members);
     for (reason, member) in ReasonCode::ALL.iter().zip(&mut told.members) {
         member.guards = vec![GuardStatus {
+            values: None,
             guard: "any".into(),
             reason: Some(reason.as_str().into()),
             sentence: reason.sentence().to_owned(),

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use apelora_fencing::OpenEnum;
 use apelora_fencing::ids::{Incarnation, MemberName};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_maintenance::{Authority, CONDUCTOR, FaultKind, Operation, Plan, Stamp, plan};
@@ -45,7 +46,7 @@ pub(super) enum FaultEntryTask {
         /// The incarnation in which the member was proven off.
         incarnation: Incarnation,
         /// The kind of proof that the member is off.
-        kind: ProofKind,
+        kind: OpenEnum<ProofKind>,
     },
     /// Release the `fault` entry identified by `reference`, if it is still active.
     Release {
@@ -62,7 +63,7 @@ impl FaultEntryTask {
             FaultState::Due => {
                 let incarnation = member.fault.incarnation?;
                 let proof = member.proof.as_ref().filter(|proof| proof.incarnation == incarnation)?;
-                Some(Self::Assert { reference, incarnation, kind: proof.kind })
+                Some(Self::Assert { reference, incarnation, kind: proof.kind.clone() })
             }
             FaultState::ReleaseDue => Some(Self::Release { reference }),
             FaultState::Asserted => None,

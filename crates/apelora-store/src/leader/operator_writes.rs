@@ -325,8 +325,11 @@ impl RetryableWrite for StoreConfirmation<'_> {
         let mut entry = None;
         if before.fault.incarnation != Some(*incarnation) {
             let reference = proof_id.to_string();
-            let task =
-                FaultEntryTask::Assert { reference, incarnation: *incarnation, kind: ProofKind::Person };
+            let task = FaultEntryTask::Assert {
+                reference,
+                incarnation: *incarnation,
+                kind: apelora_fencing::OpenEnum::Known(ProofKind::Person),
+            };
             let stamp = Stamp { change: row_id(stamp, "node"), ..stamp.clone() };
             entry = Some(PlannedFaultEntry::plan(&mut tx, name, &before, &task, stamp).await?);
         }

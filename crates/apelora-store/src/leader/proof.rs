@@ -1,5 +1,6 @@
 //! Proofs that a member is off, table `apelora_proof`. Rows are never deleted.
 
+use apelora_fencing::OpenEnum;
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::stored_rows::VoidReason;
@@ -34,12 +35,12 @@ pub(super) struct StoredProofRow {
     pub(super) id: Uuid,
     pub(super) member: MemberName,
     pub(super) incarnation: Incarnation,
-    pub(super) kind: ProofKind,
+    pub(super) kind: OpenEnum<ProofKind>,
     pub(super) record: Option<RecordId>,
     pub(super) evidence: String,
     pub(super) at: DbTime,
     pub(super) recovery_started: bool,
-    voided: Option<VoidReason>,
+    voided: Option<OpenEnum<VoidReason>>,
 }
 
 /// The key in a proof's JSON evidence that is set if the member was seen alive while the proof was valid.
@@ -86,14 +87,6 @@ pub(super) struct NewProofRow<'a> {
     pub(super) recovery_started: bool,
 }
 
-fn parse_kind(text: &str) -> Result<ProofKind, DbError> {
-    text.parse().map_err(|_| DbError::corrupt(format!("{TABLE}: '{text}' is not a kind of proof")))
-}
-
-fn parse_void_reason(text: &str) -> Result<VoidReason, DbError> {
-    text.parse().map_err(|_| DbError::corrupt(format!("{TABLE}: voided '{text}' is not known")))
-}
-
 fn select() -> SelectStatement {
     Query::select().columns(COLUMNS.map(|(name, _)| name)).from(TABLE).take()
 }
@@ -106,12 +99,12 @@ async fn fetch(conn: &mut Conn, select: &SelectStatement) -> Result<Vec<StoredPr
             id: row.uuid()?,
             member: row.text()?.as_str().into(),
             incarnation: Incarnation(row.count()?),
-            kind: parse_kind(&row.text()?)?,
+            kind: row.text()?.into(),
             record: row.opt_uuid()?.map(RecordId),
             evidence: row.text()?,
             at: DbTime(row.int()?),
             recovery_started: row.bool(),
-            voided: row.opt_text().map(|text| parse_void_reason(&text)).transpose()?,
+            voided: row.opt_text().map(Into::into),
         })
     })
     .collect()

@@ -142,7 +142,7 @@ pub struct ProofDetails {
     /// The incarnation of the member for which the proof is valid.
     pub incarnation: Incarnation,
     /// The kind of proof.
-    pub kind: ProofKind,
+    pub kind: OpenEnum<ProofKind>,
     /// The fence record that led to the proof.
     pub record: Option<RecordId>,
     /// The evidence, as the text of a JSON object.
@@ -154,7 +154,7 @@ pub struct ProofDetails {
     /// Whether an instance restart has begun on the basis of this proof.
     pub recovery_started: bool,
     /// Set if the proof was withdrawn or replaced. A new incarnation of the member does not set it.
-    pub voided: Option<VoidReason>,
+    pub voided: Option<OpenEnum<VoidReason>>,
 }
 
 /// The latest check of a member's BMC.

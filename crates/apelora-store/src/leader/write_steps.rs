@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::ids::{Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::{LeaderLeaseRow, MemoryStore, StoredMember};
 use apelora_fencing::proof_kind::ProofKind;
@@ -13,6 +12,7 @@ use apelora_fencing::write::{
     AuditAction, AuditRow, CommitError, Committed, Contradiction, FinalRecord, NewProof, ObservedMember,
     Write,
 };
+use apelora_fencing::{OpenEnum, ReasonCode};
 use apelora_maintenance::{Authority, CONDUCTOR};
 use serde_json::{Value, json};
 
@@ -171,8 +171,12 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
     /// Stores new and changed members.
     async fn store_members(&mut self) -> Result<(), DbError> {
         // The proof and the shutdown lock are stored separately.
-        let columns =
-            |member: &StoredMember| StoredMember { shutdown_lock: None, proof: None, ..member.clone() };
+        let columns = |member: &StoredMember| StoredMember {
+            shutdown_lock: None,
+            proof: None,
+            unknown_proof: None,
+            ..member.clone()
+        };
         for (name, new) in &self.model.members {
             match self.members.get(name) {
                 None => member::insert(self.tx, name, new).await?,
@@ -191,7 +195,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
             let Some(old) = self.members.get(name) else { continue };
             let fault = &old.fault;
             match (&old.proof, &new.proof) {
-                (Some(old_proof), None) => {
+                (Some(old_proof), None) if new.unknown_proof.is_none() => {
                     proof::withdraw(self.tx, old_proof).await?;
                     if fault.state == Some(FaultState::Due) {
                         let progress = FaultProgress { state: None, ..fault.clone() };
@@ -225,12 +229,12 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
                         let task = FaultEntryTask::Assert {
                             reference: record.map_or(id, |record| record.0).to_string(),
                             incarnation: new_proof.incarnation,
-                            kind: new_proof.kind,
+                            kind: OpenEnum::Known(new_proof.kind),
                         };
                         self.fault_tasks.insert(name.clone(), task);
                     }
                 }
-                (None, None) => {}
+                (_, None) => {}
             }
             if new.incarnation > old.model.incarnation && !self.is_unwatched(name) {
                 match (fault.state, &fault.reference) {

@@ -8,11 +8,12 @@ use std::time::Duration;
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
 use apelora_fencing::condition::Situation;
+use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
 use apelora_fencing::status::{
-    CheckStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus, PassStatus,
-    PowerStatus, StatusDocument,
+    CheckStatus, GuardStatus, InstanceStatus, MapCondition, MapStatus, MappedStatus, MemberStatus,
+    PassStatus, PowerStatus, StatusDocument,
 };
 use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::supervisor::Retries;
@@ -77,7 +78,12 @@ fn report(age: Duration) -> StatusDocument {
         ],
     };
     let decision = decide(&world, &Limits::PRODUCTION);
-    let mut members = MemberStatus::from_decision(&decision);
+    let status = |verdict: &Verdict| {
+        let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
+        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.sentence(), "guards": guards, "instances": []});
+        serde_json::from_value(status).unwrap()
+    };
+    let mut members: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
     members[1].check = Some(CheckStatus {
         age_ms: 90_000,
         reason: Some("bmc_unreachable".into()),

@@ -20,6 +20,7 @@ mod double_run;
 mod early_off;
 mod no_restart;
 mod takeover;
+mod unknown_proof;
 mod unread;
 
 const SEEDS: u64 = 20;

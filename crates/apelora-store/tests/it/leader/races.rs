@@ -321,7 +321,10 @@ async fn a_persons_word_at_the_same_moment_comes_before_or_after_and_never_betwe
                         let replaced = proofs[1].kind == ProofKind::PowerOff
                             && proofs[1].incarnation == Incarnation(incarnation);
                         if replaced {
-                            assert_eq!(proofs[1].voided, Some(VoidReason::Replaced));
+                            assert_eq!(
+                                proofs[1].voided,
+                                Some(apelora_fencing::OpenEnum::Known(VoidReason::Replaced))
+                            );
                         }
                         replaced
                     }

@@ -212,7 +212,10 @@ async fn a_power_off_leaves_everything_that_is_to_be_known() {
         let members = store.stored_members().await.unwrap();
         assert!(members[0].row.is_proven_off());
         let proof = members[0].proof.as_ref().unwrap();
-        assert_eq!((proof.kind, proof.record, proof.voided), (ProofKind::PowerOff, Some(record), None));
+        assert_eq!(
+            (proof.kind.known(), proof.record, &proof.voided),
+            (Some(ProofKind::PowerOff), Some(record), &None)
+        );
         let changes = "SELECT COUNT(*) FROM apelora_change WHERE kind = 'member' AND subject = 's1'";
         // One change for each write: online, offline, intent, permit and final.
         assert_eq!(lab.number(changes).await, 5);
@@ -364,8 +367,53 @@ async fn refusals_checks_and_proofs_without_a_record_are_audited() {
             ("cluster.member.proof_withdrawn", &"On".into())
         );
         let proofs = store.proofs(&ProofQuery { limit: 10, ..ProofQuery::default() }).await.unwrap();
-        let voided: Vec<_> = proofs.iter().map(|p| (p.member.as_str(), p.voided)).collect();
+        let voided: Vec<_> =
+            proofs.iter().map(|p| (p.member.as_str(), p.voided.as_ref().and_then(OpenEnum::known))).collect();
         assert_eq!(voided, [("b", Some(VoidReason::Withdrawn)), ("a", None)]);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_proof_of_an_unknown_kind_proves_nothing_and_stays() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        for member in ["a", "b", "c"] {
+            fail_member(&leader, member).await;
+            commit(&leader, watched(member, 1)).await;
+        }
+        lab.sql("UPDATE apelora_proof SET kind = 'from-the-future', evidence = '[]' WHERE member <> 'c'")
+            .await;
+        let proven = || async {
+            let members = store.stored_members().await.unwrap();
+            members.iter().map(|it| (it.row.is_proven_off(), it.row.has_unknown_proof())).collect::<Vec<_>>()
+        };
+        assert_eq!(proven().await, [(false, true), (false, true), (true, false)]);
+
+        for write in [watched("a", 1), lease_dead("a", 1)] {
+            assert_eq!(commit(&leader, write).await.result, Ok(Committed::Proof(false)));
+        }
+        let refused = leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result;
+        assert_eq!(refused, Err(CommitError::Refused(ReasonCode::UnknownProof)));
+        commit(&leader, away("a")).await;
+        let proofs =
+            |member: &str| ProofQuery { member: Some(member.into()), limit: 10, ..ProofQuery::default() };
+        let kept = store.proofs(&proofs("a")).await.unwrap();
+        assert_eq!((kept.len(), kept[0].kind.as_str(), &kept[0].voided), (1, "from-the-future", &None));
+        assert_eq!(proven().await[0], (false, true));
+
+        store.confirm_off(&confirmation("a", 1), &stamp()).await.unwrap();
+        commit(&leader, online("b")).await;
+        assert_eq!(proven().await, [(true, false), (false, false), (true, false)]);
+        let returned = &trail(&store, "b").await[0];
+        assert_eq!(
+            (returned.action.as_str(), &evidence(returned)["kind"]),
+            ("cluster.member.returned", &"from-the-future".into())
+        );
+        commit(&leader, away("b")).await;
+        commit(&leader, watched("b", 2)).await;
+        assert_eq!(proven().await[1], (true, false));
     })
     .await;
 }
@@ -423,7 +471,10 @@ async fn a_persons_word_is_kept_whatever_comes_after() {
         assert!(!is_marked_alive(&store, "a").await);
         let query = ProofQuery { member: Some("a".into()), limit: 10, ..ProofQuery::default() };
         let proofs = store.proofs(&query).await.unwrap();
-        let actual: Vec<_> = proofs.iter().map(|p| (p.recovery_started, p.voided)).collect();
+        let actual: Vec<_> = proofs
+            .iter()
+            .map(|p| (p.recovery_started, p.voided.as_ref().and_then(OpenEnum::known)))
+            .collect();
         assert_eq!(actual, [(true, None), (true, Some(VoidReason::Replaced))]);
         let shown = |proof: &ProofDetails| serde_json::from_str::<Value>(&proof.evidence).unwrap();
         assert_eq!(shown(&proofs[0])["seen_alive"], Value::Null);
