@@ -38,6 +38,8 @@ pub enum Recheck {
 pub struct ProofRules {
     /// Whether it includes an Off of the member's BMC, so that any On ends it. Others end at an On after an Off.
     pub includes_off_reading: bool,
+    /// Whether it shows that the server had no power. Otherwise the server may be at the end of a boot already.
+    pub shows_no_power: bool,
     /// When restarts wait for another reading of the BMC.
     pub recheck: Recheck,
     /// Whether it may be about another server, if the BMC map is wrong.
@@ -72,6 +74,7 @@ impl ProofKind {
         match self {
             Self::PowerOff => ProofRules {
                 includes_off_reading: true,
+                shows_no_power: true,
                 recheck: Recheck::Always,
                 may_hit_another_server: true,
                 overrules_signs_of_life: false,
@@ -84,6 +87,7 @@ impl ProofKind {
             },
             Self::LeaseDead => ProofRules {
                 includes_off_reading: false,
+                shows_no_power: false,
                 recheck: Recheck::AfterGap,
                 may_hit_another_server: false,
                 overrules_signs_of_life: false,
@@ -96,6 +100,7 @@ impl ProofKind {
             },
             Self::Person => ProofRules {
                 includes_off_reading: false,
+                shows_no_power: true,
                 recheck: Recheck::AfterOffOrGap,
                 may_hit_another_server: false,
                 overrules_signs_of_life: true,

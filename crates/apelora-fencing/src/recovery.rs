@@ -189,6 +189,10 @@ impl Recovery {
         if !cx.supervisor.settings().dry_run {
             self.old_servers.iter_mut().for_each(|(member, server)| server.check_storage_leases(cx, member));
             self.take_over_locks(cx);
+            // Restarts that begin late rely on these probes too.
+            for member in self.awaiting_restarts(cx.supervisor).cloned().collect::<Vec<_>>() {
+                self.old_server(&member).probe(cx, &member);
+            }
             let acts = !cx.supervisor.is_dry_run();
             if acts {
                 self.review_failures(cx);

@@ -10,7 +10,7 @@ use crate::OpenEnum;
 use crate::cluster_view::ListedStatus;
 use crate::condition::LONG_REBOOT;
 use crate::forecast::Doubt;
-use crate::ids::{Incarnation, MemberName};
+use crate::ids::MemberName;
 use crate::restart_plan::PlanKind;
 use crate::status::{Activity, InstanceStatus};
 use crate::stored_rows::ProofRow;
@@ -93,18 +93,28 @@ impl Recovery {
 
     /// Whether instances of a failed member are still going to take room on the others.
     pub(crate) fn is_restarting(&self, supervisor: &Supervisor) -> bool {
-        let has_unplanned = |member: &MemberName, incarnation: Incarnation| {
-            self.inventory.on_member(member).any(|(id, _)| {
-                !self.restarts_of(id).any(|(key, _)| key.member == *member && key.incarnation == incarnation)
-                    && !self.is_parked(supervisor, member, id)
-            })
-        };
-        let mut proofs =
-            self.old_servers.iter().filter_map(|(member, server)| Some((member, server.proof.as_ref()?)));
         self.restarts
             .values()
             .any(|restart| restart.row.step < RestartStep::Done && restart.row.target.is_some())
-            || proofs.any(|(member, proof)| has_unplanned(member, proof.row.incarnation))
+            || self.awaiting_restarts(supervisor).next().is_some()
+    }
+
+    /// Returns the proven-off members with an instance whose restart has yet to begin.
+    pub(super) fn awaiting_restarts<'a>(
+        &'a self,
+        supervisor: &'a Supervisor,
+    ) -> impl Iterator<Item = &'a MemberName> {
+        let proofs =
+            self.old_servers.iter().filter_map(|(member, server)| Some((member, server.proof.as_ref()?)));
+        let waiting = proofs.filter(move |(member, proof)| {
+            self.inventory.on_member(member).any(|(id, _)| {
+                !self
+                    .restarts_of(id)
+                    .any(|(key, _)| key.member == **member && key.incarnation == proof.row.incarnation)
+                    && !self.is_parked(supervisor, member, id)
+            })
+        });
+        waiting.map(|(member, _)| member)
     }
 
     /// Returns why the restart plan of `member` may be out of date; `None` if it is fresh.

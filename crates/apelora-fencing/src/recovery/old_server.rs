@@ -19,6 +19,10 @@ use crate::write::Write;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after its beginning an unanswered probe may be acted on. Such a probe takes a second.
 const PROBE_LIFETIME: Duration = Duration::from_millis(2_500);
+/// The longest time between two probes in which no boot is missed. A kernel answers this long before instances start.
+const PROBE_GAP: Duration = Duration::from_secs(5);
+/// How long after a gap in the probes the BMC or the storage lease may take to confirm a proof.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(30);
 /// A short period that begins when a person confirms that a member is off.
 ///
 /// If the member answers its first probe in this period, it is assumed never to have stopped answering. The
@@ -76,12 +80,30 @@ pub(super) struct Proof {
     pub(super) obstacle: Option<Obstacle>,
     /// When the latest probe began, and whether it showed a sign of life.
     probed: Option<(BootTime, bool)>,
+    /// A probe that begins after this time may have missed a boot.
+    watched_until: BootTime,
+    /// When the latest such gap ended, and what it means now, unless the member is known to have been off since.
+    gap: Option<(BootTime, Obstacle)>,
     /// Whether the member has answered every probe since a person confirmed that it is off.
     ignores_answers: bool,
     /// Whether the database knows that the member was seen alive.
     is_life_stored: bool,
     /// For each lockspace, the first timestamp of the member's storage lease that must not change any more.
     lease_timestamps: BTreeMap<String, u64>,
+}
+
+impl Proof {
+    /// Ends the gap if the BMC or the storage lease rules out that the member booted in it and was cut off again.
+    fn review_gap(&mut self, now: BootTime, member: MemberView<'_>) {
+        let off_until = member.off_readings().map(|(_, last)| last + READING_LIFETIME);
+        self.gap.take_if(|(end, _)| Some(*end) <= off_until.max(member.lease_dead_at()));
+        if let Some((end, obstacle)) = &mut self.gap
+            && now.since(*end) >= CONFIRMATION_TIME
+            && member.rechecked_at().is_none_or(|at| at >= *end)
+        {
+            *obstacle = Obstacle::NotWatched;
+        }
+    }
 }
 
 /// A reading of a member's uptime.
@@ -139,6 +161,9 @@ impl OldServer {
             noticed_ticket: cx.last_ticket,
             obstacle: None,
             probed: None,
+            watched_until: proven_at
+                + if stored.kind.rules().shows_no_power { READING_LIFETIME } else { PROBE_GAP },
+            gap: None,
             ignores_answers: stored.kind.rules().overrules_signs_of_life && !stored.seen_alive,
             is_life_stored: false,
             lease_timestamps: BTreeMap::new(),
@@ -148,6 +173,7 @@ impl OldServer {
         proof.row.seen_alive |= stored.seen_alive;
         proof.is_life_stored |= stored.seen_alive;
         proof.obstacle = cx.supervisor.recovery_obstacle(cx.now, member);
+        proof.review_gap(cx.now, cx.supervisor.member(member));
     }
 
     /// Returns the proof if the supervisor allows restarts on its basis.
@@ -172,10 +198,11 @@ impl OldServer {
             })
     }
 
-    /// Returns the supervisor's `obstacle`, or a sign of life that matters more.
+    /// Returns the supervisor's `obstacle`, a sign of life that matters more, or else a gap in the probes.
     pub(super) fn with_sign_of_life(&self, obstacle: Option<Obstacle>) -> Option<Obstacle> {
+        let gap = || Some(self.proof.as_ref()?.gap.clone()?.1);
         match obstacle {
-            None | Some(Obstacle::StorageLease) => self.sign_of_life().or(obstacle),
+            None | Some(Obstacle::StorageLease) => self.sign_of_life().or(obstacle).or_else(gap),
             obstacle => obstacle,
         }
     }
@@ -286,6 +313,10 @@ impl OldServer {
             let write = Write::RecoveryStarted { member: member.clone(), incarnation: self.incarnation };
             self.mark_proof(cx, member, write);
         }
+        self.probe(cx, member);
+    }
+
+    pub(super) fn probe(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
         self.probe.request(cx, PROBE_INTERVAL, || RecoveryEffect::Probe(member.clone()));
     }
 
@@ -318,6 +349,11 @@ impl OldServer {
         proof.ignores_answers &= answers && is_in_time;
         let is_alive = answers && !proof.ignores_answers;
         proof.probed = Some((began, is_alive));
+        if began > proof.watched_until {
+            proof.gap = Some((began, Obstacle::NotReadAgain));
+            proof.review_gap(cx.now, cx.supervisor.member(member));
+        }
+        proof.watched_until = proof.watched_until.max(began + PROBE_GAP);
         if is_alive {
             self.alive_at = Some(cx.now);
         }

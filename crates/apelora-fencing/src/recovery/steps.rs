@@ -145,6 +145,7 @@ impl Recovery {
             restart.report_problem(cx, &reason);
         }
         if cx.supervisor.is_dry_run() {
+            self.old_server(&key.member).probe(cx, &key.member);
             return false;
         }
         let mut is_clear = true;

@@ -98,6 +98,17 @@ impl<'a> MemberView<'a> {
         self.tracked().and_then(|tracked| tracked.rechecked_at.max(tracked.off_at))
     }
 
+    /// When the latest pass has found its storage leases dead, as a proof requires.
+    pub(crate) fn lease_dead_at(self) -> Option<BootTime> {
+        let Supervisor { lease_watch, settings, .. } = self.supervisor;
+        lease_watch.dead_proof(
+            &settings.leases,
+            self.name,
+            &self.supervisor.stored()?.own_leases(self.name),
+        )?;
+        self.supervisor.decided_at()
+    }
+
     /// The timestamps of its storage leases that cannot predate a power-off at `off_at`, by lockspace.
     pub(crate) fn lease_timestamps(self, off_at: BootTime) -> impl Iterator<Item = (&'a String, u64)> {
         self.supervisor.lease_watch.timestamps_after(&self.supervisor.settings.leases, self.name, off_at)

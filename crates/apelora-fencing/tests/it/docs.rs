@@ -27,13 +27,14 @@ fn the_table_of_proofs_is_that_of_the_rules() {
     fn yes(holds: bool) -> &'static str {
         if holds { "yes" } else { "no" }
     }
-    let rows: [(&str, Cell); 8] = [
+    let rows: [(&str, Cell); 9] = [
         ("holds because", |rules| rules.evidence),
         ("given by", |rules| if rules.is_persons_word { "a person" } else { "the leader" }),
         (
             "ends when the BMC reads On",
             |rules| if rules.includes_off_reading { "always" } else { "after an Off" },
         ),
+        ("shows that the server had no power", |rules| yes(rules.shows_no_power)),
         ("the BMC is read again before a restart", |rules| match rules.recheck {
             Recheck::Always => "always",
             Recheck::AfterOffOrGap => "after an Off or a gap",

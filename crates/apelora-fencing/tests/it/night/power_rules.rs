@@ -22,6 +22,7 @@ mod no_restart;
 mod takeover;
 mod unknown_proof;
 mod unread;
+mod unseen_boot;
 
 const SEEDS: u64 = 20;
 /// The server that fails. It does not lead the cluster's database.

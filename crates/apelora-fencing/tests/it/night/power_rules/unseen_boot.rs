@@ -1,0 +1,103 @@
+//! Incidents in which a server boots after a true proof, and no BMC shows it.
+
+use apelora_fencing::ProofKind;
+
+use super::{END, FENCED_IN, Fault, Incident, Partition, Site, VICTIM, play};
+use crate::night::leases::DEAD_TIME;
+use crate::night::server::Watchdog;
+use crate::night::stories::InstanceFault;
+
+fn site_for(kind: ProofKind) -> impl Fn(&mut Site) {
+    move |site| {
+        site.servers[VICTIM].boot_duration = 40_000;
+        if kind == ProofKind::LeaseDead {
+            (site.has_leases, site.servers[VICTIM].watchdog) = (true, Watchdog::Fires(DEAD_TIME));
+        }
+    }
+}
+
+impl Incident {
+    fn proof(&self) -> Option<ProofKind> {
+        self.0.store.members[&self.victim().name].proof.map(|proof| proof.kind)
+    }
+
+    /// Has the victim proven off while no other server can take its instances. Its BMC is gone afterwards.
+    fn prove_and_wait(&mut self, kind: ProofKind) {
+        self.fault(Fault::Instances(InstanceFault::NoTargets(END)));
+        self.wait(35);
+        self.fault(Fault::PowerLoss { with_bmc: kind != ProofKind::PowerOff });
+        if kind == ProofKind::Person {
+            self.fault(Fault::Person(40_000));
+        }
+        self.within(FENCED_IN + 160, |it| it.proof() == Some(kind));
+        self.fault(Fault::BmcAway(END));
+        self.wait(60);
+    }
+
+    fn make_room(&mut self) {
+        self.0.guests.no_targets_until = 0;
+    }
+}
+
+#[test]
+fn a_server_that_ran_while_nobody_watched_keeps_its_instances() {
+    for kind in ProofKind::ALL.iter().copied() {
+        play(site_for(kind), |it| {
+            it.prove_and_wait(kind);
+            it.fault(Fault::NoWorker(60_000));
+            // It runs for a second, between two heartbeats.
+            it.wait(13 - it.0.now / 1_000 % 10);
+            it.fault(Fault::Instances(InstanceFault::BackUnnoticed(1_000)));
+            it.wait(45);
+            assert_eq!(it.victim().partition, Some(Partition::ClusterAndWorkers));
+            it.make_room();
+            it.wait(120);
+            assert!(it.needs_person(), "{kind:?}: {:?}", it.condition());
+            it.during(200, |it| it.0.tables.restarts.values().all(|(row, ..)| !row.moved));
+        });
+    }
+}
+
+#[test]
+fn a_proof_that_was_watched_all_the_time_needs_no_bmc() {
+    for kind in ProofKind::ALL.iter().copied() {
+        play(site_for(kind), |it| {
+            it.prove_and_wait(kind);
+            it.fault(Fault::Disable(100_000));
+            it.make_room();
+            it.within(130, Incident::is_recovered);
+        });
+    }
+}
+
+#[test]
+fn a_confirmation_is_watched_before_its_restarts_can_begin() {
+    play(site_for(ProofKind::Person), |it| {
+        it.fault(Fault::Disable(200_000));
+        it.fault(Fault::PowerLoss { with_bmc: true });
+        it.fault(Fault::Person(40_000));
+        it.within(230, Incident::is_recovered);
+    });
+}
+
+#[test]
+fn after_a_gap_the_bmc_the_lease_or_a_person_confirms_the_proof() {
+    for kind in ProofKind::ALL.iter().copied() {
+        play(site_for(kind), |it| {
+            it.prove_and_wait(kind);
+            it.fault(Fault::NoWorker(60_000));
+            it.make_room();
+            match kind {
+                ProofKind::PowerOff => it.victim_mut().bmc_away_until = 0,
+                ProofKind::LeaseDead => {}
+                ProofKind::Person => {
+                    it.wait(70);
+                    it.within(60, |it| it.condition().reason.as_deref() == Some("not_watched"));
+                    assert!(it.needs_person() && it.nothing_started());
+                    it.fault(Fault::Person(1_000));
+                }
+            }
+            it.within(110, Incident::is_recovered);
+        });
+    }
+}
