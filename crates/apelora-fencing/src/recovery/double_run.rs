@@ -87,7 +87,10 @@ impl Recovery {
                 let proof = row.proof.filter(|proof| proof.incarnation == key.incarnation);
                 // The proof is gone if it was withdrawn. The move relied on a reading of at most this age.
                 let before_move = || restart.moved_at.unwrap_or(restart.ended_at).earlier(READING_LIFETIME);
-                (key.instance.clone(), proof.map_or_else(before_move, |proof| read_at.earlier(proof.age)))
+                let off_at = proof.map_or_else(before_move, |proof| read_at.earlier(proof.age));
+                // A boot that no BMC showed may have ended before the move. A finished restart has ruled that out.
+                let moved_at = restart.moved_at.filter(|_| restart.row.step != RestartStep::Done);
+                (key.instance.clone(), moved_at.map_or(off_at, |moved_at| moved_at.max(off_at)))
             })
             .collect()
     }

@@ -101,3 +101,20 @@ fn after_a_gap_the_bmc_the_lease_or_a_person_confirms_the_proof() {
         });
     }
 }
+
+/// Delays every move of the victim's instances, and lets its boot end `boot_after` seconds after the first request.
+fn boot_during_the_moves(it: &mut Incident, move_time: u64, boot_after: u64) {
+    it.prove_and_wait(ProofKind::Person);
+    it.0.delays.operation = move_time * 1_000..move_time * 1_000 + 1;
+    it.make_room();
+    it.within(30, |it| it.0.tables.restarts.values().any(|(row, ..)| !row.tried.is_empty()));
+    it.victim_mut().boot_duration = boot_after * 1_000;
+    let now = it.0.now;
+    it.victim_mut().boot(now);
+    it.within(move_time + 120, |it| it.0.store.members[&it.victim().name].double_run.is_some());
+}
+
+#[test]
+fn a_boot_between_the_proof_and_the_move_is_no_boot_after_the_move() {
+    play(site_for(ProofKind::Person), |it| boot_during_the_moves(it, 12, 10));
+}
