@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::Recovery;
-use super::context::RecoveryContext;
+use super::context::{RETRY_PAUSE, RecoveryContext};
 use super::event::{InstanceId, RecoveryReport};
 use super::old_server::{OldServer, READING_LIFETIME, can_tell_uptime};
 use super::row::RestartStep;
@@ -41,6 +41,10 @@ impl Recovery {
         if taken.is_empty() && found_since.is_none() {
             return;
         }
+        let is_move_open = self.restarts.iter().any(|(key, restart)| {
+            let is_pending = restart.is_operating() || cx.now < restart.move_pending_until + RETRY_PAUSE;
+            key.member == *member && !restart.row.moved && (is_pending || restart.is_reported_done)
+        });
         let server = self.old_server(member);
         server.request_uptime(cx, member);
         if server.is_uptime_awaited() {
@@ -58,6 +62,8 @@ impl Recovery {
                 let Some(found) = unconfirmed.filter(|_| server.uptime.is_some()) else { return };
                 Some(DoubleRun { has_kept_running: true, ..found.clone() })
             }
+            // Its instance is checked once the move has ended.
+            None if is_move_open => return,
             None => None,
         };
         let write = Write::ReturnChecked { member: member.clone(), incarnation: row.incarnation, double_run };

@@ -60,6 +60,13 @@ pub(crate) struct InstanceRules {
     restarted_at: BTreeMap<usize, u64>,
 }
 
+impl InstanceRules {
+    /// Whether a worker waits for the end of a move or start of instance `g`.
+    pub(super) fn is_awaited(&self, g: usize) -> bool {
+        self.awaited.iter().any(|(other, ..)| *other == g)
+    }
+}
+
 impl Night {
     /// Notes what worker `w` is about to learn.
     pub(super) fn on_recovery_event(&mut self, w: usize, event: &RecoveryEvent) {

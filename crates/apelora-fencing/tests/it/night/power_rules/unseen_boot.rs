@@ -118,3 +118,28 @@ fn boot_during_the_moves(it: &mut Incident, move_time: u64, boot_after: u64) {
 fn a_boot_between_the_proof_and_the_move_is_no_boot_after_the_move() {
     play(site_for(ProofKind::Person), |it| boot_during_the_moves(it, 12, 10));
 }
+
+#[test]
+fn a_return_is_not_called_harmless_while_a_move_is_open() {
+    play(site_for(ProofKind::Person), |it| {
+        // One instance has left before the boot, so that there is something to check.
+        it.fault(Fault::PowerLoss { with_bmc: true });
+        it.fault(Fault::Person(40_000));
+        let own = it.0.guests.all.iter().position(|guest| guest.location == VICTIM).unwrap();
+        it.0.guests.placement.apart = (0..it.0.guests.all.len())
+            .filter(|g| it.0.guests.all[*g].location != VICTIM)
+            .map(|other| vec![own, other])
+            .collect();
+        it.wait(70);
+        it.0.delays.operation = 50_000..50_001;
+        it.0.guests.placement.apart.clear();
+        let id = it.0.guests.all[own].id.clone();
+        it.within(300, |it| it.0.rules.is_awaited(own));
+        let now = it.0.now;
+        it.victim_mut().boot_duration = 10_000;
+        it.victim_mut().boot(now);
+        it.wait(150);
+        let found = it.0.store.members[&it.victim().name].double_run.clone();
+        assert_eq!(found.map(|found| found.instances), Some(vec![id.to_string()]));
+    });
+}
