@@ -19,6 +19,7 @@ use super::{END, play_until};
 mod double_run;
 mod early_off;
 mod no_restart;
+mod rare_chains;
 mod takeover;
 mod unknown_proof;
 mod unread;

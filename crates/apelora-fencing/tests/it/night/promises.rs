@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 use apelora_api::{Level, Status};
 
+use apelora_fencing::cluster_view::Healing;
+use apelora_fencing::forecast::Doubt;
 use apelora_fencing::stored_rows::MemberColumns;
 use apelora_fencing::worker_report::{Host, WorkerReport};
 use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
@@ -22,6 +24,7 @@ use super::rng::Rng;
 use super::script::{Fault, ScriptEvent};
 use super::server::{BmcBehaviour, Partition};
 use super::site::{Site, ms};
+use super::stories::InstanceFault;
 use super::workers::{Action, Night};
 use super::{END, chosen_seeds, perform, prepare, tell};
 
@@ -448,6 +451,49 @@ fn a_bmc_that_misses_one_check_needs_nobody() {
         let missed = (0..60).map(|_| site.wait(1)).find(|(level, _)| *level != Level::Protected);
         assert_eq!(missed, Some((Level::AtRisk, false)));
         assert_eq!(site.wait(45), (Level::AtRisk, true), "the second reading comes before its turn");
+    }
+}
+
+#[test]
+fn an_instance_that_is_down_stays_down_for_the_verdict_under_a_new_leader() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.fault(Fault::Instances(InstanceFault::NoTargets(END)), 2);
+        site.fault(Fault::PowerLoss { with_bmc: false }, 2);
+        assert_eq!(site.wait(200), (Level::Down, true));
+        site.fault(Fault::Kill, 0);
+        assert!((0..90).all(|_| site.wait(1).0 == Level::Down), "seed {seed}");
+    }
+}
+
+#[test]
+fn no_room_is_promised_while_an_earlier_recovery_waits_for_it() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.fault(Fault::PowerLoss { with_bmc: false }, 2);
+        while site.night.invariants.proven.is_empty() {
+            site.play_until(site.night.now + 10, true);
+        }
+        site.night.site.healing = Healing::On;
+        site.wait(100);
+        assert!(site.night.guests.starts.is_empty());
+        let (w, name) = (site.night.leader().unwrap(), &site.night.site.servers[0].name);
+        let leader = &site.night.workers[w];
+        let forecasts = leader.recovery.forecasts(site.night.boot(w), leader.supervisor.as_ref().unwrap());
+        assert!(forecasts[name].doubts.iter().any(|doubt| *doubt == Doubt::OtherFailure), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_server_that_is_back_from_a_short_cut_needs_nobody() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.fault(Fault::Partition(Partition::ClusterAndWorkers), 2);
+        site.wait(22 + seed);
+        site.fault(Fault::Reconnect, 2);
+        let verdicts: Vec<_> = (0..90).map(|_| site.wait(1)).collect();
+        assert!(verdicts.iter().all(|(_, needs_person)| !needs_person), "{verdicts:?}");
+        assert_eq!(verdicts.last(), Some(&(Level::Protected, false)));
     }
 }
 
