@@ -26,6 +26,12 @@ const TIME_TO_STORE: u64 = 15_000;
 /// How long a server may answer before every leader must have found out, in milliseconds.
 const TIME_TO_PROBE: u64 = 3_000;
 
+/// The limits in which Incus shows nothing that tells an instance from one that its owner has stopped.
+pub(super) const LOOKS_STOPPED: [&str; 2] = [
+    "limit: somebody else's start failed before the move was seen",
+    "limit: started after the last stored list, and cannot move",
+];
+
 /// A probe that a proven-off member answered.
 #[derive(Clone, Copy, Debug)]
 struct SignOfLife {
@@ -211,7 +217,11 @@ impl Night {
         if self.tables.restarts[key].0.tried.len() > 1 {
             self.invariants.count("started on a later target");
         }
-        let may_start = was_wanted || self.rules.stopped_in_restart.contains(&g);
+        // A person's confirmation also restarts what an evacuated server has left stopped.
+        let is_released = self.site.servers[self.site.index(&key.member)].evacuated
+            && !self.rules.stopped_at.contains_key(&g)
+            && self.store.members[&key.member].proof.is_some_and(|proof| proof.kind == ProofKind::Person);
+        let may_start = was_wanted || is_released || self.rules.stopped_in_restart.contains(&g);
         self.invariants.check("STOPPED", may_start, || format!("{id} at {now}"));
         if self.is_single_fault && self.guests.workload == Workload::Plain {
             self.check_order(g);
@@ -320,11 +330,11 @@ impl Night {
             return None;
         }
         if !guest.settings.was_running {
-            return Some("limit: somebody else's start failed before the move was seen");
+            return Some(LOOKS_STOPPED[0]);
         }
         let is_unseen = rows.iter().all(|row| row.step == RestartStep::Stays)
             && self.tables.stored_settings(&guest.id).is_some_and(|stored| !stored.was_running);
-        is_unseen.then_some("limit: started after the last stored list, and cannot move")
+        is_unseen.then_some(LOOKS_STOPPED[1])
     }
 
     /// Describes each instance that is down while the status asks for no person because of it.

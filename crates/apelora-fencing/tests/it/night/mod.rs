@@ -7,6 +7,7 @@
 
 mod chassis;
 mod excuses;
+mod honest;
 mod instance_rules;
 mod instances;
 mod invariants;
@@ -28,7 +29,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use apelora_fencing::MemberName;
-use apelora_fencing::stored_rows::ProofKind;
+use apelora_fencing::proof_kind::ProofKind;
 use instances::Workload;
 use rng::Rng;
 use script::{Fault, ScriptEvent, apply_event, random_script};
