@@ -175,7 +175,7 @@ impl MemoryStore {
             row.boot = row.boot.after_confirmation();
         }
         let mut rows =
-            vec![audit(AuditAction::ConfirmedOff, member, None), audit(AuditAction::Fenced, member, None)];
+            vec![audit(AuditAction::ConfirmedOff, member, None), fenced(member, ProofKind::Person, None)];
         self.end_double_runs_of_proven(&mut rows);
         Ok(rows)
     }
@@ -520,7 +520,7 @@ impl MemoryStore {
             ..audit(AuditAction::PowerOff, &record.member, Some(closing.record))
         });
         if proven {
-            audit_rows.push(audit(AuditAction::Fenced, &record.member, Some(closing.record)));
+            audit_rows.push(fenced(&record.member, ProofKind::PowerOff, Some(closing.record)));
         }
         Ok(Committed::Proof(proven))
     }
@@ -601,14 +601,18 @@ impl MemoryStore {
         }
         let proven = self.store_proof(now, &new.member, new.incarnation, new.source.kind());
         if proven {
-            audit_rows.push(audit(AuditAction::Fenced, &new.member, None));
+            audit_rows.push(fenced(&new.member, new.source.kind(), None));
         }
         proven
     }
 }
 
 fn audit(action: AuditAction, member: &MemberName, record: Option<RecordId>) -> AuditRow {
-    AuditRow { action, member: member.clone(), record, outcome: None, reason: None, sent: false }
+    AuditRow { action, member: member.clone(), record, outcome: None, reason: None, sent: false, proof: None }
+}
+
+fn fenced(member: &MemberName, kind: ProofKind, record: Option<RecordId>) -> AuditRow {
+    AuditRow { proof: Some(kind), ..audit(AuditAction::Fenced, member, record) }
 }
 
 #[cfg(test)]

@@ -466,6 +466,8 @@ pub struct AuditRow {
     pub reason: Option<ReasonCode>,
     /// Whether a power-off was or may have been sent.
     pub sent: bool,
+    /// The kind of proof, if the row says that the member is proven off.
+    pub proof: Option<ProofKind>,
 }
 
 /// The audit actions that fencing writes.

@@ -207,9 +207,7 @@ impl Metrics {
     }
 
     /// Updates the counters for a committed audit row.
-    ///
-    /// If the row says that a member was proven off, `proof` is the kind of proof.
-    pub(crate) fn record_audit_row(&self, row: &AuditRow, proof: Option<ProofKind>) {
+    pub(crate) fn record_audit_row(&self, row: &AuditRow) {
         match (row.action, row.outcome) {
             (AuditAction::PowerOff, Some(outcome)) => {
                 self.power_offs.get_or_create(&[("outcome", outcome.as_str())]).inc();
@@ -218,7 +216,7 @@ impl Metrics {
                 }
             }
             (AuditAction::Fenced, _) => {
-                if let Some(kind) = proof {
+                if let Some(kind) = row.proof {
                     self.proofs.get_or_create(&[("kind", kind.as_str())]).inc();
                 }
             }
@@ -379,7 +377,15 @@ mod tests {
     use super::*;
 
     fn row(action: AuditAction, outcome: Option<RecordOutcome>, reason: Option<ReasonCode>) -> AuditRow {
-        AuditRow { action, member: "s1".into(), record: None, outcome, reason, sent: false }
+        AuditRow {
+            action,
+            member: "s1".into(),
+            record: None,
+            outcome,
+            reason,
+            sent: false,
+            proof: (action == AuditAction::Fenced).then_some(ProofKind::PowerOff),
+        }
     }
 
     #[test]
@@ -448,7 +454,7 @@ mod tests {
             row(AuditAction::PowerOff, Some(RecordOutcome::Refused), Some(ReasonCode::NotMinority)),
             row(AuditAction::Returned, None, None),
         ];
-        rows.iter().for_each(|row| metrics.record_audit_row(row, Some(ProofKind::PowerOff)));
+        rows.iter().for_each(|row| metrics.record_audit_row(row));
         let text = metrics.text();
         for line in [
             "apelora_bmc_power_offs_total{outcome=\"success\"} 1",

@@ -8,11 +8,11 @@ use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decision_input::HardwareMatch;
 use apelora_fencing::event::{BmcError, Target};
 use apelora_fencing::proof::{PowerState, Reported, SendReport};
-use apelora_fencing::proof_kind::ProofKind;
+
 use apelora_fencing::status::{Health, JudgedReading, StatusBuilder, StatusDocument};
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
-    AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, NewProof, RecordOutcome, Write,
+    AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, RecordOutcome, Write,
 };
 use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, Recovery, Supervisor};
 
@@ -43,10 +43,6 @@ pub(super) struct Reporter {
     /// Members that a person confirmed off, and in which incarnation.
     confirmed_off: BTreeMap<MemberName, Incarnation>,
     conditions: BTreeMap<MemberName, Condition>,
-    /// Proofs that may or may not have been stored, because the database's reply was lost.
-    ///
-    /// If such a proof was stored, its audit row arrives with the result of a later write.
-    in_doubt_proofs: BTreeMap<MemberName, ProofKind>,
 }
 
 impl Reporter {
@@ -194,9 +190,6 @@ impl Reporter {
         result: &Result<Committed, CommitError>,
         audit: &[AuditRow],
     ) {
-        if let (Some((member, kind)), Err(CommitError::Unknown)) = (proof_of(write, supervisor), result) {
-            self.in_doubt_proofs.insert(member, kind);
-        }
         match (write, result) {
             (Write::Intent(intent), Ok(_)) => {
                 self.power_off_reading = None;
@@ -219,7 +212,7 @@ impl Reporter {
             }
             _ => {}
         }
-        self.report_audit(context, audit, Some(write));
+        self.report_audit(context, audit);
     }
 
     /// Reports the result of committing a power-off permit.
@@ -230,22 +223,21 @@ impl Reporter {
         audit: &[AuditRow],
         is_permitted: bool,
     ) {
-        self.report_audit(context, audit, None);
+        self.report_audit(context, audit);
         if let Some((member, _)) = supervisor.in_progress().filter(|_| is_permitted) {
             context.notices.send(Notice::PermitStored { member: member.clone() });
         }
     }
 
-    fn report_audit(&mut self, context: &WorkerContext, audit: &[AuditRow], write: Option<&Write>) {
+    fn report_audit(&mut self, context: &WorkerContext, audit: &[AuditRow]) {
         for row in audit {
-            let kind = self.proof_kind(row, write);
-            context.metrics.record_audit_row(row, kind);
+            context.metrics.record_audit_row(row);
             self.status.record_audit_row(context.clock.boot(), row);
-            self.report_audit_row(context, row, kind);
+            self.report_audit_row(context, row);
         }
     }
 
-    fn report_audit_row(&mut self, context: &WorkerContext, row: &AuditRow, kind: Option<ProofKind>) {
+    fn report_audit_row(&mut self, context: &WorkerContext, row: &AuditRow) {
         let member = row.member.clone();
         let notice = match row.action {
             AuditAction::PowerOff => {
@@ -259,7 +251,7 @@ impl Reporter {
 
                 Notice::PowerOffEnded { member, outcome, reason }
             }
-            AuditAction::Fenced => Notice::Fenced { member, kind },
+            AuditAction::Fenced => Notice::Fenced { member, kind: row.proof },
             AuditAction::Returned => Notice::Returned { member },
             AuditAction::ProofLapsed => Notice::ProofLapsed { member },
             AuditAction::ProofWithdrawn => Notice::ProofWithdrawn { member, reason: row.reason },
@@ -277,21 +269,6 @@ impl Reporter {
             | AuditAction::DoubleRunEnded => return,
         };
         context.notices.send(notice);
-    }
-
-    /// Returns the proof kind for a `Fenced` audit row, or `None` for other rows.
-    ///
-    /// Audit rows do not store the kind. It is `PowerOff` for a row that refers to a fence record. For a row
-    /// without one, the kind comes from `write`, or from an earlier write whose reply was lost.
-    fn proof_kind(&mut self, row: &AuditRow, write: Option<&Write>) -> Option<ProofKind> {
-        if row.action != AuditAction::Fenced {
-            return None;
-        }
-        match (row.record, write) {
-            (Some(_), _) => Some(ProofKind::PowerOff),
-            (None, Some(Write::Proof(new))) if new.member == row.member => Some(new.source.kind()),
-            (None, _) => self.in_doubt_proofs.remove(&row.member),
-        }
     }
 
     /// Reports the BMC's answer to a power-off request, or why nothing was sent.
@@ -373,15 +350,4 @@ fn report_refusal(context: &WorkerContext, supervisor: &Supervisor, refusal: &Au
     };
     let (member, reasons) = (refusal.member.clone(), refusal.reasons.iter().copied().collect());
     context.notices.send(Notice::PowerOffRefused { member, reasons, sentence });
-}
-
-/// If `write` stores a proof, returns the proof's member and kind.
-fn proof_of(write: &Write, supervisor: &Supervisor) -> Option<(MemberName, ProofKind)> {
-    match write {
-        Write::Proof(NewProof { member, source: ground, .. }) => Some((member.clone(), ground.kind())),
-        Write::Final(end) if end.proof.is_some() => {
-            supervisor.in_progress().map(|(member, _)| (member.clone(), ProofKind::PowerOff))
-        }
-        _ => None,
-    }
 }
