@@ -159,22 +159,6 @@ pub enum IpmiError {
     SessionExhausted,
 }
 
-impl IpmiError {
-    /// Whether the error concerns the BMC user account.
-    ///
-    /// After such an error, wait longer before retrying: some BMCs lock an account after a few failed logins.
-    #[must_use]
-    pub const fn concerns_credentials(&self) -> bool {
-        matches!(
-            self,
-            Self::Password
-                | Self::BmcKey { .. }
-                | Self::OperatorRefused(_)
-                | Self::Setup { status: SetupStatus(0x09 | 0x0a | 0x0d), .. }
-        )
-    }
-}
-
 fn silence_remedy(awaited: &str) -> &'static str {
     match awaited {
         "RAKP 2" => "some BMCs stay silent for an unknown user name: check the account",

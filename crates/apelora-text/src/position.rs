@@ -18,12 +18,6 @@ impl Position {
         let last_line = before.rsplit('\n').next().unwrap_or_default();
         Self { line: before.matches('\n').count() + 1, character: last_line.chars().count() + 1 }
     }
-
-    /// Returns the position for a parser that counts lines and bytes from 1, as `serde_json` does.
-    pub fn at_column(text: &str, line: usize, byte_column: usize) -> Self {
-        let content = text.split('\n').nth(line.saturating_sub(1)).unwrap_or_default();
-        Self { line: line.max(1), ..Self::at(content, byte_column.saturating_sub(1)) }
-    }
 }
 
 impl fmt::Display for Position {
@@ -44,7 +38,5 @@ mod tests {
         assert_eq!(at(5), "line 2, character 2");
         assert_eq!(at(6), "line 2, character 3");
         assert_eq!(at(99), "line 3, character 1");
-        assert_eq!(Position::at_column(text, 2, 5), Position { line: 2, character: 3 });
-        assert_eq!(Position::at_column(text, 0, 0), Position { line: 1, character: 1 });
     }
 }

@@ -30,7 +30,6 @@ async fn a_wrong_password_is_final() {
         let wrong = target(bmc.address(), (OPERATOR.0, "not-the-password"), Suites::Prefer17);
         let error = refusal(&wrong).await;
         assert_eq!(error, IpmiError::Password, "{kind:?}");
-        assert!(error.concerns_credentials());
     }
 }
 
@@ -57,7 +56,6 @@ async fn an_account_below_operator_is_refused() {
     let bmc = Bmc::start(Kind::Suite17).await;
     let error = refusal(&target(bmc.address(), USER, Suites::Prefer17)).await;
     assert_eq!(error, status(SetupMessage::Rakp2, 0x0a));
-    assert!(error.concerns_credentials());
 
     let bmc = Bmc::faulty("priv_deny").await;
     assert_eq!(refusal(&bmc.target()).await, IpmiError::OperatorRefused(Completion(0x81)));

@@ -46,26 +46,9 @@ pub(crate) fn instance_info(text: &str) -> Cow<'_, str> {
 }
 
 fn has_keyword(name: &str) -> bool {
-    let is_lowercase = name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase());
-    let name = if is_lowercase { Cow::Borrowed(name) } else { Cow::Owned(name.to_lowercase()) };
-    name.bytes().enumerate().any(|(at, first)| {
-        KEYWORD_STARTS[usize::from(first)]
-            && SECRET_KEYWORDS
-                .iter()
-                .map(|keyword| keyword.as_bytes())
-                .any(|keyword| keyword[0] == first && name.as_bytes()[at..].starts_with(keyword))
-    })
+    let name = name.to_lowercase();
+    SECRET_KEYWORDS.iter().any(|keyword| name.contains(keyword))
 }
-
-/// For each byte, whether a keyword starts with it.
-const KEYWORD_STARTS: [bool; 256] = {
-    let (mut starts, mut index) = ([false; 256], 0);
-    while index < SECRET_KEYWORDS.len() {
-        starts[SECRET_KEYWORDS[index].as_bytes()[0] as usize] = true;
-        index += 1;
-    }
-    starts
-};
 
 /// Replaces the values of some fields in valid JSON text, and copies the rest.
 ///

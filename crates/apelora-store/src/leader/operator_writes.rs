@@ -180,22 +180,11 @@ impl Store {
         })
     }
 
-    /// Records that the database has just lost commits, or was restored.
-    ///
-    /// Records of power-offs may be missing. So the leader treats each member as recently powered off, until
-    /// it is seen online or the waiting period between two power-offs has passed.
-    pub fn record_history_gap(&self) -> BoxFuture<'_, Result<(), StoreError>> {
-        Box::pin(async move {
-            let mut conn = self.pools().writer(None).await?;
-            Ok(status_tables::set_history_gap(&mut conn, self.clock_offset()).await?)
-        })
-    }
-
     /// Makes a database safe to use after it was restored from a backup. Returns the number of members.
     ///
-    /// Members may have been switched off or come back since the backup. In addition to what
-    /// [`Self::record_history_gap`] does, this method therefore:
+    /// Members may have been switched off or come back since the backup. This method therefore:
     ///
+    /// * lets each member count as recently powered off, until it is seen Online or the loop guard has passed;
     /// * increments every member's incarnation, which invalidates all proofs;
     /// * starts a new epoch with no leader, so that a running worker can no longer write;
     /// * writes an audit row, which marks where the trail has a gap.

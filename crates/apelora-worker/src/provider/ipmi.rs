@@ -368,7 +368,13 @@ mod tests {
         );
         for err in errors {
             let error = bmc_error(&err, &Redactor::default());
-            if err.concerns_credentials() {
+            if matches!(
+                err,
+                IpmiError::Password
+                    | IpmiError::BmcKey { .. }
+                    | IpmiError::OperatorRefused(_)
+                    | IpmiError::Setup { status: SetupStatus(0x09 | 0x0a | 0x0d), .. }
+            ) {
                 assert!(account.contains(&error.reason), "{err}");
             }
             assert!(!(account.contains(&error.reason) && error.transient), "{err}");

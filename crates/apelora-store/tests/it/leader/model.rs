@@ -98,7 +98,11 @@ impl StorePair {
             13 | 14 => self.hold().await,
             15 if self.rng.once_in(4) => {
                 self.step_log.push("history lost".into());
-                self.store.record_history_gap().await.unwrap();
+                // A restore would end all incarnations too. The database's clock has whole milliseconds.
+                #[expect(clippy::disallowed_methods, reason = "the database runs on this machine's clock")]
+                let at =
+                    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap() + self.now;
+                self.lab.sql(&format!("UPDATE apelora_history_gap SET at = {}000", at.as_millis())).await;
                 self.memory.history_gap_at = Some(self.now);
             }
             _ => self.commit().await,

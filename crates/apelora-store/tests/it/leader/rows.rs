@@ -9,13 +9,13 @@ use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_fencing::stored_rows::{RecordStatus, VoidReason};
 use apelora_fencing::write::{
     AuditAction, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction, GuardValues,
-    OnlineDetails, Withdrawal,
+    Intent, OnlineDetails, Withdrawal,
 };
 use apelora_fencing::{OpenEnum, ReasonCode, Write};
 use apelora_maintenance::Scope;
 use apelora_store::{
-    AuditQuery, AuditRecord, Direction, OffConfirmation, OperatorWriteError, ProofDetails, ProofQuery,
-    RecordQuery, Store,
+    AuditQuery, AuditRecord, Direction, LeaderHandle, OffConfirmation, OperatorWriteError, ProofDetails,
+    ProofQuery, RecordQuery, Store,
 };
 use serde_json::Value;
 
@@ -267,17 +267,16 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
 
         // SQLite's clock has millisecond resolution. Advance it so that events are strictly ordered.
         let a_moment = || store.shift_clock(Duration::from_millis(5));
-        store.record_history_gap().await.unwrap();
+        store.record_restore(&stamp()).await.unwrap();
         a_moment();
-        let lost = Err(CommitError::Refused(ReasonCode::HistoryLost));
+        let leader = lead(&store).await;
+        let open = async |leader: &LeaderHandle, member: &str, incarnation, server| {
+            let intent = Intent { uuid: Some(uuid(server)), ..intent(member, incarnation, record_id()) };
+            leader.commit(Write::Intent(intent)).await.result
+        };
+        assert_eq!(open(&leader, "s1", 3, 4).await, Err(CommitError::Refused(ReasonCode::HistoryLost)));
         fail_member(&leader, "s3").await;
-        assert_eq!(sent("s3", 1).await, Ok(Committed::Done), "it was Online after the gap");
-        fail_member(&leader, "s4").await;
-        a_moment();
-        store.record_history_gap().await.unwrap();
-        let mut other = intent("s4", 1, record_id());
-        other.uuid = Some(uuid(4));
-        assert_eq!(leader.commit(Write::Intent(other)).await.result, lost);
+        assert_eq!(open(&leader, "s3", 1, 3).await, Ok(Committed::Done), "it was Online after the gap");
     })
     .await;
 }

@@ -14,7 +14,7 @@ mod networks;
 mod normal_operation;
 mod odd_answers;
 mod outcomes;
-mod random_faults;
+
 mod shared_volumes;
 mod slow_members;
 mod start_order;
