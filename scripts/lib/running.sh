@@ -166,7 +166,7 @@ tell_progress() {
 # Run by hand with scripts/night, or to follow one case. They are named here, so that nothing else can hide behind
 # #[ignore].
 ON_DEMAND=(
-  "apelora-fencing::it exhaustive::long_form"
+  "apelora-fencing exhaustive::long_form"
   "apelora-fencing::it night::nights_of_a_lifetime"
   "apelora-fencing::it night::one"
 )

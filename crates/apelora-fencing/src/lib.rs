@@ -70,3 +70,13 @@ pub use recovery::Recovery;
 pub use supervisor::Supervisor;
 pub use time::{BootTime, Clock};
 pub use write::Write;
+
+#[cfg(test)]
+extern crate self as apelora_fencing;
+#[cfg(test)]
+#[path = "../tests/it/data.rs"]
+#[expect(dead_code, reason = "the integration tests use the rest")]
+mod data;
+#[cfg(test)]
+#[path = "tests/exhaustive/mod.rs"]
+mod exhaustive;

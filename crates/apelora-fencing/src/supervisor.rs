@@ -10,7 +10,8 @@ mod pass_timing;
 mod readings;
 mod recovery_obstacle;
 mod shutdown;
-pub mod state_hash;
+#[cfg(test)]
+pub(crate) mod tests;
 mod wrong_server;
 
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@
 mod cluster_identity;
 mod data;
 mod docs;
-mod exhaustive;
+
 mod guards;
 mod leases;
 mod monotone;

@@ -161,7 +161,7 @@ impl Invariants {
 
     /// Checks the invariants when a power-off request is sent for member `n`.
     ///
-    /// Most of them are explained in `exhaustive/invariants.rs`. Only the simulation checks these:
+    /// Most of them are explained in `src/tests/exhaustive/invariants.rs`. Only the simulation checks these:
     ///
     /// * PROOF-IDENTITY: no request goes to a BMC that reports another UUID than the mapped one.
     /// * SEND-HARDWARE: if members report their hardware UUIDs, no request reaches another member's server.

@@ -10,11 +10,11 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_fencing::bmc_map::MapState;
-use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::proof::{PermitRequest, SendReport};
-use apelora_fencing::write::Write;
-use apelora_fencing::{BootTime, Epoch, HolderId, Limits, MemberName, Supervisor, Ticket};
+use crate::bmc_map::MapState;
+use crate::memory_store::MemoryStore;
+use crate::proof::{PermitRequest, SendReport};
+use crate::write::Write;
+use crate::{BootTime, Epoch, HolderId, Limits, MemberName, Supervisor, Ticket};
 use uuid::Uuid;
 
 pub(super) const TICK: Duration = Duration::from_secs(1);

@@ -3,15 +3,15 @@
 use super::model::*;
 use std::time::Duration;
 
-use apelora_fencing::cluster_view::{
+use crate::cluster_view::{
     ClusterView, Healing, HeartbeatTime, LastHeartbeat, ListedMember, ListedStatus, NewConnection, SecondView,
 };
-use apelora_fencing::event::{BmcError, Effect, EffectOutcome, Event, MemberReport, Pass, ReadDone};
-use apelora_fencing::identity::RawIdentity;
-use apelora_fencing::proof::{PowerState, Reported, SendAnswer, SendReport};
-use apelora_fencing::stored_rows::Boot;
-use apelora_fencing::write::{CommitError, Write};
-use apelora_fencing::{MemberName, ReasonCode, RecordId};
+use crate::event::{BmcError, Effect, EffectOutcome, Event, MemberReport, Pass, ReadDone};
+use crate::identity::RawIdentity;
+use crate::proof::{PowerState, Reported, SendAnswer, SendReport};
+use crate::stored_rows::Boot;
+use crate::write::{CommitError, Write};
+use crate::{MemberName, ReasonCode, RecordId};
 use uuid::Uuid;
 
 impl Exploration {
@@ -83,7 +83,7 @@ impl Exploration {
                 worker.sessions.clear();
                 worker.permit = None;
                 worker.wake = None;
-                worker.barred = cause == apelora_fencing::event::StepDownCause::OwnHostOffline;
+                worker.barred = cause == crate::event::StepDownCause::OwnHostOffline;
             }
         }
     }
@@ -153,8 +153,7 @@ impl Exploration {
         // After a power failure the cluster answers when more than half of the members are back.
         let quorum = self.budget.outages == 0 || 2 * alive > self.members;
         let answers = online.last().filter(|_| quorum);
-        let view =
-            answers.map(|responder| list(*responder)).ok_or(apelora_fencing::cluster_view::ViewError::Empty);
+        let view = answers.map(|responder| list(*responder)).ok_or(crate::cluster_view::ViewError::Empty);
         let second =
             if online.len() > 1 { SecondView::Available(list(online[0])) } else { SecondView::Missing };
         let reports = self.names.iter().zip(&s.servers).map(|(name, server)| {
@@ -164,7 +163,7 @@ impl Exploration {
                 MemberReport {
                     answers: Some(server.alive),
                     uptime: up_for,
-                    hardware: apelora_fencing::identity::OwnUuid::Refused,
+                    hardware: crate::identity::OwnUuid::Refused,
                     ..MemberReport::default()
                 },
             )

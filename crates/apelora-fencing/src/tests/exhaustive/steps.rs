@@ -3,11 +3,11 @@
 use super::model::*;
 use std::time::Duration;
 
-use apelora_fencing::event::Event;
-use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
-use apelora_fencing::write::Write;
-use apelora_fencing::{BootTime, Epoch, Incarnation, Supervisor};
+use crate::event::Event;
+use crate::memory_store::MemoryStore;
+use crate::supervisor::{Leadership, SupervisorSettings};
+use crate::write::Write;
+use crate::{BootTime, Epoch, Incarnation, Supervisor};
 
 use super::bfs::Model;
 

@@ -6,12 +6,10 @@
 
 use super::model::*;
 
-use apelora_fencing::proof_kind::ProofKind;
-use apelora_fencing::stored_rows::{BootSign, RecordStatus};
-use apelora_fencing::write::{
-    AuditAction, CommitError, Committed, Contradiction, ObservedMember, Withdrawal, Write,
-};
-use apelora_fencing::{ReasonCode, RecordId};
+use crate::proof_kind::ProofKind;
+use crate::stored_rows::{BootSign, RecordStatus};
+use crate::write::{AuditAction, CommitError, Committed, Contradiction, ObservedMember, Withdrawal, Write};
+use crate::{ReasonCode, RecordId};
 
 impl Exploration {
     /// Commits a write and checks its effect.

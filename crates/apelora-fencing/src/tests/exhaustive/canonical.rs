@@ -6,9 +6,9 @@
 use super::model::*;
 use std::hash::{Hash, Hasher};
 
-use apelora_fencing::cluster_view::HeartbeatTime;
-use apelora_fencing::memory_store::RecordRow;
-use apelora_fencing::supervisor::state_hash::{StateHashers, StateSink};
+use crate::cluster_view::HeartbeatTime;
+use crate::memory_store::RecordRow;
+use crate::supervisor::tests::state_hash::{StateHashers, StateSink};
 
 /// A fast hash function: it multiplies by an odd number and folds the 128-bit product.
 ///
