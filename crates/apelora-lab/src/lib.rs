@@ -10,6 +10,7 @@ pub mod keystone;
 mod listener;
 pub mod maas;
 pub mod power;
+pub mod proxy;
 pub mod redfish;
 pub mod site;
 mod stable_ids;

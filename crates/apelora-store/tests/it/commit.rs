@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apelora_lab::proxy::{CommitFault, Mode};
 use apelora_maintenance::{Denial, Operation, plan};
 use apelora_store::{
     ChangeError, Engine, NodeChange, NodeColumn, NodePatch, Store, StoreError, with_deadline,
@@ -12,7 +13,6 @@ use crate::lab::{
     Lab, add, assert_invariants, by_uuid, id, make_node, on_engine, on_every_engine, operate, set, stamp,
     system,
 };
-use crate::proxy::{CommitFault, Proxy};
 
 /// Sequences of COMMIT failures to inject. With every sequence, the change must be stored exactly once.
 const FAULT_SEQUENCES: &[&[CommitFault]] = &[
@@ -41,8 +41,8 @@ async fn a_change_whose_commit_breaks_is_made_exactly_once() {
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         for (i, faults) in FAULT_SEQUENCES.iter().enumerate() {
             let uuid = make_node(&direct, &format!("n{i}")).await;
             let history = count(&lab, "node_history").await;
@@ -78,8 +78,8 @@ async fn a_change_whose_commit_breaks_is_made_exactly_once() {
 async fn a_transaction_that_is_rolled_back_without_an_error_is_repeated_whole() {
     on_engine(Engine::MariaDb, |lab| async move {
         let direct = lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         let rows = async || [count(&lab, "node_history").await, count(&lab, "apelora_audit").await];
         for statement in 1.. {
             let uuid = make_node(&direct, &format!("n{statement}")).await;
@@ -108,8 +108,8 @@ async fn a_node_whose_making_or_removal_breaks_is_made_or_removed_exactly_once()
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         for (i, faults) in FAULT_SEQUENCES.iter().enumerate() {
             let uuid = id().to_string();
             let fields = NodePatch::new()
@@ -159,8 +159,8 @@ async fn a_name_that_another_took_meanwhile_is_still_a_conflict() {
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         make_node(&direct, "taken").await;
         let uuid = make_node(&direct, "n1").await;
         // The first COMMIT never reaches the server. The retry then sets a name that is already taken.
@@ -184,10 +184,10 @@ async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
             return;
         }
         let direct = lab.store().await;
-        let mut proxy = Proxy::start(&lab).await;
-        proxy.config.commit_budget = Duration::from_millis(500);
-        proxy.config.acquire_timeout = Duration::from_millis(500);
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, mut proxied) = lab.proxy().await;
+        proxied.commit_budget = Duration::from_millis(500);
+        proxied.acquire_timeout = Duration::from_millis(500);
+        let store = Store::connect(&proxied).await.unwrap();
         let uuid = make_node(&direct, "n1").await;
         proxy.plan(&[CommitFault::AfterAndUnreachable]);
         let stamp = stamp();
@@ -203,7 +203,7 @@ async fn a_server_that_stays_away_after_a_commit_makes_the_outcome_unknown() {
             assert!(!error.contains("INSERT") && !error.contains("127.0.0.1"), "{error}");
         }
         // This change was stored completely.
-        proxy.resume();
+        proxy.set(Mode::Forward);
         let node = store.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_invariants(&node);
         assert_eq!(node.entries.len(), 1);
@@ -220,11 +220,11 @@ async fn a_request_is_answered_by_its_deadline() {
             return;
         }
         let direct = lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         let uuid = make_node(&direct, "n1").await;
         operate(&store, &uuid, &set("before"), &system(), &stamp()).await.unwrap();
-        proxy.stall(true);
+        proxy.set(Mode::HoldResponses);
         let began = Instant::now();
         let (read, changed) = with_deadline(began + LIMIT, async {
             // The read uses up the deadline. The change after it must not get a fresh timeout.
@@ -241,7 +241,7 @@ async fn a_request_is_answered_by_its_deadline() {
             with_deadline(began + LIMIT, operate(&store, &uuid, &set("after"), &system(), &stamp())).await;
         assert!(began.elapsed() < LIMIT, "{:?}", began.elapsed());
         assert!(matches!(changed, Err(ChangeError::Unavailable(_))), "{changed:?}");
-        proxy.stall(false);
+        proxy.set(Mode::Forward);
         let node = direct.entries(&by_uuid(&uuid)).await.unwrap().unwrap();
         assert_eq!(node.entries[0].reason.as_deref(), Some("before"));
     })

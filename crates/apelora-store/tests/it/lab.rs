@@ -4,6 +4,7 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use apelora_lab::proxy::Proxy;
 use apelora_maintenance::{Authority, Denial, Entry, LockedNode, NewEntry, Operation, Scope, Stamp, plan};
 use apelora_store::{
     Cell, ChangeError, ChangedNode, DatabaseUrl, Engine, NodeChange, NodeColumn, NodeKey, NodePatch, Store,
@@ -90,6 +91,16 @@ impl Lab {
     }
 
     /// Upgrades the schema, then opens the store.
+    /// Starts a proxy in front of the database server. Also returns the configuration of a store that uses it.
+    pub async fn proxy(&self) -> (Proxy, StoreConfig) {
+        let (rest, database) = self.url.rsplit_once('/').unwrap();
+        let (user, server) = rest.rsplit_once('@').unwrap();
+        let proxy = Proxy::start(server).await.unwrap();
+        let plain = if self.engine == Engine::Postgres { "sslmode=disable" } else { "ssl-mode=DISABLED" };
+        let url = format!("{user}@{}/{database}?{plain}", proxy.address);
+        (proxy, StoreConfig::new(DatabaseUrl::parse(&url).unwrap()))
+    }
+
     pub async fn store(&self) -> Store {
         Store::upgrade(&self.config).await.unwrap();
         Store::connect(&self.config).await.unwrap()

@@ -17,7 +17,7 @@ mod lab;
 mod leader;
 mod messages;
 mod paging;
-mod proxy;
+
 mod repair;
 mod retention;
 mod schema;

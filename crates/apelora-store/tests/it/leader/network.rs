@@ -6,6 +6,7 @@ use apelora_fencing::stored_rows::RecordStatus;
 use apelora_fencing::time::BootTime;
 use apelora_fencing::write::{AuditAction, CommitError, Committed};
 use apelora_fencing::{Limits, Write};
+use apelora_lab::proxy::{CommitFault, Mode};
 use apelora_store::{Engine, LeaderConfig, Store};
 
 use super::permits::request;
@@ -13,7 +14,6 @@ use super::rig::{
     ManualClock, NodeLockGuard, commit, fail_member, holder, intent, lead, online, record_id, secs, success,
 };
 use crate::lab::{Lab, make_node, on_every_engine};
-use crate::proxy::{CommitFault, Proxy};
 
 fn has_no_network(lab: &Lab) -> bool {
     lab.engine == Engine::Sqlite
@@ -27,8 +27,8 @@ async fn a_commit_without_an_answer_is_unknown_and_reading_back_tells() {
         }
         let direct = lab.store().await;
         make_node(&direct, "a").await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         let leader = lead(&store).await;
         let mut incarnation = 0;
         // How the COMMIT breaks, and whether it succeeds anyway.
@@ -94,8 +94,8 @@ async fn a_transaction_that_the_database_gave_up_is_run_again() {
             return;
         }
         lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         let leader = lead(&store).await;
         proxy.plan(&[CommitFault::Conflict, CommitFault::Conflict]);
         commit(&leader, online("a")).await;
@@ -126,21 +126,21 @@ async fn a_database_that_does_not_answer_stops_neither_renewal_nor_writes_for_lo
             return;
         }
         lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         let clock = Arc::<ManualClock>::default();
         let leader = store.campaign(&short_timeout_config(), holder(), clock.clone()).await.unwrap().unwrap();
         let deadline = leader.deadline();
         leader.renew().await.unwrap();
         clock.advance(secs(10));
-        proxy.stall(true);
+        proxy.set(Mode::HoldResponses);
         for _ in 0..2 {
             let late = leader.renew().await;
             assert!(matches!(late, Err(CommitError::Unavailable | CommitError::Unknown)), "{late:?}");
         }
         assert_eq!(leader.deadline(), deadline, "never later without an answer");
         assert_eq!(leader.commit(online("a")).await.result, Err(CommitError::Unavailable));
-        proxy.stall(false);
+        proxy.set(Mode::Forward);
         assert_eq!(leader.renew().await, Ok(deadline + secs(10)));
         commit(&leader, online("a")).await;
     })
@@ -182,8 +182,8 @@ async fn a_renewal_on_a_connection_that_broke_is_unknown_once_and_the_next_has_a
             return;
         }
         lab.store().await;
-        let proxy = Proxy::start(&lab).await;
-        let store = Store::connect(&proxy.config).await.unwrap();
+        let (proxy, proxied) = lab.proxy().await;
+        let store = Store::connect(&proxied).await.unwrap();
         let leader = store
             .campaign(&short_timeout_config(), holder(), Arc::<ManualClock>::default())
             .await

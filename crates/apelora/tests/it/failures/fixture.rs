@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::MemberName;
 use apelora_lab::incus::{ApiFault, InstancePlan, VolumeLocking};
+use apelora_lab::proxy::Proxy;
 use apelora_lab::site::{BmcFault, BmcKind, MemberPlan, Site, SitePlan};
 use apelora_maintenance::Stamp;
 use apelora_store::{
@@ -18,7 +19,6 @@ use uuid::Uuid;
 
 use super::database::Database;
 use super::process::{Process, until};
-use super::proxy::Proxy;
 use crate::command::apelora;
 
 /// The member that fails.
@@ -70,7 +70,7 @@ impl Fixture {
         store.create_node(&stamp, node, None).await.unwrap();
         let mut proxies = Vec::new();
         if let Some(server) = database.server() {
-            proxies = vec![Proxy::start(server).await, Proxy::start(server).await];
+            proxies = vec![Proxy::start(server).await.unwrap(), Proxy::start(server).await.unwrap()];
         }
         let url = |number: usize| {
             proxies

@@ -10,7 +10,7 @@ mod fixture;
 mod forms;
 mod outcome;
 pub(crate) mod process;
-mod proxy;
+
 mod scenario;
 mod secrets;
 mod stalls;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_lab::incus::ApiFault;
+use apelora_lab::proxy::Mode;
 use apelora_lab::site::{BmcFault, BmcKind};
 use apelora_store::Engine;
 use rustix::process::Signal;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use super::database::DatabaseLock;
 use super::fixture::{Fixture, VICTIM};
 use super::outcome::{assert_invariants, expect_outcome, heal_victim};
-use super::proxy::Mode;
 
 /// A step of a power-off at which a fault can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

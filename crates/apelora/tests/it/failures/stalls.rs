@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::stored_rows::RecordStatus;
 use apelora_lab::incus::ApiFault;
+use apelora_lab::proxy::Mode;
 use apelora_lab::site::BmcKind;
 use apelora_store::Engine;
 use rustix::process::Signal;
@@ -16,7 +17,6 @@ use super::database::Database;
 use super::fixture::{Fixture, VICTIM};
 use super::outcome::{assert_invariants, heal_victim, wait_for_any_outcome};
 use super::process::until;
-use super::proxy::Mode;
 use super::scenario::{Step, StepMissed, reach_step_as_leader};
 
 /// The minimum grace period: how long the member must be Offline without interruption.
