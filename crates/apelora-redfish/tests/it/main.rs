@@ -3,23 +3,21 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout, reason = "tests")]
 
 mod chassis;
-mod contract_cases;
+
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod conversation;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod emulator;
-mod faults;
+
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod hostile;
 mod independent;
-#[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
-mod machine;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod quirks;
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod recordings;
 mod rights;
-mod script;
+
 #[expect(clippy::disallowed_methods, reason = "the client's own tests: simulated servers")]
 mod secrets;
 mod support;

@@ -90,7 +90,6 @@ impl Lab {
         }
     }
 
-    /// Upgrades the schema, then opens the store.
     /// Starts a proxy in front of the database server. Also returns the configuration of a store that uses it.
     pub async fn proxy(&self) -> (Proxy, StoreConfig) {
         let (rest, database) = self.url.rsplit_once('/').unwrap();
@@ -101,6 +100,7 @@ impl Lab {
         (proxy, StoreConfig::new(DatabaseUrl::parse(&url).unwrap()))
     }
 
+    /// Upgrades the schema, then opens the store.
     pub async fn store(&self) -> Store {
         Store::upgrade(&self.config).await.unwrap();
         Store::connect(&self.config).await.unwrap()

@@ -71,6 +71,8 @@ pub struct Providers {
     pub(crate) limits: Limits,
     /// How long the first provider may take before the second is tried. Only tests change it.
     pub(crate) fallback_after: Duration,
+    /// Opens the connections of Redfish sessions. Only tests change it.
+    pub(crate) dial: Arc<dyn apelora_redfish::Dial>,
     /// The timeouts of IPMI sessions.
     pub(crate) timers: apelora_ipmi::Timers,
 }
@@ -88,6 +90,7 @@ impl Providers {
             rights: RightsCache::default(),
             limits: Limits::PRODUCTION,
             fallback_after: FALLBACK_AFTER,
+            dial: Arc::new(apelora_redfish::Network),
             timers: apelora_ipmi::Timers::DEFAULT,
         }
     }
@@ -190,7 +193,10 @@ impl Providers {
             Access::Redfish { .. } => {
                 let firmware =
                     self.rights.get(&target.member, &target.entry).and_then(|(rights, _)| rights.firmware);
-                Redfish(Box::new(RedfishSession::open(target, secrets, firmware, deadline).await?))
+                Redfish(Box::new(
+                    RedfishSession::open(target, (secrets, Arc::clone(&self.dial)), firmware, deadline)
+                        .await?,
+                ))
             }
             Access::Ipmi { .. } => Ipmi(Box::new(IpmiSession::open(self, target, deadline).await?)),
             Access::Maas { .. } => Maas(Box::new(MaasSession::open(target, secrets, deadline).await?)),

@@ -3,6 +3,7 @@
 mod chassis;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use apelora_fencing::ReasonCode;
@@ -13,7 +14,7 @@ use apelora_fencing::identity::{ByteOrder, MappedIdentity, RawIdentity};
 use apelora_fencing::proof::{Reported, SendAnswer};
 use apelora_http::CertificateSummary;
 use apelora_redfish::{
-    Conversation, Endpoint, Finding, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport,
+    Conversation, Dial, Endpoint, Finding, NoReset, RedfishError, ReportedUuid, ResetAnswer, SendReport,
     SystemChoice, SystemPath, Trust,
 };
 use futures_util::future::BoxFuture;
@@ -44,14 +45,15 @@ impl RedfishSession {
     /// `firmware` is what an earlier check has found. It counts if the manager cannot be read in this session.
     pub(super) async fn open(
         target: &Target,
-        secrets: &dyn SecretSource,
+        (secrets, dial): (&dyn SecretSource, Arc<dyn Dial>),
         firmware: Option<Firmware>,
         deadline: Instant,
     ) -> Result<Self, BmcError> {
         let (bmc, password) = client_target(target, secrets)?;
         let redactor = Redactor::default().with_secret(&password).with_basic_auth(&bmc.user, &password);
-        let client =
-            Conversation::open(&bmc, &password, deadline).await.map_err(|err| bmc_error(&err, &redactor))?;
+        let client = Conversation::open_with(dial, &bmc, &password, deadline)
+            .await
+            .map_err(|err| bmc_error(&err, &redactor))?;
         let certificate = client.certificate().map(CertificateSummary::from_der);
         Ok(Self {
             client,

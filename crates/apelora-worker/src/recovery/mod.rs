@@ -87,7 +87,7 @@ pub(crate) async fn execute(term: LeaderTerm, reads: Arc<CapacityReads>, effect:
         }
         RecoveryEffect::MarkProof(member, write) => {
             let (result, audit) = timed_commit(lease.commit(write)).await;
-            audit.iter().for_each(|row| context.metrics.record_audit_row(row, None));
+            audit.iter().for_each(|row| context.metrics.record_audit_row(row));
             let is_stored = is_stored(&term, result, |failure| {
                 warn!(target: LOG_ROWS, %member, ?failure, "a note on its proof could not be stored");
             });

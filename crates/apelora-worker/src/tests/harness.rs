@@ -2,8 +2,10 @@
 //!
 //! The cluster has three members, of which `s1` goes Offline. The simulated clock stands still during BMC
 //! requests. Between them it skips to the next wake-up, so a scenario of several minutes takes milliseconds.
+//! [`fence_in_virtual_time`] follows tokio's paused clock instead, so that BMCs can be slow.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,7 +25,9 @@ use apelora_fencing::write::{FinalRecord, RecordOutcome};
 use apelora_fencing::{
     BootTime, Clock, Effect, Event, Limits, MemberName, ReasonCode, RecordId, Supervisor, Ticket, Write,
 };
-use tokio::time::Instant;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
 use crate::Providers;
@@ -38,9 +42,9 @@ const ONLINE_PASSES: u32 = 3;
 /// Providing the map this late ensures that only the power-off opens a BMC session.
 const SPARE_PASSES: u32 = 3;
 
-/// A [`Clock`] whose time the test sets manually.
+/// A [`Clock`] whose time the test sets manually, unless it has followed tokio's clock since some instant.
 #[derive(Default)]
-pub(super) struct ManualClock(AtomicU64);
+pub(super) struct ManualClock(AtomicU64, Option<Instant>);
 
 impl ManualClock {
     pub(super) fn set(&self, to: BootTime) {
@@ -54,7 +58,8 @@ impl ManualClock {
 
 impl Clock for ManualClock {
     fn boot(&self) -> BootTime {
-        BootTime::new(Duration::from_nanos(self.0.load(Ordering::SeqCst)))
+        let set = Duration::from_nanos(self.0.load(Ordering::SeqCst));
+        BootTime::new(self.1.map_or(set, |zero| zero.elapsed()))
     }
 }
 
@@ -80,6 +85,9 @@ pub(super) enum PowerOffEvent {
     BmcFailed,
 }
 
+/// A request to a BMC in flight. It has the session, and gives it back.
+type Request<'a> = LocalBoxFuture<'a, (Ticket, Option<ProviderSession>, EffectOutcome)>;
+
 struct PowerOffRun<'a> {
     /// If `None`, no BMC is contacted and every session reads On.
     providers: Option<&'a Providers>,
@@ -90,7 +98,8 @@ struct PowerOffRun<'a> {
     leadership: Leadership,
     map: Arc<BmcMap>,
     sessions: BTreeMap<Ticket, ProviderSession>,
-    permit: Option<SendPermit>,
+    requests: FuturesUnordered<Request<'a>>,
+    permit: Option<Rc<SendPermit>>,
     wake_at: BootTime,
     passes: u32,
     events: VecDeque<Event>,
@@ -127,6 +136,12 @@ pub(super) async fn fence_in_real_time(
     PowerOffRun { pace, ..PowerOffRun::new(Some(providers), map, Arc::default()) }.run().await
 }
 
+/// Like [`fence`], in a test whose tokio clock is paused. Passes go on while a BMC is asked.
+pub(super) async fn fence_in_virtual_time(providers: &Providers, map: &Arc<BmcMap>) -> PowerOffResult {
+    let clock = ManualClock(AtomicU64::default(), Some(Instant::now()));
+    PowerOffRun::new(Some(providers), map, Arc::new(clock)).run().await
+}
+
 /// Runs the supervisor until it holds a permit for `s1`, and returns that permit.
 pub(super) async fn permit(map: &Arc<BmcMap>, clock: &Arc<ManualClock>) -> SendPermit {
     let mut run = PowerOffRun::new(None, map, Arc::clone(clock));
@@ -134,7 +149,7 @@ pub(super) async fn permit(map: &Arc<BmcMap>, clock: &Arc<ManualClock>) -> SendP
         run.step().await;
         if let Some(permit) = run.permit.take() {
             assert!(permit.allows(clock.boot()));
-            return permit;
+            return Rc::into_inner(permit).unwrap();
         }
     }
 }
@@ -157,6 +172,7 @@ impl<'a> PowerOffRun<'a> {
             leadership,
             map: Arc::clone(map),
             sessions: BTreeMap::new(),
+            requests: FuturesUnordered::new(),
             permit: None,
             passes: 0,
             events: VecDeque::new(),
@@ -188,6 +204,13 @@ impl<'a> PowerOffRun<'a> {
         assert!(self.passes < 100, "nothing came of it: {:?}", self.supervisor.decision());
         let event = match self.events.pop_front() {
             Some(event) => event,
+            None if self.clock.1.is_some() => {
+                let wake_at = self.instant(self.wake_at);
+                tokio::select! {
+                    Some(ended) = self.requests.next() => return self.end_request(ended),
+                    () = sleep_until(wake_at) => Event::Woke,
+                }
+            }
             None => {
                 if !self.sends.is_empty() {
                     tokio::time::sleep(self.pace).await;
@@ -217,47 +240,46 @@ impl<'a> PowerOffRun<'a> {
                 self.commit(ticket, &Write::Permit(request.clone()));
                 #[expect(clippy::disallowed_methods, reason = "this is the leader of these tests")]
                 let permit = request.committed();
-                self.permit = Some(permit);
+                self.permit = Some(Rc::new(permit));
             }
             Effect::Open(ticket, target, deadline) => {
-                let deadline = self.instant(deadline);
-                let opened = match self.providers {
-                    None => Ok(()),
-                    Some(providers) => providers.open(ticket, &target, deadline).await.map(|session| {
-                        self.sessions.insert(ticket, session);
-                    }),
-                };
-                if opened.is_err() {
-                    (self.on_event)(PowerOffEvent::BmcFailed);
-                }
-                self.done(ticket, EffectOutcome::Opened(opened));
+                let (deadline, providers) = (self.instant(deadline), self.providers);
+                self.request(async move {
+                    let opened = match providers {
+                        None => Ok(None),
+                        Some(providers) => providers.open(ticket, &target, deadline).await.map(Some),
+                    };
+                    match opened {
+                        Ok(session) => (ticket, session, EffectOutcome::Opened(Ok(()))),
+                        Err(error) => (ticket, None, EffectOutcome::Opened(Err(error))),
+                    }
+                })
+                .await;
             }
             Effect::Read(ticket, deadline) => {
-                let deadline = self.instant(deadline);
-                let began = self.clock.boot();
-                let result = match self.sessions.get_mut(&ticket) {
-                    Some(session) => session.read(deadline).await,
-                    None => Ok(self.running_victim()),
-                };
-                if result.is_err() {
-                    (self.on_event)(PowerOffEvent::BmcFailed);
-                }
-                self.clock.advance(Duration::from_millis(1));
-                let ended = self.clock.boot();
-                self.done(ticket, EffectOutcome::Read(ReadDone { began, ended, result }));
+                let (deadline, clock, running) =
+                    (self.instant(deadline), Arc::clone(&self.clock), self.running_victim());
+                let mut session = self.sessions.remove(&ticket);
+                self.request(async move {
+                    let began = clock.boot();
+                    let result = match &mut session {
+                        Some(session) => session.read(deadline).await,
+                        None => Ok(running),
+                    };
+                    clock.advance(Duration::from_millis(1));
+                    (ticket, session, EffectOutcome::Read(ReadDone { began, ended: clock.boot(), result }))
+                })
+                .await;
             }
             Effect::SendOff(ticket, reading, deadline) => {
-                let deadline = self.instant(deadline);
-                let (permit, clock) = (self.permit.as_ref().unwrap(), &*self.clock);
-                let report = self
-                    .sessions
-                    .get_mut(&ticket)
-                    .unwrap()
-                    .force_off(permit, &reading, clock, deadline)
-                    .await;
-                self.sends.push(report.clone());
-                (self.on_event)(PowerOffEvent::Sent);
-                self.done(ticket, EffectOutcome::Sent(report));
+                let (deadline, clock) = (self.instant(deadline), Arc::clone(&self.clock));
+                let (permit, mut session) =
+                    (self.permit.clone().unwrap(), self.sessions.remove(&ticket).unwrap());
+                self.request(async move {
+                    let report = session.force_off(&permit, &reading, &*clock, deadline).await;
+                    (ticket, Some(session), EffectOutcome::Sent(report))
+                })
+                .await;
             }
             Effect::Close(ticket) => {
                 if let Some(session) = self.sessions.remove(&ticket) {
@@ -268,6 +290,31 @@ impl<'a> PowerOffRun<'a> {
             Effect::Wake(instant) => self.wake_at = instant,
             Effect::StepDown(cause) => panic!("{cause:?}"),
         }
+    }
+
+    async fn request(
+        &mut self,
+        request: impl Future<Output = (Ticket, Option<ProviderSession>, EffectOutcome)> + 'a,
+    ) {
+        match self.clock.1 {
+            Some(_) => self.requests.push(Box::pin(request)),
+            None => self.end_request(request.await),
+        }
+    }
+
+    fn end_request(&mut self, (ticket, session, outcome): (Ticket, Option<ProviderSession>, EffectOutcome)) {
+        self.sessions.extend(session.map(|session| (ticket, session)));
+        match &outcome {
+            EffectOutcome::Opened(Err(_)) | EffectOutcome::Read(ReadDone { result: Err(_), .. }) => {
+                (self.on_event)(PowerOffEvent::BmcFailed)
+            }
+            EffectOutcome::Sent(report) => {
+                self.sends.push(report.clone());
+                (self.on_event)(PowerOffEvent::Sent);
+            }
+            _ => {}
+        }
+        self.done(ticket, outcome);
     }
 
     /// The reading of a run without providers.

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use apelora_fencing::ReasonCode;
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::write::{EvidenceKind, RecordOutcome};
+use apelora_fencing::{ReasonCode, Ticket};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use super::harness::fence_in_real_time;
-use super::simulated_bmcs::{SECRET, map_of, providers_with, with_key, without_key};
+use super::harness::{PowerOffEvent, fence_in_real_time, fence_with_events};
+use super::simulated_bmcs::{SECRET, map_of, providers_with, soon, target, with_key, without_key};
 use crate::Providers;
 use crate::bmc_check::check;
 
@@ -103,4 +103,68 @@ async fn a_server_is_fenced_through_the_provider() {
     assert_eq!(evidence_kinds[..2], [EvidenceKind::Opened, EvidenceKind::Power(PowerState::On)]);
     assert_eq!(evidence_kinds.last(), Some(&EvidenceKind::Power(PowerState::Off)));
     assert!(last.proof.is_some());
+}
+
+impl Emulators {
+    async fn switch_off(&self, entry: &Value) -> (RecordOutcome, &'static str) {
+        let map = map_of([("s1", entry.clone())]);
+        let last = fence_in_real_time(&self.providers(), &map, Duration::from_millis(100)).await.record;
+        assert_eq!(last.proof.is_some(), last.outcome == RecordOutcome::Success);
+        (last.outcome, last.reason.as_str())
+    }
+
+    async fn power(&self, bmc: &str, system: usize) -> PowerState {
+        let mut session =
+            self.providers().open(Ticket(0), &target(&self.entry(bmc, system)), soon()).await.unwrap();
+        session.read(soon()).await.unwrap().power
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs sushy-emulator: scripts/suites/redfish"]
+async fn a_system_that_is_off_is_switched_off_all_the_same() {
+    let lab = Emulators::from_env();
+    assert_eq!(lab.switch_off(&lab.entry("2", 0)).await, (RecordOutcome::Success, "already_off"));
+}
+
+#[tokio::test]
+#[ignore = "needs sushy-emulator: scripts/suites/redfish"]
+async fn the_wrong_server_is_refused() {
+    let lab = Emulators::from_env();
+    let (entry, other) = (lab.entry("3", 0), lab.entry("4", 0));
+    let wrong_uuid = with_key(&entry, "uuid", other["uuid"].clone());
+    for (entry, reason) in [
+        (without_key(&wrong_uuid, "system"), "uuid_mismatch"),
+        (with_key(&wrong_uuid, "system", other["system"].clone()), "http_status"),
+        (wrong_uuid, "uuid_mismatch"),
+        // The emulator redirects a system's name to its id. That changes the path, so the client does not follow.
+        (with_key(&entry, "system", "/redfish/v1/Systems/bmc3-system1"), "redirect"),
+    ] {
+        assert_eq!(lab.switch_off(&entry).await, (RecordOutcome::Refused, reason));
+    }
+    assert_eq!((lab.power("3", 0).await, lab.power("4", 0).await), (PowerState::On, PowerState::On));
+}
+
+#[tokio::test]
+#[ignore = "needs sushy-emulator: scripts/suites/redfish"]
+async fn of_two_systems_behind_one_bmc_the_right_one_goes_off() {
+    let lab = Emulators::from_env();
+    let entry = without_key(&lab.entry("5", 1), "system");
+    assert_eq!(lab.switch_off(&entry).await, (RecordOutcome::Success, "powered_off"));
+    assert_eq!((lab.power("5", 0).await, lab.power("5", 1).await), (PowerState::On, PowerState::Off));
+}
+
+#[tokio::test]
+#[ignore = "needs sushy-emulator: scripts/suites/redfish"]
+async fn a_bmc_that_dies_mid_way_proves_nothing() {
+    let lab = Emulators::from_env();
+    let pid = lab.0["bmcs"]["6"]["pid"].to_string();
+    let kill = |event| {
+        if event == PowerOffEvent::Sent {
+            assert!(std::process::Command::new("kill").args(["-KILL", &pid]).status().unwrap().success());
+        }
+    };
+    let last = fence_with_events(&lab.providers(), &map_of([("s1", lab.entry("6", 0))]), kill).await.record;
+    assert_eq!((last.outcome, last.reason), (RecordOutcome::Failed, ReasonCode::ReadbackTimeout));
+    assert!(last.proof.is_none());
 }

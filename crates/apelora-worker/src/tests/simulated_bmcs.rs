@@ -15,6 +15,7 @@ use apelora_lab::redfish::{
     CertificateAuthority, CertificatePlan, Handler, HttpsServer, ListenerHandle, Personality, RedfishBmc,
     TlsIdentity, TlsVersion,
 };
+use apelora_redfish::{Dial, Dialed, Dialing, Endpoint};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -129,6 +130,23 @@ impl BmcFactory {
         self.serve_as(service, path, &self.authority.issue(plan).unwrap()).await
     }
 
+    /// Serves `service` through pipes in memory, which unlike sockets work with tokio's paused clock.
+    ///
+    /// Returns the server, an entry without `system`, and the providers that reach it.
+    pub(crate) fn serve_in_memory<S: Handler>(
+        &self,
+        service: S,
+        version: TlsVersion,
+    ) -> (Arc<HttpsServer<S>>, Value, Providers) {
+        let identity = self.authority.issue(&CertificatePlan::for_address([192, 0, 2, 10].into())).unwrap();
+        let server = HttpsServer::new(service, identity.server(version).unwrap());
+        let entry = json!({"provider": "redfish", "address": "192.0.2.10", "user": USER, "secret": SECRET,
+            "ca_file": self.ca_file(), "uuid": UUID});
+        let mut providers = providers();
+        providers.dial = Arc::new(Pipes(Arc::clone(&server)));
+        (server, entry, providers)
+    }
+
     pub(crate) async fn serve_as<S: Handler>(
         &self,
         service: S,
@@ -140,6 +158,22 @@ impl BmcFactory {
         let entry = json!({"provider": "redfish", "address": listening.address().to_string(), "system": path,
             "user": USER, "secret": SECRET, "ca_file": self.ca_file(), "uuid": UUID});
         Redfish { server, entry, _listening: listening }
+    }
+}
+
+struct Pipes<S>(Arc<HttpsServer<S>>);
+
+impl<S: Handler> Dial for Pipes<S> {
+    fn dial<'a>(&'a self, to: &'a Endpoint, _: Instant) -> Dialing<'a> {
+        Box::pin(async move {
+            if !self.0.handler().accepts() {
+                let error = std::io::ErrorKind::ConnectionRefused.into();
+                return Err(apelora_http::Cause::Connect { to: to.to_string(), error });
+            }
+            let ((ours, theirs), server) = (tokio::io::duplex(16 * 1024), Arc::clone(&self.0));
+            tokio::spawn(async move { drop(server.serve(theirs).await) });
+            Ok(Dialed { io: Box::new(ours), peer: None })
+        })
     }
 }
 

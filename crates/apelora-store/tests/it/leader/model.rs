@@ -31,6 +31,8 @@ const NODES: [&str; 2] = ["a", "b"];
 /// No multiple of this step is close to a time limit. The real time that passes during the test therefore
 /// cannot affect the result.
 const CLOCK_JUMP: Duration = secs(300);
+/// The first time on the clock of the in-memory store.
+const START: Duration = secs(1_000_000);
 const TOLERANCE: Duration = secs(100);
 
 fn limits() -> Limits {
@@ -100,8 +102,8 @@ impl StorePair {
                 self.step_log.push("history lost".into());
                 // A restore would end all incarnations too. The database's clock has whole milliseconds.
                 #[expect(clippy::disallowed_methods, reason = "the database runs on this machine's clock")]
-                let at =
-                    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap() + self.now;
+                let at = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap()
+                    + (self.now - START);
                 self.lab.sql(&format!("UPDATE apelora_history_gap SET at = {}000", at.as_millis())).await;
                 self.memory.history_gap_at = Some(self.now);
             }
@@ -360,7 +362,7 @@ async fn random_writes_come_to_the_same_as_in_memory() {
             store,
             memory: MemoryStore::new(&config.limits),
             config,
-            now: secs(1_000_000),
+            now: START,
             rng: SplitMix(SEED),
             holders: (0..3).map(|_| super::rig::holder()).collect(),
             leaders: Vec::new(),

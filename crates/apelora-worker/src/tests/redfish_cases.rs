@@ -2,15 +2,17 @@
 //! and the number of reset requests.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use apelora_fencing::write::RecordOutcome;
-use apelora_fencing::{Limits, ReasonCode};
+use apelora_fencing::ReasonCode;
+use apelora_fencing::bmc_map::BmcMap;
+use apelora_fencing::write::{FinalRecord, RecordOutcome};
 use apelora_lab::redfish::TlsVersion;
 use serde_json::{Value, json};
 
-use crate::machine::{FenceResult, fence};
-use crate::script::Script;
-use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, data, json as read_json, server};
+use super::harness::fence_in_virtual_time;
+use super::redfish_script::Script;
+use super::simulated_bmcs::BmcFactory;
 
 /// Maps reason codes in `cases.json` to their names in `apelora-fencing`.
 const REASON_NAMES: [(&str, &str); 1] = [("unreachable_after_reset", "readback_timeout")];
@@ -18,7 +20,7 @@ const REASON_NAMES: [(&str, &str); 1] = [("unreachable_after_reset", "readback_t
 /// Cases that are skipped because Apelora deliberately behaves differently.
 ///
 /// They expect no `ForceOff` after a first reading of Off. Apelora sends it anyway, because a BMC that has
-/// just restarted reports Off although its server is running. `faults.rs` tests that behaviour.
+/// just restarted reports Off although its server is running. `redfish_faults.rs` tests that behaviour.
 const SKIPPED_CASES: [&str; 2] =
     ["already off, read twice, nothing sent", "already-off answer flips to On on the second read"];
 
@@ -27,14 +29,15 @@ const WRONG_TYPE: [&str; 3] = ["uuid_invalid", "power_state_unknown", "bad_json"
 
 #[tokio::test(start_paused = true)]
 async fn contract_redfish_cases() {
-    let file = read_json(&data("cases.json"));
-    let ca = ca_file(authority().pem());
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/redfish/cases.json");
+    let file: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+    let factory = BmcFactory::new();
     let (mut ran, mut wrong) = (0, Vec::new());
     let is_overruled = |case: &&Value| SKIPPED_CASES.iter().any(|name| case["name"] == *name);
     assert_eq!(file["cases"].as_array().unwrap().iter().filter(is_overruled).count(), SKIPPED_CASES.len());
     for case in file["cases"].as_array().unwrap().iter().filter(|case| !is_overruled(case)) {
         for version in [TlsVersion::V12, TlsVersion::V13] {
-            if let Err(error) = run(case, version, &ca).await {
+            if let Err(error) = run(case, version, &factory).await {
                 wrong.push(format!("{} ({version:?}): {error}", case["name"]));
             }
         }
@@ -45,16 +48,17 @@ async fn contract_redfish_cases() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-async fn run(case: &Value, version: TlsVersion, ca: &Path) -> Result<(), String> {
-    let mut entry = json!({"provider": "redfish", "address": ADDRESS.to_string(), "user": USER,
-        "secret": "APELORA_BMC_SECRET_S1", "ca_file": ca, "uuid": case["mapping"]["uuid"]});
+async fn run(case: &Value, version: TlsVersion, factory: &BmcFactory) -> Result<(), String> {
+    let (server, mut entry, providers) = factory.serve_in_memory(Script::from_case(case), version);
+    entry["uuid"] = case["mapping"]["uuid"].clone();
     if case["mapping"]["system"].is_string() {
         entry["system"] = case["mapping"]["system"].clone();
     }
-    let server = server(Script::from_case(case), version);
-    let wire = Wire::to(&server);
-    let ended = fence(&entry, wire, PASSWORD, Limits::PRODUCTION).await;
-    check_result(&ended, case, server.handler())?;
+    let ended = match BmcMap::parse(json!({"members": {"s1": entry}}).to_string().as_bytes(), &[]) {
+        Ok(map) => Some(fence_in_virtual_time(&providers, &Arc::new(map)).await.record),
+        Err(_) => None,
+    };
+    check_result(ended.as_ref(), case, server.handler())?;
     for request in server.handler().requests() {
         let sent = |name: &str| request.header(name).unwrap_or("-").to_owned();
         let common = [
@@ -77,13 +81,14 @@ async fn run(case: &Value, version: TlsVersion, ca: &Path) -> Result<(), String>
     Ok(())
 }
 
-fn check_result(ended: &FenceResult, case: &Value, script: &Script) -> Result<(), String> {
+/// `ended` is `None` if the map is invalid.
+fn check_result(ended: Option<&FinalRecord>, case: &Value, script: &Script) -> Result<(), String> {
     let expect = &case["expect"];
     let (outcome, reason) = (expect["outcome"].as_str().unwrap(), expect["reason"].as_str().unwrap());
     let posts = usize::try_from(expect["reset_posts"].as_u64().unwrap()).unwrap();
     let reason = REASON_NAMES.iter().find(|(code, _)| *code == reason).map_or(reason, |(_, ours)| *ours);
     let (seen_outcome, seen_reason, proven) = match ended {
-        FenceResult::Record(last) => {
+        Some(last) => {
             let outcome = match last.outcome {
                 RecordOutcome::Success => "off",
                 RecordOutcome::Failed => "failed",
@@ -98,10 +103,7 @@ fn check_result(ended: &FenceResult, case: &Value, script: &Script) -> Result<()
             }
             (outcome, last.reason, last.proof.is_some())
         }
-        FenceResult::NoRecord(reasons) if reasons.contains(&ReasonCode::MappingInvalid) => {
-            ("refused", ReasonCode::MappingInvalid, false)
-        }
-        FenceResult::NoRecord(reasons) => return Err(format!("no record, {reasons:?}")),
+        None => ("refused", ReasonCode::MappingInvalid, false),
     };
     let seen_reason = seen_reason.as_str();
     let same_type = WRONG_TYPE.contains(&reason) && WRONG_TYPE.contains(&seen_reason);

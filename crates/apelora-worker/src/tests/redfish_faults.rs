@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use apelora_fencing::Limits;
 use apelora_fencing::write::RecordOutcome;
 use apelora_lab::redfish::{Personality, RedfishBmc, RedfishFault, RedfishPower, TlsVersion};
-use serde_json::json;
 
-use crate::machine::{FenceResult, fence};
-use crate::support::{ADDRESS, PASSWORD, USER, Wire, authority, ca_file, server};
+use super::harness::fence_in_virtual_time;
+use super::simulated_bmcs::{BmcFactory, PASSWORD, USER, map_of, with_key};
 
 use RecordOutcome::{Failed, Refused, Success};
 
@@ -50,9 +48,10 @@ fn cases() -> Vec<Case> {
 
 #[tokio::test(start_paused = true)]
 async fn each_fault_has_its_outcome() {
-    let ca = ca_file(authority().pem());
+    let factory = BmcFactory::new();
     for (fault, outcome, reason, resets) in cases() {
-        let server = server(RedfishBmc::new(Personality::Dell, USER, PASSWORD), TlsVersion::V13);
+        let (server, entry, providers) =
+            factory.serve_in_memory(RedfishBmc::new(Personality::Dell, USER, PASSWORD), TlsVersion::V13);
         let bmc = server.handler();
         bmc.set_fault(fault.clone());
         bmc.set_delay(if fault == Some(RedfishFault::LosesAnswer) {
@@ -60,11 +59,9 @@ async fn each_fault_has_its_outcome() {
         } else {
             Duration::from_secs(3)
         });
-        let entry = json!({"provider": "redfish", "address": ADDRESS.to_string(), "user": USER,
-            "secret": "APELORA_BMC_SECRET_S1", "ca_file": ca, "uuid": "1ab00001-7e57-4000-8000-00000000000a",
-            "system": "/redfish/v1/Systems/System.Embedded.1"});
-        let ended = fence(&entry, Wire::to(&server), PASSWORD, Limits::PRODUCTION).await;
-        let FenceResult::Record(last) = ended else { panic!("{fault:?}: no record") };
+        let entry = with_key(&entry, "uuid", "1ab00001-7e57-4000-8000-00000000000a");
+        let entry = with_key(&entry, "system", "/redfish/v1/Systems/System.Embedded.1");
+        let last = fence_in_virtual_time(&providers, &map_of([("s1", entry)])).await.record;
         let actual = (last.outcome, last.reason.as_str(), bmc.resets());
         assert_eq!(actual, (outcome, reason, resets), "{fault:?}: {:?}", last.evidence);
         assert_eq!((last.proof.is_some(), last.sent), (outcome == Success, resets > 0), "{fault:?}");
