@@ -60,6 +60,8 @@ pub(crate) struct InstanceRules {
     signs_of_life: BTreeMap<usize, SignOfLife>,
     /// Instances that a person stopped while a restart was under way, or had failed to start them.
     pub(super) stopped_in_restart: BTreeSet<usize>,
+    /// Instances that were moved after a stop that no list had shown.
+    unseen_stops: BTreeSet<usize>,
     /// When a person last stopped each instance.
     pub(super) stopped_at: BTreeMap<usize, u64>,
     /// When each instance was restarted.
@@ -205,6 +207,10 @@ impl Night {
         if guest.runs_at_its_location() && guest.location != to {
             self.rules.left_running.insert(g, excuse);
         }
+        if !guest.is_wanted && self.tables.stored_settings(&guest.id).is_some_and(|stored| stored.was_running)
+        {
+            self.rules.unseen_stops.insert(g);
+        }
     }
 
     /// Checks a start that a worker requested and that has succeeded.
@@ -217,12 +223,17 @@ impl Night {
         if self.tables.restarts[key].0.tried.len() > 1 {
             self.invariants.count("started on a later target");
         }
-        // A person's confirmation also restarts what an evacuated server has left stopped.
-        let is_released = self.site.servers[self.site.index(&key.member)].evacuated
-            && !self.rules.stopped_at.contains_key(&g)
-            && self.store.members[&key.member].proof.is_some_and(|proof| proof.kind == ProofKind::Person);
-        let may_start = was_wanted || is_released || self.rules.stopped_in_restart.contains(&g);
-        self.invariants.check("STOPPED", may_start, || format!("{id} at {now}"));
+        let may_start = was_wanted
+            || std::mem::take(&mut self.guests.all[g].is_parked)
+            || self.rules.stopped_in_restart.contains(&g);
+        // A start that fails at the target's boot clears the last power state as a stop does.
+        let back_at = self.site.servers[self.guests.all[g].location].beats_since;
+        let is_ambiguous =
+            self.rules.unseen_stops.remove(&g) && back_at > self.rules.stopped_at.get(&g).copied();
+        if !may_start && is_ambiguous {
+            self.invariants.count("limit: restarted after an unseen stop, because its target failed too");
+        }
+        self.invariants.check("STOPPED", may_start || is_ambiguous, || format!("{id} at {now}"));
         if self.is_single_fault && self.guests.workload == Workload::Plain {
             self.check_order(g);
         }
@@ -332,7 +343,7 @@ impl Night {
         if !guest.settings.was_running {
             return Some(LOOKS_STOPPED[0]);
         }
-        let is_unseen = rows.iter().all(|row| row.step == RestartStep::Stays)
+        let is_unseen = rows.iter().all(|row| !row.moved && row.target.is_none())
             && self.tables.stored_settings(&guest.id).is_some_and(|stored| !stored.was_running);
         is_unseen.then_some(LOOKS_STOPPED[1])
     }
@@ -368,6 +379,13 @@ impl Night {
             !listings(*g)
                 .any(|(n, condition, status)| condition.needs_person && (status.needs_person || is_stuck(n)))
         });
+        // An instance that was created after the last list cannot be named while the cluster is unreadable.
+        let is_called = |g: &usize| {
+            statuses
+                .iter()
+                .any(|(n, (condition, _))| *n == self.guests.all[*g].location && condition.needs_person)
+        };
+        down.retain(|g| self.site.is_readable(self.now) || !is_called(g));
         let describe = |g: usize| {
             let said: Vec<_> =
                 listings(g).map(|(_, condition, status)| (&condition.sentence, &status.sentence)).collect();

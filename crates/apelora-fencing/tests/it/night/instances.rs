@@ -24,6 +24,8 @@ pub(crate) struct Guest {
     pub(crate) runs_on: Vec<usize>,
     /// Whether its owner expects it to run.
     pub(crate) is_wanted: bool,
+    /// Whether it was left stopped because its server booted while evacuated. That is no stop by its owner.
+    pub(crate) is_parked: bool,
     /// The server that lost power while it ran the instance, and when.
     lock: Option<(usize, u64)>,
     /// A server that refuses to take it, as a placement scriptlet would.
@@ -43,6 +45,7 @@ impl Guest {
             location,
             runs_on: vec![location],
             is_wanted: true,
+            is_parked: false,
             lock: None,
             refused_by: None,
             fails_on: None,
@@ -61,7 +64,8 @@ impl Guest {
     /// Stops the instance cleanly, at its owner's request.
     pub(crate) fn stop(&mut self) {
         self.runs_on.retain(|n| *n != self.location);
-        (self.is_wanted, self.edit().was_running) = (false, false);
+        (self.is_wanted, self.is_parked) = (false, false);
+        self.edit().was_running = false;
     }
 
     pub(crate) fn relocate(&mut self, to: usize, site: &Site) {
@@ -190,7 +194,7 @@ impl Guests {
                 let guest = &mut self.all[g];
                 if guest.location == n && server.evacuated && server.evacuation == EvacuationStatus::Evacuated
                 {
-                    guest.is_wanted = false;
+                    guest.is_parked |= std::mem::take(&mut guest.is_wanted);
                 } else if guest.location == n
                     && guest.settings.should_run()
                     && self.start(g, now) == OperationResult::Succeeded

@@ -33,6 +33,7 @@ struct LastView {
 /// A power-off request that was sent.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
+    record: RecordId,
     at: u64,
     db_at: u64,
 
@@ -135,7 +136,7 @@ impl Invariants {
         }
         if let (Ok(reported), Some(permit)) = (answer, self.permits.get_mut(&site.servers[n].name))
             && reported.power != PowerState::On
-            && self.open_record.is_some()
+            && self.open_record == Some(permit.record)
         {
             permit.is_refused = Some(false);
         }
@@ -223,7 +224,9 @@ impl Invariants {
         let is_living = site.capabilities.probes_members
             && server.daemon != Daemon::Up
             && server.sign_of_life(now).is_some();
-        let may_know = is_living && server.partition.is_none() && now > server.daemon_left_at + 30_000;
+        let may_know = is_living
+            && server.partition.is_none()
+            && now > server.daemon_left_at.max(server.reconnected_at) + 30_000;
         self.check("SEND-LIVING", !may_know || now >= server.heartbeat + 600_000, || {
             format!("{member} at {now}")
         });
@@ -269,7 +272,7 @@ impl Invariants {
             // For the invariants, a power-off counts as sent once its permit is committed.
             Write::Permit(request) => {
                 let member = member_of(request.record());
-                let sent = Sent { at: now, db_at: db_now, is_refused: None };
+                let sent = Sent { record: request.record(), at: now, db_at: db_now, is_refused: None };
                 self.open_record = Some(request.record());
                 let row = &store.members[&member];
                 // No simulated site with shutdown locks has a shorter boot time.

@@ -216,7 +216,9 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
         }
         Fault::Instances(fault) => follow_ups = stories::inject(night, fault, target),
         Fault::Hang => server.hung = true,
-        Fault::Reconnect => server.partition = None,
+        Fault::Reconnect if server.partition.is_some() => {
+            (server.partition, server.reconnected_at) = (None, now)
+        }
         Fault::NoConnection(failure, duration) => night.site.no_connection = (now..now + duration, failure),
         Fault::Partition(partition) => server.partition = Some(partition),
         Fault::Reboot(after) => {
@@ -259,7 +261,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
             let end = ScriptEvent::Fault(Fault::PowerLoss { with_bmc: false }, target);
             follow_ups.push((now + SHUTDOWN_TIME, if reboots { ScriptEvent::Boot(target) } else { end }));
         }
-        Fault::Daemon(..) | Fault::Shutdown { .. } => {}
+        Fault::Daemon(..) | Fault::Shutdown { .. } | Fault::Reconnect => {}
         Fault::DisablePowerOff => {
             night.store.members.entry(server.name.clone()).or_default().disable_power_off = true;
         }

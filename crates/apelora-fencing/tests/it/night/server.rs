@@ -96,6 +96,8 @@ pub(crate) struct Server {
     /// respond.
     pub(crate) hung: bool,
     pub(crate) partition: Option<Partition>,
+    /// When the latest partition ended without a boot.
+    pub(crate) reconnected_at: u64,
     pub(crate) daemon: Daemon,
     /// When the daemon last stopped being up.
     pub(crate) daemon_left_at: u64,
@@ -169,6 +171,7 @@ impl Server {
             started: true,
             hung: false,
             partition: None,
+            reconnected_at: 0,
             daemon: Daemon::Up,
             daemon_left_at: 0,
             evacuated: false,
