@@ -158,8 +158,9 @@ impl Supervisor {
             {
                 Some(ObservedMember::Unwatched(heartbeat))
             }
-            (None, Some(_)) => Some(ObservedMember::Away(heartbeat)),
-            (_, None) => None,
+            // A leader that knows the proof would take an unchanged heartbeat for a sign that it still holds.
+            (None, Some(_)) if !row.has_unknown_proof() => Some(ObservedMember::Away(heartbeat)),
+            _ => None,
         }
     }
 

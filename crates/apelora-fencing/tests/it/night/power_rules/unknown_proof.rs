@@ -27,7 +27,7 @@ impl Incident {
 fn no_worker_replaces_it_and_a_person_does() {
     // Both the BMC and the lease would give a proof.
     let set_up = |site: &mut Site| {
-        (site.has_leases, site.servers[VICTIM].watchdog) = (true, Watchdog::Fires(DEAD_TIME))
+        (site.has_leases, site.servers[VICTIM].watchdog) = (true, Watchdog::Fires(DEAD_TIME));
     };
     play(set_up, |it| {
         it.fail_with_unknown_proof();
@@ -76,6 +76,19 @@ fn it_ends_when_an_evacuated_member_answers_again() {
             it.during(200, |it| it.has_unknown_proof() && it.nothing_started());
             it.fault(Fault::Return);
             it.within(60, |it| !it.has_unknown_proof());
+        },
+    );
+}
+
+#[test]
+fn a_leader_that_cannot_judge_it_stores_no_first_heartbeat() {
+    play(
+        |_| {},
+        |it| {
+            it.fail_with_unknown_proof();
+            let name = it.victim().name.clone();
+            assert!(it.0.store.members.get_mut(&name).unwrap().heartbeat.take().is_some());
+            it.during(60, |it| it.has_unknown_proof() && it.0.store.members[&name].heartbeat.is_none());
         },
     );
 }
