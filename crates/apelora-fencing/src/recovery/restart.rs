@@ -192,6 +192,8 @@ impl Restart {
 
     pub(super) fn end(&mut self, now: BootTime, step: RestartStep, detail: String) {
         (self.row.step, self.row.detail, self.ended_at) = (step, detail, now);
+        // No answer will confirm it any more, so nothing may wait for one.
+        self.is_reported_done = false;
     }
 
     /// Takes up a restart that ended because its proof was lost.

@@ -149,6 +149,15 @@ fn an_instance_that_somebody_else_moved_is_left_to_them() {
 }
 
 #[test]
+fn a_restart_that_has_ended_awaits_no_confirmation() {
+    let mut rig = Rig::new(RestartStep::Moving);
+    rig.answer(OperationResult::Succeeded);
+    assert!(rig.restart.is_reported_done);
+    rig.act(|restart, cx| restart.end(cx.now, RestartStep::GaveUp, "it was deleted".to_owned()));
+    assert!(!rig.restart.is_reported_done);
+}
+
+#[test]
 fn only_a_target_that_was_tried_can_receive_a_late_move() {
     for (step, expected) in
         [(RestartStep::Moving, RestartStep::Planned), (RestartStep::Planned, RestartStep::GaveUp)]
