@@ -442,6 +442,20 @@ fn the_permit_waits_for_a_look_after_the_opening() {
 }
 
 #[test]
+fn a_look_that_began_before_the_reading_ended_gives_no_permit() {
+    let mut overlaps = 0;
+    for open_delay in (1_000..12_000).step_by(500) {
+        let mut rig = with_failed_member(on_until_sent(0));
+        (rig.open_delay, rig.pass_delay) = (open_delay, 2_000);
+        rig.run(90_000);
+        let (read_at, permit_at) = (rig.call_times("read")[0], rig.call_times("permit")[0]);
+        overlaps += rig.call_times("look").iter().filter(|&&at| at < read_at && read_at < at + 2_000).count();
+        assert!(permit_at >= read_at + 2_000, "read at {read_at}, permit at {permit_at}");
+    }
+    assert!(overlaps > 0);
+}
+
+#[test]
 fn rows_that_were_read_before_the_own_write_ended_decide_nothing() {
     let mut rig = with_failed_member(on_until_sent(0));
     rig.pass_delay = 4_000;

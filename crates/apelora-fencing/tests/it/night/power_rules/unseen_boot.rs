@@ -59,6 +59,23 @@ fn a_server_that_ran_while_nobody_watched_keeps_its_instances() {
 }
 
 #[test]
+fn the_next_leader_knows_that_the_server_has_answered_since_its_proof() {
+    play(site_for(ProofKind::PowerOff), |it| {
+        it.prove_and_wait(ProofKind::PowerOff);
+        it.wait(13 - it.0.now / 1_000 % 10);
+        it.fault(Fault::Instances(InstanceFault::BackUnnoticed(1_000)));
+        it.wait(45);
+        assert_eq!(it.victim().partition, Some(Partition::ClusterAndWorkers));
+        it.victim_mut().bmc_away_until = 0;
+        it.fault(Fault::BmcRestarts(END));
+        it.fault(Fault::Kill);
+        it.make_room();
+        it.during(200, |it| it.0.tables.restarts.values().all(|(row, ..)| !row.moved));
+        assert!(it.needs_person(), "{:?}", it.condition());
+    });
+}
+
+#[test]
 fn a_proof_that_was_watched_all_the_time_needs_no_bmc() {
     for kind in ProofKind::ALL.iter().copied() {
         play(site_for(kind), |it| {
