@@ -62,7 +62,6 @@ pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, &'stati
 }
 
 /// Returns the sentence that explains the member's condition.
-
 pub(crate) fn explanation(member: &Member) -> String {
     // An older leader has no brief form.
     let whole = Some(&member.condition.sentence).filter(|_| !member.has_work_lock());

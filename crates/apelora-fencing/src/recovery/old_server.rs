@@ -256,7 +256,6 @@ impl OldServer {
     }
 
     /// Looks for a renewal of the member's storage lease after its proof. Only a running kernel renews a lease.
-
     pub(super) fn check_storage_leases(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
         let Some(proof) = self.proof.as_mut().filter(|proof| !proof.row.kind.rules().overrules_signs_of_life)
         else {
@@ -306,7 +305,7 @@ impl OldServer {
     /// Probes the member and marks its proof as used, because a restart relies on the proof.
     ///
     /// The member list lags behind: a booting member can start its instances while it is still listed as
-    /// Offline. It answers probes about a second before it starts them.
+    /// Offline. Its kernel answers probes at least [`PROBE_GAP`] before that.
     pub(super) fn watch(&mut self, cx: &mut RecoveryContext<'_>, member: &MemberName) {
         let Some(proof) = &self.proof else { return };
         if proof.obstacle.is_none() && !proof.row.recovery_started {

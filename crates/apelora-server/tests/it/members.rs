@@ -60,6 +60,7 @@ async fn a_list_says_what_is_known_of_each_member() {
         let s1 = find_member(&list, "s1");
         let healthy = json!({
             "state": "healthy", "needs_person": false, "will_be_switched_off": false, "reason": null, "sentence": "healthy",
+            "brief": "healthy",
         });
         assert_eq!(s1["condition"], healthy, "{s1}");
         assert_eq!(s1["last_judged"]["reasons"], json!(["not_offline"]), "{s1}");

@@ -112,7 +112,7 @@ pub(super) async fn history_gap(conn: &mut Conn) -> Result<Option<DbTime>, DbErr
     Ok(rows.next().and_then(|mut row| row.opt_int()).map(DbTime))
 }
 
-/// Records that the database was just restored from a backup .
+/// Records that the database was just restored from a backup.
 ///
 /// This write needs no leader lease, because its only effect is to delay power-offs.
 pub(super) async fn set_history_gap(conn: &mut Conn, clock_offset: i64) -> Result<(), DbError> {

@@ -306,7 +306,7 @@ impl<'a> PowerOffRun<'a> {
         self.sessions.extend(session.map(|session| (ticket, session)));
         match &outcome {
             EffectOutcome::Opened(Err(_)) | EffectOutcome::Read(ReadDone { result: Err(_), .. }) => {
-                (self.on_event)(PowerOffEvent::BmcFailed)
+                (self.on_event)(PowerOffEvent::BmcFailed);
             }
             EffectOutcome::Sent(report) => {
                 self.sends.push(report.clone());

@@ -217,7 +217,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
         Fault::Instances(fault) => follow_ups = stories::inject(night, fault, target),
         Fault::Hang => server.hung = true,
         Fault::Reconnect if server.partition.is_some() => {
-            (server.partition, server.reconnected_at) = (None, now)
+            (server.partition, server.reconnected_at) = (None, now);
         }
         Fault::NoConnection(failure, duration) => night.site.no_connection = (now..now + duration, failure),
         Fault::Partition(partition) => server.partition = Some(partition),

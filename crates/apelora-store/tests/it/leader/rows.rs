@@ -267,6 +267,8 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
 
         // SQLite's clock has millisecond resolution. Advance it so that events are strictly ordered.
         let a_moment = || store.shift_clock(Duration::from_millis(5));
+        fail_member(&leader, "s4").await;
+        a_moment();
         store.record_restore(&stamp()).await.unwrap();
         a_moment();
         let leader = lead(&store).await;
@@ -274,7 +276,7 @@ async fn the_loop_guard_counts_by_name_and_hardware_until_the_member_is_back() {
             let intent = Intent { uuid: Some(uuid(server)), ..intent(member, incarnation, record_id()) };
             leader.commit(Write::Intent(intent)).await.result
         };
-        assert_eq!(open(&leader, "s1", 3, 4).await, Err(CommitError::Refused(ReasonCode::HistoryLost)));
+        assert_eq!(open(&leader, "s4", 2, 4).await, Err(CommitError::Refused(ReasonCode::HistoryLost)));
         fail_member(&leader, "s3").await;
         assert_eq!(open(&leader, "s3", 1, 3).await, Ok(Committed::Done), "it was Online after the gap");
     })
