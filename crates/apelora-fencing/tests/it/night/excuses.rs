@@ -152,19 +152,19 @@ impl Invariants {
 
 /// Compares the counts of all excuses in `counts` with the file `tests/data/fencing/excuses/NAME.txt`.
 ///
-/// With `APELORA_EXCUSES=write`, writes that file instead.
+/// With `APELORA_TEST_WRITE=1`, writes that file instead.
 pub(super) fn compare_with_file(name: &str, counts: &BTreeMap<&'static str, u64>) {
     let excuses = counts.iter().filter(|(situation, _)| situation.contains("limit:"));
     let lines: Vec<_> = excuses.map(|(situation, count)| format!("{count:>6} {situation}\n")).collect();
     let (path, found) = (folder().join(format!("fencing/excuses/{name}.txt")), lines.concat());
-    if setting("APELORA_EXCUSES").as_deref() == Some("write") {
+    if setting("APELORA_TEST_WRITE").is_some() {
         return std::fs::write(path, found).unwrap();
     }
     let committed = std::fs::read_to_string(&path).unwrap();
     assert!(
         found == committed,
         "The excuses have changed from\n{committed}to\n{found}Find out why. Then run this test with \
-         APELORA_EXCUSES=write, and give the reason in the commit of {}.",
+         APELORA_TEST_WRITE=1, and give the reason in the commit of {}.",
         path.display()
     );
 }
