@@ -319,6 +319,13 @@ impl Client {
         self.start_operation(ApiRequest::Stop { project, name, seconds: timeout.as_secs() }, deadline).await
     }
 
+    /// Sets the last power state of a stopped instance to `RUNNING`, as an evacuation does. Nothing is started.
+    ///
+    /// Call this only for an instance that was stopped at an operator's request, and is to run again.
+    pub async fn keep_wanted(&self, project: &str, name: &str, deadline: Instant) -> Result<(), IncusError> {
+        self.get_sync::<IgnoredAny>(ApiRequest::KeepWanted { project, name }, deadline).await.map(drop)
+    }
+
     /// Asks Incus to start an instance on its current member.
     ///
     /// With `stateful`, Incus restores the instance's saved memory state. Without it, Incus deletes that state.

@@ -21,11 +21,12 @@
 //! | [`Client::projects`] | `GET /1.0/projects?recursion=1` | 8 MiB |
 //! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
 //! | [`Client::start_instance`], [`Client::stop_instance`] | `PUT /1.0/instances/{name}/state?project={project}` with `start`, `stop` | 1 MiB |
+//! | [`Client::keep_wanted`] | `PATCH /1.0/instances/{name}?project={project}` with `volatile.last_state.power` | 1 MiB |
 //! | [`Client::evacuate`], [`Client::restore`] | `POST /1.0/cluster/members/{name}/state` with `evacuate`, `restore` | 1 MiB |
 //! | [`Client::trust_certificate`], [`Client::redeem_token`] | `POST /1.0/certificates` | 1 MiB |
 //! | [`Client::wait`] | `GET {operation}/wait?timeout={seconds}`, `GET {operation}` | 1 MiB |
 //!
-//! The client cannot send other requests: it never kills, deletes or configures anything. Apelora evacuates
+//! The client cannot send other requests: it never kills or deletes anything, and sets no other key. Apelora evacuates
 //! or restores a member, stops or live-migrates an instance, and adds a certificate only at an operator's
 //! request; `clippy.toml` forbids these calls elsewhere.
 //!

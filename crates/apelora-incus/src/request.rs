@@ -36,6 +36,7 @@ pub(crate) enum ApiRequest<'a> {
     Move { project: &'a str, name: &'a str, target: &'a str, live: bool },
     Start { project: &'a str, name: &'a str, stateful: bool },
     Stop { project: &'a str, name: &'a str, seconds: u64 },
+    KeepWanted { project: &'a str, name: &'a str },
     Evacuate { member: &'a str },
     Restore { member: &'a str },
     Trust { name: &'a str, certificate: &'a str },
@@ -50,6 +51,7 @@ impl ApiRequest<'_> {
             Self::Move { .. } | Self::Evacuate { .. } | Self::Restore { .. } => Method::Post,
             Self::Trust { .. } | Self::Redeem { .. } => Method::Post,
             Self::Start { .. } | Self::Stop { .. } => Method::Put,
+            Self::KeepWanted { .. } => Method::Patch,
             _ => Method::Get,
         }
     }
@@ -80,6 +82,7 @@ impl ApiRequest<'_> {
         let method = match self.method() {
             Method::Post => "POST",
             Method::Put => "PUT",
+            Method::Patch => "PATCH",
             _ => "GET",
         };
         format!("{method} {}", self.path())
@@ -101,6 +104,7 @@ impl ApiRequest<'_> {
             Self::Stop { seconds, .. } => {
                 format!(r#"{{"action":"stop","timeout":{},"force":false}}"#, seconds.max(1))
             }
+            Self::KeepWanted { .. } => r#"{"config":{"volatile.last_state.power":"RUNNING"}}"#.to_owned(),
             Self::Evacuate { .. } => r#"{"action":"evacuate"}"#.to_owned(),
             Self::Restore { .. } => r#"{"action":"restore"}"#.to_owned(),
             Self::Trust { name, certificate } => {
@@ -126,6 +130,7 @@ impl ApiRequest<'_> {
             }
             Self::Network { name } => check_name("network", name),
             Self::Instance { project, name }
+            | Self::KeepWanted { project, name }
             | Self::Start { project, name, .. }
             | Self::Stop { project, name, .. } => {
                 check_name("project", project)?;
@@ -149,7 +154,7 @@ impl ApiRequest<'_> {
             }
             Self::Hardware { member } => format!("/1.0/resources?target={}", encode(member)),
             Self::Instances => "/1.0/instances?recursion=1&all-projects=true".to_owned(),
-            Self::Instance { project, name } => {
+            Self::Instance { project, name } | Self::KeepWanted { project, name } => {
                 format!("/1.0/instances/{}?project={}", encode(name), encode(project))
             }
             Self::Pools { project: None } => "/1.0/storage-pools?recursion=1".to_owned(),

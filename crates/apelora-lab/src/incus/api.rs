@@ -160,6 +160,18 @@ impl ClusterState {
                 let index = self.require_instance(request, name, projects.as_deref(), now)?;
                 self.begin_move(request, index, projects.is_some(), now)
             }
+            ("PATCH", ["instances", name]) => {
+                let index = self.require_instance(request, name, projects.as_deref(), now)?;
+                self.check_forwarding(request.member, self.location(index), now)?;
+                // No other key of the configuration can be changed here.
+                let state = request.call.body["config"]["volatile.last_state.power"].as_str();
+                if let Some((instance, state)) = self.instances.get_mut(index).zip(state) {
+                    instance.was_running = state == "RUNNING";
+                    let name = instance.name();
+                    self.announce("instance-updated", &name);
+                }
+                Ok(Answer::sync(&json!({})).into())
+            }
             ("PUT", ["instances", name, "state"]) => {
                 let index = self.require_instance(request, name, projects.as_deref(), now)?;
                 self.change_instance(request, index, now)

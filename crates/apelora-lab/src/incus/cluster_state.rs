@@ -40,6 +40,8 @@ pub(super) struct ClusterState {
     pub(super) instances: Vec<Instance>,
     pub(super) operations: Vec<IncusOperation>,
     pub(super) operation_count: u64,
+    /// How long the start of an instance takes, in nanoseconds.
+    pub(super) start_time: i64,
     /// The trusted certificates, with the projects to which they are restricted.
     ///
     /// The key is the SHA-256 digest of the certificate's DER form.
@@ -100,6 +102,7 @@ impl ClusterState {
             instances,
             operations: Vec::new(),
             operation_count: 0,
+            start_time: Self::START_DURATION,
             trusted: BTreeMap::new(),
             certificate,
             acme_domain: None,

@@ -197,6 +197,11 @@ impl Cluster {
         self.shared.lock_current().0.plan.volume_locking = lease;
     }
 
+    /// Sets how long a requested start of an instance takes.
+    pub fn set_start_time(&self, time: Duration) {
+        self.shared.lock_current().0.start_time = nanos(time);
+    }
+
     /// Sets how long a machine takes to boot.
     pub fn set_boot_time(&self, member: &str, time: Duration) -> Result<(), ClusterError> {
         self.with_machine(member, |machine| machine.boot_time = nanos(time))

@@ -35,10 +35,11 @@ impl OperationKind {
         }
     }
 
-    fn duration(&self) -> i64 {
+    fn duration(&self, start_time: i64) -> i64 {
         match self {
             Self::Move { .. } => ClusterState::MOVE_DURATION,
-            Self::Start { .. } | Self::Stop { .. } => ClusterState::START_DURATION,
+            Self::Start { .. } => start_time,
+            Self::Stop { .. } => ClusterState::START_DURATION,
             Self::LiveMove { .. } | Self::Evacuate { .. } | Self::Restore => 2 * ClusterState::START_DURATION,
         }
     }
@@ -118,7 +119,7 @@ impl ClusterState {
             // The status is Evacuated as soon as the evacuation starts.
             self.set_status(location, Some("Evacuated".to_owned()));
         }
-        let ends_at = now + action.duration();
+        let ends_at = now + action.duration(self.start_time);
         let operation = IncusOperation {
             id,
             action,

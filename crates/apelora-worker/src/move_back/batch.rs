@@ -27,7 +27,8 @@ enum InstanceChange<'a> {
     Stop,
     Move(&'a MemberName),
     LiveMigrate(&'a MemberName),
-    Start,
+    /// A start on the member that has the instance.
+    Start(&'a MemberName),
 }
 
 impl InstanceChange<'_> {
@@ -35,7 +36,7 @@ impl InstanceChange<'_> {
         match self {
             Self::Stop => is_running(instance) == Some(false),
             Self::Move(to) | Self::LiveMigrate(to) => instance.location == to.as_str(),
-            Self::Start => is_running(instance) == Some(true),
+            Self::Start(on) => is_running(instance) == Some(true) && instance.location == on.as_str(),
         }
     }
 
@@ -45,7 +46,7 @@ impl InstanceChange<'_> {
             Self::Stop => format!("the clean stop of {instance}"),
             Self::Move(to) => format!("the move of {instance} to {to}"),
             Self::LiveMigrate(to) => format!("the live migration of {instance} to {to}"),
-            Self::Start => format!("the start of {instance}"),
+            Self::Start(_) => format!("the start of {instance}"),
         }
     }
 }
@@ -104,7 +105,7 @@ impl MoveBack {
         let member = self.member.clone();
         let restarting = || batch.iter().filter(|planned| planned.method == ReturnMethod::Restart);
         for planned in restarting().rev() {
-            self.apply(planned, InstanceChange::Stop).await?;
+            self.stop(planned).await?;
         }
         for planned in batch {
             self.check_working([planned.from.as_str(), member.as_str()]).await?;
@@ -121,7 +122,7 @@ impl MoveBack {
         let mut delay = Duration::ZERO;
         for planned in restarting() {
             sleep(std::mem::replace(&mut delay, planned.settings.delay)).await;
-            self.start(planned).await?;
+            self.start(planned, &member).await?;
         }
         Ok(())
     }
@@ -159,7 +160,7 @@ impl MoveBack {
         }
         self.check_working([&instance.location, planned.from.as_str()]).await?;
         if is_running(&instance) != Some(false) {
-            self.apply(planned, InstanceChange::Stop).await?;
+            self.stop(planned).await?;
             self.check_working([&instance.location, planned.from.as_str()]).await?;
         }
         self.apply(planned, InstanceChange::Move(&planned.from)).await
@@ -172,20 +173,46 @@ impl MoveBack {
         } else if is_running(&self.read_with_retries(planned).await?) == Some(true) {
             Ok("it still runs")
         } else {
-            self.start(planned).await.map(|()| "it was started again")
+            self.start(planned, &planned.from).await.map(|()| "it was started again")
         }
     }
 
-    /// Starts an instance. After a failure it tries once more, because a second start does no harm.
-    async fn start(&mut self, planned: &ReturningInstance) -> Result<(), BatchError> {
-        match self.apply(planned, InstanceChange::Start).await {
-            Err(BatchError::Failed(_)) => self.pause().await,
+    async fn stop(&mut self, planned: &ReturningInstance) -> Result<(), BatchError> {
+        self.apply(planned, InstanceChange::Stop).await?;
+        self.keep_wanted(planned).await;
+        Ok(())
+    }
+
+    /// Sets the last power state again, which a stop or a failed start has cleared.
+    ///
+    /// If a member fails now, its boot or its recovery then starts the instance. The move goes on without that mark.
+    #[expect(clippy::disallowed_methods, reason = "a person asked for it; this is the one place")]
+    async fn keep_wanted(&self, planned: &ReturningInstance) {
+        if planned.method != ReturnMethod::Move {
+            let (project, name) = (&planned.instance.project, &planned.instance.name);
+            drop(self.client().keep_wanted(project, name, read_deadline()).await);
+        }
+    }
+
+    /// Starts an instance on `member`. After a failure it tries once more, because a second start does no harm.
+    async fn start(&mut self, planned: &ReturningInstance, member: &MemberName) -> Result<(), BatchError> {
+        let change = InstanceChange::Start(member);
+        let first = match self.apply(planned, change).await {
+            Err(BatchError::Failed(why)) => why,
             result => return result,
+        };
+        self.pause().await;
+        match self.read_with_retries(planned).await {
+            Ok(now) if change.has_happened(&now) => return Ok(()),
+            Ok(now) if now.location == member.as_str() => self.keep_wanted(planned).await,
+            // A recovery may have taken it, and decides when it starts.
+            _ => return Err(BatchError::Failed(first)),
         }
-        if self.read(planned).await.is_ok_and(|now| is_running(&now) == Some(true)) {
-            return Ok(());
+        let second = self.apply(planned, change).await;
+        if matches!(second, Err(BatchError::Failed(_))) {
+            self.keep_wanted(planned).await;
         }
-        self.apply(planned, InstanceChange::Start).await
+        second
     }
 
     /// Checks both ends of a move. Incus would move an instance off an Offline member that still runs it.
@@ -250,7 +277,7 @@ impl MoveBack {
             + match change {
                 InstanceChange::Stop => shutdown_timeout(planned),
                 InstanceChange::LiveMigrate(_) => OPERATION_TIMEOUT,
-                InstanceChange::Move(_) | InstanceChange::Start => LOST_ANSWER_TIMEOUT,
+                InstanceChange::Move(_) | InstanceChange::Start(_) => LOST_ANSWER_TIMEOUT,
             };
         while Instant::now() < deadline {
             if self.read(planned).await.is_ok_and(|now| change.has_happened(&now)) {
@@ -277,7 +304,7 @@ impl MoveBack {
             InstanceChange::LiveMigrate(to) => {
                 client.live_migrate(project, name, to.as_str(), deadline).await
             }
-            InstanceChange::Start => client.start_instance(project, name, false, deadline).await,
+            InstanceChange::Start(_) => client.start_instance(project, name, false, deadline).await,
         }
     }
 

@@ -257,6 +257,34 @@ async fn nothing_is_moved_off_a_member_that_is_cut_off_during_a_start() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_instance_whose_member_crashes_on_its_way_still_counts_as_wanted() {
+    let mut lab = MoveBackLab::new(&[instance("a")]).await;
+    lab.cluster.set_start_time(Duration::from_secs(10));
+    lab.after("move a s3", |cluster| cluster.crash("s3").unwrap());
+    assert!(matches!(&lab.plan_and_run().await[..], [NeedsPerson(_)]));
+    lab.cluster.heal("s3").unwrap();
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(lab.running_on("a"), ["s3"], "its last power state starts it at the boot");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_a_recovery_starts_elsewhere_has_not_returned() {
+    let mut lab = MoveBackLab::new(&[instance("a")]).await;
+    lab.cluster.set_start_time(Duration::from_secs(10));
+    lab.after("move a s3", |cluster| cluster.lose_power("s3").unwrap());
+    let cluster = Arc::clone(&lab.cluster);
+    tokio::spawn(async move {
+        sleep(Duration::from_secs(60)).await;
+        cluster.move_instance("default", "a", "s5").await.unwrap();
+        cluster.start_instance("default", "a").await.unwrap();
+    });
+    let outcomes = lab.plan_and_run().await;
+    assert!(matches!(&outcomes[..], [NeedsPerson(_)]), "{outcomes:?}");
+    sleep(Duration::from_secs(100)).await;
+    assert_eq!(lab.steps(), "stop a, move a s3, move a s5, start a");
+}
+
+#[tokio::test(start_paused = true)]
 async fn another_endpoint_takes_over_when_an_answer_is_lost() {
     let mut lab = MoveBackLab::new(&[instance("a")]).await;
     lab.after("move a s3", |cluster| cluster.lose_power("s4").unwrap());
