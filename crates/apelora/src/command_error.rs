@@ -81,7 +81,8 @@ impl From<ClientError> for CommandError {
             )),
             ClientError::Unreachable { ref url, .. } if url == DEFAULT_ENDPOINT => {
                 Self::escaped(format_args!(
-                    "{}. If the server belongs on this host, see `systemctl status apelora-server`, or run `apelora setup`",
+                    "{}. If the server belongs on this host, see `systemctl status apelora-server`. If it waits for a \
+                     replicated database, `apelora-galera status` says why. Only a new host needs `apelora setup`",
                     error_chain(&error)
                 ))
             }
