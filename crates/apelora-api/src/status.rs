@@ -105,9 +105,29 @@ pub struct ServerStatus {
     pub instances: usize,
     /// Its instances that can never move, such as those with a local disk.
     pub immovable: Vec<String>,
+    /// Its running instances that a recovery would move and leave stopped.
+    #[serde(default)]
+    pub left_stopped: Vec<String>,
+    /// Whether it is off, and a restart cannot go on without a person.
+    #[serde(default)]
+    pub stalled: bool,
     /// The health that its BMC reports: `ok`, `warning` or `critical`. Null if the BMC reports none.
     #[schema(value_type = Option<String>)]
     pub health: Option<OpenEnum<Health>>,
+}
+
+impl ServerStatus {
+    /// The instances that its protection does not cover.
+    pub fn exceptions(&self) -> Vec<&str> {
+        self.immovable.iter().chain(&self.left_stopped).map(String::as_str).collect()
+    }
+}
+
+impl PlacedInstance {
+    /// Whether it should run and does not.
+    pub fn is_down(&self) -> bool {
+        self.activity.known().is_some_and(Activity::is_down)
+    }
 }
 
 /// One thing that is wrong or worth knowing.
@@ -146,11 +166,15 @@ pub struct PlacedInstance {
     pub name: String,
     /// The member that it is on.
     pub member: String,
-    /// `running`, `stopped` (on purpose), `down` (it should run and does not) or `unknown`.
+    /// `running`, `stopped` (on purpose), `down` (it should run and does not), `error` (the same, and Incus lists
+    /// it as Error) or `unknown`.
     #[schema(value_type = String)]
     pub activity: OpenEnum<Activity>,
-    /// Whether it would be moved without a person if its member failed now.
+    /// Whether it would be moved without a person if its member failed now, and started again if it runs.
     pub protected: bool,
+    /// Whether it runs or ran, and its settings leave it stopped after a failure or a reboot.
+    #[serde(default)]
+    pub left_stopped: bool,
     /// The member that it would go to, or is going to. Null if it stays.
     pub target: Option<String>,
     /// Its plan or the progress of its restart, in whole sentences.

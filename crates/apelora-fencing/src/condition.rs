@@ -6,6 +6,7 @@
 
 mod reason_text;
 mod restarts;
+mod waiting;
 
 use std::time::Duration;
 
@@ -28,11 +29,10 @@ use crate::time::format_duration;
 pub use reason_text::persistent_reason_text;
 use reason_text::{inspection_hint, transient_reason_text};
 use restarts::{RestartSummary, describe_instances_in_need};
+pub use waiting::Absence;
 
 /// How long a member must leave probes unanswered before people are told. A busy member can miss one.
 const PROBE_TOLERANCE: Duration = Duration::from_secs(10);
-/// How long a locked member may keep instances down before a person is told.
-pub(crate) const LONG_REBOOT: Duration = Duration::from_secs(600);
 
 /// The state of a member. The variants are ordered by urgency, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -216,6 +216,10 @@ pub struct Situation<'a> {
     pub age: Duration,
     /// How long ago the member's last heartbeat was, if known.
     pub heartbeat: Option<Duration>,
+    /// What the leader has seen of the member's failures.
+    pub absence: Absence,
+    /// For how long something has stood in the way of its restarts without a break.
+    pub blocked_for: Option<Duration>,
     /// The record status of the member's power-off, if one is in progress.
     pub power_off: Option<RecordStatus>,
     /// Why the member's latest power-off ended without a proof.
@@ -239,7 +243,7 @@ pub struct Situation<'a> {
 impl Situation<'_> {
     /// Summarizes the member's state.
     pub fn condition(&self) -> Condition {
-        let mut condition = self.describe_server();
+        let mut condition = self.with_end_of_wait(self.describe_server());
         if self.row.is_some_and(|row| row.double_run.is_some()) {
             if condition.state == MemberState::Healthy {
                 condition = Condition::new(MemberState::Healthy, "running".to_owned());
@@ -268,7 +272,9 @@ impl Situation<'_> {
                 "being switched off: the power-off was sent, and its BMC does not read Off yet".to_owned(),
             ),
             (Some(status), _) if status.is_alive() => self.describe_running(status),
-            (_, Some(proof)) => self.describe_proven_off(proof),
+            (status, Some(proof)) if status.is_some() || !self.world.view.readable => {
+                self.describe_proven_off(proof)
+            }
             (None, _) if !self.world.view.readable => {
                 let sentence = "not known: the cluster's member list cannot be read".to_owned();
                 let unknown = Condition::new(MemberState::Unknown, sentence).with_needs_person(true);
@@ -348,8 +354,15 @@ impl Situation<'_> {
             let silent = format!("silent for {time} while the cluster lists it as {}", status.as_str());
             let silent =
                 Condition::new(MemberState::Silent, silent).with_reason(ReasonCode::NotOffline.as_str());
+            let has_power = self.absence.reads_on_for.is_some_and(|age| age < silent_for + self.age);
             return self.with_lock(match self.verdict.action {
                 _ if is_booting => silent.with_clause("its power has come back, so it may be booting"),
+                _ if has_power && self.has_waiting_instances() => silent
+                    .with_clause(
+                        "its BMC reads On, and Apelora never switches such a member off. If it hangs, switch it off by \
+                         hand: its instances then restart elsewhere",
+                    )
+                    .with_needs_person(true),
                 Action::Watch => {
                     silent.with_clause("it counts as off once its BMC has read Off for a minute")
                 }
@@ -367,16 +380,17 @@ impl Situation<'_> {
     fn describe_silent(&self) -> Condition {
         let offline_for = self.facts.offline_for.unwrap_or_default() + self.age;
         let left = self.world.fence_after.saturating_sub(offline_for);
-        let heartbeat = self.heartbeat.map(|ago| ago + self.age).unwrap_or_default();
-        let silent = format!("silent for {}", format_duration(heartbeat.max(offline_for)));
+        let silent_for = self.silent_for();
+        let silent = format!("silent for {}", format_duration(silent_for));
         if self.facts.power_locked {
             let locked = self.with_lock(Condition::new(MemberState::Locked, silent));
-            let away_for = self.shutdown_age().unwrap_or_else(|| heartbeat.max(offline_for));
-            let needs_person = away_for >= LONG_REBOOT && self.has_waiting_instances();
-            return locked.with_needs_person(needs_person).with_reason(ReasonCode::PowerLocked.as_str());
+            return locked.with_reason(ReasonCode::PowerLocked.as_str());
         }
-        if let Some(boot_left) = self.facts.boot_left.filter(|left| !left.is_zero()) {
-            return self.describe_booting(boot_left, heartbeat.max(offline_for));
+        // A reading of On ends a proof at once, and the decision follows only in the next pass.
+        let boot_left =
+            if self.facts.proof.is_some() { self.absence.boot_left } else { self.facts.boot_left };
+        if let Some(boot_left) = boot_left.filter(|left| !left.is_zero()) {
+            return self.describe_booting(boot_left, silent_for);
         }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.
@@ -388,16 +402,13 @@ impl Situation<'_> {
             let first = mismatch.into_iter().chain(distrusted).chain(unknown).chain(dry_run);
             first.chain(self.verdict.findings.iter().filter_map(|finding| finding.refusal))
         };
-        let refused_account = self
-            .check
-            .and_then(|check| check.reason.as_ref()?.known())
-            .filter(|reason| reason.is_refused_login());
+        let failed_check = self.check.and_then(|check| check.reason.as_ref()?.known());
         let blocker = refusals()
             // Prefer the reason why the last power-off failed: it is more informative than
             // `PoweredOffRecently`.
             .filter(|reason| *reason != ReasonCode::PoweredOffRecently || self.last_failure.is_none())
             .chain(self.last_failure)
-            .chain(refused_account.filter(|_| !left.is_zero()))
+            .chain(failed_check.filter(|_| !left.is_zero()))
             .filter(|reason| self.retries != Retries::Hopeful || !reason.is_refused_request())
             .find_map(|reason| match (reason, self.retries) {
                 (ReasonCode::PermitExpired, Retries::Failing) => Some((
@@ -416,7 +427,10 @@ impl Situation<'_> {
         if let Some((ReasonCode::NothingToRestart, cause)) = blocker {
             return Self::describe_stranded(&silent, cause, left);
         }
-        if !left.is_zero() {
+        // The pass at the end of the grace period has no probes, which would show a member that has just come back.
+        let may_agree_soon = matches!(blocker, Some((ReasonCode::ViewDisagrees, _)))
+            && offline_for < self.world.fence_after + PROBE_TOLERANCE;
+        if !left.is_zero() || may_agree_soon {
             return match blocker {
                 None => {
                     let left =
@@ -438,7 +452,8 @@ impl Situation<'_> {
         match refusals().find_map(|reason| Some((reason, transient_reason_text(reason)?))) {
             Some((reason, cause)) if self.power_off.is_none() => {
                 let condition = Condition::new(MemberState::Silent, format!("{silent}; {cause}"));
-                Condition { will_be_switched_off: true, ..condition.with_reason(reason.as_str()) }
+                let will_be_switched_off = failed_check.and_then(persistent_reason_text).is_none();
+                Condition { will_be_switched_off, ..condition.with_reason(reason.as_str()) }
             }
             _ => Condition::new(
                 MemberState::BeingSwitchedOff,
@@ -523,22 +538,14 @@ impl Situation<'_> {
             // The event that started the boot is not stored yet.
             _ => format!("booting, or hanging; it is not switched off for {left_text} more (until {until})"),
         };
-        let has_waiting = self.has_waiting_instances();
-        let waiting = if has_waiting {
+        let waiting = if self.has_waiting_instances() {
             format!(". Its instances have been down for {}", format_duration(silent_for))
         } else {
             String::new()
         };
         let sentence =
             format!("{summary}{waiting}. If it hangs: `apelora member end-boot {}`", self.facts.name);
-        // Instances that cannot move gain nothing from a person while the boot takes its usual time.
-        let is_usual = matches!(self.row.map(|row| row.boot), Some(Boot::Since(ago)) if ago < LONG_REBOOT)
-            // A BMC that reads Off now and then makes the boot begin again and again.
-            && silent_for < 2 * LONG_REBOOT
-            && self.instances.iter().all(|instance| instance.plan != PlanKind::Restart);
-        let condition =
-            Condition::new(MemberState::Booting, sentence).with_needs_person(has_waiting && !is_usual);
-        condition.with_reason(ReasonCode::Booting.as_str())
+        Condition::new(MemberState::Booting, sentence).with_reason(ReasonCode::Booting.as_str())
     }
 
     /// Whether instances are down for as long as the member is.
@@ -546,6 +553,10 @@ impl Situation<'_> {
         let is_stopped =
             |instance: &InstanceStatus| instance.activity == Some(OpenEnum::Known(Activity::Stopped));
         self.instances.iter().any(|instance| instance.plan != PlanKind::Move && !is_stopped(instance))
+    }
+
+    fn has_open_restarts(&self) -> bool {
+        !RestartSummary::from_instances(self.instances).is_finished()
     }
 
     /// The age of the member's shutdown lock, if that is its only power lock.

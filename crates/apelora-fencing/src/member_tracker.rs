@@ -12,6 +12,7 @@ use crate::limits::Limits;
 use crate::power_off::retries::Attempts;
 use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
+use crate::supervisor::history::History;
 use crate::time::BootTime;
 
 /// What this leader has observed of one member.
@@ -64,6 +65,7 @@ pub(crate) struct TrackedMember {
     ///
     /// The field is cleared when this member's BMC next reads Off.
     pub(crate) swap_suspect: Option<MemberName>,
+    pub(crate) history: History,
 }
 
 /// Whether a member answers requests sent directly to its address.

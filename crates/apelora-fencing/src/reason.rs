@@ -104,7 +104,7 @@ reasons! {
         "Correct the entry that the worker's log names; `apelora bmc check` shows it too.";
     LabNotAllowed, "lab_not_allowed", Guard,
         "The member uses the lab provider, which is not enabled.",
-        "Set APELORA_BMC_ALLOW_LAB=1 in a lab; never in production.";
+        "Give the member its real BMC with `apelora bmc add MEMBER`. Only in a lab, set APELORA_BMC_ALLOW_LAB=1.";
     Distrusted, "distrusted", Guard,
         "This member's BMC is not trusted: its behaviour contradicts what the cluster reported.",
         "Check cables, address and UUID, then `apelora bmc trust MEMBER --reason TEXT`.";
@@ -116,7 +116,7 @@ reasons! {
         "Correct this member's entry in the BMC map; `apelora bmc check` prints both UUIDs. Until then nothing is sent to that BMC and its readings are ignored.";
     HardwareUnverified, "hardware_unverified", Guard,
         "The member's own hardware UUID could not be compared with the BMC map, and APELORA_BMC_REQUIRE_VERIFIED requires that.",
-        "Give the board a UUID of its own with the vendor's tool, or set APELORA_BMC_REQUIRE_VERIFIED=0.";
+        "Give the board a UUID of its own with the vendor's tool. Only if that is impossible and the BMC map is checked by hand, set APELORA_BMC_REQUIRE_VERIFIED=0.";
     HardwareUnread, "hardware_unread", Guard,
         "The member's own hardware UUID has not been read yet, so a wrong entry in the BMC map would go unnoticed.",
         "Find out why `incus info --resources --target MEMBER` fails or takes more than 30 s. If the member is off, confirm it by hand.";
@@ -143,7 +143,7 @@ reasons! {
         "If it is off, confirm it by hand.";
     ViewDisagrees, "view_disagrees", Guard,
         "The cluster view is not confirmed: a second member disagrees or is missing, or the answering member is not Online itself.",
-        "Name several endpoints in APELORA_INCUS_URL, or attest one with APELORA_INCUS_SINGLE_VIEW=1.";
+        "Compare the members' clocks, and see that Incus answers on each. The worker needs a client certificate, or several endpoints in APELORA_INCUS_URL.";
     FailureDomain, "failure_domain", Guard,
         "All members of this member's failure domain are Offline.",
         "Look at the domain's power and network first; confirm members that are off by hand.";
@@ -158,7 +158,7 @@ reasons! {
         "Look at the server and its network, and reboot it if it hangs. `apelora member show MEMBER` says why each instance stays; once one can restart, the member is switched off.";
     IncusHealingOn, "incus_healing_on", Guard,
         "The cluster's own healing is switched on or cannot be read; it restarts instances without a proof.",
-        "Run `incus config set cluster.healing_threshold=0`, or attest it with APELORA_INCUS_HEALING_OFF=1.";
+        "Run `incus config set cluster.healing_threshold=0`, and let the worker's certificate read the server's configuration. Only if it must stay restricted, attest that healing is off with APELORA_INCUS_HEALING_OFF=1.";
 
     AnotherFellSilent, "another_fell_silent", Protocol,
         "Another member fell silent right after this one was switched off: this BMC may control the other server.",
@@ -247,7 +247,7 @@ reasons! {
         "The BMC may still be starting, and the worker tries again. Restart the BMC only if this lasts for ten minutes; if the member is off, confirm it by hand.";
     ChassisUnreadable, "chassis_unreadable", Bmc,
         "The BMC's chassis or manager cannot be read, or the chassis is not the server's, so an Off does not show that the power is gone.",
-        "The BMC may still be starting, and the worker tries again. If this lasts, set `chassis` in the BMC map to the path of the server's chassis, or to `none`.";
+        "The BMC may still be starting, and the worker tries again. If this lasts, set `chassis` in the BMC map to the path of the server's chassis. Only if it has none, set it to `none`.";
     PowerFault, "power_fault", Bmc,
         "The BMC reports that it tried to switch the power and failed.",
         "Look at the server: an Off reading from this BMC proves nothing.";
@@ -304,7 +304,7 @@ reasons! {
         "It is tried again, with growing pauses. If the BMC keeps refusing, switch the server off by hand.";
     NeverOff, "never_off", Bmc,
         "The power-off was sent, but the member never read Off.",
-        "Look at the server; confirm it by hand if it is off. If it is off while its chassis reads On, set `chassis` in the BMC map to another path, or to `none`.";
+        "Look at the server; confirm it by hand if it is off. If it is off while its chassis reads On, set `chassis` in the BMC map to another path. Only if no chassis follows the power, set it to `none`.";
     CameBackOn, "came_back_on", Bmc,
         "The member read Off and then On again.",
         "Something switches it on: a person, a restore policy, another controller. Look before trying again.";
@@ -375,6 +375,16 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn a_remedy_that_weakens_a_safeguard_comes_last_and_has_a_condition() {
+        let weakenings =
+            ["SINGLE_VIEW", "HEALING_OFF", "ALLOW_LAB", "REQUIRE_VERIFIED", "`none`", "--although"];
+        for remedy in ReasonCode::ALL.iter().map(|reason| reason.remedy()) {
+            let first = remedy.split_once(". Only i").map_or(remedy, |(first, _)| first);
+            assert!(!weakenings.iter().any(|setting| first.contains(setting)), "{remedy}");
+        }
+    }
 
     #[test]
     fn words_are_distinct_snake_case_and_parse_back() {

@@ -26,10 +26,12 @@ mod row;
 mod start_order;
 mod status;
 mod steps;
+mod stop;
 mod stranded;
 mod takeover;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use self::context::{Poll, RETRY_PAUSE, RecoveryContext};
 pub use self::event::{
@@ -108,6 +110,11 @@ impl Recovery {
             Some(server) => server.with_sign_of_life(obstacle),
             None => obstacle,
         }
+    }
+
+    /// For how long the restarts of `member` have been blocked without a break.
+    pub(crate) fn blocked_for(&self, now: BootTime, member: &MemberName) -> Option<Duration> {
+        Some(now.since(self.old_servers.get(member)?.proof.as_ref()?.blocked_since?))
     }
 
     fn update_old_servers(&mut self, cx: &RecoveryContext<'_>) {

@@ -64,7 +64,7 @@ pub struct Instance {
     pub was_running: bool,
     /// Whether the instance really ran. An evacuation stops instances and keeps their last power state.
     pub is_running: bool,
-    /// Whether the instance has not started since its member was away. Only the stored inventory sets this.
+    /// Whether the instance is down although its owner has not stopped it. Only the stored inventory sets this.
     pub awaits_start: bool,
     /// Whether the instance has a saved memory image. A start without it would delete the image.
     pub stateful: bool,
@@ -338,6 +338,13 @@ impl<'a> Targets<'a> {
     pub fn reserve(&mut self, member: &MemberName, instance: &Instance) {
         if let Some(index) = self.members.iter().position(|target| target.member == *member) {
             self.rooms[index].book(&Demand::of(instance, true));
+        }
+    }
+
+    /// Makes `member` the last choice.
+    pub fn demote(&mut self, member: &MemberName) {
+        if let Some(index) = self.members.iter().position(|target| target.member == *member) {
+            self.rooms[index].fails_starts = true;
         }
     }
 

@@ -146,6 +146,15 @@ pub struct MemberStatus {
     /// Whether the member is Offline, and may be listed as Online again in a few seconds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_returning: bool,
+    /// Whether the member is back so recently that its worker and its database server may still be starting.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_just_returned: bool,
+    /// Whether the member keeps failing and coming back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_flapping: bool,
+    /// Whether it may have been sent a power-off since it was last alive; `None` if this leader cannot know.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub was_sent_power_off: Option<bool>,
     /// The instances that the member ran, and what happens to them.
     pub instances: Vec<InstanceStatus>,
     /// What would happen if the member failed now; `None` if it does not run, or the leader's version is too old.
@@ -242,6 +251,9 @@ pub struct InstanceStatus {
     /// Why the plan leaves the instance on its member. Once the restart has begun, only `sentence` says that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stays_because: Option<OpenEnum<StayReason>>,
+    /// Whether the instance runs or ran, and its settings leave it stopped after a failure or a reboot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_left_stopped: bool,
 }
 
 /// What an instance is doing.
@@ -255,8 +267,17 @@ pub enum Activity {
     Stopped,
     /// It should run and does not, or its member is silent.
     Down,
+    /// Incus lists it as `Error`, so it is down although its member answers.
+    Error,
     /// The cluster does not show it.
     Unknown,
+}
+
+impl Activity {
+    /// Whether the instance should run and does not.
+    pub const fn is_down(self) -> bool {
+        matches!(self, Self::Down | Self::Error)
+    }
 }
 
 /// A setting and its effective value.

@@ -3,6 +3,7 @@
 mod boot;
 mod dispatch;
 mod foresight;
+pub(crate) mod history;
 mod member_view;
 mod outage;
 mod pass;

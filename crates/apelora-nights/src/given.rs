@@ -33,9 +33,11 @@ pub struct Setup {
     pub may_run_twice: bool,
     /// Whether to create a node for each server, with the server's name and hardware UUID.
     pub nodes: bool,
+    /// Whether the instances of the initial state have `boot.autostart=true`. Otherwise it is not set.
+    pub autostart: bool,
 }
 
-/// An instance that runs when the scenario begins. It has `boot.autostart=true`.
+/// An instance that runs when the scenario begins.
 #[derive(Debug, Clone, Default)]
 pub struct Instance {
     pub name: String,
@@ -82,6 +84,7 @@ impl Setup {
             other_cluster: false,
             may_run_twice: false,
             nodes: true,
+            autostart: true,
         }
     }
 
@@ -116,6 +119,7 @@ pub(crate) const GIVEN: &[Phrase<Given>] = &[
     }),
     ("worker 2 watches another cluster", |_| given(|setup| (setup.workers, setup.other_cluster) = (2, true))),
     ("no server has a node", |_| given(|setup| setup.nodes = false)),
+    ("no instance has boot.autostart", |_| given(|setup| setup.autostart = false)),
     ("NEW runs on SERVER", |f| instance(f, Instance::default())),
     ("NEW runs on SERVER from a local disk", |f| {
         instance(f, Instance { on_local_disk: true, ..Instance::default() })

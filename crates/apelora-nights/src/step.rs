@@ -19,6 +19,8 @@ pub enum Step {
     Lock(bool),
     /// Postpones the expiry of the leader lease by the given number of hours.
     Lease(u64),
+    /// Somebody runs `apelora`, and the scenario goes on meanwhile.
+    Background(Command),
     /// Somebody runs `apelora`.
     Command {
         command: Command,
@@ -61,6 +63,8 @@ pub enum ServerEvent {
     /// The starts of the named instance fail, or those of all instances.
     FailStarts(Option<String>),
     AllowStarts,
+    /// Whether the cluster lists its instances without their settings.
+    HideSettings(bool),
 }
 
 #[derive(Debug, Clone)]
@@ -96,9 +100,14 @@ pub enum InstanceEvent {
     Stop,
     CreateOn(String),
     Delete,
+    /// Incus lists it with the status `Error`.
+    Fail,
     Priority(u64),
     StartDelay(Duration),
-    Configure { key: String, value: String },
+    Configure {
+        key: String,
+        value: String,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -107,6 +116,7 @@ pub enum ClusterEvent {
     KeepApart(Vec<String>),
     NewCertificate,
     FalseOffline,
+    StartTime(Duration),
     /// Sets Incus' healing threshold in seconds, or switches healing off.
     Healing(Option<u64>),
 }
@@ -180,6 +190,7 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     ("INSTANCE is started by hand", |f| instance(f, InstanceEvent::Start)),
     ("INSTANCE is stopped by hand", |f| instance(f, InstanceEvent::Stop)),
     ("NEW is made on SERVER", |f| instance(f, InstanceEvent::CreateOn(f.servers[0].single()?))),
+    ("INSTANCE is listed with the status Error", |f| instance(f, InstanceEvent::Fail)),
     ("INSTANCE is deleted", |f| instance(f, InstanceEvent::Delete)),
     ("INSTANCE has the start priority N", |f| instance(f, InstanceEvent::Priority(f.numbers[0]))),
     ("INSTANCE has a start delay of N s", |f| instance(f, InstanceEvent::StartDelay(f.seconds()))),
@@ -201,6 +212,9 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     ("SERVER fails every start", |f| servers(f, ServerEvent::FailStarts(None))),
     ("SERVER fails to start INSTANCE", |f| servers(f, ServerEvent::FailStarts(Some(f.names[0].clone())))),
     ("SERVER no longer fails starts", |f| servers(f, ServerEvent::AllowStarts)),
+    ("SERVER lists its instances without settings", |f| servers(f, ServerEvent::HideSettings(true))),
+    ("SERVER lists its instances again", |f| servers(f, ServerEvent::HideSettings(false))),
+    ("a start takes N s", |f| Ok(Step::Cluster(ClusterEvent::StartTime(f.seconds())))),
     ("SERVER has N MiB of memory", |f| servers(f, ServerEvent::Mebibytes(f.mebibytes()?))),
     ("the page cache of SERVER is full", |f| servers(f, ServerEvent::FillPageCache)),
     ("SERVER reports no uptime", |f| servers(f, ServerEvent::ReportUptime(None))),
@@ -225,6 +239,9 @@ pub(crate) const STEPS: &[Phrase<Step>] = &[
     ("apelora COMMAND fails", |f| run(f, false, true)),
     ("apelora COMMAND says TEXT", |f| run(f, false, false)),
     ("apelora COMMAND", |f| run(f, false, false)),
+    ("in the background apelora COMMAND", |f| {
+        Ok(Step::Background(Command { tenant: false, arguments: f.command.clone() }))
+    }),
     ("as a tenant apelora COMMAND fails and says TEXT", |f| run(f, true, true)),
     ("as a tenant apelora COMMAND fails", |f| run(f, true, true)),
     ("as a tenant apelora COMMAND says TEXT", |f| run(f, true, false)),

@@ -38,6 +38,8 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         planned_work: false,
         instances: 2,
         immovable: Vec::new(),
+        left_stopped: Vec::new(),
+        stalled: false,
         health: None,
     };
     Status {
@@ -585,5 +587,44 @@ fn a_double_run_reaches_every_target_at_once_even_during_a_recovery() {
         }
         rig.play(&danger, 60);
         assert_eq!(rig.sent.len(), 2);
+    }
+}
+
+#[test]
+fn a_finding_that_often_passes_calls_only_after_a_minute() {
+    let only_database =
+        status(MemberState::Healthy, &[finding("only_database", Level::AtRisk, true, &["s1"])], &[]);
+    let mut rig = Rig::new();
+    rig.play(&only_database, 55);
+    rig.play(&protected(), 60);
+    assert_eq!(rig.sent, []);
+    rig.play(&only_database, 65);
+    assert_eq!(rig.topics("pager"), [VerdictChanged]);
+}
+
+#[test]
+fn the_first_message_of_a_failure_is_about_that_failure() {
+    let mut rig = Rig::new();
+    rig.play(
+        &status(MemberState::Healthy, &[finding("only_database", Level::AtRisk, true, &["s1"])], &[]),
+        15,
+    );
+    rig.play(&silent(), 5);
+    let titles: Vec<_> = rig.sent.iter().map(|(_, _, content)| content.title.as_str()).collect();
+    assert_eq!(titles, ["Handling a failure: s3"]);
+}
+
+#[test]
+fn a_call_during_a_recovery_waits_for_its_summary_only_while_the_restarts_go_on() {
+    for (stalled, seconds) in [(true, 3), (false, 21)] {
+        let mut rig = Rig::new();
+        rig.play(&silent(), 30);
+        let call = finding("restarting_elsewhere", Level::Down, true, &["s3"]);
+        let mut status = status(MemberState::RestartingElsewhere, &[call], &["a"]);
+        status.servers[2].stalled = stalled;
+        rig.play(&status, seconds - 1);
+        assert_eq!(rig.topics("pager"), []);
+        rig.play(&status, 1);
+        assert_eq!(rig.topics("pager"), [VerdictChanged]);
     }
 }

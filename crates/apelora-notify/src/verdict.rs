@@ -9,7 +9,7 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Level, Status};
+use apelora_api::{Finding, Level, MAY_RUN_TWICE, Status};
 use apelora_fencing::time::format_duration;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,22 @@ const SETTLING: [u64; 4] = [10, 60, 300, 1_800];
 const RELAPSE_WINDOW: Duration = Duration::from_secs(3_600);
 /// How long the summary of a running recovery may hold back that a person is needed.
 const RECOVERY_WAIT: Duration = Duration::from_secs(120);
+/// The same, if something is down until that person acts.
+const URGENT_WAIT: Duration = Duration::from_secs(20);
+/// How long a finding must last that a change of leader, a returning host or a failure's first seconds also cause.
+const PASSING_TIME: Duration = Duration::from_secs(60);
+/// The codes of those findings.
+const OFTEN_PASSING: [&str; 9] = [
+    "cluster_unreadable",
+    "leader_changes",
+    "not_checked_yet",
+    "not_listed_yet",
+    "only_database",
+    "only_worker",
+    "successor_lacks_cluster",
+    "uuid_not_read_yet",
+    "view_disagrees",
+];
 /// The time between two reminders.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
 
@@ -47,6 +63,8 @@ pub(crate) struct VerdictMemory {
     called_at: Option<Duration>,
     /// What got better recently, by [`Concern::subject`].
     flapping: BTreeMap<String, Flapping>,
+    /// Since when each of [`OFTEN_PASSING`] has been in the verdict.
+    appeared: BTreeMap<String, Duration>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +127,15 @@ impl VerdictMemory {
 
     /// Returns the message that is due.
     pub(crate) fn update(&mut self, status: &Status, now: Duration) -> Option<Update> {
+        let lasting = self.without_young_findings(status, now);
+        if lasting.as_ref().is_some_and(|lasting| shows_members(lasting) && !shows_members(status))
+            && !status.findings.iter().any(|finding| finding.code == MAY_RUN_TWICE)
+        {
+            // Nothing is known about the members for a moment, so everything stays as it was.
+            return None;
+        }
+        let lasting = lasting.filter(|_| shows_members(status));
+        let (status, is_held) = (lasting.as_ref().unwrap_or(status), lasting.is_some());
         let mut gist = Gist::of(status);
         let standing = gist.carry_over(&self.announced, status);
         if gist != self.latest {
@@ -116,7 +143,8 @@ impl VerdictMemory {
         }
         let has_news = self.news().next().is_some();
         self.news_since = has_news.then(|| self.news_since.unwrap_or(now));
-        let occasion = self.occasion(now)?;
+        // What has just appeared must not be hidden by good news.
+        let occasion = self.occasion(now).filter(|occasion| !is_held || *occasion != Occasion::Settled)?;
 
         let is_all_clear = status.level() == Level::Protected;
         let topic = match occasion {
@@ -144,6 +172,29 @@ impl VerdictMemory {
         (self.announced, self.news_since) = (self.latest.clone(), None);
         self.description = Some(text::describe(status, Topic::VerdictChanged, &[], &standing));
         Some(Update { content, is_for_all })
+    }
+
+    /// Returns `status` without the findings that may still pass by themselves; `None` if it has none.
+    fn without_young_findings(&mut self, status: &Status, now: Duration) -> Option<Status> {
+        let codes = || status.findings.iter().map(|finding| &finding.code);
+        self.appeared.retain(|code, _| codes().any(|other| other == code));
+        for code in codes().filter(|code| OFTEN_PASSING.contains(&code.as_str())) {
+            self.appeared.entry(code.clone()).or_insert(now);
+        }
+        let is_young = |finding: &Finding| {
+            Urgency::of(finding) != Some(Urgency::Urgent)
+                && !self.announced.has_call(&finding.code)
+                && self.appeared.get(&finding.code).is_some_and(|since| now.abs_diff(*since) < PASSING_TIME)
+        };
+        status.findings.iter().any(is_young).then(|| {
+            let findings: Vec<_> =
+                status.findings.iter().filter(|finding| !is_young(finding)).cloned().collect();
+            Status {
+                needs_person: findings.iter().any(|finding| finding.needs_person),
+                findings,
+                ..status.clone()
+            }
+        })
     }
 
     /// The concerns that people have not heard of, and that should not wait.
@@ -183,7 +234,12 @@ impl VerdictMemory {
                 }
                 Urgency::Passing | Urgency::NeedsPerson => false,
             };
-            if news_lasted(if self.news().any(is_another_failure) { CONFIRMATION } else { RECOVERY_WAIT }) {
+            let wait = match () {
+                () if self.news().any(is_another_failure) => CONFIRMATION,
+                () if self.news().any(|concern| concern.urgency == Urgency::Urgent) => URGENT_WAIT,
+                () => RECOVERY_WAIT,
+            };
+            if news_lasted(wait) {
                 return Some(Occasion::BadNews);
             }
         } else if !latest.off.is_subset(&announced.off) {

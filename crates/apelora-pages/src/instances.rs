@@ -46,7 +46,7 @@ impl InstanceFilter {
     fn matches(&self, instance: &PlacedInstance) -> bool {
         let is_shown = match self.show.as_str() {
             "unprotected" => !instance.protected,
-            "down" => instance.activity == Activity::Down,
+            "down" => instance.is_down(),
             _ => true,
         };
         let full_name = format!("{}/{}", instance.project, instance.name);
@@ -92,7 +92,7 @@ fn headline(status: &Status, all: &Instances) -> Headline {
             if number == 1 { "is" } else { "are" }
         )
     };
-    match number(|instance| instance.activity == Activity::Down) {
+    match number(PlacedInstance::is_down) {
         _ if total == 0 => Headline::new(Tone::Wait, "No instance is known."),
         _ if !all.current => {
             Headline::new(Tone::Wrong, "This is the last known state, and it may be outdated.")
@@ -163,6 +163,7 @@ fn activity(status: &Status, instance: &PlacedInstance) -> Markup {
             badge(Tone::Wait, "Down")
         }
         Some(Activity::Down) => badge(Tone::Wrong, "Down"),
+        Some(Activity::Error) => badge(Tone::Wrong, "Error"),
         Some(Activity::Unknown) | None => badge(Tone::Wait, "Not known"),
     }
 }
@@ -171,8 +172,12 @@ fn activity(status: &Status, instance: &PlacedInstance) -> Markup {
 fn outlook(instance: &PlacedInstance) -> Markup {
     html! {
         @match &instance.target {
+            _ if instance.is_down() => (prose(&instance.sentence)),
             Some(target) if instance.protected => { "Moves to " a href=(server_url(target)) { (target) } }
-            None if instance.activity != Activity::Down => { b { "Stays." } " " (prose(&instance.sentence)) }
+            Some(target) if instance.left_stopped && instance.activity == Activity::Running => {
+                "Moves to " a href=(server_url(target)) { (target) } " and " b { "stays stopped" }
+            }
+            None => { b { "Stays." } " " (prose(&instance.sentence)) }
             _ => (prose(&instance.sentence)),
         }
     }

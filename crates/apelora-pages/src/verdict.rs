@@ -70,7 +70,14 @@ fn is_note(finding: &Finding) -> bool {
 /// Says whether a server is protected, and if not, why.
 pub(crate) fn protection(server: &ServerStatus) -> Markup {
     html! {
-        @if server.protected { "Protected" } @else {
+        @if server.protected {
+            "Protected"
+            @match server.exceptions().as_slice() {
+                [] => {}
+                few @ ([_] | [_, _] | [_, _, _]) => { ", except " (few.join(", ")) }
+                many => { ", except " (many.len()) " instances" }
+            }
+        } @else {
             b { "Not protected" }
             @if let Some(cause) = &server.cause { ": " (prose(cause)) }
         }

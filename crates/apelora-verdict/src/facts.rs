@@ -5,13 +5,14 @@ use std::time::Duration;
 use apelora_api::Level;
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
+use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::status::{InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
+use apelora_fencing::wait::Wait;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::{MemberName, ReasonCode};
 
-/// How long the member list may be unreadable before a person is asked. An election in Incus is over sooner.
-const UNREADABLE_LIMIT: Duration = Duration::from_secs(45);
+use crate::instances::is_restarting;
 
 /// Everything that the verdict depends on.
 #[derive(Clone, Debug)]
@@ -48,6 +49,8 @@ pub struct CurrentPass<'a> {
     pub worker: Option<&'a WorkerReport>,
     /// Why the member list could not be read, and for how long it has not been.
     pub problem: Option<(&'a str, Duration)>,
+    /// The members that gave the member list and the second one.
+    pub responders: [Option<&'a MemberName>; 2],
     /// Whether the leader cannot verify the cluster's certificate.
     pub refuses_certificate: bool,
     /// The leader's BMC map.
@@ -108,7 +111,7 @@ impl<'a> LeaderView<'a> {
             Self::Current(CurrentPass { problem: Some((problem, time)), .. }) => (
                 "cluster_unreadable",
                 Level::Down,
-                *time >= UNREADABLE_LIMIT,
+                Wait::MemberList.is_over(*time),
                 "The cluster does not answer, so no server is protected.",
                 format!(
                     "Nothing is switched off or restarted while the member list cannot be read. If that lasts, look at \
@@ -161,6 +164,19 @@ impl<'a> Server<'a> {
     /// Whether the member is proven off.
     pub(crate) fn is_off(&self) -> bool {
         matches!(self.condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere)
+    }
+
+    /// Whether the member is off, and a restart cannot go on without a person.
+    pub(crate) fn is_stalled(&self) -> bool {
+        let movable = || self.instances().iter().filter(|instance| instance.plan != PlanKind::Stay);
+        let is_blocked = self.condition.state == MemberState::ProvenOff && self.condition.needs_person;
+        self.is_off()
+            && movable().any(|instance| instance.step.is_none() || is_restarting(instance))
+            && (is_blocked || movable().any(|instance| instance.needs_person))
+    }
+
+    pub(crate) fn is_flapping(&self) -> bool {
+        self.status.is_some_and(|status| status.is_flapping) && !self.is_off() && !self.is_locked
     }
 
     pub(crate) fn is_evacuated(&self) -> bool {

@@ -1,11 +1,13 @@
 //! Answers whether anything is down now: servers that have failed or are in planned work, and their instances.
 
-use apelora_api::{Finding, Level};
+use apelora_api::{Activity, Finding, Level};
+use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::status::InstanceStatus;
 
 use crate::facts::{Facts, Server};
 use crate::findings::{Draft, finding};
-use crate::instances::{Placed, is_restarting, label};
+use crate::instances::{Placed, has_activity, is_restarting, label};
 use crate::text::Names;
 
 pub(crate) fn findings(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Vec<Finding> {
@@ -32,6 +34,8 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
     let explanation = format!("{name}: {}.", condition.unlabelled.as_ref().unwrap_or(&condition.sentence));
     let is_recovering =
         condition.state == MemberState::RestartingElsewhere || server.instances().iter().any(is_restarting);
+    let may_be_down =
+        |own: &InstanceStatus| own.location.as_ref() == Some(name) && has_activity(own, Activity::Unknown);
     let (level, sentence) = match condition.state {
         MemberState::NotAMember => return None,
         _ if server.is_off() => {
@@ -41,7 +45,9 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
             }
             let level = if has_down { Level::Down } else { Level::AtRisk };
             let needs_person = condition.needs_person || !has_down;
-            let advice = if needs_person && !is_recovering {
+            let advice = if condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str()) {
+                " To restart them, end the dry run: `apelora enable`."
+            } else if needs_person && !is_recovering {
                 " Repair it and switch it on: Apelora never does."
             } else {
                 ""
@@ -49,9 +55,24 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
             let draft = finding(condition.state.as_str(), level, format!("{explanation}{advice}"));
             return Some(draft.needing_person_if(needs_person));
         }
+        _ if server.is_flapping() => {
+            let level = if server.runs() { Level::AtRisk } else { Level::Down };
+            return Some(finding("flapping", level, explanation).needing_person());
+        }
         MemberState::BeingSwitchedOff => (Level::Down, explanation),
+        // Its brief form lacks the reason of the lock, which is not Apelora's text.
+        MemberState::Silent
+            if server.is_evacuated() && server.is_locked && condition.needs_person && !down.is_empty() =>
+        {
+            (Level::Down, format!("{name}: {}.", condition.brief.as_deref().unwrap_or("silent")))
+        }
         _ if server.is_in_planned_work() => return Some(planned_work(server, down)),
         _ if server.runs() => return None,
+        MemberState::Booting
+            if down.is_empty() && !is_recovering && !server.instances().iter().any(may_be_down) =>
+        {
+            (Level::AtRisk, explanation)
+        }
         MemberState::Silent
             if server.status.is_some_and(|status| status.may_be_returning) && !server.is_evacuated() =>
         {
@@ -101,7 +122,10 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
 
 /// Describes the instances that are down or in trouble although their server's own finding does not say so.
 fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
-    let is_explained = server.is_off() || !(server.runs() || server.is_in_planned_work());
+    let is_silent = server.condition.state == MemberState::Silent && server.condition.needs_person;
+    let is_explained = server.is_off()
+        || (is_silent && !down.is_empty() && server.is_evacuated())
+        || !(server.runs() || server.is_in_planned_work());
     if is_explained && server.condition.state != MemberState::NotAMember {
         return None;
     }
@@ -119,7 +143,15 @@ fn about_instances(server: &Server<'_>, down: &Names) -> Option<Draft> {
         return Some(finding("instances_restarting", Level::Down, sentence));
     }
     (server.runs() && !down.is_empty()).then(|| {
-        let sentence = format!("{down} {} not started yet on {}.", down.pick("has", "have"), server.name);
+        let has_error = server.instances().iter().any(|own| has_activity(own, Activity::Error));
+        let sentence = match has_error {
+            true => format!(
+                "{down} {} not run on {}. You are called if that lasts.",
+                down.pick("does", "do"),
+                server.name
+            ),
+            false => format!("{down} {} not started yet on {}.", down.pick("has", "have"), server.name),
+        };
         finding("instances_starting", Level::AtRisk, sentence)
     })
 }

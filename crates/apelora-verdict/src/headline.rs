@@ -1,11 +1,12 @@
 //! Sums the verdict up in a few sentences. They contain no running times, so they change only with the facts.
 
+use std::collections::BTreeSet;
+
 use apelora_api::{Activity, Level, Status};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
-use apelora_fencing::status::InstanceStatus;
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};
@@ -21,12 +22,17 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     let off: Names = failed.iter().filter(|server| server.is_off()).map(|server| server.name).collect();
     let outcome = Outcome::of(facts, &failed, placed);
     let mut sentences = describe_servers(&failed);
-    sentences.extend(outcome.describe(&off));
+    let flapping: Names =
+        facts.members().filter(|server| server.is_flapping()).map(|server| server.name).collect();
+    sentences.extend(
+        (!flapping.is_empty()).then(|| format!("{flapping} {} failing.", flapping.pick("keeps", "keep"))),
+    );
+    sentences.extend(outcome.describe());
     let is_settled =
         off.0.len() == failed.len() && !has_code("other_failure") && outcome.restarting.is_empty();
     match (off.is_empty(), status.protected) {
         _ if !is_settled && !sentences.is_empty() => {}
-        (false, 0) if outcome.waiting.is_empty() => {
+        (false, 0) if outcome.awaited.len() < off.0.len() => {
             sentences.push(format!("Until you switch {off} on, a second failure needs you."));
         }
         (false, 0) => sentences.push("Until then, a second failure needs you.".to_owned()),
@@ -51,6 +57,9 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
         };
         let down: Names = on_planned.filter(waits).map(Placed::label).collect();
         sentences.extend((!down.is_empty()).then(|| format!("{down} {} down meanwhile.", down.is())));
+    }
+    if has_code("instances_starting") {
+        sentences.push("Not all instances run yet.".to_owned());
     }
     if has_code("bmc_maps_differ") {
         sentences.push("The workers' BMC maps differ.".to_owned());
@@ -95,15 +104,28 @@ fn is_left_on(server: &Server<'_>) -> bool {
 /// What is said about a failed server, in the singular and in the plural.
 fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
     let condition = &server.condition;
+    let is_distrusted = condition.reason.as_deref() == Some(ReasonCode::Distrusted.as_str());
     match condition.state {
         _ if server.is_off() => ("is off", "are off"),
         _ if is_left_on(server) => (
             "is Offline and is left on, since nothing would restart",
             "are Offline and are left on, since nothing would restart",
         ),
-        MemberState::NotProvenOff => {
-            ("is silent and was not switched off", "are silent and were not switched off")
-        }
+        MemberState::NotProvenOff => match server.status.and_then(|status| status.was_sent_power_off) {
+            // Another server's power-off may have hit one whose BMC is distrusted.
+            Some(false) if !is_distrusted => {
+                ("is silent and was not switched off", "are silent and were not switched off")
+            }
+            Some(true) if is_distrusted => (
+                "was sent a power-off, but another server went dark too",
+                "were sent a power-off, but other servers went dark too",
+            ),
+            Some(true) => (
+                "was sent a power-off, but is not proven off",
+                "were sent a power-off, but are not proven off",
+            ),
+            Some(false) | None => ("is silent and not proven off", "are silent and not proven off"),
+        },
         MemberState::BeingSwitchedOff => {
             ("failed and is being switched off", "failed and are being switched off")
         }
@@ -130,8 +152,12 @@ struct Outcome {
     /// They run on another server.
     restarted: Names,
     restarting: Names,
+    /// They ran, and were moved without a start.
+    left_stopped: Names,
     /// They cannot move, and their server is off.
     waiting: Names,
+    /// The servers of `waiting`.
+    awaited: BTreeSet<String>,
     /// Their server is left on, so they may still run.
     left_on: Names,
     /// They are down for any other reason.
@@ -141,21 +167,22 @@ struct Outcome {
 impl Outcome {
     fn of(facts: &Facts<'_>, failed: &[&Server<'_>], placed: &[Placed<'_>]) -> Self {
         let off = facts.members().filter(|server| server.is_off());
-        let runs_again = |instance: &&InstanceStatus| {
-            step(instance) == Some(RestartStep::Done) && has_activity(instance, Activity::Running)
-        };
-        let restarted = off.flat_map(Server::instances).filter(runs_again).map(label);
-        let mut outcome = Self { restarted: restarted.collect(), ..Self::default() };
+        let done =
+            off.flat_map(Server::instances).filter(|instance| step(instance) == Some(RestartStep::Done));
+        let restarted =
+            done.clone().filter(|instance| has_activity(instance, Activity::Running)).map(label).collect();
+        let left_stopped = done.filter(|instance| instance.is_left_stopped).map(label).collect();
+        let mut outcome = Self { restarted, left_stopped, ..Self::default() };
         for instance in placed.iter().filter(|instance| instance.is_down()) {
             let server = failed.iter().find(|server| server.name == instance.member);
             let (status, is_off) = (instance.status, server.is_some_and(|server| server.is_off()));
-            let is_blocked = server.is_some_and(|server| server.condition.state == MemberState::ProvenOff);
             let list = match () {
                 () if is_off && status.plan == PlanKind::Stay && instance.is_immovable() => {
+                    outcome.awaited.insert(instance.member.to_string());
                     &mut outcome.waiting
                 }
                 () if server.is_some_and(|server| is_left_on(server)) => &mut outcome.left_on,
-                () if status.needs_person || is_blocked => &mut outcome.stuck,
+                () if status.needs_person || instance.is_held_up => &mut outcome.stuck,
                 () if is_off || is_restarting(status) => &mut outcome.restarting,
                 () if server.is_some() => &mut outcome.stuck,
                 // Planned work, or a server that is starting its instances.
@@ -166,12 +193,13 @@ impl Outcome {
         outcome
     }
 
-    /// `off` names the servers that are off.
-    fn describe(&self, off: &Names) -> Vec<String> {
-        let Self { restarted, restarting, waiting, left_on, stuck } = self;
+    fn describe(&self) -> Vec<String> {
+        let Self { restarted, restarting, left_stopped, waiting, awaited, left_on, stuck } = self;
+        let off = Names::from_iter(awaited);
         let sentences = [
             (restarted, format!("{restarted} {} again.", restarted.pick("runs", "run"))),
             (restarting, format!("{restarting} {} being restarted.", restarting.is())),
+            (left_stopped, format!("{left_stopped} {} left stopped.", left_stopped.is())),
             (stuck, format!("{stuck} {} down.", stuck.is())),
             (left_on, format!("{left_on} may be down.")),
             (waiting, format!("{waiting} {} down until you switch {off} on.", waiting.is())),

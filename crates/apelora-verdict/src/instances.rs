@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use apelora_api::{Activity, OpenEnum};
 use apelora_fencing::MemberName;
+use apelora_fencing::condition::MemberState;
 use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::StayReason;
@@ -19,6 +20,8 @@ pub(crate) struct Placed<'a> {
     pub(crate) member: &'a MemberName,
     /// The instance's restart while that matters, and otherwise its plan.
     pub(crate) status: &'a InstanceStatus,
+    /// Whether it is listed by a member that is off, and whose restarts are blocked or have ended.
+    pub(crate) is_held_up: bool,
 }
 
 /// Returns all instances, sorted by project and name.
@@ -35,7 +38,17 @@ pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Vec<Placed<'a>> {
             let rank = (status.needs_person, is_restarting(status), member == server.name);
             let key = (&status.project, &status.name);
             if placed.get(&key).is_none_or(|(other, _)| *other < rank) {
-                placed.insert(key, (rank, Placed { member, status }));
+                placed.insert(
+                    key,
+                    (
+                        rank,
+                        Placed {
+                            member,
+                            status,
+                            is_held_up: server.condition.state == MemberState::ProvenOff,
+                        },
+                    ),
+                );
             }
         }
     }
@@ -69,7 +82,12 @@ impl Placed<'_> {
     }
 
     pub(crate) fn is_down(&self) -> bool {
-        has_activity(self.status, Activity::Down)
+        self.status.activity.as_ref().and_then(OpenEnum::known).is_some_and(Activity::is_down)
+    }
+
+    /// Whether it runs, and a recovery would move it without starting it.
+    pub(crate) fn would_stay_stopped(&self) -> bool {
+        self.status.is_left_stopped && has_activity(self.status, Activity::Running)
     }
 
     /// Why the plan leaves the instance on its member, unless it is stopped on purpose.

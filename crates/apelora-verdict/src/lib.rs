@@ -92,7 +92,11 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
             name: instance.status.name.clone(),
             member: instance.member.to_string(),
             activity: activity.unwrap_or(OpenEnum::Known(Activity::Unknown)),
-            protected: is_recovered && instance.status.step.is_none() && instance.status.target.is_some(),
+            protected: is_recovered
+                && instance.status.step.is_none()
+                && instance.status.target.is_some()
+                && !instance.status.is_left_stopped,
+            left_stopped: instance.status.is_left_stopped,
             target: instance.status.target.as_ref().map(ToString::to_string),
             sentence: match causes
                 .and_then(|all| all.first())
@@ -125,6 +129,8 @@ fn server_status(server: &Server<'_>, causes: Option<&[Cause]>, placed: &[Placed
         planned_work: server.is_in_planned_work(),
         instances: own().count(),
         immovable: own().filter(|instance| instance.is_immovable()).map(Placed::label).collect(),
+        left_stopped: own().filter(|instance| instance.would_stay_stopped()).map(Placed::label).collect(),
+        stalled: server.is_stalled(),
         health: server.status.and_then(|status| status.health.clone()),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use apelora_api::{Finding, Level};
+use apelora_api::{Activity, Finding, Level};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Gap;
 use apelora_fencing::foreign_text::quotable;
@@ -10,7 +10,7 @@ use apelora_fencing::status::Health;
 
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::{Draft, finding};
-use crate::instances::Placed;
+use crate::instances::{Placed, has_activity};
 use crate::text::Names;
 
 /// Returns notes, which leave a protected cluster protected.
@@ -33,6 +33,8 @@ pub(crate) fn about_cluster(
         .chain(unknown_database(leading))
         .chain(storage_leases(leading))
         .chain(immovable(facts, placed))
+        .chain(left_stopped(placed))
+        .chain(was_left_stopped(placed))
         .map(Finding::from)
         .collect()
 }
@@ -141,8 +143,8 @@ fn unknown_database(leading: &CurrentPass<'_>) -> Option<Draft> {
     let address: IpAddr = leader.database.name.parse().ok()?;
     leader.database.member.is_none().then(|| {
         let sentence = format!(
-            "Apelora's database is at {address}, which is taken to be outside the cluster. Confirm that with \
-             APELORA_DATABASE_RUNS_ON=none, or name the member or instance there."
+            "Apelora's database is at {address}, which is taken to be outside the cluster. If a member or an instance \
+             has that address, name it in APELORA_DATABASE_RUNS_ON. Only if none has, set APELORA_DATABASE_RUNS_ON=none."
         );
         finding("database_host_unknown", Level::Protected, sentence)
     })
@@ -193,5 +195,33 @@ fn immovable(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
         let (is, its) = (names.is(), names.pick("its", "their"));
         let sentence = format!("{names} cannot move, and {is} down whenever {its} server is.");
         finding("immovable", Level::Protected, sentence).with_command("apelora instance list".to_owned())
+    })
+}
+
+/// Names the running instances that a recovery would not start.
+fn left_stopped(placed: &[Placed<'_>]) -> Option<Draft> {
+    let all = placed.iter().filter(|instance| instance.would_stay_stopped());
+    let names: Names = all.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
+    (!names.is_empty()).then(|| {
+        let its = names.pick("its", "their");
+        let sentence = format!(
+            "{names} would stay stopped after a failure, because {its} settings forbid an automatic start."
+        );
+        finding("left_stopped", Level::Protected, sentence).with_command("apelora instance list".to_owned())
+    })
+}
+
+/// Names the instances that ran until a failure or a reboot, and were not started again.
+fn was_left_stopped(placed: &[Placed<'_>]) -> Option<Draft> {
+    let all =
+        placed.iter().filter(|it| it.status.is_left_stopped && has_activity(it.status, Activity::Stopped));
+    let names: Names = all.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
+    (!names.is_empty()).then(|| {
+        let sentence = format!(
+            "{names} ran until a failure or a reboot, and {} left stopped, because {} settings forbid an automatic start.",
+            names.is(),
+            names.pick("its", "their")
+        );
+        finding("left_stopped", Level::Protected, sentence).with_command("apelora instance list".to_owned())
     })
 }

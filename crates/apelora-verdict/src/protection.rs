@@ -17,6 +17,8 @@ use crate::instances::Placed;
 use crate::succession::{self, LocatedWorker};
 use crate::text::Names;
 
+const JUST_BACK: &str = "A server has only just come back, so that may pass.";
+
 /// Why a member is not protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
@@ -100,6 +102,10 @@ fn of_running_server(
             !matches!(cause, Cause::Refused(ReasonCode::ViewDisagrees) | Cause::Doubt(Doubt::OtherFailure))
         });
     }
+    if causes.contains(&Cause::Refused(ReasonCode::ViewDisagrees)) {
+        // The other workers get the same lists.
+        causes.retain(|cause| !matches!(cause, Cause::SuccessorLacksCluster(_)));
+    }
     causes
 }
 
@@ -116,7 +122,10 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Ca
     }
     let away: Names = facts.members().filter(|server| !server.runs()).map(|server| server.name).collect();
     let has_planned_work = facts.members().any(Server::is_in_planned_work);
-    let context = RemedyContext { leading, away, has_planned_work };
+    let has_return =
+        facts.members().any(|server| server.status.is_some_and(|status| status.has_just_returned));
+    let is_replicated = facts.workers.iter().any(|worker| worker.database_copies > 1);
+    let context = RemedyContext { leading, away, has_planned_work, has_return, is_replicated };
     let mut findings: Vec<_> =
         groups.iter().filter_map(|(cause, members)| cause.finding(members, &context)).collect();
     if causes.is_empty() {
@@ -132,6 +141,10 @@ struct RemedyContext<'a> {
     /// The members that do not run, or are evacuated.
     away: Names,
     has_planned_work: bool,
+    /// Whether a member has just come back.
+    has_return: bool,
+    /// Whether the database is known to be replicated.
+    is_replicated: bool,
 }
 
 /// The remedy of a cause.
@@ -267,10 +280,17 @@ impl Cause {
             {
                 Remedy::None("That may pass when all servers are back in service.".to_owned())
             }
+            Self::OnlyWorker | Self::Database | Self::SuccessorLacksCluster(_) if context.has_return => {
+                Remedy::None(JUST_BACK.to_owned())
+            }
             Self::SuccessorLacksCluster(worker) => Remedy::Person(
                 format!(
-                    "Look at APELORA_INCUS_URL and the client certificate on {worker}, or stop that worker."
+                    "Look at the log of the worker on {worker}, its APELORA_INCUS_URL and its client certificate."
                 ),
+                None,
+            ),
+            Self::Database if context.is_replicated => person(
+                "Too few of the database's hosts are connected. `apelora-galera status` names those to join or repair.",
                 None,
             ),
             Self::SuccessorLacksCertificate(_) => person(ReasonCode::ClusterCertificate.remedy(), None),
@@ -315,6 +335,20 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
     Some(match reason {
         R::NotMinority | R::ViewDisagrees | R::FailureDomain if !away.is_empty() => {
             Remedy::None(format!("Until {away} {} back, a failure needs you.", away.is()))
+        }
+        R::ViewDisagrees if context.has_return => Remedy::None(JUST_BACK.to_owned()),
+        R::ViewDisagrees => {
+            let advice = match context.leading.responders {
+                [Some(first), Some(second)] => format!(
+                    "{first} and {second} disagree about which members are Online. Compare the clocks of all members, and \
+                     look at the network between them."
+                ),
+                [Some(only), None] => {
+                    format!("Only {only} gives the worker a member list that it can use. {own_remedy}")
+                }
+                [None, _] => own_remedy,
+            };
+            Remedy::Person(advice, None)
         }
         R::NotMinority => {
             Remedy::Person("Fencing needs at least three servers: add one to the cluster.".into(), None)

@@ -70,6 +70,9 @@ fn member(name: &str) -> Member {
         health: None,
         answers: true,
         may_be_returning: false,
+        has_just_returned: false,
+        is_flapping: false,
+        was_sent_power_off: Some(false),
         instances: Vec::new(),
         forecast: Some(Forecast::default()),
     };
@@ -96,6 +99,7 @@ fn instance(name: &str, location: &str) -> InstanceStatus {
         location: Some(location.into()),
         activity: Some("running".into()),
         stays_because: None,
+        is_left_stopped: false,
     }
 }
 
@@ -169,6 +173,7 @@ impl Cluster {
             watch: watch.unwrap_or(LeaderView::Current(CurrentPass {
                 worker: self.workers.first(),
                 refuses_certificate: false,
+                responders: [None; 2],
                 problem: None,
                 map: &map,
                 lease_problems: &self.lease_problems,
@@ -432,6 +437,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
             worker: None,
             problem,
             refuses_certificate: false,
+            responders: [None; 2],
             map: &map,
             lease_problems: &[],
         })

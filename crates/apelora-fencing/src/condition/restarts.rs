@@ -4,7 +4,7 @@ use crate::OpenEnum;
 use crate::ids::MemberName;
 use crate::recovery::RestartStep;
 use crate::restart_plan::PlanKind;
-use crate::status::InstanceStatus;
+use crate::status::{Activity, InstanceStatus};
 
 /// Counts a failed member's instances by the state of their restart.
 #[derive(Debug, Default)]
@@ -13,6 +13,8 @@ pub(super) struct RestartSummary<'a> {
     to_restart: usize,
     /// The number of instances that have been restarted on another member.
     restarted: usize,
+    /// The number of instances that were restarted, and are not seen running now.
+    ended_since: usize,
     /// Instances that cannot run elsewhere.
     cannot_move: usize,
     /// Instances whose restart is not finished.
@@ -42,6 +44,13 @@ impl<'a> RestartSummary<'a> {
         let should_restart = instance.plan == PlanKind::Restart;
         self.to_restart += usize::from(should_restart);
         match instance.step.as_ref().and_then(OpenEnum::known) {
+            Some(RestartStep::Done)
+                if should_restart
+                    && instance.activity.as_ref().is_some_and(|it| *it != Activity::Running) =>
+            {
+                self.to_restart -= 1;
+                self.ended_since += 1;
+            }
             Some(RestartStep::Done) => self.restarted += usize::from(should_restart),
             Some(RestartStep::GaveUp | RestartStep::ProofLost) if instance.needs_person => {
                 self.given_up.push(&instance.name);
@@ -72,12 +81,19 @@ impl<'a> RestartSummary<'a> {
     /// Describes the progress of the restarts.
     pub(super) fn describe(&self, member: &MemberName) -> String {
         let mut parts = match (self.to_restart, self.cannot_move) {
+            (0, 0) if self.ended_since > 0 => Vec::new(),
+            (0, immovable) if self.ended_since > 0 => vec![format!("{immovable} cannot run elsewhere")],
             (0, 0) => vec!["no instance has to run elsewhere".to_owned()],
             (0, 1) => vec!["its instance cannot run elsewhere".to_owned()],
             (0, immovable) => vec![format!("its {immovable} instances cannot run elsewhere")],
             (_, 0) => vec![self.describe_count()],
             (_, immovable) => vec![self.describe_count(), format!("{immovable} more cannot")],
         };
+        match self.ended_since {
+            0 => {}
+            1 => parts.push("one instance was restarted and is not seen running now".to_owned()),
+            ended => parts.push(format!("{ended} instances were restarted and are not seen running now")),
+        }
         if let Some((first, others)) = self.given_up.split_first() {
             let were = if others.is_empty() { "was" } else { "were" };
             parts.push(format!("{} {were} given up", with_others(first, others.len())));

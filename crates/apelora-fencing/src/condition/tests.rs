@@ -113,6 +113,7 @@ impl MemberCase {
             location: None,
             activity: None,
             stays_because: None,
+            is_left_stopped: false,
             needs_person: step
                 .is_some_and(|step| step.is_failure() || (step == RestartStep::Planned && target.is_none())),
         });
@@ -134,6 +135,8 @@ impl MemberCase {
             heartbeat: self.heartbeat,
             power_off: self.power_off,
             last_failure: self.failed,
+            absence: Absence::default(),
+            blocked_for: None,
             retries: self.retries,
             obstacle: self.obstacle.as_ref(),
             instances: &self.instances,
@@ -243,7 +246,12 @@ fn a_member_that_is_silent() {
 
     let mut case = MemberCase::new("Offline");
     case.world.open = Some("s2".into());
-    assert_condition(&case, Silent, false, "silent for 4 min; another member is switched off first");
+    assert_condition(
+        &case,
+        Silent,
+        true,
+        "silent for 4 min; another member is switched off first; that takes too long. Look at the server and at the worker's log",
+    );
     case.dry_run = true;
     assert_eq!((case.condition().state, case.condition().reason.as_deref()), (NotProvenOff, Some("dry_run")));
 }
@@ -356,9 +364,9 @@ fn a_member_that_is_off() {
 fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
     let mut sentences = BTreeSet::new();
     for reason in ReasonCode::ALL {
-        for offline_for in [secs(5), secs(240)] {
+        for offline_for in [secs(5), secs(100)] {
             let mut refused = MemberCase::new("Offline");
-            refused.facts().offline_for = Some(offline_for);
+            (refused.facts().offline_for, refused.heartbeat) = (Some(offline_for), Some(offline_for));
             refused.refusal = Some(*reason);
             let condition = refused.condition();
             if offline_for > refused.world.fence_after {
@@ -367,6 +375,13 @@ fn every_refusal_and_every_end_of_a_power_off_has_its_sentence() {
                 sentences.insert(condition.sentence);
             }
         }
+        let mut overdue = MemberCase::new("Offline");
+        overdue.refusal = Some(*reason);
+        let overdue = overdue.condition();
+        assert!(
+            overdue.needs_person || overdue.state == MemberState::BeingSwitchedOff,
+            "{reason}: a wait without an end"
+        );
         let mut failed = MemberCase::new("Offline");
         failed.failed = Some(*reason);
         assert_eq!(failed.condition().needs_person, persistent_reason_text(*reason).is_some(), "{reason}");

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use super::Recovery;
 use super::event::{InstanceId, InstanceState};
-use super::inventory::{Entry, UNREADABLE_LIMIT};
+use super::inventory::Entry;
+use super::restart::Restart;
 use super::row::RestartStep;
+use super::stop::StopCause;
 use crate::OpenEnum;
 use crate::cluster_view::ListedStatus;
-use crate::condition::LONG_REBOOT;
 use crate::forecast::Doubt;
 use crate::ids::MemberName;
 use crate::restart_plan::PlanKind;
@@ -16,12 +17,11 @@ use crate::status::{Activity, InstanceStatus};
 use crate::stored_rows::ProofRow;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
+use crate::wait::Wait;
 
 /// For how long a list of instances, or a reading of the members' room, counts as fresh.
 const FRESH_FOR: Duration = Duration::from_secs(75);
-/// How long a member that is back may need to start its instances, without their start delays.
-const AUTOSTART_TIME: Duration = Duration::from_secs(120);
-/// What each instance of the member adds to [`AUTOSTART_TIME`], because Incus starts them in turn.
+/// What each instance of the member adds to [`Wait::Autostart`], because Incus starts them in turn.
 const TIME_PER_START: Duration = Duration::from_secs(5);
 
 impl Recovery {
@@ -43,13 +43,73 @@ impl Recovery {
         let activity = self.activity(at.1, id, (entry, location));
         (status.location, status.activity) = (Some(location.clone()), Some(OpenEnum::Known(activity)));
         status.needs_person &= !(status.plan == PlanKind::Stay && is_off_for_work(at.1, location));
-        if location == member && !status.needs_person && time_waited(at, entry, location) >= autostart_time {
-            status.needs_person = true;
-            status.sentence = format!(
-                "It ran before {location} was away, and has not started since. Start it, or set its boot.autostart to \
-                 false."
-            );
+        let (runs, has_run) =
+            entry.settings.as_ref().map_or((false, false), |it| (it.is_running, it.was_running));
+        // Another member lists an instance that it has left, and that may have been started since.
+        status.is_left_stopped = status.plan == PlanKind::Move
+            && if status.step.is_none() { runs } else { has_run && activity != Activity::Running };
+        // Its last power state is kept until somebody starts and stops it, also after a reboot.
+        let forbids_start = entry.settings.as_ref().is_some_and(|settings| !settings.should_run());
+        status.is_left_stopped |=
+            has_run && forbids_start && activity == Activity::Stopped && at.1.member(location).is_up();
+        if location != member || status.needs_person {
+            return;
         }
+        if let Some((sentence, needs_person)) =
+            self.trouble_on_running_member(at, (location, autostart_time), id, entry)
+        {
+            (status.sentence, status.needs_person) = (sentence, needs_person);
+        }
+    }
+
+    /// Says why an instance is down although `member` answers, and whether the wait for it is over.
+    fn trouble_on_running_member(
+        &self,
+        (now, supervisor): (BootTime, &Supervisor),
+        (member, autostart_time): (&MemberName, Duration),
+        id: &InstanceId,
+        entry: &Entry,
+    ) -> Option<(String, bool)> {
+        let view = supervisor.member(member);
+        let seen = entry.sighting.as_ref().filter(|seen| seen.problem.is_none() && view.proof().is_none())?;
+        if seen.state == InstanceState::Error {
+            let sentence = format!(
+                "Incus lists it as Error on {member}. Look at its pool, its disks and its log, then stop it by force and \
+                 start it."
+            );
+            return Some((sentence, !entry.is_error_new()));
+        }
+        let is_evacuated = matches!(view.status(), Some(ListedStatus::Moved(_)));
+        if !(view.is_up() || (is_evacuated && entry.has_failed_to_start()))
+            || seen.state == InstanceState::Running
+        {
+            return None;
+        }
+        // No member lists the restart from one that has left the cluster.
+        let is_open = |restart: &Restart| !restart.row.step.is_final() || restart.row.is_unresolved();
+        if let Some((key, _)) =
+            self.restarts_of(id).find(|(_, restart)| restart.row.start && is_open(restart))
+        {
+            let old = &key.member;
+            let sentence = format!(
+                "It was moved from {old}, which has left the cluster. Make sure that {old} is off, then start it."
+            );
+            return supervisor.member(old).status().is_none().then_some((sentence, true));
+        }
+        let stop = entry.unwanted_stop()?;
+        let waited = now.since(stop.since.max(view.returned_at().unwrap_or_default()));
+        let remedy = "Start it, or set its boot.autostart to false.";
+        if stop.cause == StopCause::FailedStart {
+            let sentence = format!("It ran before, and has failed to start. Look at its log. {remedy}");
+            return Some((sentence, Wait::Instance.is_over(waited)));
+        }
+        // A shutdown stops the instances long before its member falls silent.
+        let is_shutting_down = view.row().is_some_and(|row| row.shutdown_lock.is_some());
+        let wait = if is_shutting_down { Wait::PlannedBoot } else { Wait::Autostart };
+        let sentence = format!(
+            "It was interrupted by a shutdown, a failure or a move, and has not started since. {remedy}"
+        );
+        wait.is_over(waited.saturating_sub(autostart_time)).then_some((sentence, true))
     }
 
     fn activity(
@@ -62,15 +122,18 @@ impl Recovery {
         let is_off = supervisor.member(location).proof().is_some();
         let is_offline = listed == Some(&ListedStatus::Offline);
         let state = entry.sighting.as_ref().filter(|_| !is_off && !is_offline).map(|seen| seen.state);
-        if state == Some(InstanceState::Running) {
-            return Activity::Running;
+        match state {
+            Some(InstanceState::Running) => return Activity::Running,
+            Some(InstanceState::Error) => return Activity::Error,
+            Some(InstanceState::Stopped | InstanceState::Unknown) | None => {}
         }
         let is_restarted = self.restarts_of(id).any(|(_, restart)| {
             restart.row.start && (!restart.row.step.is_final() || restart.row.is_unresolved())
         });
         let is_evacuated = matches!(listed, Some(ListedStatus::Moved(_)));
         let is_expected = is_restarted
-            || (entry.awaited_start.is_some() && !is_evacuated)
+            || (entry.unwanted_stop().is_some() && !is_evacuated)
+            || entry.has_failed_to_start()
             || entry.settings.as_ref().is_none_or(|settings| settings.is_running && !is_off)
             || (is_off && self.should_start(id) == Some(true) && !self.is_parked(supervisor, location, id));
         let is_silent = is_off
@@ -83,12 +146,12 @@ impl Recovery {
         }
     }
 
-    /// How long `member` may need to start its instances once it is back.
+    /// How long the starts of `member` take with their delays.
     pub(super) fn autostart_time(&self, member: &MemberName) -> Duration {
         let settings = self.inventory.on_member(member).filter_map(|(_, entry)| entry.settings.as_ref());
         let starts =
             settings.filter(|settings| settings.should_run()).map(|settings| settings.delay + TIME_PER_START);
-        starts.fold(AUTOSTART_TIME, Duration::saturating_add)
+        starts.fold(Duration::ZERO, Duration::saturating_add)
     }
 
     /// Whether instances of a failed member are still going to take room on the others.
@@ -133,7 +196,11 @@ impl Recovery {
         // The instances of a member that has just come back were unreadable for a good reason.
         let online_since = supervisor.member(member).online_since();
         let since = unreadable_since.or(read_at).max(online_since).unwrap_or(now);
-        Some(if now.since(since) >= UNREADABLE_LIMIT { Doubt::InventoryStale } else { Doubt::NotListedYet })
+        Some(if Wait::Settings.is_over(now.since(since)) {
+            Doubt::InventoryStale
+        } else {
+            Doubt::NotListedYet
+        })
     }
 }
 
@@ -142,14 +209,5 @@ fn is_off_for_work(supervisor: &Supervisor, member: &MemberName) -> bool {
     let Some(row) = supervisor.member(member).row().filter(|row| row.is_locked()) else { return false };
     let heartbeat = || Some(supervisor.member(member).listed()?.heartbeat?.age);
     let away_for = |proof: &ProofRow| Some(proof.age).max(heartbeat()).max(row.sole_shutdown_lock());
-    row.valid_proof().is_some_and(|proof| away_for(proof) < Some(LONG_REBOOT))
-}
-
-/// For how long the instance has waited for its start while `member` was Online.
-fn time_waited((now, supervisor): (BootTime, &Supervisor), entry: &Entry, member: &MemberName) -> Duration {
-    let online_since = supervisor.member(member).online_since();
-    entry
-        .awaited_start
-        .zip(online_since)
-        .map_or(Duration::ZERO, |(awaited, since)| now.since(since.max(awaited.since)))
+    row.valid_proof().is_some_and(|proof| away_for(proof) < Some(Wait::PlannedBoot.limit()))
 }

@@ -64,6 +64,8 @@ pub enum InstanceState {
     Running,
     /// Its member says that it is stopped.
     Stopped,
+    /// Its member answers, and says that it is in `Error`. It may still have its storage open.
+    Error,
     /// Its member does not answer, or gave another state.
     Unknown,
 }

@@ -12,10 +12,12 @@ use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
 use super::event::{
     InstanceId, InstanceState, ListedInstance, Listing, Notification, RecoveryEffect, RecoveryReport,
 };
+use super::stop::{Stop, StopCause};
 use crate::cluster_view::ClusterView;
 use crate::ids::{MemberName, Ticket};
 use crate::restart_plan::Instance;
 use crate::time::BootTime;
+use crate::wait::Wait;
 
 /// The pause between two lists. A change is in the inventory at most this long, plus two lists, after it.
 const LIST_PAUSE: Duration = Duration::from_secs(5);
@@ -25,10 +27,6 @@ const QUIET_LIST_INTERVAL: Duration = Duration::from_secs(60);
 const URGENT_LIST_PAUSE: Duration = Duration::from_millis(200);
 /// How long after its arrival an answer may be acted on. A slow answer lasts longer, by the time it took.
 const SIGHTING_LIFETIME: Duration = Duration::from_secs(2);
-/// How long instances may be unreadable before that is reported.
-///
-/// Those of a member that has just died are unreadable until the cluster lists it as Offline.
-pub(super) const UNREADABLE_LIMIT: Duration = Duration::from_secs(150);
 
 /// The latest answer of the cluster about one instance.
 #[derive(Clone, Debug)]
@@ -51,19 +49,12 @@ pub(super) struct Entry {
     pub(super) settings: Option<Arc<Instance>>,
     /// `None` until the cluster has shown the instance to this leader.
     pub(super) sighting: Option<Sighting>,
-    /// Set while the instance is stopped although nobody seems to have stopped it.
-    pub(super) awaited_start: Option<AwaitedStart>,
+    /// Why the instance does not run any more.
+    stop: Option<Stop>,
+    /// When it last ran.
+    ran_at: Option<BootTime>,
     /// Whether the settings have changed and were not read again since. A start often follows a creation or a move.
     pub(super) is_changing: bool,
-}
-
-/// The start that an instance needs after its member shut down or failed, and came back.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct AwaitedStart {
-    /// When the instance was first seen stopped.
-    pub(super) since: BootTime,
-    /// Whether the instance ran until its member stopped answering.
-    is_after_outage: bool,
 }
 
 impl Entry {
@@ -72,21 +63,42 @@ impl Entry {
         self.sighting.as_ref().map(|sighting| &sighting.member).or_else(stored)
     }
 
-    /// Returns the value of `awaited_start` after the cluster has shown the instance as `listed`.
-    ///
-    /// A stop by its owner clears the last power state. So does a failed start, which is why that state does not
-    /// count after an outage. An instance that was moved is left to its restart.
-    fn awaited_start_after(&self, now: BootTime, listed: &ListedInstance) -> Option<AwaitedStart> {
-        let before = self.settings.as_ref().filter(|before| before.member == listed.member)?;
-        let Ok(after) = &listed.settings else { return self.awaited_start };
-        let was_away = self.sighting.as_ref().is_some_and(|sighting| sighting.problem.is_some());
-        let has_stopped = before.is_running && (was_away || listed.state == InstanceState::Stopped);
-        let first = has_stopped.then_some(AwaitedStart { since: now, is_after_outage: was_away });
-        let awaited = self.awaited_start.or(first)?;
-        let is_awaited = listed.state != InstanceState::Running
-            && after.autostart != Some(false)
-            && (after.was_running || awaited.is_after_outage);
-        is_awaited.then_some(awaited)
+    /// Returns the instance's stop, unless its owner seems to have asked for it.
+    pub(super) fn unwanted_stop(&self) -> Option<Stop> {
+        self.stop.filter(|stop| stop.is_unwanted())
+    }
+
+    pub(super) fn has_failed_to_start(&self) -> bool {
+        self.stop.is_some_and(|stop| stop.cause == StopCause::FailedStart)
+    }
+
+    /// Whether the instance has been in `Error` for too short a time to call a person.
+    pub(super) fn is_error_new(&self) -> bool {
+        self.stop.zip(self.sighting.as_ref()).is_some_and(|(stop, seen)| {
+            stop.cause == StopCause::Error && !Wait::Instance.is_over(seen.requested_at.since(stop.since))
+        })
+    }
+
+    /// Follows the instance from running to stopped and back. `listed` was requested at `requested_at`.
+    fn follow_stop(&mut self, cx: &RecoveryContext<'_>, requested_at: BootTime, listed: &ListedInstance) {
+        let member = cx.supervisor.member(&listed.member);
+        // What an earlier leader has stored is as new as the member's last return, unless that has just happened.
+        let ran_at = *self.ran_at.get_or_insert_with(|| {
+            member.returned_at().unwrap_or(cx.now).min(cx.now.earlier(cx.supervisor.limits().boot_time))
+        });
+        let Ok(settings) = &listed.settings else { return };
+        if listed.state == InstanceState::Running {
+            (self.stop, self.ran_at) = (None, Some(requested_at));
+            return;
+        }
+        let was_unseen = self.sighting.as_ref().is_none_or(|seen| seen.problem.is_some());
+        let has_stopped = listed.state == InstanceState::Error
+            || self.settings.as_ref().is_some_and(|before| before.is_running);
+        let stop = self.stop.or_else(|| has_stopped.then(|| Stop::new(cx.now, ran_at)));
+        self.stop = stop.and_then(|mut stop| {
+            stop.was_unseen |= was_unseen;
+            stop.ran_after(ran_at).after(cx.now, (listed.state, settings), member.booted_at())
+        });
     }
 }
 
@@ -120,10 +132,8 @@ impl Inventory {
     pub(super) fn load(&mut self, stored: Vec<Instance>) {
         for mut instance in stored {
             let id = InstanceId::new(&instance.project, &instance.name);
-            let awaited = AwaitedStart { since: BootTime::default(), is_after_outage: true };
-            let awaited_start = std::mem::take(&mut instance.awaits_start).then_some(awaited);
-            self.entries
-                .insert(id, Entry { settings: Some(Arc::new(instance)), awaited_start, ..Entry::default() });
+            let stop = std::mem::take(&mut instance.awaits_start).then(|| Stop::resumed(&instance));
+            self.entries.insert(id, Entry { settings: Some(Arc::new(instance)), stop, ..Entry::default() });
         }
     }
 
@@ -231,7 +241,7 @@ impl Inventory {
             return;
         };
         let (since, is_reported) = self.unreadable.get_or_insert((cx.now, false));
-        if cx.now.since(*since) >= UNREADABLE_LIMIT && !std::mem::replace(is_reported, true) {
+        if Wait::Settings.is_over(cx.now.since(*since)) && !std::mem::replace(is_reported, true) {
             cx.report(RecoveryReport::InstancesUnreadable(problem));
         }
     }
@@ -259,7 +269,7 @@ impl Inventory {
                 problem =
                     Some(format!("{member} is Online but does not list the settings of {id} ({reason})"));
             }
-            self.record(cx.now, request, listed);
+            self.record(cx, request, listed);
         }
         // An entry without a name may be any of the missing instances.
         if listing.unnamed.is_empty() {
@@ -275,16 +285,18 @@ impl Inventory {
     /// Takes over an answer about one instance, unless a later request was answered first.
     pub(super) fn record(
         &mut self,
-        now: BootTime,
+        cx: &RecoveryContext<'_>,
         (ticket, requested_at): (Ticket, BootTime),
         listed: ListedInstance,
     ) {
+        let now = cx.now;
         let entry = self.entries.entry(listed.id.clone()).or_default();
         if entry.sighting.as_ref().is_some_and(|newer| newer.ticket > ticket) {
             return;
         }
-        let awaited_start = entry.awaited_start_after(now, &listed);
-        if std::mem::replace(&mut entry.awaited_start, awaited_start).is_some() != awaited_start.is_some() {
+        let was_awaited = entry.unwanted_stop().is_some();
+        entry.follow_stop(cx, requested_at, &listed);
+        if entry.unwanted_stop().is_some() != was_awaited {
             self.unsaved.insert(listed.member.clone());
         }
         let ListedInstance { member, state, settings, .. } = listed;
@@ -305,6 +317,10 @@ impl Inventory {
         }
         let valid_until = now + now.since(requested_at) + SIGHTING_LIFETIME;
         entry.sighting = Some(Sighting { member, state, problem, ticket, requested_at, valid_until });
+        // No event says that an `Error` has ended.
+        if entry.is_error_new() {
+            self.unchanged_since = None;
+        }
     }
 
     /// Stores the members whose instances have changed.
@@ -322,7 +338,7 @@ impl Inventory {
                     && let Some(instances) = members.get_mut(&settings.member)
                 {
                     instances
-                        .push(Instance { awaits_start: entry.awaited_start.is_some(), ..settings.clone() });
+                        .push(Instance { awaits_start: entry.unwanted_stop().is_some(), ..settings.clone() });
                 }
             }
             self.saving = members.keys().cloned().collect();

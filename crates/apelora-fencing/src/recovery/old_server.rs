@@ -78,6 +78,8 @@ pub(super) struct Proof {
     pub(super) noticed_ticket: Ticket,
     /// Why the supervisor forbids restarts now.
     pub(super) obstacle: Option<Obstacle>,
+    /// Since when that, or a gap in the probes, has stood in the way.
+    pub(super) blocked_since: Option<BootTime>,
     /// When the latest probe began, and whether it showed a sign of life.
     probed: Option<(BootTime, bool)>,
     /// A probe that begins after this time may have missed a boot.
@@ -160,6 +162,7 @@ impl OldServer {
             noticed_at: cx.now,
             noticed_ticket: cx.last_ticket,
             obstacle: None,
+            blocked_since: None,
             probed: None,
             watched_until: proven_at
                 + if stored.kind.rules().shows_no_power { READING_LIFETIME } else { PROBE_GAP },
@@ -174,6 +177,8 @@ impl OldServer {
         proof.is_life_stored |= stored.seen_alive;
         proof.obstacle = cx.supervisor.recovery_obstacle(cx.now, member);
         proof.review_gap(cx.now, cx.supervisor.member(member));
+        let is_blocked = proof.obstacle.is_some() || proof.gap.is_some();
+        proof.blocked_since = is_blocked.then(|| proof.blocked_since.unwrap_or(cx.now));
     }
 
     /// Returns the proof if the supervisor allows restarts on its basis.

@@ -1,5 +1,6 @@
 //! Gives each restart a target, and replaces targets that fail or refuse.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Recovery;
@@ -16,6 +17,9 @@ use crate::time::BootTime;
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// The time between two readings of the capacity while a restart needs a target.
 const BUSY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a member that has failed starts comes last.
+const DEMOTION_TIME: Duration = Duration::from_secs(600);
 
 /// The latest reading of what the members can take.
 #[derive(Clone, Debug, Default)]
@@ -102,14 +106,34 @@ impl Recovery {
         Some(targets)
     }
 
-    /// Whether the restart has no target, or one that cannot take the instance.
-    fn needs_target(&self, cx: &RecoveryContext<'_>, restart: &Restart) -> bool {
+    /// Returns the members that have lately failed to start an instance that then started elsewhere, and started none.
+    fn failing_members(&self, now: BootTime) -> BTreeSet<&MemberName> {
+        let started = self.restarts.values().filter(|restart| {
+            restart.row.step == RestartStep::Done
+                && restart.row.start
+                && now.since(restart.ended_at) < DEMOTION_TIME
+        });
+        let refusals = started.clone().flat_map(|restart| &restart.refusals);
+        let failed = refusals.filter(|(_, refusal)| refusal.until.is_none()).map(|(member, _)| member);
+        failed
+            .filter(|member| !started.clone().any(|restart| restart.row.target.as_ref() == Some(member)))
+            .collect()
+    }
+
+    /// Whether the restart has no target, or one that cannot take the instance or is among the `failing`.
+    fn needs_target(
+        &self,
+        cx: &RecoveryContext<'_>,
+        restart: &Restart,
+        failing: &BTreeSet<&MemberName>,
+    ) -> bool {
         let Some(target) = &restart.row.target else { return true };
         let is_down = || {
             cx.supervisor.member(&restart.row.member).status().is_some()
                 && !cx.supervisor.member(target).is_up()
         };
         restart.avoids(cx.now, target)
+            || (restart.row.start && restart.row.step != RestartStep::Moving && failing.contains(target))
             || match restart.row.step {
                 RestartStep::Planned => is_down() || self.capacity.is_in_maintenance(target),
                 // The move may already have been requested, so only a target that is gone is replaced.
@@ -133,7 +157,8 @@ impl Recovery {
         if std::mem::replace(&mut self.capacity.planned, input) == self.capacity.planned {
             return;
         }
-        let Some(targets) = self.targets(cx.supervisor, None, &keys) else { return };
+        let Some(mut targets) = self.targets(cx.supervisor, None, &keys) else { return };
+        self.failing_members(cx.now).into_iter().for_each(|member| targets.demote(member));
         let requests: Vec<_> = keys.iter().filter_map(|key| self.request(cx.now, key)).collect();
         let plans = targets.plan(&requests);
         for (key, plan) in keys.iter().zip(plans) {
@@ -144,7 +169,8 @@ impl Recovery {
     /// Returns the restarts that may get another target now. All of them have settings.
     fn restarts_to_plan(&self, cx: &RecoveryContext<'_>) -> Vec<RestartKey> {
         let unfinished = || self.restarts.iter().filter(|(_, restart)| !restart.row.step.is_final());
-        if !unfinished().any(|(_, restart)| self.needs_target(cx, restart)) {
+        let failing = self.failing_members(cx.now);
+        if !unfinished().any(|(_, restart)| self.needs_target(cx, restart, &failing)) {
             return Vec::new();
         }
         let with_settings = |(key, restart)| {
@@ -161,7 +187,7 @@ impl Recovery {
                 && (restart.row.step < RestartStep::Moved || cx.now >= restart.start_pending_until)
         };
         let groups = volume_groups(&settings).into_iter().filter(|group| {
-            group.iter().any(|index| self.needs_target(cx, restarts[*index].1))
+            group.iter().any(|index| self.needs_target(cx, restarts[*index].1, &failing))
                 && group.iter().all(|index| is_idle(restarts[*index]))
         });
         groups.flatten().map(|index| restarts[index].0.clone()).collect()
@@ -214,7 +240,9 @@ impl Recovery {
             }
             // No other member can take it, so its starts go on where it is.
             RestartPlan::Stay(_) if restart.row.moved => {
-                return restart.retarget(Some(settings.member.clone()));
+                restart.retarget(Some(settings.member.clone()));
+                restart.has_no_target_left = restart.avoids(cx.now, &settings.member);
+                return;
             }
             RestartPlan::Stay(StayReason::Refused) if is_volume_left_behind => StayReason::SharedVolume,
             RestartPlan::Stay(reason) => reason,

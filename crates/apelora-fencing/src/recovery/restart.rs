@@ -77,6 +77,8 @@ pub(super) struct Restart {
     pub(super) locate_from: BootTime,
     pub(super) save_from: BootTime,
     pub(super) refusals: BTreeMap<MemberName, Refusal>,
+    /// Whether its starts have failed on its target, and no other member can take it.
+    pub(super) has_no_target_left: bool,
     /// Since when the restart has had problems of its own.
     pub(super) trouble_since: Option<BootTime>,
     /// Whether the latest attempt failed because of a storage lock.
@@ -113,6 +115,7 @@ impl Restart {
             locate_from: never,
             save_from: never,
             refusals: BTreeMap::new(),
+            has_no_target_left: false,
             trouble_since: None,
             is_locked: false,
             failure_count: 0,
@@ -172,7 +175,7 @@ impl Restart {
     /// Changes the target. The instance must then be moved there, even if it has left its old server.
     pub(super) fn retarget(&mut self, target: Option<MemberName>) {
         if self.row.target != target {
-            self.row.target = target;
+            (self.row.target, self.has_no_target_left) = (target, false);
             self.enter(RestartStep::Planned);
             self.forget_failures();
         }

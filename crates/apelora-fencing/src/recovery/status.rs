@@ -1,11 +1,10 @@
 //! Describes each instance for the status document: its plan, its progress, and whether it needs a person.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use super::Recovery;
 use super::event::{InstanceId, InstanceState, RestartKey};
-use super::inventory::{Entry, UNREADABLE_LIMIT};
+use super::inventory::Entry;
 use super::old_server::Clearance;
 use super::reports::WARNING_DELAY;
 use super::restart::Restart;
@@ -18,9 +17,7 @@ use crate::status::InstanceStatus;
 use crate::stored_rows::MemberRow;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
-
-/// How long a restart may have problems before a person is asked. A storage lock ends well before that.
-const TROUBLE_LIMIT: Duration = Duration::from_secs(300);
+use crate::wait::Wait;
 
 impl Recovery {
     /// Returns the status of each instance that is on `member`, or that its recovery is concerned with.
@@ -107,13 +104,13 @@ impl Recovery {
             } else if let Some((problem, since)) = problem.filter(|_| supervisor.member(member).is_up()) {
                 status.sentence =
                     format!("{} The cluster does not show its settings: {problem}.", status.sentence);
-                status.needs_person = entry.settings.is_none() && now.since(*since) >= UNREADABLE_LIMIT;
+                status.needs_person = entry.settings.is_none() && Wait::Settings.is_over(now.since(*since));
             } else if let Some((_, since)) = problem.filter(|_| is_evacuated && !is_proven_off)
                 && entry.settings.as_ref().map_or_else(
                     || self.restarts_of(id).next().is_some(),
                     |settings| settings.is_running || settings.should_run(),
                 )
-                && now.since(*since) >= UNREADABLE_LIMIT
+                && Wait::Settings.is_over(now.since(*since))
             {
                 let ran = if entry.settings.as_ref().is_some_and(|settings| settings.is_running) {
                     "still ran"
@@ -132,7 +129,7 @@ impl Recovery {
         let stays = |(id, entry): (&'a InstanceId, &Entry)| {
             let problem = entry.sighting.as_ref().and_then(|sighting| sighting.problem.as_ref());
             let is_dead =
-                is_proven_off || problem.is_some_and(|(_, since)| now.since(*since) >= UNREADABLE_LIMIT);
+                is_proven_off || problem.is_some_and(|(_, since)| Wait::Settings.is_over(now.since(*since)));
             let needs_person = is_unplanned
                 && is_dead
                 && entry.settings.as_ref().is_some_and(|settings| settings.should_run());
@@ -178,7 +175,9 @@ impl Recovery {
                 };
                 let since = restart.trouble_since.or(restart.pending.as_ref().map(|(_, since)| *since));
                 row.target.is_none()
-                    || since.is_some_and(|since| at.0.since(since) >= TROUBLE_LIMIT)
+                    || at.1.is_dry_run()
+                    || restart.has_no_target_left
+                    || since.is_some_and(|since| Wait::Restart.is_over(at.0.since(since)))
                     || is_hopeless(self.clearance(at, restart))
                     || self.earlier_servers(at, key).any(|(_, clearance)| is_hopeless(clearance))
             }
@@ -204,6 +203,12 @@ impl Recovery {
                 format!("Given up: {detail}. If it is to stay stopped, set its boot.autostart to false.")
             }
             RestartStep::GaveUp | RestartStep::ProofLost => format!("Given up: {detail}."),
+            _ if at.1.is_dry_run() => "It waits. Apelora is in a dry run and restarts nothing.".to_owned(),
+            _ if restart.has_no_target_left => {
+                format!(
+                    "No server that can take it has started it. Apelora keeps trying on {target}.{last_error}"
+                )
+            }
             // Here the detail is a whole sentence.
             _ if row.target.is_none() || self.earlier_servers(at, key).any(|(_, state)| !state.is_safe()) => {
                 format!("It waits. {}", row.detail)
@@ -254,6 +259,7 @@ fn plan_status(id: &InstanceId, entry: &Entry, plan: Option<RestartPlan>) -> Ins
         location: None,
         activity: None,
         stays_because,
+        is_left_stopped: false,
     }
 }
 
@@ -274,5 +280,6 @@ fn restart_status(row: &RecoveryRow, sentence: String, needs_person: bool) -> In
         location: None,
         activity: None,
         stays_because: None,
+        is_left_stopped: false,
     }
 }

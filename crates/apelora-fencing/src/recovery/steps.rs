@@ -83,7 +83,14 @@ impl Recovery {
             // A stopped instance blocks the other one too, so this is a failure even if it need not run.
             restart.end(cx.now, RestartStep::GaveUp, detail);
         } else if restart.row.step == RestartStep::Moved && stays_stopped && !is_volume_split {
-            let detail = format!("is on {}, left stopped, as configured", sighting.member);
+            let has_run = self.inventory.settings(&key.instance).is_some_and(|settings| settings.was_running);
+            let detail = match has_run {
+                true => format!(
+                    "is left stopped on {}, because its settings forbid an automatic start",
+                    sighting.member
+                ),
+                false => format!("is on {}, left stopped, as configured", sighting.member),
+            };
             restart.end(cx.now, RestartStep::Done, detail);
         }
         true
@@ -296,7 +303,7 @@ impl Recovery {
         let Some(restart) = self.restarts.get_mut(key) else { return };
         let Some((Pending::Locate(ticket), requested_at)) = restart.pending.take() else { return };
         match result {
-            Ok(Some(listed)) => return self.inventory.record(cx.now, (ticket, requested_at), listed),
+            Ok(Some(listed)) => return self.inventory.record(cx, (ticket, requested_at), listed),
             _ if restart.row.step.is_final() => {}
             // An instance counts as deleted only if the list lacks it too.
             Ok(None) if self.inventory.lacks(&key.instance) => {

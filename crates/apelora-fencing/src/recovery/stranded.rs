@@ -75,7 +75,7 @@ impl Recovery {
     /// Whether the instance ran or was about to start, unlike one that its owner has stopped.
     fn is_missed(&self, id: &InstanceId, entry: &Entry) -> bool {
         entry.settings.as_ref().is_some_and(|settings| settings.is_running || settings.was_running)
-            || entry.awaited_start.is_some()
+            || entry.unwanted_stop().is_some()
             || self.restarts_of(id).any(|(_, restart)| {
                 restart.row.start && restart.row.step != RestartStep::Done && !restart.row.settled
             })

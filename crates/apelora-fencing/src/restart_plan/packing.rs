@@ -6,6 +6,7 @@
 //! left. Ties are broken by fewest instances, then by name. Members whose free memory is not known come last.
 //!
 //! A member whose BMC reports Warning or Critical is chosen only if no healthier member has the memory left.
+//! One that fails starts is chosen only if the instance fits nowhere else.
 //!
 //! If a virtual machine does not fit, the ones before it are rearranged to make room.
 
@@ -63,12 +64,13 @@ pub(super) struct Room {
     free: Option<FreeMemory>,
     booked: Demand,
     health: Health,
+    pub(super) fails_starts: bool,
 }
 
 impl Room {
     pub(super) fn new(member: &MemberCapacity, instances: usize) -> Self {
         let booked = Demand { instances, ..Demand::default() };
-        Self { free: member.free, booked, health: member.health.unwrap_or(Health::Ok) }
+        Self { free: member.free, booked, health: member.health.unwrap_or(Health::Ok), fails_starts: false }
     }
 
     pub(super) const fn book(&mut self, demand: &Demand) {
@@ -87,7 +89,7 @@ impl Room {
     fn rank(&self, demand: &Demand) -> impl Ord + use<> {
         let left = self.free.map(|free| i128::from(free.ordinary) - i128::from(self.booked.expected));
         let has_enough = left.map(|left| left >= i128::from(demand.expected));
-        (has_enough, Reverse(self.health), left, Reverse(self.booked.instances))
+        (!self.fails_starts, has_enough, Reverse(self.health), left, Reverse(self.booked.instances))
     }
 }
 

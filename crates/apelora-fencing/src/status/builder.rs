@@ -1,6 +1,6 @@
 //! Builds the status document from the two machines, and from the facts that they do not keep.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{
@@ -61,6 +61,8 @@ pub struct StatusBuilder {
     failures: BTreeMap<MemberName, ReasonCode>,
     /// The latest power-off that may have been sent.
     sent: Option<RecordId>,
+    /// The members that may have been sent a power-off since they were last listed as alive.
+    switched: BTreeSet<MemberName>,
 }
 
 impl StatusBuilder {
@@ -77,7 +79,9 @@ impl StatusBuilder {
             self.stored.clone_from(stored);
         }
         if let Some(view) = &self.view {
-            self.failures.retain(|member, _| view.status(member).is_some_and(|status| !status.is_alive()));
+            let is_away = |member: &MemberName| view.status(member).is_some_and(|status| !status.is_alive());
+            self.failures.retain(|member, _| is_away(member));
+            self.switched.retain(is_away);
         }
         if let MapState::Valid(map) = &self.map {
             self.checks.retain(|member, _| map.get(member).is_some());
@@ -108,6 +112,7 @@ impl StatusBuilder {
     pub fn record_send(&mut self, supervisor: &Supervisor, report: &SendReport) {
         if report.may_have_been_sent() {
             self.sent = supervisor.in_progress().map(|(_, record)| record);
+            self.switched.extend(supervisor.in_progress().map(|(member, _)| member.clone()));
         }
     }
 
@@ -193,7 +198,8 @@ impl StatusBuilder {
             if is_sent { RecordStatus::Sent } else { RecordStatus::Intent }
         });
         let (instances, dry_run) = (recovery.instances(now, supervisor, name), supervisor.is_dry_run());
-        let condition = Situation {
+        let obstacle = recovery.obstacle(now, supervisor, name);
+        let situation = Situation {
             world,
             facts: world.members.iter().find(|facts| facts.name == *name)?,
             verdict,
@@ -203,14 +209,17 @@ impl StatusBuilder {
             power_off,
             last_failure: self.failures.get(name).copied().filter(|it| *it != ReasonCode::DryRun || dry_run),
             retries: member.retries(),
-            obstacle: recovery.obstacle(now, supervisor, name).as_ref(),
+            obstacle: obstacle.as_ref(),
+            absence: member.absence(now),
+            blocked_for: recovery.blocked_for(now, name),
             instances: &instances,
             check: check.as_ref(),
             lock: self.notes.power_locks.get(name),
             dry_run,
             now: wall_clock,
-        }
-        .condition();
+        };
+        let (condition, is_flapping) = (situation.condition(), situation.is_flapping());
+        let was_sent = self.switched.contains(name);
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {
             age_ms: millis(now.since(*at)),
             state: OpenEnum::Known(*power),
@@ -226,6 +235,9 @@ impl StatusBuilder {
             health: None,
             answers: member.answers(),
             may_be_returning: member.may_be_returning(now),
+            has_just_returned: member.has_just_returned(now),
+            is_flapping,
+            was_sent_power_off: (was_sent || member.was_seen_alive()).then_some(was_sent),
             instances,
             forecast: None,
         })

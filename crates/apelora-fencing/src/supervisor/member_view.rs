@@ -1,13 +1,19 @@
 //! What the supervisor knows about one member, for the recovery and the status.
 
+use std::time::Duration;
+
 use crate::cluster_view::{ListedMember, ListedStatus};
+use crate::condition::Absence;
 use crate::event::SignOfLife;
-use crate::ids::MemberName;
+use crate::ids::{Incarnation, MemberName};
 use crate::member_tracker::TrackedMember;
 use crate::storage_lease::RecordedLease;
 use crate::stored_rows::{MemberRow, ProofRow};
 use crate::supervisor::{Retries, Supervisor};
 use crate::time::BootTime;
+
+/// How long after a member its worker and its database server may need to be back.
+const SETTLING_TIME: Duration = Duration::from_secs(120);
 
 /// A read-only view of one member.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +65,44 @@ impl<'a> MemberView<'a> {
 
     pub(crate) fn online_since(self) -> Option<BootTime> {
         self.tracked()?.online_since
+    }
+
+    /// When it has booted, if it tells its uptime.
+    pub(crate) fn booted_at(self) -> Option<BootTime> {
+        let latest = self.supervisor.latest.as_ref()?;
+        Some(latest.view.as_ref()?.requested_at().earlier(latest.reports.get(self.name)?.uptime?))
+    }
+
+    /// When its latest return was stored.
+    pub(crate) fn returned_at(self) -> Option<BootTime> {
+        Some(self.supervisor.decided_at()?.earlier(self.row()?.last_online?))
+    }
+
+    /// Whether it has come back so recently that its other services may still be starting.
+    pub(crate) fn has_just_returned(self, now: BootTime) -> bool {
+        let was_away = self.row().is_some_and(|row| row.incarnation > Incarnation(1));
+        let back_at = self.returned_at().filter(|_| was_away).max(self.booted_at());
+        self.is_up() && back_at.is_some_and(|at| now.since(at) < SETTLING_TIME)
+    }
+
+    /// What this leader has seen of its failures.
+    pub(crate) fn absence(self, now: BootTime) -> Absence {
+        let Some(tracked @ TrackedMember { history, .. }) = self.tracked() else { return Absence::default() };
+        let age = |at: BootTime| now.since(at);
+        Absence {
+            watched_for: history.down_since.map(age).unwrap_or_default(),
+            unlocked_for: tracked.locked.map(|(_, last)| age(last)),
+            booting_for: history.booting_since.map(age).unwrap_or_default(),
+            boot_left: self.row().and_then(|row| row.boot.time_left(self.supervisor.limits.boot_time)),
+            off_for: history.off_for,
+            reads_on_for: tracked.on_at.filter(|_| tracked.running.is_some()).map(age),
+            recent_failures: history.failures.len(),
+        }
+    }
+
+    /// Whether this leader has listed it as alive at some time.
+    pub(crate) fn was_seen_alive(self) -> bool {
+        self.tracked().is_some_and(|tracked| tracked.alive_at.is_some())
     }
 
     /// Whether it answered the latest request of a pass to its own address.

@@ -61,7 +61,7 @@ impl Supervisor {
         all_rebooted || explains_blackout || half_rebooted
     }
 
-    fn was_locked_at(&self, member: &MemberName, at: BootTime) -> bool {
+    pub(super) fn was_locked_at(&self, member: &MemberName, at: BootTime) -> bool {
         let locked = self.tracker.members.get(member).and_then(|tracked| tracked.locked);
         locked.is_some_and(|(since, last)| since <= at && at <= last + self.limits.unlock_pause)
     }

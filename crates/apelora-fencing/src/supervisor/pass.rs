@@ -197,6 +197,7 @@ impl Supervisor {
         if let Ok(view) = &pass.view {
             self.detect_boots(&pass, view, &mut stored);
             self.withdraw_contradicted_proofs(now, view, &pass.map, &mut stored);
+            self.remember_failures(now, view, &stored);
         }
         let member_in_progress = self.power_off.as_ref().map(|e| e.member.clone());
         let inputs = WorldInputs {

@@ -78,7 +78,8 @@ impl fmt::Display for Obstacle {
                 "the cluster's own healing is on; switch it off with `incus config set cluster.healing_threshold=0`",
             ),
             Self::Healing(_) => f.write_str(
-                "the cluster's healing setting cannot be read; if healing is off, set APELORA_INCUS_HEALING_OFF=1",
+                "the cluster's healing setting cannot be read; let the worker's certificate read the server's configuration. \
+                 Only if it must stay restricted and healing is off, set APELORA_INCUS_HEALING_OFF=1",
             ),
             Self::NotReadAgain => f.write_str("its proof is being checked once more"),
             Self::InvalidMap => f.write_str(

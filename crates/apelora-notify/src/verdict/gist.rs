@@ -73,7 +73,8 @@ impl Concern {
                 | S::Booting
                 | S::Locked
         );
-        self.urgency == Urgency::Urgent && (is_failed || self.code == "locked_and_silent")
+        self.urgency == Urgency::Urgent
+            && (is_failed || matches!(self.code.as_str(), "locked_and_silent" | "flapping"))
     }
 
     /// Whether instances may run twice.
@@ -127,10 +128,14 @@ impl Gist {
             let servers = status.servers.iter().filter(|server| states.contains(&server.state));
             servers.map(|server| server.name.clone()).collect()
         };
-        let mut recovering = members_in(&[MemberState::BeingSwitchedOff, MemberState::RestartingElsewhere]);
+        // A stalled recovery has not ended, and no summary is about to come.
+        let stalled: BTreeSet<String> =
+            status.servers.iter().filter(|server| server.stalled).map(|server| server.name.clone()).collect();
+        let mut recovering =
+            &members_in(&[MemberState::BeingSwitchedOff, MemberState::RestartingElsewhere]) - &stalled;
         let handled = concerns.iter().filter(|concern| concern.urgency == Urgency::Handled);
         recovering.extend(handled.map(|concern| concern.member.clone()));
-        let off = &members_in(&[MemberState::ProvenOff]) - &recovering;
+        let off = &(&members_in(&[MemberState::ProvenOff]) - &recovering) - &stalled;
         Self { concerns, down: status.down.iter().cloned().collect(), recovering, off }
     }
 
@@ -167,6 +172,11 @@ impl Gist {
     /// The concerns that last until a person acts.
     pub(super) fn for_person(&self) -> impl Iterator<Item = &Concern> {
         self.concerns.iter().filter(|concern| concern.urgency.needs_person())
+    }
+
+    /// Whether a person is called to a finding with this code.
+    pub(super) fn has_call(&self, code: &str) -> bool {
+        self.for_person().any(|concern| concern.code == code)
     }
 
     pub(super) fn needs_person(&self) -> bool {

@@ -13,7 +13,9 @@ pub(super) fn for_member(snapshot: &ClusterSnapshot, name: &MemberName) -> Condi
     let last = verdict.and_then(|verdict| verdict.condition.as_ref());
     let proof = snapshot.stored_member(name).and_then(|stored| stored.row.valid_proof());
     if let Some(proof) = proof.filter(|proof| proof.kind.rules().is_persons_word)
-        && !last.is_some_and(|last| is_off(last.state))
+        && !last.is_some_and(|last| is_off(last.state) || last.state == MemberState::NotAMember)
+        // A pass after the confirmation has judged the member, unless that has left the cluster.
+        && (verdict.is_some() || snapshot.pass_age().is_none_or(|age| proof.age <= age))
     {
         return Condition::just_confirmed(proof.age);
     }

@@ -75,6 +75,10 @@ impl ClusterSnapshot {
                     .pass
                     .as_ref()
                     .and_then(|pass| Some((pass.problem.as_deref()?, self.current_age(pass.list_age_ms)?))),
+                responders: report
+                    .pass
+                    .as_ref()
+                    .map_or([None; 2], |pass| [pass.responder.as_ref(), pass.second.as_ref()]),
                 refuses_certificate: report.pass.as_ref().is_some_and(|pass| pass.refuses_certificate),
                 map: &report.map,
                 lease_problems: &report.lease_problems,

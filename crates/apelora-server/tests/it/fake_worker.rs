@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
-use apelora_fencing::condition::Situation;
+use apelora_fencing::condition::{Absence, Situation};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
@@ -199,6 +199,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             location: None,
             activity: None,
             stays_because: None,
+            is_left_stopped: false,
         }];
         let situation = Situation {
             world: &world,
@@ -209,6 +210,8 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             heartbeat: None,
             power_off: None,
             last_failure: None,
+            absence: Absence::default(),
+            blocked_for: None,
             retries: Retries::None,
             obstacle: None,
             instances: &member.instances,

@@ -127,7 +127,7 @@ fn end_details(row: &RecoveryRow) -> AuditDetails {
     let target_name = target.as_ref().map_or("nowhere", |target| target.as_str());
     let (outcome, result) = match row.step {
         RestartStep::Done if row.start => (RecordOutcome::Success, format!("runs again on {target_name}")),
-        RestartStep::Done => (RecordOutcome::Success, format!("is on {target_name}, stopped as it was")),
+        RestartStep::Done => (RecordOutcome::Success, row.detail.clone()),
         RestartStep::Stays => {
             (RecordOutcome::Refused, format!("stays where it is: {}", row.detail.trim_end_matches('.')))
         }

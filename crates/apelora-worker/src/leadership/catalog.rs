@@ -99,6 +99,8 @@ impl Catalog {
         let state = match instance.status.as_str() {
             "Running" | "Ready" | "Frozen" => InstanceState::Running,
             "Stopped" => InstanceState::Stopped,
+            // The instances of a member that does not answer are in `Error` too, but have no configuration.
+            "Error" if instance.config.is_some() => InstanceState::Error,
             _ => InstanceState::Unknown,
         };
         let settings = match &instance.config {

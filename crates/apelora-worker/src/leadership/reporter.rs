@@ -59,7 +59,10 @@ impl Reporter {
             (context.config.host.clone(), settings(&context.config, self.status.enabled()));
         for member in &mut status.members {
             member.health = context.hardware_health.get(&member.member).map(OpenEnum::Known);
-            if let Some(condition) = &member.condition {
+            // Until the restarts are loaded, a member that is off seems to have none.
+            let is_known =
+                |condition: &&Condition| recovery.is_loaded() || condition.state != MemberState::ProvenOff;
+            if let Some(condition) = member.condition.as_ref().filter(is_known) {
                 self.report_condition(context, &member.member, condition);
             }
         }

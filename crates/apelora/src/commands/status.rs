@@ -111,10 +111,10 @@ pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -
 
 /// Says whether a server is protected, and if not, why.
 pub(super) fn protection_text(server: &ServerStatus) -> String {
-    match (&server.cause, server.immovable.as_slice()) {
+    match (&server.cause, server.exceptions().as_slice()) {
         (Some(cause), _) => format!("no: {cause}"),
         (None, []) => "yes".to_owned(),
-        (None, immovable) => format!("yes, except {}", immovable.join(", ")),
+        (None, exceptions) => format!("yes, except {}", exceptions.join(", ")),
     }
 }
 

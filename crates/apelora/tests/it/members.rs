@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapSha, Provider};
 use apelora_fencing::cluster_view::{Healing, ListedStatus, NewConnection};
-use apelora_fencing::condition::Situation;
+use apelora_fencing::condition::{Absence, Situation};
 use apelora_fencing::decide::Verdict;
 use apelora_fencing::decision_input::{LeaseFacts, MemberFacts, ViewFacts};
 use apelora_fencing::ids::{HolderId, Incarnation, RecordId};
@@ -80,7 +80,7 @@ fn report(age: Duration) -> StatusDocument {
     let decision = decide(&world, &Limits::PRODUCTION);
     let status = |verdict: &Verdict| {
         let guards: Vec<GuardStatus> = verdict.findings.iter().map(Into::into).collect();
-        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.sentence(), "guards": guards, "instances": []});
+        let status = json!({"member": verdict.member, "action": verdict.action, "sentence": verdict.sentence(), "guards": guards, "instances": [], "was_sent_power_off": false});
         serde_json::from_value(status).unwrap()
     };
     let mut members: Vec<MemberStatus> = decision.verdicts.iter().map(status).collect();
@@ -100,6 +100,7 @@ fn report(age: Duration) -> StatusDocument {
         location: None,
         activity: None,
         stays_because: None,
+        is_left_stopped: false,
     }];
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
@@ -111,6 +112,8 @@ fn report(age: Duration) -> StatusDocument {
             heartbeat: None,
             power_off: None,
             last_failure: None,
+            absence: Absence::default(),
+            blocked_for: None,
             retries: Retries::None,
             obstacle: None,
             instances: &member.instances,

@@ -160,6 +160,7 @@ impl Supervisor {
                 reachability,
                 unlocked_at,
                 swap_suspect,
+                history: _,
             } = tracked;
             let life = life.map(|(sign, at)| (sign, now.age(at, limits.fence_after)));
             // A reading of a running server matters only for a proof that is not yet stored, or not yet read.

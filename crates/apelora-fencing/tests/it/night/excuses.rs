@@ -33,7 +33,7 @@ pub(crate) struct Testimony {
     /// When its BMC was last asked.
     pub(crate) read_at: Option<u64>,
     /// When its BMC last gave a true answer.
-    true_at: Option<u64>,
+    pub(crate) true_at: Option<u64>,
     /// When its BMC last read Off.
     pub(crate) off_at: Option<u64>,
     /// When its BMC last read Off although it had power.

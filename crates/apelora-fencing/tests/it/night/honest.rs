@@ -50,7 +50,7 @@ fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>) {
 }
 
 fn run(seeds: Range<u64>) -> Tally {
-    let tally = super::run(prepare, seeds.clone());
+    let tally = super::run(|seed| night(prepare, seed, false), seeds.clone());
     let broken =
         |rule: &str| tally.violations.iter().filter(|(_, violation)| violation.starts_with(rule)).count();
     let count = |situation: &str| tally.counts.get(situation).copied().unwrap_or(0);

@@ -322,9 +322,9 @@ impl Night {
     /// Returns the instances that should run and do not. Those on a hung server do no work, so they count.
     pub(super) fn instances_down(&self) -> Vec<usize> {
         let works = |n: &usize| !self.site.servers[*n].hung;
-        (0..self.guests.all.len())
-            .filter(|g| self.guests.all[*g].is_wanted && !self.guests.all[*g].runs_on.iter().any(works))
-            .collect()
+        let is_down =
+            |guest: &Guest| guest.is_wanted && (guest.is_in_error || !guest.runs_on.iter().any(works));
+        (0..self.guests.all.len()).filter(|g| is_down(&self.guests.all[*g])).collect()
     }
 
     /// Returns the known limit that makes instance `g` look as if its owner had stopped it.

@@ -26,6 +26,8 @@ pub(crate) struct Guest {
     pub(crate) is_wanted: bool,
     /// Whether it was left stopped because its server booted while evacuated. That is no stop by its owner.
     pub(crate) is_parked: bool,
+    /// Whether it has stopped working, and Incus lists it as `Error`. It keeps its storage open.
+    pub(crate) is_in_error: bool,
     /// The server that lost power while it ran the instance, and when.
     lock: Option<(usize, u64)>,
     /// A server that refuses to take it, as a placement scriptlet would.
@@ -46,6 +48,7 @@ impl Guest {
             runs_on: vec![location],
             is_wanted: true,
             is_parked: false,
+            is_in_error: false,
             lock: None,
             refused_by: None,
             fails_on: None,
@@ -64,7 +67,7 @@ impl Guest {
     /// Stops the instance cleanly, at its owner's request.
     pub(crate) fn stop(&mut self) {
         self.runs_on.retain(|n| *n != self.location);
-        (self.is_wanted, self.is_parked) = (false, false);
+        (self.is_wanted, self.is_parked, self.is_in_error) = (false, false, false);
         self.edit().was_running = false;
     }
 
@@ -188,7 +191,7 @@ impl Guests {
             }
             for guest in self.all.iter_mut().filter(|guest| guest.runs_on.contains(&n)) {
                 guest.runs_on.retain(|other| *other != n);
-                guest.lock = Some((n, server.off_since));
+                (guest.lock, guest.is_in_error) = (Some((n, server.off_since)), false);
             }
             for g in (0..self.all.len()).filter(|_| boot.is_some()) {
                 let guest = &mut self.all[g];
@@ -266,13 +269,16 @@ impl Guests {
     /// Describes an instance as the cluster does.
     pub(crate) fn listed(&mut self, g: usize, site: &Site) -> ListedInstance {
         let guest = &mut self.all[g];
-        let is_running = guest.runs_at_its_location();
+        let is_running = guest.runs_at_its_location() && !guest.is_in_error;
         if guest.settings.is_running != is_running {
             guest.edit().is_running = is_running;
         }
         let (state, settings) = match (site.is_connected(guest.location), is_running) {
             (false, _) => (InstanceState::Unknown, Err("its member does not answer".into())),
             (true, true) => (InstanceState::Running, Ok(Arc::clone(&guest.settings))),
+            (true, false) if guest.is_in_error && guest.runs_at_its_location() => {
+                (InstanceState::Error, Ok(Arc::clone(&guest.settings)))
+            }
             (true, false) => (InstanceState::Stopped, Ok(Arc::clone(&guest.settings))),
         };
         ListedInstance { id: guest.id.clone(), member: guest.settings.member.clone(), state, settings }

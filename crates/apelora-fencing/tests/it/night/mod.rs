@@ -6,12 +6,14 @@
 //! --ignored --nocapture`.
 
 mod chassis;
+mod claims;
 mod excuses;
 mod honest;
 mod instance_rules;
 mod instances;
 mod invariants;
 mod leases;
+mod messages;
 mod power_rules;
 mod promises;
 mod recovery_effects;
@@ -23,6 +25,7 @@ mod site;
 mod stories;
 mod timing;
 mod variations;
+mod verdict;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -115,7 +118,7 @@ fn night(generator: Generator, seed: u64, verbose: bool) -> Night {
         && night.has_stale_record(quiet_since)
         && !workers_up_for_long(&night)
     {
-        night.invariants.count("open at the end");
+        night.invariants.check("CLOSED", false, || "a record stayed open under a leader".to_owned());
     }
     check_instances_at_end(&mut night);
     night
@@ -238,10 +241,10 @@ struct Tally {
     violations: Vec<(u64, String)>,
 }
 
-fn nights(generator: Generator, seeds: impl Iterator<Item = u64>) -> Tally {
+fn nights(play: fn(u64) -> Night, seeds: impl Iterator<Item = u64>) -> Tally {
     let mut tally = Tally::default();
     for seed in seeds {
-        let night = night(generator, seed, false);
+        let night = play(seed);
         tally.passes += night.passes;
 
         for (situation, n) in &night.invariants.counts {
@@ -266,14 +269,14 @@ impl Tally {
 const CHUNK: u64 = 10_000;
 
 /// Simulates `seeds` on two threads.
-fn run(generator: Generator, seeds: Range<u64>) -> Tally {
+fn run(play: fn(u64) -> Night, seeds: Range<u64>) -> Tally {
     let start = std::time::Instant::now();
     let mut tally = Tally::default();
     for first in seeds.clone().step_by(CHUNK as usize) {
         let (end, known) = (seeds.end.min(first + CHUNK), tally.violations.len());
         std::thread::scope(|s| {
-            let other = s.spawn(|| nights(generator, (first + 1..end).step_by(2)));
-            tally.add(nights(generator, (first..end).step_by(2)));
+            let other = s.spawn(|| nights(play, (first + 1..end).step_by(2)));
+            tally.add(nights(play, (first..end).step_by(2)));
             tally.add(other.join().expect("the nights of the other thread"));
         });
         tally.violations[known..].iter().for_each(|(seed, violation)| println!("seed {seed}: {violation}"));
@@ -285,21 +288,25 @@ fn run(generator: Generator, seeds: Range<u64>) -> Tally {
 }
 
 impl Tally {
-    /// Checks that no rule was broken, and that each situation of `goals` has occurred.
+    /// Like [`check_rules`](Self::check_rules), and every kind of proof is a goal.
     fn check(&self, goals: &[&str]) {
+        let proofs = ProofKind::ALL.iter().map(|kind| kind.as_str());
+        self.check_rules(&proofs.chain(goals.iter().copied()).collect::<Vec<_>>());
+    }
+
+    /// Checks that no rule was broken, and that each situation of `goals` has occurred.
+    fn check_rules(&self, goals: &[&str]) {
         assert!(
             self.violations.is_empty(),
             "broken: {:#?}",
             &self.violations[..self.violations.len().min(20)]
         );
-        let proofs = ProofKind::ALL.iter().map(|kind| kind.as_str());
-        for situation in proofs.chain(goals.iter().copied()) {
+        for situation in goals {
             assert!(
                 self.counts.contains_key(situation),
                 "`{situation}` never happened: the nights prove nothing about it"
             );
         }
-        assert!(!self.counts.contains_key("open at the end"), "a record stayed open under a leader");
     }
 }
 
@@ -367,7 +374,7 @@ const COVERAGE_GOALS: [&str; 43] = [
 
 #[test]
 fn nights_of_the_suite() {
-    let tally = run(prepare, 0..5_000);
+    let tally = run(|seed| night(prepare, seed, false), 0..5_000);
     tally.check(&COVERAGE_GOALS);
     excuses::compare_with_file("nights", &tally.counts);
 }
@@ -444,7 +451,7 @@ fn nights_with_an_off_that_cannot_be_stored() {
 #[test]
 #[ignore = "a million nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
 fn nights_of_a_lifetime() {
-    run(prepare, chosen_seeds(1_000_000, 1_000_000)).check(&COVERAGE_GOALS);
+    run(|seed| night(prepare, seed, false), chosen_seeds(1_000_000, 1_000_000)).check(&COVERAGE_GOALS);
 }
 
 #[test]

@@ -10,20 +10,18 @@
 
 use std::collections::BTreeMap;
 
-use apelora_api::{Level, Status};
-
+use apelora_api::Level;
 use apelora_fencing::cluster_view::Healing;
+
 use apelora_fencing::forecast::Doubt;
 use apelora_fencing::stored_rows::MemberColumns;
-use apelora_fencing::worker_report::{Host, WorkerReport};
-use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
 
 use super::excuses::{self, Excuse};
 use super::instances::Workload;
 use super::rng::Rng;
 use super::script::{Fault, ScriptEvent};
 use super::server::{BmcBehaviour, Partition};
-use super::site::{Site, ms};
+use super::site::Site;
 use super::stories::InstanceFault;
 use super::workers::{Action, Night};
 use super::{END, chosen_seeds, perform, prepare, tell};
@@ -38,7 +36,7 @@ const PLANNED_REBOOT: u64 = 600_000;
 const START_TIME: u64 = 120_000;
 const TIME_PER_START: u64 = 5_000;
 /// How long the cluster and the leader may need to notice that something has changed.
-const TIME_TO_NOTICE: u64 = 60_000;
+pub(super) const TIME_TO_NOTICE: u64 = 60_000;
 /// How long the instances of a protected member get. It covers slow BMCs, refusals and start delays.
 const PATIENCE: u64 = 1_500_000;
 /// The first fault of a script that is not a story comes after this time.
@@ -56,74 +54,6 @@ struct Watched {
 }
 
 impl Watched {
-    /// Returns the verdict that an Apelora server would give; `None` if it cannot read its database.
-    fn verdict(&self) -> Option<Status> {
-        let night = &self.night;
-        if !night.db_is_up() {
-            return None;
-        }
-        let report = |w: usize| {
-            let worker = &night.workers[w];
-            let is_connected =
-                worker.host.as_ref().is_none_or(|host| night.site.is_connected(night.site.index(host)));
-            (worker.away_until <= night.now).then(|| WorkerReport {
-                host: Host { name: format!("w{w}"), member: worker.host.clone() },
-                competes: !worker.barred && is_connected,
-                reads_cluster: true,
-                bmcs: night.site.servers.iter().map(|server| server.name.clone()).collect(),
-                database_copies: 1,
-                ..WorkerReport::default()
-            })
-        };
-        let workers = [report(0), report(1)];
-        let leader = (0..workers.len()).find_map(|w| {
-            let supervisor = night.workers[w].supervisor.as_ref().filter(|_| {
-                night.workers[w].epoch == night.store.lease.epoch && night.workers[w].recovery.is_loaded()
-            })?;
-            (night.boot(w).since(supervisor.decided_at()?) <= ms(30_000)).then_some((w, supervisor))
-        });
-        let document = leader.map(|(w, supervisor)| {
-            night.workers[w].status.build(
-                (night.boot(w), ms(night.now)),
-                supervisor,
-                &night.workers[w].recovery,
-            )
-        });
-        let pass = document.as_ref().and_then(|document| document.pass.as_ref());
-        let (members, world) = (document.iter().flat_map(|it| &it.members), pass.map(|pass| &pass.world));
-        let stored = night.store.read(night.db_now());
-        let servers =
-            members.zip(world.iter().flat_map(|world| &world.members)).map(|(status, facts)| Server {
-                name: &status.member,
-                listed: facts.status.clone(),
-                condition: status.condition.clone().expect("the leader describes every member"),
-                status: Some(status),
-                is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
-                double_run: stored.members.get(&status.member).and_then(|row| row.double_run.as_ref()),
-                is_overdue: false,
-                node: Some("node"),
-                former_node: None,
-                is_in_maintenance: false,
-            });
-        let watch = match leader.zip(document.as_ref()).zip(pass) {
-            Some((((w, _), document), pass)) => LeaderView::Current(CurrentPass {
-                refuses_certificate: pass.refuses_certificate,
-                lease_problems: &document.lease_problems,
-                worker: workers[w].as_ref(),
-                problem: pass.problem.as_deref().map(|problem| (problem, ms(pass.list_age_ms))),
-                map: &document.map,
-            }),
-            None => LeaderView::Stale(String::new()),
-        };
-        Some(verdict(&Facts {
-            watch,
-            servers: servers.collect(),
-            workers: workers.iter().flatten().collect(),
-            failing_targets: Vec::new(),
-            has_targets: true,
-        }))
-    }
-
     /// Lets time pass until `end`, and checks RED. Scripted events happen only if `is_scripted` is set.
     fn play_until(&mut self, end: u64, is_scripted: bool) {
         while self.night.now < end {
@@ -165,7 +95,7 @@ impl Watched {
         if overdue.is_empty() || !self.night.rng.once_in(12) {
             return;
         }
-        let Some(status) = self.verdict() else {
+        let Some(status) = self.night.verdict(false) else {
             return self.night.invariants.count("RED limit: the database is away");
         };
         if status.level() == Level::Down {
@@ -217,7 +147,7 @@ impl Watched {
     }
 
     fn check_green(&mut self) {
-        let status = self.verdict().expect("a healthy database");
+        let status = self.night.verdict(false).expect("a healthy database");
         let is_green =
             status.level() == Level::Protected && status.protected == self.night.site.servers.len();
         self.night.invariants.check("GREEN", is_green, || format!("{status:#?}"));
@@ -226,7 +156,7 @@ impl Watched {
 
     /// Crashes a member that is called protected, if there is one, and checks PROTECTED.
     fn check_protected(&mut self) {
-        let Some(status) = self.verdict() else { return };
+        let Some(status) = self.night.verdict(false) else { return };
         let protected: Vec<_> = status.servers.iter().filter(|server| server.protected).collect();
         if protected.is_empty() {
             return self.night.invariants.count("no member is called protected");
@@ -277,7 +207,10 @@ impl Watched {
             _ if left.is_empty() => self.night.invariants.count("PROTECTED kept"),
             Some(limit) => self.night.invariants.count(limit),
             None => {
-                let now = self.verdict().map(|status| (status.headline, status.findings.into_iter().next()));
+                let now = self
+                    .night
+                    .verdict(false)
+                    .map(|status| (status.headline, status.findings.into_iter().next()));
                 let detail = || {
                     format!(
                         "{} had {fault:?} at {crashed_at}, and instances {left:?} are down: {now:?}",
@@ -404,7 +337,7 @@ impl Watched {
     fn wait(&mut self, seconds: u64) -> (Level, bool) {
         self.play_until(self.night.now + seconds * 1_000, true);
         assert_eq!(self.night.invariants.violations, [""; 0]);
-        let status = self.verdict().unwrap();
+        let status = self.night.verdict(false).unwrap();
         (status.level(), status.needs_person)
     }
 }
@@ -436,11 +369,30 @@ fn a_repaired_server_needs_nobody_from_the_moment_it_is_switched_on() {
         site.fault(Fault::Hang, 2);
         assert_eq!(site.wait(240), (Level::AtRisk, true), "somebody must switch it on");
         site.fault(Fault::Return, 2);
-        site.wait(25);
+        for _ in 0..250 {
+            site.play_until(site.night.now + 100, true);
+            assert_eq!(site.wait(0).0, Level::AtRisk, "seed {seed}");
+        }
         let verdicts: Vec<_> = (0..120).map(|_| site.wait(1)).collect();
         assert!(verdicts.iter().all(|(_, needs_person)| !needs_person), "{verdicts:?}");
         assert_eq!(verdicts.last(), Some(&(Level::Protected, false)));
     }
+}
+
+#[test]
+fn a_repaired_server_whose_boot_begins_again_and_again_needs_a_person() {
+    let mut site = Watched::healthy(0);
+    site.night.site.servers[2].boot_duration = 200_000;
+    site.fault(Fault::Hang, 2);
+    site.wait(300);
+    site.fault(Fault::Return, 2);
+    let mut calls = Vec::new();
+    for _ in 0..7 {
+        calls.push(site.wait(70).1);
+        site.fault(Fault::Reboot(25_000), 2);
+        site.wait(30);
+    }
+    assert_eq!(calls, [false, false, false, false, false, false, true]);
 }
 
 #[test]

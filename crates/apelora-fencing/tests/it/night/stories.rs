@@ -30,6 +30,16 @@ pub(crate) enum InstanceFault {
     BackUnnoticed(u64),
     /// A server crashes that has received an instance and not started it. It may be switched on again later.
     TargetFails(Option<u64>),
+    /// One of the server's running instances goes into `Error`. Incus sends no event for that.
+    Error,
+    /// One of the server's instances fails its starts there from now on, also at a boot.
+    FailsStarts,
+    /// A person runs `move-back` for the server, which stops one instance that was taken from it.
+    MoveBack,
+    /// The command moves the instance with this index to the server.
+    Returns(usize),
+    /// The command starts the instance with this index, if that is on the server.
+    StartsAgain(usize),
 }
 
 /// Returns a fault that can be mixed into any script.
@@ -120,9 +130,63 @@ pub(super) fn inject(night: &mut Night, fault: InstanceFault, n: usize) -> Vec<(
                 stop_by_hand(night, g);
             }
         }
+        InstanceFault::Error | InstanceFault::FailsStarts => {
+            let mut own =
+                night.guests.all.iter_mut().filter(|guest| guest.location == n && guest.runs_on == [n]);
+            match own.next() {
+                Some(guest) if matches!(fault, InstanceFault::Error) => guest.is_in_error = true,
+                Some(guest) => guest.fails_on = Some(n),
+                None => {}
+            }
+        }
+        InstanceFault::MoveBack | InstanceFault::Returns(_) | InstanceFault::StartsAgain(_) => {
+            let next =
+                move_back(night, fault, n).map(|(step, n)| ScriptEvent::Fault(Fault::Instances(step), n));
+            return next.map(|event| (now + night.rng.range(1_000..10_000), event)).into_iter().collect();
+        }
         InstanceFault::Create | InstanceFault::Toggle | InstanceFault::Move => act_on_server(night, fault, n),
     }
     Vec::new()
+}
+
+/// Takes one step of `move-back` for server `n`. Returns the next step, and the server that it concerns.
+fn move_back(night: &mut Night, step: InstanceFault, n: usize) -> Option<(InstanceFault, usize)> {
+    let Night { site, guests, tables, now, .. } = night;
+    let works = |n: usize| site.is_readable(*now) && site.is_connected(n) && site.status(n, *now).is_alive();
+    match step {
+        InstanceFault::Returns(g) => {
+            let guest = &mut guests.all[g];
+            if works(n) && works(guest.location) && guest.runs_on.is_empty() {
+                guest.relocate(n, site);
+            }
+            Some((InstanceFault::StartsAgain(g), guest.location))
+        }
+        InstanceFault::StartsAgain(g) if works(n) && guests.all[g].location == n => {
+            start_by_hand(night, g);
+            night.guests.all[g].edit().was_running = true;
+            None
+        }
+        InstanceFault::MoveBack if works(n) => {
+            let was_taken = |guest: &Guest| {
+                let mut restarts = tables.restarts.iter().filter(|(key, _)| key.instance == guest.id);
+                restarts.any(|(key, _)| key.member == site.servers[n].name)
+                    && restarts.all(|(_, (row, _, _))| row.step == RestartStep::Done)
+            };
+            let g = guests.all.iter().position(|guest| {
+                guest.location != n
+                    && works(guest.location)
+                    && guest.runs_on == [guest.location]
+                    && !guest.is_in_error
+                    && guest.settings.volumes.is_empty()
+                    && was_taken(guest)
+            })?;
+            // The command sets the last power state again after its stop.
+            guests.all[g].runs_on.clear();
+            night.invariants.count("an instance was moved back");
+            Some((InstanceFault::Returns(g), n))
+        }
+        _ => None,
+    }
 }
 
 fn act_on_server(night: &mut Night, action: InstanceFault, n: usize) {
@@ -174,7 +238,7 @@ fn stop_by_hand(night: &mut Night, g: usize) {
 fn move_by_hand(night: &mut Night, g: usize, to: usize) {
     let guest = &mut night.guests.all[g];
     let is_movable = guest.settings.shared_storage && guest.settings.volumes.is_empty();
-    if is_movable && guest.runs_on == [guest.location] && guest.fails_on != Some(to) {
+    if is_movable && guest.runs_on == [guest.location] && guest.fails_on != Some(to) && !guest.is_in_error {
         guest.relocate(to, &night.site);
         guest.runs_on = vec![to];
     }
@@ -192,6 +256,7 @@ pub(super) fn evacuate(night: &mut Night, n: usize) {
         if night.guests.all[g].location == n && night.site.is_connected(n) {
             let guest = &mut night.guests.all[g];
             guest.runs_on.retain(|other| *other != n);
+            guest.is_in_error = false;
             // Incus keeps the last power state, so that it can start the instance when the server is restored.
             guest.is_wanted = false;
             night.rules.stopped_in_restart.insert(g);

@@ -84,12 +84,14 @@ fn running_ready_and_frozen_instances_run() {
         ("Ready", Running),
         ("Frozen", Running),
         ("Stopped", Stopped),
-        ("Error", Unknown),
+        ("Error", InstanceState::Error),
         ("running", Unknown),
     ] {
         let listed = apelora_incus::Instance { status: status.into(), ..instance(|_| {}) };
         assert_eq!(catalog().describe(&listed, &[]).state, expected, "{status}");
     }
+    let silent = apelora_incus::Instance { status: "Error".into(), config: None, ..instance(|_| {}) };
+    assert_eq!(catalog().describe(&silent, &[]).state, Unknown, "its member does not answer");
 }
 
 #[test]

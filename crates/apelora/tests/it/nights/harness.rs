@@ -36,6 +36,8 @@ pub(super) struct Harness {
     pub(super) manual_power_offs: BTreeMap<String, usize>,
     workers: Vec<Worker>,
     server: Option<Process>,
+    /// The commands that run in the background.
+    commands: Vec<Process>,
     endpoint: String,
     keystone: Option<TestKeystone>,
     database: Database,
@@ -87,6 +89,7 @@ impl Harness {
         });
         let mut harness = Self {
             workers: workers.collect(),
+            commands: Vec::new(),
             site,
             manual_power_offs: BTreeMap::new(),
             server: None,
@@ -246,11 +249,7 @@ impl Harness {
     pub(super) async fn command(&self, command: &Command) -> Result<CommandOutput, String> {
         let folder = self.folder.path().to_owned();
         let arguments = command.arguments.clone();
-        let mut environment = self.workers[0].environment.clone();
-        environment.push(("APELORA_ENDPOINT".to_owned(), self.endpoint.clone()));
-        if let Some(keystone) = &self.keystone {
-            environment.extend(keystone.identity(command.tenant));
-        }
+        let environment = self.environment(command);
         let done = tokio::task::spawn_blocking(move || {
             let environment: Vec<(&str, &str)> =
                 environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -258,6 +257,23 @@ impl Harness {
             run(&folder, &environment, &arguments)
         });
         done.await.map_err(|error| error.to_string())
+    }
+
+    /// Starts a command, which ends with the scenario at the latest.
+    pub(super) fn start_command(&mut self, command: &Command) {
+        let environment = self.environment(command);
+        let environment: Vec<_> =
+            environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let arguments: Vec<_> = command.arguments.iter().map(String::as_str).collect();
+        self.commands
+            .push(Process::start("command", &mut apelora(self.folder.path(), &environment, &arguments)));
+    }
+
+    fn environment(&self, command: &Command) -> Vec<(String, String)> {
+        let mut environment = self.workers[0].environment.clone();
+        environment.push(("APELORA_ENDPOINT".to_owned(), self.endpoint.clone()));
+        environment.extend(self.keystone.iter().flat_map(|keystone| keystone.identity(command.tenant)));
+        environment
     }
 
     /// Sends a GET request to a worker and returns the status and body.

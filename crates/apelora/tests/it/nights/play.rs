@@ -196,6 +196,10 @@ pub(super) async fn do_step(harness: &mut Harness, step: &Step) -> Result<(), St
         Step::Worker(number, event) => harness.control_worker(*number, *event).await,
         Step::Lock(locked) => harness.lock(*locked).await,
         Step::Lease(hours) => harness.prolong_lease(*hours).await,
+        Step::Background(command) => {
+            harness.start_command(command);
+            Ok(())
+        }
         Step::Command { command, fails, says } => {
             let done = harness.command(command).await?;
             let answer = done.text();

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use apelora_lab::incus::{
-    Cluster, ClusterError, InstanceName, InstancePlan, OfflineMessage, PlacementRule, ReportedUptime,
-    RequestFault, VolumeLocking,
+    Cluster, ClusterError, InstanceFault, InstanceName, InstancePlan, OfflineMessage, PlacementRule,
+    ReportedUptime, RequestFault, VolumeLocking,
 };
 use apelora_lab::site::{BmcFault, BmcKind, Site, SiteError, SitePlan};
 use apelora_nights::{
@@ -40,12 +40,15 @@ pub(super) fn plan(setup: &Setup, folder: &Path) -> SitePlan {
         Heartbeats::WholeSeconds => OfflineMessage::Seconds,
         Heartbeats::Untold => OfflineMessage::Unreadable,
     };
-    plan.cluster.instances = setup.instances.iter().map(instance_plan).collect();
+    plan.cluster.instances = setup.instances.iter().map(|instance| instance_plan(instance, setup)).collect();
     plan
 }
 
-fn instance_plan(instance: &Instance) -> InstancePlan {
-    let mut plan = InstancePlan::new(PROJECT, &instance.name, &instance.server).autostart(true);
+fn instance_plan(instance: &Instance, setup: &Setup) -> InstancePlan {
+    let mut plan = InstancePlan::new(PROJECT, &instance.name, &instance.server);
+    if setup.autostart {
+        plan = plan.autostart(true);
+    }
     if instance.is_vm {
         plan = plan.virtual_machine();
     }
@@ -103,6 +106,7 @@ pub(super) fn change_server(site: &Site, server: &str, event: &ServerEvent) -> R
             cluster.fail_starts(server, instance, START_ERROR)?;
         }
         ServerEvent::AllowStarts => cluster.allow_starts(server)?,
+        ServerEvent::HideSettings(hides) => cluster.hide_instance_states(server, *hides)?,
     }
     Ok(())
 }
@@ -151,6 +155,10 @@ pub(super) async fn change_instance(
             cluster.create_instance(&InstancePlan::new(PROJECT, name, server).autostart(true))
         }
         InstanceEvent::Delete => cluster.delete_instance(PROJECT, name),
+        InstanceEvent::Fail => {
+            let status = InstanceFault::Reports(json!({"status": "Error", "status_code": 112}));
+            cluster.set_instance_fault(PROJECT, name, Some(status))
+        }
         InstanceEvent::Priority(priority) => configure("boot.autostart.priority", &priority.to_string()),
         InstanceEvent::StartDelay(delay) => configure("boot.autostart.delay", &delay.as_secs().to_string()),
         InstanceEvent::Configure { key, value } => configure(key, value),
@@ -166,6 +174,7 @@ pub(super) fn change_cluster(cluster: &Cluster, event: &ClusterEvent) {
         ClusterEvent::KeepApart(names) => cluster.add_placement_rule(PlacementRule::KeepApart(names.clone())),
         ClusterEvent::NewCertificate => drop(cluster.renew_certificate().expect("a new certificate")),
         ClusterEvent::FalseOffline => cluster.set_false_offline(true),
+        ClusterEvent::StartTime(time) => cluster.set_start_time(*time),
         ClusterEvent::Healing(threshold) => cluster.set_healing_threshold(*threshold),
     }
 }

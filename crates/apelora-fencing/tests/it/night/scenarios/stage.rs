@@ -70,7 +70,8 @@ impl Stage {
             ..PowerSupply::default()
         };
         let supplies = site.servers.iter().map(supply).collect();
-        let all = setup.instances.iter().map(|instance| guest(instance, &site)).collect();
+        let mut all: Vec<_> = setup.instances.iter().map(|instance| guest(instance, &site)).collect();
+        all.iter_mut().for_each(|guest| guest.edit().autostart = setup.autostart.then_some(true));
         let mut night = Night::new(Rng::new(seed), site, Workload::Plain, false, true, verbose);
         night.guests = Guests::plain(&night.site, all, MEMORY);
         night.guests.placement.vms_need_room = true;
@@ -106,7 +107,7 @@ impl Stage {
             Step::Cluster(event) => self.change_cluster(event)?,
             Step::Worker(w, event) => self.change_worker(*w, *event)?,
             Step::Lock(locked) => self.night.db_away_until = if *locked { NEVER } else { now },
-            Step::Lease(_) | Step::Command { .. } => return unknown("this event"),
+            Step::Lease(_) | Step::Background(_) | Step::Command { .. } => return unknown("this event"),
         }
         for (server, supply) in self.night.site.servers.iter_mut().zip(&self.supplies) {
             let is_away = supply.bmc_is_unreachable || (supply.lacks_mains && supply.bmc_needs_mains);
@@ -125,6 +126,7 @@ impl Stage {
             ServerEvent::Hang => server.hung = true,
             ServerEvent::CutFromCluster => server.partition = server.partition.or(Some(Partition::Cluster)),
             ServerEvent::CutFromEverything => server.partition = Some(Partition::ClusterAndWorkers),
+            ServerEvent::Reconnect => (server.partition, server.reconnected_at) = (None, now),
             ServerEvent::SwitchOff => server.power_off(now),
             ServerEvent::SwitchOn if server.powered || supply.lacks_mains => {}
             ServerEvent::SwitchOn => server.boot(now),
@@ -235,6 +237,7 @@ impl Stage {
         match event {
             InstanceEvent::Priority(priority) => guest.edit().priority = *priority as i64,
             InstanceEvent::StartDelay(delay) => guest.edit().delay = *delay,
+            InstanceEvent::Fail => guest.is_in_error = true,
             InstanceEvent::MoveTo(server)
                 if guest.runs_at_its_location() && site.is_connected(guest.location) =>
             {
@@ -273,7 +276,9 @@ impl Stage {
             ClusterEvent::FalseOffline => self.night.site.false_offline = true,
             ClusterEvent::Healing(None | Some(0)) => self.night.site.healing = Healing::Off,
             ClusterEvent::Healing(Some(_)) => self.night.site.healing = Healing::On,
-            ClusterEvent::RestrictProject(_) | ClusterEvent::NewCertificate => return unknown("this event"),
+            ClusterEvent::RestrictProject(_) | ClusterEvent::NewCertificate | ClusterEvent::StartTime(_) => {
+                return unknown("this event");
+            }
         }
         Ok(())
     }

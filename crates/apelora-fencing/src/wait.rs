@@ -1,0 +1,51 @@
+//! Gives every wait of the two machines an end, at which a person is called.
+//!
+//! The end changes no decision: the machines go on waiting and trying, and no guard is shortened. Whatever cannot pass
+//! by itself asks for a person at once, and is not listed here.
+
+use std::time::Duration;
+
+/// Something that may pass by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// For a member list that can be read. An election in Incus is over sooner.
+    MemberList,
+    /// For the proof about a silent member, from the end of its first grace period.
+    Proof,
+    /// For a member that may be booting while its instances are down, from its last sign of life.
+    Boot,
+    /// For a reboot under a power lock, the boot after a repair, or a boot that no instance waits for.
+    PlannedBoot,
+    /// For restarts that are blocked or keep failing. A storage lock ends well before that.
+    Restart,
+    /// For a member that is back to start its instances, beyond their start delays.
+    Autostart,
+    /// For an instance in `Error`, or one whose start has failed. Incus tries three times at a boot.
+    Instance,
+    /// For the settings of instances. Those of a member that has just died are unreadable until it is Offline.
+    Settings,
+}
+
+impl Wait {
+    /// How long it may last without a person.
+    pub const fn limit(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Instance => 30,
+            Self::MemberList => 45,
+            Self::Proof | Self::Autostart => 120,
+            Self::Settings => 150,
+            Self::Boot => 180,
+            Self::Restart => 300,
+            Self::PlannedBoot => 600,
+        })
+    }
+
+    /// Whether a person is needed once it has lasted for `time`.
+    pub fn is_over(self, time: Duration) -> bool {
+        time >= self.limit()
+    }
+}
+
+/// A member that fails this often within [`FLAPPING_TIME`] needs a person, although each failure has passed.
+pub(crate) const FLAPPING_FAILURES: usize = 3;
+pub(crate) const FLAPPING_TIME: Duration = Duration::from_secs(900);

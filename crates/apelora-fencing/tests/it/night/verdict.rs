@@ -1,0 +1,80 @@
+//! Gives the verdict on a simulated night, from the leader's status as the server gets it.
+
+use apelora_api::Status;
+use apelora_fencing::stored_rows::MemberColumns;
+use apelora_fencing::worker_report::{Host, WorkerReport};
+use apelora_verdict::{CurrentPass, Facts, LeaderView, Server, verdict};
+
+use super::site::ms;
+use super::workers::Night;
+
+impl Night {
+    /// Returns the verdict that an Apelora server would give; `None` if it cannot read its database.
+    ///
+    /// `is_taking_over` says whether a leader has stopped only a moment ago.
+    pub(super) fn verdict(&self, is_taking_over: bool) -> Option<Status> {
+        if !self.db_is_up() {
+            return None;
+        }
+        let report = |w: usize| {
+            let worker = &self.workers[w];
+            let is_connected =
+                worker.host.as_ref().is_none_or(|host| self.site.is_connected(self.site.index(host)));
+            (worker.away_until <= self.now).then(|| WorkerReport {
+                host: Host { name: format!("w{w}"), member: worker.host.clone() },
+                competes: !worker.barred && is_connected,
+                reads_cluster: true,
+                bmcs: self.site.servers.iter().map(|server| server.name.clone()).collect(),
+                database_copies: 1,
+                ..WorkerReport::default()
+            })
+        };
+        let workers = [report(0), report(1)];
+        let leader = (0..workers.len()).find_map(|w| {
+            let supervisor = self.workers[w].supervisor.as_ref().filter(|_| {
+                self.workers[w].epoch == self.store.lease.epoch && self.workers[w].recovery.is_loaded()
+            })?;
+            (self.boot(w).since(supervisor.decided_at()?) <= ms(30_000)).then_some((w, supervisor))
+        });
+        let document = leader.map(|(w, supervisor)| {
+            self.workers[w].status.build((self.boot(w), ms(self.now)), supervisor, &self.workers[w].recovery)
+        });
+        let pass = document.as_ref().and_then(|document| document.pass.as_ref());
+        let (members, world) = (document.iter().flat_map(|it| &it.members), pass.map(|pass| &pass.world));
+        let stored = self.store.read(self.db_now());
+        let servers =
+            members.zip(world.iter().flat_map(|world| &world.members)).map(|(status, facts)| Server {
+                name: &status.member,
+                listed: facts.status.clone(),
+                condition: status.condition.clone().expect("the leader describes every member"),
+                status: Some(status),
+                is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
+                double_run: stored.members.get(&status.member).and_then(|row| row.double_run.as_ref()),
+                is_overdue: false,
+                node: Some("node"),
+                former_node: None,
+                is_in_maintenance: false,
+            });
+        let watch = match leader.zip(document.as_ref()).zip(pass) {
+            Some((((w, _), document), pass)) => LeaderView::Current(CurrentPass {
+                refuses_certificate: pass.refuses_certificate,
+                responders: [pass.responder.as_ref(), pass.second.as_ref()],
+                lease_problems: &document.lease_problems,
+                worker: workers[w].as_ref(),
+                problem: pass.problem.as_deref().map(|problem| (problem, ms(pass.list_age_ms))),
+                map: &document.map,
+            }),
+            None if is_taking_over && workers.iter().flatten().any(|worker| worker.competes) => {
+                LeaderView::Changing(String::new())
+            }
+            None => LeaderView::Stale(String::new()),
+        };
+        Some(verdict(&Facts {
+            watch,
+            servers: servers.collect(),
+            workers: workers.iter().flatten().collect(),
+            failing_targets: Vec::new(),
+            has_targets: true,
+        }))
+    }
+}
