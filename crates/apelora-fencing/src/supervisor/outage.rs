@@ -50,7 +50,10 @@ impl Supervisor {
             return tracked.blackout.is_some() && offline_for >= self.limits.fence_after;
         }
         let rebooted = || boots.iter().filter(|(_, at)| *at > since);
-        let unplanned = || rebooted().filter(|(member, at)| !self.was_locked_at(member, *at));
+        let is_repair =
+            |member, at| self.tracker.members.get(member).is_some_and(|it| it.history.was_switched_on_at(at));
+        let unplanned =
+            || rebooted().filter(|(member, at)| !self.was_locked_at(member, *at) && !is_repair(*member, *at));
         // Nobody plans to reboot all members at once, except to shut the whole cluster down.
         let all_rebooted = rebooted().count() == boots.len() && (boots.len() > 1 || unplanned().count() > 0);
         let explains_blackout =
