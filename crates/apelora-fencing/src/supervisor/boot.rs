@@ -96,8 +96,11 @@ impl Supervisor {
         for (member, row) in &mut stored.members {
             let Some(proof) = row.valid_proof() else { continue };
             let running = self.tracker.members.get(member).and_then(|tracked| tracked.running);
-            if withdrawals.iter().any(|withdrawal| withdrawal.member == *member) {
+            if let Some(queued) = withdrawals.iter().find(|withdrawal| withdrawal.member == *member) {
                 row.proof = None;
+                if matches!(queued.contradiction, Contradiction::Reads(_)) {
+                    row.boot = Boot::Since(Duration::ZERO);
+                }
             } else if let Some(power) = running.filter(|_| proof.kind.rules().includes_off_reading) {
                 let contradiction = Contradiction::Reads(power);
                 withdrawals.push(Withdrawal {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use apelora_api::Level;
 use apelora_fencing::cluster_view::Healing;
-
+use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Doubt;
 use apelora_fencing::stored_rows::MemberColumns;
 
@@ -376,6 +376,26 @@ fn a_repaired_server_needs_nobody_from_the_moment_it_is_switched_on() {
         let verdicts: Vec<_> = (0..120).map(|_| site.wait(1)).collect();
         assert!(verdicts.iter().all(|(_, needs_person)| !needs_person), "{verdicts:?}");
         assert_eq!(verdicts.last(), Some(&(Level::Protected, false)));
+    }
+}
+
+#[test]
+fn a_repaired_server_counts_as_booting_before_the_end_of_its_proof_is_stored() {
+    for seed in 0..10 {
+        let mut site = Watched::healthy(seed);
+        site.fault(Fault::Hang, 2);
+        site.wait(300);
+        site.fault(Fault::Return, 2);
+        let state = |night: &Night| night.status(night.leader().unwrap(), 2).unwrap().0.state;
+        while state(&site.night) == MemberState::ProvenOff {
+            site.play_until(site.night.now + 1, true);
+        }
+        site.night.db_stays_readable = true;
+        site.fault(Fault::Database(12_000), 2);
+        for _ in 0..100 {
+            site.play_until(site.night.now + 100, true);
+            assert_eq!(state(&site.night), MemberState::Booting, "seed {seed}");
+        }
     }
 }
 
