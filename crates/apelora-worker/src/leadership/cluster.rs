@@ -120,6 +120,8 @@ struct ListAnswers {
     responses: Vec<MemberListResponse>,
     lists: Vec<View>,
     errors: Vec<IncusError>,
+    /// The refused certificates at listed addresses that have never answered. Another machine may have such an address.
+    strangers: Vec<IncusError>,
 }
 
 #[derive(Clone)]
@@ -185,7 +187,7 @@ impl IncusCluster {
         };
         let (answers, connected) = tokio::join!(self.request_lists(clock, responders, deadline), connecting);
         let _ = timeout_at(deadline, trust.store()).await;
-        let ListAnswers { responses, lists, errors } = match answers {
+        let ListAnswers { responses, lists, mut errors, strangers } = match answers {
             Ok(answers) => answers,
             Err(problem) => return ClusterReading::unreadable(problem),
         };
@@ -198,6 +200,7 @@ impl IncusCluster {
             self.prober.record_list(list);
             self.discover_endpoints(list);
         }
+        errors.extend(strangers);
         let problem = || match errors.is_empty() {
             true => format!("no endpoint answered within {} s", READ_TIMEOUT.as_secs_f32()),
             false => errors.iter().map(IncusError::to_string).collect::<Vec<_>>().join("; "),
@@ -247,6 +250,9 @@ impl IncusCluster {
                         break;
                     }
                 }
+                Err(error) if error.is_certificate_refused() && self.is_hearsay(&client) => {
+                    answers.strangers.push(error);
+                }
                 Err(error) => answers.errors.push(error),
             }
             if let Some(client) = queue.next() {
@@ -276,6 +282,15 @@ impl IncusCluster {
             warn!(%problem, "no new connection to the cluster works, so this worker could restart nothing");
         }
         failure
+    }
+
+    /// Whether only a member list has named the endpoint of `client`, which has never answered.
+    fn is_hearsay(&self, client: &Arc<Client>) -> bool {
+        let is_unproven = |known: &KnownEndpoint| known.discovered && known.answered_at.is_none();
+        lock(&self.table)
+            .endpoints
+            .iter()
+            .any(|known| Arc::ptr_eq(&known.client, client) && is_unproven(known))
     }
 
     /// Records whether an endpoint answered, and which member it belongs to.

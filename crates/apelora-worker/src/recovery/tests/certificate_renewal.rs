@@ -192,3 +192,15 @@ async fn a_host_that_has_changed_clusters_does_not_take_its_worker_along() {
     }
     assert_eq!(connection(&lab, &*lab.endpoints()).await, NewConnection::Certificate);
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_machine_at_a_listed_address_is_no_new_certificate() {
+    let lab = lab().await;
+    let source = lab.first_endpoints(1);
+    assert_eq!(connection(&lab, &*source).await, NewConnection::Works);
+    lab.cluster.crash("s1").unwrap();
+    for member in &MEMBERS[1..] {
+        lab.cluster.present_other_certificate(member).unwrap();
+    }
+    assert_eq!(connection(&lab, &*source).await, NewConnection::Fails);
+}

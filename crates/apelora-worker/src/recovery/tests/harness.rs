@@ -87,9 +87,14 @@ impl RecoveryHarness {
     }
 
     pub(super) fn endpoints(&self) -> Box<dyn ClusterSource> {
+        self.first_endpoints(usize::MAX)
+    }
+
+    /// A connection to the cluster whose settings name only `count` members.
+    pub(super) fn first_endpoints(&self, count: usize) -> Box<dyn ClusterSource> {
         let config = self.incus_config();
         let endpoint = |url: &String| apelora_incus::endpoint(url).unwrap();
-        let endpoints = config.urls.iter().map(endpoint).collect();
+        let endpoints = config.urls.iter().take(count).map(endpoint).collect();
         let access = ClusterAccess {
             endpoints,
             trust: ClusterTrust::load(&config).unwrap(),
