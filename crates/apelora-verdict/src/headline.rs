@@ -183,7 +183,11 @@ impl Outcome {
                 }
                 () if server.is_some_and(|server| is_left_on(server)) => &mut outcome.left_on,
                 () if status.needs_person || instance.is_held_up => &mut outcome.stuck,
-                () if is_off || is_restarting(status) => &mut outcome.restarting,
+                () if is_restarting(status)
+                    || (is_off && status.step.is_none() && status.plan == PlanKind::Restart) =>
+                {
+                    &mut outcome.restarting
+                }
                 () if server.is_some() => &mut outcome.stuck,
                 // Planned work, or a server that is starting its instances.
                 () => continue,

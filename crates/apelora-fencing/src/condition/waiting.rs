@@ -110,7 +110,7 @@ impl Situation<'_> {
             MemberState::BeingSwitchedOff if self.absence.booting_for.is_zero() => {
                 Some((Wait::Proof, unplanned_for.min(self.absence.watched_for).saturating_sub(self.world.fence_after)))
             }
-            MemberState::Booting if has_waiting && !self.is_repaired() => {
+            MemberState::Booting | MemberState::BeingSwitchedOff if has_waiting && !self.is_repaired() => {
                 Some((Wait::Boot, unplanned_for))
             }
             MemberState::Booting => {

@@ -132,7 +132,8 @@ impl Recovery {
                 is_proven_off || problem.is_some_and(|(_, since)| Wait::Settings.is_over(now.since(*since)));
             let needs_person = is_unplanned
                 && is_dead
-                && entry.settings.as_ref().is_some_and(|settings| settings.should_run());
+                && (entry.settings.as_ref().is_some_and(|settings| settings.should_run())
+                    || entry.has_failed_to_start());
             (
                 id,
                 InstanceStatus {

@@ -220,6 +220,8 @@ impl StatusBuilder {
         };
         let (condition, is_flapping) = (situation.condition(), situation.is_flapping());
         let was_sent = self.switched.contains(name);
+        // A power-off may take effect after its member was listed as Online once more.
+        let is_known_unsent = member.was_seen_alive() && situation.facts.last_send.is_none();
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {
             age_ms: millis(now.since(*at)),
             state: OpenEnum::Known(*power),
@@ -237,7 +239,7 @@ impl StatusBuilder {
             may_be_returning: member.may_be_returning(now),
             has_just_returned: member.has_just_returned(now),
             is_flapping,
-            was_sent_power_off: (was_sent || member.was_seen_alive()).then_some(was_sent),
+            was_sent_power_off: (was_sent || is_known_unsent).then_some(was_sent),
             instances,
             forecast: None,
         })

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster_view::{ClusterView, ListedStatus};
+use crate::member_tracker::TrackedMember;
 use crate::stored_rows::StoredState;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
@@ -48,7 +49,7 @@ impl Supervisor {
         for listed in view.members() {
             let row = stored.members.get(&listed.name);
             let is_planned = self.was_locked_at(&listed.name, now);
-            let history = &mut self.tracker.member_mut(&listed.name).history;
+            let TrackedMember { history, locked, .. } = self.tracker.member_mut(&listed.name);
             history.failures.retain(|at| now.since(*at) < FLAPPING_TIME);
             if history.is_under_repair() {
                 history.repair = history.repair.map(|(proven_at, _)| (proven_at, now));
@@ -68,9 +69,7 @@ impl Supervisor {
                 history.was_switched_off = (history.was_switched_off && history.is_under_repair())
                     || sends.any(|send| row.last_online.is_none_or(|back| send.age < back));
                 (history.repair, history.booting_since) = (Some((now.earlier(proof.age), now)), None);
-                if !row.is_locked() {
-                    history.off_for = proof.age;
-                }
+                history.off_for = locked.map_or(proof.age, |(_, last)| proof.age.min(now.since(last)));
                 continue;
             }
             if row.boot.time_left(self.limits.boot_time).is_some() {

@@ -116,8 +116,10 @@ impl<'a> MemberView<'a> {
     pub fn may_be_returning(self, now: BootTime) -> bool {
         let time_to_list = self.supervisor.limits.heartbeat_round + self.supervisor.limits.pass_interval;
         self.tracked().is_some_and(|tracked| {
-            matches!(tracked.life, Some((SignOfLife::ReachesDatabase, _)))
-                && tracked.life_since.is_some_and(|since| now.since(since) < time_to_list)
+            // A pass that made no decision may have listed it as alive already.
+            (tracked.online_since.is_some() && self.status() == Some(&ListedStatus::Offline))
+                || (matches!(tracked.life, Some((SignOfLife::ReachesDatabase, _)))
+                    && tracked.life_since.is_some_and(|since| now.since(since) < time_to_list))
         })
     }
 

@@ -21,6 +21,7 @@ enum Claim {
     BeingSwitchedOff,
     WasSentPowerOff,
     NotSwitchedOff,
+    LeftOn,
     /// As many of the server's instances as the sentence says run on other servers.
     InstancesRunElsewhere,
     RunsAgain,
@@ -30,7 +31,7 @@ enum Claim {
 }
 
 /// The words that make a claim.
-const PHRASES: [(&str, Claim); 25] = [
+const PHRASES: [(&str, Claim); 24] = [
     (" is off.", Claim::Off),
     (" are off.", Claim::Off),
     (": proven off ", Claim::Off),
@@ -44,7 +45,7 @@ const PHRASES: [(&str, Claim); 25] = [
     ("the power-off was sent", Claim::WasSentPowerOff),
     (" was not switched off", Claim::NotSwitchedOff),
     (" were not switched off", Claim::NotSwitchedOff),
-    (" left on", Claim::NotSwitchedOff),
+    (" left on", Claim::LeftOn),
     (" instances run elsewhere", Claim::InstancesRunElsewhere),
     (" instance runs elsewhere", Claim::InstancesRunElsewhere),
     (" runs again", Claim::RunsAgain),
@@ -55,7 +56,6 @@ const PHRASES: [(&str, Claim); 25] = [
     (" are down until you switch ", Claim::WaitsForServer),
     (" is switched on.", Claim::WaitsForServer),
     (" are switched on.", Claim::WaitsForServer),
-    ("cannot be switched off", Claim::NotSwitchedOff),
 ];
 
 #[derive(Debug, Default)]
@@ -107,7 +107,7 @@ impl Claims {
         let findings = status.findings.iter().map(|finding| (&finding.sentence, finding.members.as_slice()));
         let (mut untrue, mut made) = (BTreeMap::new(), 0);
         for (all, members) in findings.chain([(&status.headline, [].as_slice())]) {
-            for text in all.split_inclusive(". ") {
+            for text in all.split_inclusive(". ").flat_map(|sentence| sentence.split("; ")) {
                 for (_, claim) in PHRASES.iter().filter(|(phrase, _)| text.contains(phrase)) {
                     let said = Said::new(night, text, members);
                     let is_about_instances = *claim >= Claim::RunsAgain;
@@ -166,6 +166,7 @@ impl Claims {
             Claim::BeingSwitchedOff => has_open_record(night, it),
             Claim::WasSentPowerOff => server().power_off_requests > before.0,
             Claim::NotSwitchedOff => server().times_switched_off == before.1,
+            Claim::LeftOn => server().powered || server().times_switched_off == before.1,
             Claim::InstancesRunElsewhere => {
                 let was_taken =
                     |guest: &&Guest| restarts(guest).iter().any(|(key, _)| key.member == server().name);

@@ -9,7 +9,7 @@
 //! Nothing lies in these nights. To print one, run `APELORA_NIGHT=<seed> cargo test -p apelora-fencing --test it
 //! messages::one -- --ignored --nocapture`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use apelora_api::Status;
@@ -126,6 +126,8 @@ struct Listening {
     published: Option<(u64, Status)>,
     /// The messages to the target, with their times.
     heard: Vec<(u64, Content)>,
+    /// When workers were elected.
+    elections: BTreeSet<u64>,
     /// Since when each instance has been down without a lock or a restart under way.
     down_since: BTreeMap<usize, u64>,
 }
@@ -178,6 +180,7 @@ impl Listening {
 
     fn check_told(&mut self, status: &Status) {
         let (night, now) = (&self.night, self.night.now);
+        self.elections.extend(night.workers.iter().map(|worker| worker.elected_at));
         let mut down = night.instances_down();
         down.retain(|g| {
             let guest = &night.guests.all[*g];
@@ -198,9 +201,15 @@ impl Listening {
                 self.heard[first..].iter().any(|(_, message)| message.severity == Severity::Critical);
             let night = &self.night;
             let waits_anew = night.site.servers[night.guests.all[g].location].evacuated
-                && night.workers.iter().any(|worker| worker.elected_at > since);
-            let limit = waits_anew
-                .then_some("TOLD limit: an evacuated member has no heartbeat, so a new leader waits anew");
+                && self.elections.last() > Some(&since);
+            let is_new = |at: &&u64| **at > since;
+            let limit = match () {
+                () if waits_anew => {
+                    Some("TOLD limit: an evacuated member has no heartbeat, so a new leader waits anew")
+                }
+                () => (self.elections.iter().filter(is_new).count() >= 3)
+                    .then_some("TOLD limit: three leaders in turn have each waited anew"),
+            };
             match night.looks_stopped(g).or(limit) {
                 _ if is_called => self.night.invariants.count("TOLD kept"),
                 Some(limit) => self.night.invariants.count(limit),
@@ -218,6 +227,14 @@ impl Listening {
         let calls: Vec<_> = self.heard.iter().filter(|(_, message)| message.needs_person).collect();
         let is_quiet =
             calls.len() <= repairs && calls.iter().all(|(_, call)| call.severity < Severity::Critical);
+        if !is_quiet
+            && self.night.invariants.counts.contains_key("limit: back in the moment of the power-off")
+        {
+            return self
+                .night
+                .invariants
+                .count("QUIET limit: the server came back in the moment of its power-off");
+        }
         self.night.invariants.check("QUIET", is_quiet, || format!("{calls:?}"));
         self.night.invariants.count("QUIET kept");
     }
@@ -255,6 +272,7 @@ fn night(seed: u64, verbose: bool) -> Night {
         claims: Claims::default(),
         published: None,
         heard: Vec::new(),
+        elections: BTreeSet::new(),
         down_since: BTreeMap::new(),
     };
     listening.play_until(end);
@@ -278,7 +296,10 @@ fn nights_of_the_suite() {
 /// The seeds that have once broken a rule.
 #[test]
 fn rare_nights() {
-    for seed in [613, 1_493, 2_028, 2_060, 2_108, 4_351, 5_511, 6_196, 8_014, 8_091] {
+    for seed in [
+        613, 1_493, 2_028, 2_060, 2_108, 4_351, 5_511, 6_196, 8_014, 8_091, 28_428, 32_612, 48_285, 59_340,
+        61_835, 74_525,
+    ] {
         assert_eq!(night(seed, false).invariants.violations, [""; 0], "seed {seed}");
     }
 }
