@@ -18,6 +18,7 @@ from incus_placement import ephemeral_and_backup, manual_member, placement_rules
 from incus_scenarios import (ORDER, booting, cut, evacuated, exchanged, false_off, false_offline, frozen, gap,
                              hands_inside, killed, killed_sender, killed_worker, quorum_lost, returned, switched_on,
                              unguarded)
+from incus_silence import crash_in_move_back, failed_start, flaky_list, flapping, instance_in_error
 from incus_updates import blocked_survivors, daemon_restart
 from incus_witnesses import early_off, new_certificate, nothing_restarts
 
@@ -49,6 +50,11 @@ SCENARIOS = {  # the longest first
     'kill-sender': killed_sender,
     'kill-worker': killed_worker(Sqlite, ('moving', 'starting')),
     'placement-rules': placement_rules,
+    'crash-in-move-back': crash_in_move_back,
+    'failed-start': failed_start,
+    'instance-in-error': instance_in_error,
+    'flaky-list': flaky_list,
+    'flapping': flapping,
     'daemon-restart': daemon_restart,
     'cut': cut,
     'return': returned,
