@@ -34,8 +34,10 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
     let explanation = format!("{name}: {}.", condition.unlabelled.as_ref().unwrap_or(&condition.sentence));
     let is_recovering =
         condition.state == MemberState::RestartingElsewhere || server.instances().iter().any(is_restarting);
-    let may_be_down =
-        |own: &InstanceStatus| own.location.as_ref() == Some(name) && has_activity(own, Activity::Unknown);
+    let may_be_down = |own: &InstanceStatus| {
+        has_activity(own, Activity::Down)
+            || (own.location.as_ref() == Some(name) && has_activity(own, Activity::Unknown))
+    };
     let (level, sentence) = match condition.state {
         MemberState::NotAMember => return None,
         _ if server.is_off() => {

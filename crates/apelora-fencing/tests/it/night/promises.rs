@@ -470,6 +470,13 @@ fn a_server_that_is_back_from_a_short_cut_needs_nobody() {
 }
 
 #[test]
+fn an_instance_that_waits_elsewhere_for_a_boot_keeps_the_verdict_red() {
+    for seed in [6_175, 13_027, 13_772, 21_702, 22_533, 23_688, 24_696] {
+        assert_eq!(night(seed, false).invariants.violations, [""; 0], "seed {seed}");
+    }
+}
+
+#[test]
 fn the_verdict_keeps_its_promises() {
     excuses::compare_with_file("promises", &run(0..2_000));
 }
