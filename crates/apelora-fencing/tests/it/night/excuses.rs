@@ -18,6 +18,8 @@ use crate::data::{folder, setting};
 pub(crate) type Excuse = Option<&'static str>;
 
 const FALSE_OFF: &str = "limit: started twice, because the BMC read Off while the server ran";
+const SWAPPED_FALSE_OFF: &str =
+    "limit: started twice, because the BMC of a swapped entry read Off while its server ran";
 const FALSE_WORD: &str = "limit: started twice, because a person called a running server off";
 const FALSE_WATCHDOG: &str = "limit: started twice, because an attested watchdog did not fire";
 const UNREACHABLE: &str = "limit: started twice, because the workers cannot reach a server that has booted";
@@ -89,9 +91,11 @@ impl Invariants {
             return;
         }
         let lie = match proof.kind {
-            ProofKind::PowerOff => {
-                (testimony.is_latest_off_false() && site.controlled_server(n) == n).then_some(FALSE_OFF)
+            // The other server still answers then, so nothing shows the swap.
+            ProofKind::PowerOff if site.controlled_server(n) != n => {
+                site.servers[site.controlled_server(n)].powered.then_some(SWAPPED_FALSE_OFF)
             }
+            ProofKind::PowerOff => testimony.is_latest_off_false().then_some(FALSE_OFF),
             ProofKind::Person => server.powered.then_some(FALSE_WORD),
             ProofKind::LeaseDead => {
                 let held = store.members[&server.name].leases.first().map(|lease| lease.generation);

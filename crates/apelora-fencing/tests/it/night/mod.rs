@@ -116,7 +116,7 @@ fn night(generator: Generator, seed: u64, verbose: bool) -> Night {
     let quiet_since = night.now.saturating_sub(LONGEST_RECORD);
     if night.db_away_until < quiet_since
         && night.has_stale_record(quiet_since)
-        && !workers_up_for_long(&night)
+        && has_led_since(&night, quiet_since)
     {
         night.invariants.check("CLOSED", false, || "a record stayed open under a leader".to_owned());
     }
@@ -199,8 +199,8 @@ fn check_instances_at_end(night: &mut Night) {
     }
 }
 
-fn workers_up_for_long(night: &Night) -> bool {
-    night.workers.iter().all(|w| w.away_until + LONGEST_RECORD < night.now)
+fn has_led_since(night: &Night, time: u64) -> bool {
+    night.leader().is_some_and(|w| night.workers[w].elected_at.max(night.workers[w].away_until) < time)
 }
 
 /// Checks the liveness property LIVE-POSSIBLE: without other faults, a failed member is proven off in time.
