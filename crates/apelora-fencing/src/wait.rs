@@ -1,7 +1,7 @@
 //! Gives every wait of the two machines an end, at which a person is called.
 //!
-//! The end changes no decision: the machines go on waiting and trying, and no guard is shortened. Whatever cannot pass
-//! by itself asks for a person at once, and is not listed here.
+//! Calling a person changes no decision: the supervisor and the recovery keep trying, and no guard is shortened. A
+//! problem that cannot pass by itself needs a person at once, and is not listed here.
 
 use std::time::Duration;
 

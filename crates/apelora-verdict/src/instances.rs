@@ -38,17 +38,8 @@ pub(crate) fn place<'a>(servers: &[Server<'a>]) -> Vec<Placed<'a>> {
             let rank = (status.needs_person, is_restarting(status), member == server.name);
             let key = (&status.project, &status.name);
             if placed.get(&key).is_none_or(|(other, _)| *other < rank) {
-                placed.insert(
-                    key,
-                    (
-                        rank,
-                        Placed {
-                            member,
-                            status,
-                            is_held_up: server.condition.state == MemberState::ProvenOff,
-                        },
-                    ),
-                );
+                let is_held_up = server.condition.state == MemberState::ProvenOff;
+                placed.insert(key, (rank, Placed { member, status, is_held_up }));
             }
         }
     }

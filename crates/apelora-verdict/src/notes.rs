@@ -33,8 +33,8 @@ pub(crate) fn about_cluster(
         .chain(unknown_database(leading))
         .chain(storage_leases(leading))
         .chain(immovable(facts, placed))
-        .chain(left_stopped(placed))
-        .chain(was_left_stopped(placed))
+        .chain(left_stopped(placed, Activity::Running))
+        .chain(left_stopped(placed, Activity::Stopped))
         .map(Finding::from)
         .collect()
 }
@@ -198,30 +198,17 @@ fn immovable(facts: &Facts<'_>, placed: &[Placed<'_>]) -> Option<Draft> {
     })
 }
 
-/// Names the running instances that a recovery would not start.
-fn left_stopped(placed: &[Placed<'_>]) -> Option<Draft> {
-    let all = placed.iter().filter(|instance| instance.would_stay_stopped());
+/// Names the instances with `activity` whose settings leave them stopped after a failure.
+fn left_stopped(placed: &[Placed<'_>], activity: Activity) -> Option<Draft> {
+    let all = placed.iter().filter(|it| it.status.is_left_stopped && has_activity(it.status, activity));
     let names: Names = all.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
     (!names.is_empty()).then(|| {
+        let fate = match activity {
+            Activity::Running => "would stay stopped after a failure".to_owned(),
+            _ => format!("ran until a failure or a reboot, and {} left stopped", names.is()),
+        };
         let its = names.pick("its", "their");
-        let sentence = format!(
-            "{names} would stay stopped after a failure, because {its} settings forbid an automatic start."
-        );
-        finding("left_stopped", Level::Protected, sentence).with_command("apelora instance list".to_owned())
-    })
-}
-
-/// Names the instances that ran until a failure or a reboot, and were not started again.
-fn was_left_stopped(placed: &[Placed<'_>]) -> Option<Draft> {
-    let all =
-        placed.iter().filter(|it| it.status.is_left_stopped && has_activity(it.status, Activity::Stopped));
-    let names: Names = all.map(|instance| format!("{} (on {})", instance.label(), instance.member)).collect();
-    (!names.is_empty()).then(|| {
-        let sentence = format!(
-            "{names} ran until a failure or a reboot, and {} left stopped, because {} settings forbid an automatic start.",
-            names.is(),
-            names.pick("its", "their")
-        );
+        let sentence = format!("{names} {fate}, because {its} settings forbid an automatic start.");
         finding("left_stopped", Level::Protected, sentence).with_command("apelora instance list".to_owned())
     })
 }

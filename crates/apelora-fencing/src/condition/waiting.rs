@@ -44,7 +44,8 @@ impl Situation<'_> {
         self.absence.recent_failures >= FLAPPING_FAILURES
             && !self.facts.power_locked
             && self.facts.proof.is_none()
-            && self.facts.status.as_ref().is_some_and(|status| !matches!(status, ListedStatus::Moved(_)))
+            && self.facts.status.is_some()
+            && !self.is_evacuated()
     }
 
     /// Asks for a person if the member has waited too long, or too often.
@@ -57,8 +58,8 @@ impl Situation<'_> {
                 _ => condition,
             };
             let clause = format!(
-                "it has failed {failures} times in {time}. Look at its network and its power. To take it out of service once it is Online: \
-                 `apelora member work start {name} --evacuate --reason flapping`"
+                "it has failed {failures} times in {time}. Look at its network and its power. To take it out of \
+                 service once it is Online: `apelora member work start {name} --evacuate --reason flapping`"
             );
             return condition.with_clause(&clause).with_needs_person(true);
         }
@@ -107,9 +108,10 @@ impl Situation<'_> {
             }
             MemberState::Silent => Some((Wait::Proof, unplanned_for.saturating_sub(self.world.fence_after))),
             // A power-off has time limits of its own, so only this leader's attempts count.
-            MemberState::BeingSwitchedOff if self.absence.booting_for.is_zero() => {
-                Some((Wait::Proof, unplanned_for.min(self.absence.watched_for).saturating_sub(self.world.fence_after)))
-            }
+            MemberState::BeingSwitchedOff if self.absence.booting_for.is_zero() => Some((
+                Wait::Proof,
+                unplanned_for.min(self.absence.watched_for).saturating_sub(self.world.fence_after),
+            )),
             MemberState::Booting | MemberState::BeingSwitchedOff if has_waiting && !self.is_repaired() => {
                 Some((Wait::Boot, unplanned_for))
             }
@@ -122,13 +124,12 @@ impl Situation<'_> {
             }
             MemberState::Locked => (has_waiting && self.facts.status == Some(ListedStatus::Offline))
                 .then(|| (Wait::PlannedBoot, self.shutdown_age().unwrap_or(silent_for))),
-            MemberState::ProvenOff => self.blocked_for.filter(|_| self.has_open_restarts()).map(|time| (Wait::Restart, time)),
-            // The wait for a boot has ended before its power-off.
+            MemberState::ProvenOff => {
+                self.blocked_for.filter(|_| self.has_open_restarts()).map(|time| (Wait::Restart, time))
+            }
+            // These need a person at once, wait for nothing, or leave the wait to each restart.
             MemberState::BeingSwitchedOff
-            // Each restart has its own wait.
-|
-            MemberState::RestartingElsewhere
-            // These ask for a person at once, or wait for nothing.
+            | MemberState::RestartingElsewhere
             | MemberState::NotProvenOff
             | MemberState::Unprotected
             | MemberState::Evacuated

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use super::Recovery;
-use super::event::{InstanceId, InstanceState};
+use super::event::{InstanceId, InstanceState, RestartKey};
 use super::inventory::Entry;
-use super::restart::Restart;
-use super::row::RestartStep;
+use super::row::{RecoveryRow, RestartStep};
 use super::stop::StopCause;
 use crate::OpenEnum;
 use crate::cluster_view::ListedStatus;
@@ -86,10 +85,7 @@ impl Recovery {
             return None;
         }
         // No member lists the restart from one that has left the cluster.
-        let is_open = |restart: &Restart| !restart.row.step.is_final() || restart.row.is_unresolved();
-        if let Some((key, _)) =
-            self.restarts_of(id).find(|(_, restart)| restart.row.start && is_open(restart))
-        {
+        if let Some(key) = self.awaited_restart(id) {
             let old = &key.member;
             let sentence = format!(
                 "It was moved from {old}, which has left the cluster. Make sure that {old} is off, then start it."
@@ -112,6 +108,12 @@ impl Recovery {
         wait.is_over(waited.saturating_sub(autostart_time)).then_some((sentence, true))
     }
 
+    /// Returns a restart that is to start the instance, and has neither done so nor been settled.
+    fn awaited_restart<'a>(&'a self, id: &'a InstanceId) -> Option<&'a RestartKey> {
+        let is_open = |row: &RecoveryRow| row.start && (!row.step.is_final() || row.is_unresolved());
+        self.restarts_of(id).find(|(_, restart)| is_open(&restart.row)).map(|(key, _)| key)
+    }
+
     fn activity(
         &self,
         supervisor: &Supervisor,
@@ -127,9 +129,7 @@ impl Recovery {
             Some(InstanceState::Error) => return Activity::Error,
             Some(InstanceState::Stopped | InstanceState::Unknown) | None => {}
         }
-        let is_restarted = self.restarts_of(id).any(|(_, restart)| {
-            restart.row.start && (!restart.row.step.is_final() || restart.row.is_unresolved())
-        });
+        let is_restarted = self.awaited_restart(id).is_some();
         let is_evacuated = matches!(listed, Some(ListedStatus::Moved(_)));
         let is_expected = is_restarted
             || (entry.unwanted_stop().is_some() && !is_evacuated)

@@ -34,7 +34,7 @@ pub(super) struct Stop {
     pub(super) cause: StopCause,
     /// When that cause was first seen. It is the earliest time if an earlier leader saw it.
     pub(super) since: BootTime,
-    /// A boot after this time has ended the instance, or was meant to start it.
+    /// When the instance last ran. If its member has booted since, Incus should have started it.
     ran_at: BootTime,
     /// When the last power state was first seen cleared.
     cleared_at: Option<BootTime>,

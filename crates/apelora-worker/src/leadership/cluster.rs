@@ -120,7 +120,7 @@ struct ListAnswers {
     responses: Vec<MemberListResponse>,
     lists: Vec<View>,
     errors: Vec<IncusError>,
-    /// The refused certificates at listed addresses that have never answered. Another machine may have such an address.
+    /// Certificate errors from listed addresses that have never answered. They may come from another machine.
     strangers: Vec<IncusError>,
 }
 

@@ -227,14 +227,7 @@ impl Listening {
         let calls: Vec<_> = self.heard.iter().filter(|(_, message)| message.needs_person).collect();
         let is_quiet =
             calls.len() <= repairs && calls.iter().all(|(_, call)| call.severity < Severity::Critical);
-        if !is_quiet
-            && self.night.invariants.counts.contains_key("limit: back in the moment of the power-off")
-        {
-            return self
-                .night
-                .invariants
-                .count("QUIET limit: the server came back in the moment of its power-off");
-        }
+
         self.night.invariants.check("QUIET", is_quiet, || format!("{calls:?}"));
         self.night.invariants.count("QUIET kept");
     }

@@ -1,4 +1,4 @@
-//! Gives the verdict on a simulated night, from the leader's status as the server gets it.
+//! Builds the verdict of a simulated night from the leader's status document, as an Apelora server would.
 
 use apelora_api::Status;
 use apelora_fencing::stored_rows::MemberColumns;
