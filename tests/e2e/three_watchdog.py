@@ -8,6 +8,7 @@ from harness import equal
 PROGRAMS = {
     'sleep': 'next=$(($(cat poll) + 1)); echo $next >poll; test -e answer$next',
     'mariadb': 'grep . answer$(cat poll)',
+    'mariadbd': 'echo "datadir   $PWD/"',
     'systemctl': 'echo "poll $(cat poll): $*"',
 }
 RECEIVING = 'Joining: receiving State Transfer'
@@ -18,20 +19,19 @@ def answer(state, in_cluster=True, seqno=7, lsn=100, address='gcomm://10.0.0.11'
             + ('wsrep_gcomm_uuid\te6f979c4\n' if in_cluster else '') + f'wsrep_cluster_address\t{address}\n')
 
 
-def run_watchdog(lab, answers, grastate='seqno: -1\nsafe_to_bootstrap: 0'):
+def run_watchdog(lab, answers, grastate='seqno: -1\nsafe_to_bootstrap: 0', programs=None):
     """Runs a second watchdog on h1, for one poll per answer. Returns its output."""
     folder = lab.files(1) / 'tmp/watchdog'
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
-    for name, script in PROGRAMS.items():
+    for name, script in (PROGRAMS | (programs or {})).items():
         (folder / name).write_text(f'#!/bin/sh\n{script}\n')
         (folder / name).chmod(0o755)
     for number, text in enumerate(answers, 1):
         (folder / f'answer{number}').write_text(text)
     (folder / 'poll').write_text('0')
     (folder / 'grastate.dat').write_text(f'uuid: 0f6b3e9f\n{grastate}\n')
-    output = lab.on(1, 'unshare', '--mount', 'sh', '-c',
-                    'cd /tmp/watchdog && mount --bind . /var/lib/mysql && PATH=$PWD:$PATH apelora-galera watchdog')
+    output = lab.on(1, 'sh', '-c', 'cd /tmp/watchdog && PATH=$PWD:$PATH apelora-galera watchdog')
     equal(int((folder / 'poll').read_text()) - 1, len(answers), 'polls')
     return output
 
@@ -59,3 +59,5 @@ def check_decisions(lab):
     equal(kills(run_watchdog(lab, [left] * 15, 'seqno: 7\nsafe_to_bootstrap: 1')), [], 'would start a cluster of its own')
     silent = run_watchdog(lab, [''] * 30)
     equal((kills(silent), silent.count('does not answer')), ([], 1), 'kills and warnings for a database that does not answer')
+    undecided = run_watchdog(lab, [left] * 15, programs={'apelora': 'exit 127'})
+    equal((kills(undecided), undecided.count('not being watched')), ([], 1), 'kills and warnings without the program that decides')

@@ -5,6 +5,7 @@ mod common_args;
 #[cfg(feature = "demo")]
 mod demo;
 mod examples;
+mod galera;
 mod groups;
 mod member;
 mod node;
@@ -24,6 +25,7 @@ pub(crate) use audit::{AuditCommand, AuditListArgs, AuditOutputFormat};
 pub(crate) use common_args::{ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputArgs};
 #[cfg(feature = "demo")]
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
+pub(crate) use galera::GaleraCommand;
 pub(crate) use member::{
     BmcCommand, BmcTrustArgs, ConfirmOffArgs, DismissArgs, EndBootArgs, FenceExplainArgs, FenceWorldArgs,
     MemberCommand, MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand,
@@ -156,6 +158,9 @@ pub(crate) enum Command {
         /// Directory for the files. It is created if it is missing
         folder: PathBuf,
     },
+    /// Make a decision for the script `apelora-galera`.
+    #[command(subcommand, hide = true)]
+    Galera(GaleraCommand),
 }
 
 /// Manage the database.

@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn every_help_screen_has_an_example() {
-        let mut open: Vec<_> = command().get_subcommands().cloned().collect();
+        let mut open: Vec<_> = command().get_subcommands().filter(|c| !c.is_hide_set()).cloned().collect();
         let mut without = Vec::new();
         while let Some(command) = open.pop() {
             if command.get_after_help().is_none() && !command.is_hide_set() {

@@ -14,6 +14,7 @@ mod demo;
 mod entry_text;
 mod evidence_table;
 mod fence;
+mod galera;
 mod gateway;
 mod history;
 mod lease;
@@ -89,6 +90,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Version { output } => version::print(output.format),
         Command::Completion { shell } => completion::print(shell),
         Command::PackageFiles { folder } => package_files::write(&folder),
+        Command::Galera(command) => galera::run(command),
     }
 }
 

@@ -1,0 +1,46 @@
+//! `apelora galera`: the decisions of the script `apelora-galera`, which gathers the facts and acts on the answer.
+
+mod recover;
+mod start;
+mod watchdog;
+
+use std::io;
+use std::path::Path;
+
+use crate::cli::GaleraCommand;
+use crate::command_error::CommandError;
+use crate::output::print_raw;
+
+pub(super) fn run(command: GaleraCommand) -> Result<(), CommandError> {
+    let answer = match command {
+        GaleraCommand::Start { data, started_alone, hosts } => start::decide(&start::Facts {
+            grastate: &read(&data.join("grastate.dat"))?,
+            gvwstate: &read(&data.join("gvwstate.dat"))?,
+            started_alone: read(&started_alone)?.trim(),
+            hosts,
+        })
+        .to_string(),
+        GaleraCommand::Watch { data, interval, memory } => {
+            let status = io::read_to_string(io::stdin())?;
+            let state = watchdog::state(&status, &read(&data.join("grastate.dat"))?);
+            let (action, memory) = watchdog::decide(&watchdog::Memory::parse(&memory), state, interval);
+            format!("{action}\n{memory}")
+        }
+        GaleraCommand::Recover { hosts, own, running, position, arguments } => {
+            let answer = recover::check(&hosts, &own, &running, &arguments).and_then(|known| {
+                position.map_or(Ok("go-on".to_owned()), |ours| Ok(known.decide(&ours)?.to_string()))
+            });
+            answer.unwrap_or_else(|reason| format!("refuse {reason}"))
+        }
+    };
+    print_raw(&format!("{answer}\n"))
+}
+
+/// Reads a file of Galera or of the script. A missing one is empty.
+fn read(path: &Path) -> Result<String, CommandError> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(CommandError::escaped(format_args!("{}: {error}", path.display()))),
+    }
+}
