@@ -142,6 +142,14 @@ pub(crate) enum Command {
     /// Show the effective settings.
     #[command(subcommand)]
     Settings(Box<SettingsCommand>),
+    /// Write one file for a bug report, without secrets.
+    ///
+    /// It has the versions, the verdict, the settings, the latest decisions and this host's logs. Run it as root. A
+    /// part that fails is noted in the file.
+    Report {
+        /// The file, which must not exist [default: apelora-report-HOST-TIME.txt]
+        file: Option<PathBuf>,
+    },
     /// Print the versions of the program and of its API.
     Version {
         #[command(flatten)]

@@ -124,6 +124,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Who held and released what for a change?", "audit list --ref CHG-2211"),
     ("Export a month", "audit list --from 2026-11-01 --until 2026-12-01 -f csv >november.csv"),
     ("What is in force, and where does it come from?", "settings show"),
+    ("Gather what a bug report needs", "report"),
     ("For a program", "version -f json"),
     ("For bash", "completion bash >~/.local/share/bash-completion/completions/apelora"),
     ("For fish", "completion fish >~/.config/fish/completions/apelora.fish"),

@@ -9,7 +9,7 @@ const WIDTH: usize = 80;
 
 /// Each task with its commands.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("See what is going on", &["status", "instance", "audit", "fence", "settings"]),
+    ("See what is going on", &["status", "instance", "audit", "fence", "settings", "report"]),
     ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease"]),
     ("Work on servers", &["member", "node", "history"]),
     ("Control access", &["login", "logout", "user", "policy"]),

@@ -36,6 +36,7 @@ mod node;
 mod notify;
 mod package_files;
 mod policy;
+mod report;
 mod server;
 mod settings;
 mod setup;
@@ -87,6 +88,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Lease(command) => lease::run(*command, environment),
         Command::Audit(command) => audit::run(command, environment),
         Command::Settings(command) => settings::run(*command, environment),
+        Command::Report { file } => report::run(file, &environment),
         Command::Version { output } => version::print(output.format),
         Command::Completion { shell } => completion::print(shell),
         Command::PackageFiles { folder } => package_files::write(&folder),

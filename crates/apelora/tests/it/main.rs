@@ -32,6 +32,7 @@ mod move_back;
 mod nights;
 mod nodes;
 mod policy;
+mod report;
 mod running;
 mod server;
 mod settings;
