@@ -1,6 +1,7 @@
 """Three hosts that look after each other, with what can fail: docs/three-servers.md.
 
   three_servers.py short | long      the two forms of the suite, on Galera
+  three_servers.py changes           only the cases in which hosts leave and join
   three_servers.py galera ROUNDS     the leading host loses its power
   three_servers.py single ROUNDS     the same with one MariaDB, on a host that does not fail
   three_servers.py postgres ROUNDS   the host with the leader and the PostgreSQL primary is cut off or loses its power, in turn
@@ -19,12 +20,13 @@ import statistics
 import sys
 import time
 
+import three_changes
 from harness import equal, eventually, report
 from three_databases import PostgresLab, SingleDatabaseLab
 from three_hosts import ANSWER_SECONDS, HOSTS, Lab, Leases, Load, NoDatabase, poll
 from three_watchdog import check_decisions
 
-LABS = {'short': Lab, 'long': Lab, 'galera': Lab, 'random': Lab, 'single': SingleDatabaseLab, 'postgres': PostgresLab}
+LABS = {'short': Lab, 'long': Lab, 'changes': Lab, 'galera': Lab, 'random': Lab, 'single': SingleDatabaseLab, 'postgres': PostgresLab}
 RANDOM_FAULTS = ('power', 'cut', 'in', 'out', 'pair', 'two', 'database', 'killed', 'frozen', 'worker', 'donor')
 # One in this many random faults lasts until the member is switched off.
 LONG_FAULT_EVERY = 15
@@ -526,6 +528,10 @@ def cases(scenario, count):
     match scenario:
         case 'short' | 'long':
             yield from suite_cases(scenario == 'long')
+        case 'changes':
+            yield 'the watchdog kills only a database that stays stuck', lambda: check_decisions(LAB)
+            yield 'one of them does not return', one_is_lost
+            yield 'all hosts are stopped in order', orderly_stop_of_all
         case 'galera' | 'single':
             yield f'the leading host loses its power {count} times', lambda: failure_rounds(['power'] * count)
         case 'postgres':
@@ -534,6 +540,8 @@ def cases(scenario, count):
         case 'random':
             yield f'random faults for {count} minutes', lambda: random_faults(count)
     yield 'no epoch had two leaders', leases_end
+    if scenario in ('long', 'changes'):
+        yield from three_changes.cases(LAB)
 
 
 def needs_hosts(case):

@@ -73,7 +73,7 @@ files_belong_to_whom_they_should() {
 
 only_the_shutdown_unit_is_enabled() {
   local unit
-  for unit in apelora-server apelora-worker apelora-gateway apelora-galera-watchdog; do
+  for unit in apelora-server apelora-worker apelora-agent apelora-gateway apelora-galera-watchdog; do
     [[ $(in_root systemctl is-enabled "$unit.service") = disabled ]] || { echo "$unit is enabled"; return 1; }
   done
   in_root systemctl is-enabled apelora-shutdown.service
