@@ -66,9 +66,12 @@ class Cluster:
     """The cluster, in a folder of its own. Everything is ended and removed by `end`, whatever has happened."""
 
     reserved = []
+    members = MEMBERS
 
-    def __init__(self, series: str, offline_threshold: int = OFFLINE_THRESHOLD) -> None:
+    def __init__(self, series: str, offline_threshold: int = OFFLINE_THRESHOLD, spares: tuple[str, ...] = ()) -> None:
         self.series = series
+        # Spares are off until they `join`.
+        self.machines = (*MEMBERS, *spares)
         # A run that was killed leaves a lab that belongs to nobody: the name says whose it is.
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f'{PREFIX}{os.getpid()}.', dir='/tmp'))
         network, reserved = unused_network()
@@ -77,7 +80,7 @@ class Cluster:
         self.environment = dict(
             os.environ, INCUS_LAB_VERSION=series, INCUS_LAB_TAG=f'ap{os.getpid()}{letter}', INCUS_LAB_NET1=f'198.18.{network}',
             INCUS_LAB_NET2=f'198.19.{network}', INCUS_LAB_OFFLINE_THRESHOLD=str(offline_threshold),
-            INCUS_LAB_LEASE_SECS=str(LEASE))
+            INCUS_LAB_LEASE_SECS=str(LEASE), INCUS_LAB_SPARES=' '.join(spares))
         self.settings, self.hardware = {}, {}
         self.ended = False
 
@@ -96,7 +99,7 @@ class Cluster:
 
     def start(self):
         # The BMCs know which hardware their members are; the members get the same.
-        bmcs = Bmcs(self, self.folder)
+        bmcs = Bmcs(self, self.folder, self.machines)
         bmcs.end()
         self.hardware = {member: entry['uuid'] for member, entry in bmcs.entries().items()}
         shutil.rmtree(bmcs.folder)
@@ -114,9 +117,21 @@ class Cluster:
 
     def has_its_hardware(self):
         """Each member reports the hardware UUID that its BMC reports, also after it was switched off and on."""
-        eventually(lambda: all(map(self.is_reached_by_all, MEMBERS)), 90, 'the members pass requests on to each other')
-        told = {member: self.ask('GET', f'/1.0/resources?target={member}')['system']['uuid'] for member in MEMBERS}
-        equal(told, self.hardware, 'the hardware UUIDs that the members report')
+        eventually(lambda: all(map(self.is_reached_by_all, self.members)), 90, 'the members pass requests on to each other')
+        told = {member: self.ask('GET', f'/1.0/resources?target={member}')['system']['uuid'] for member in self.members}
+        equal(told, {member: self.hardware[member] for member in self.members}, 'the hardware UUIDs that the members report')
+
+    def join(self, spare: str) -> None:
+        """Switches a spare server on and makes it a member."""
+        self.script('join', spare, self.members[0])
+        self.members = (*self.members, spare)
+        eventually(self.all_online, 120, f'all members list {spare} as Online')
+        self.has_its_hardware()
+
+    def remove(self, member: str) -> None:
+        """What `incus cluster remove --force` does."""
+        self.members = tuple(other for other in self.members if other != member)
+        self.ask('DELETE', f'/1.0/cluster/members/{member}?force=1', limit=120)
 
     def power_off_command(self) -> str:
         """A shell command that cuts the power of the member "$1"."""
@@ -145,7 +160,7 @@ class Cluster:
         """The operation when it has ended. A member whose neighbour has just come back may refuse for some seconds to ask it;
         what the operation does goes on meanwhile, and the neighbour itself knows."""
         envelope = self.raw('GET', f'{operation}/wait?timeout=60', None, member, 70)
-        for other in MEMBERS:
+        for other in self.members:
             if envelope['type'] != 'error' or "isn't ready yet" not in envelope['error']:
                 break
             envelope = self.raw('GET', f'{operation}/wait?timeout=60', None, other, 70)
@@ -153,7 +168,7 @@ class Cluster:
 
     def raw(self, method, path, body, member, limit):
         problem = None
-        for name in [member] if member else MEMBERS:
+        for name in [member] if member else self.members:
             connection = Socket(self.folder / name / 'unix.socket', limit)
             try:
                 connection.request(method, path, None if body is None else json.dumps(body))
@@ -179,8 +194,8 @@ class Cluster:
 
     def all_online(self):
         """Every member says that every member is Online."""
-        wanted = dict.fromkeys(MEMBERS, 'Online')
-        return all(self.statuses(member) == wanted for member in MEMBERS)
+        wanted = dict.fromkeys(self.members, 'Online')
+        return all(self.statuses(member) == wanted for member in self.members)
 
     def is_ready(self, member):
         """A daemon answers before it has finished its start; instances are refused until then."""
@@ -193,7 +208,7 @@ class Cluster:
         """For some seconds after a member has started, the others refuse to pass requests on to it."""
         path = f'/1.0/cluster/members/{member}/state'
         try:
-            return all(self.raw('GET', path, None, asked, 10)['type'] == 'sync' for asked in MEMBERS)
+            return all(self.raw('GET', path, None, asked, 10)['type'] == 'sync' for asked in self.members)
         except Refused:  # Incus holds a forwarded request until it has connected to the member.
             return False
 
@@ -292,7 +307,7 @@ class Cluster:
                 print(f'# once more to a cluster that is well: {why}', flush=True)
                 if 'locked by other host' in str(why):
                     # A lease that was left behind ends with the next boot of its host.
-                    for member in MEMBERS:
+                    for member in self.members:
                         self.script('poweroff', member)
                 time.sleep(1)
 
@@ -309,9 +324,9 @@ class Cluster:
         self.remove_placement_rules()
 
     def heal_all(self):
-        for member in MEMBERS:
+        for member in self.members:
             self.script('heal', member)
-        eventually(lambda: all(self.statuses(member) and self.is_ready(member) for member in MEMBERS), 120,
+        eventually(lambda: all(self.statuses(member) and self.is_ready(member) for member in self.members), 120,
                    'every member answers again')
         for member, status in eventually(self.statuses, 30, 'the members are listed').items():
             if status == 'Evacuated':
@@ -319,7 +334,7 @@ class Cluster:
         try:
             eventually(self.all_online, 120, 'the cluster is well again')
         except AssertionError as timeout:
-            raise AssertionError(f'{timeout}; the members list {[self.statuses(member) for member in MEMBERS]}') from None
+            raise AssertionError(f'{timeout}; the members list {[self.statuses(member) for member in self.members]}') from None
         self.has_its_hardware()
 
     def clear(self):
@@ -479,7 +494,7 @@ def ran_once(lines):
 class Bmcs:
     """The BMCs of the members. What they switch off is ended by the lab; they read Off after that."""
 
-    def __init__(self, cluster, folder):
+    def __init__(self, cluster, folder, members=MEMBERS):
         self.folder = pathlib.Path(folder) / 'bmcs'
         self.folder.mkdir()
         self.ended = self.folder / 'ended'
@@ -489,7 +504,7 @@ class Bmcs:
                         f'  echo "$1 $(date +%s.%N)" >>"{self.ended}"\n')
         hook.chmod(0o700)
         with open(self.folder / 'log', 'ab') as log:
-            self.process = subprocess.Popen([BMCS, self.folder, hook, *MEMBERS], text=True, stdin=subprocess.PIPE,
+            self.process = subprocess.Popen([BMCS, self.folder, hook, *members], text=True, stdin=subprocess.PIPE,
                                             stdout=subprocess.PIPE, stderr=log)
         self.map = self.answer().removeprefix('ready ')
 

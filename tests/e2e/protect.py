@@ -1,12 +1,20 @@
 """Follows docs/protect.md word by word on three hosts with real Incus, then cuts a host off and waits for the message.
 
-    protect.py PACKAGE.deb 12|13 [SCENARIO...]
+    protect.py PACKAGE.deb 12|13 [SCENARIO[:JOB,...]...]
 
 The scenarios run one after the other on one cluster, the page first. `page` is the default, and `whole-page` goes on
-after the repair. protect_setup.py has the others.
+after the repair. protect_setup.py has `flags`, `outside` and `database`, and protect_upgrade.py has `upgrade`.
+`year-servers` (protect_servers.py) and `year-changes` (protect_changes.py) go on with the installation that they find,
+or make one. They change the cluster's members, so no other scenario can follow them. JOB limits them to some jobs.
+
+    APELORA_TEST_NO_CUTS=1       skips the failure that follows each job
+    APELORA_TEST_KEEP_LAB=1      keeps the lab afterwards, for trials by hand
+    APELORA_TEST_PATIENCE=120    gives up a wait after so many seconds, instead of 400
 """
 
+import contextlib
 import functools
+import os
 import pathlib
 import re
 import shutil
@@ -14,10 +22,15 @@ import sys
 import time
 from collections.abc import Callable
 
+import protect_changes
+import protect_console
 import protect_page as page
-from harness import ROOT, equal, report
+import protect_servers
+from harness import ROOT, Skip, equal, report
 from incus_cluster import MEMBERS, ran_once
-from protect_lab import Answers, Host, Lab, at_once
+from protect_lab import SPARES, Answers, Host, Lab, at_once
+from protect_leaks import passwords_stay_private
+from protect_operator import answers, tokens
 from protect_setup import (
     ADMIN,
     ADMIN_PASSWORD,
@@ -30,6 +43,7 @@ from protect_setup import (
     repeating_changes_nothing,
     wait,
 )
+from protect_upgrade import upgrade
 from receivers import Request
 
 NUMBERS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"]
@@ -38,7 +52,7 @@ NUMBERS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight",
 def the_page_is_short() -> None:
     commands, words = page.commands(), page.words()
     print(f"# {commands} commands, {words} words")
-    assert commands <= 10 and words <= 600
+    assert commands <= 9 and words <= 600
     assert f"these {NUMBERS[commands]} commands" in page.TEXT, "the page gives another number of commands"
 
 
@@ -51,24 +65,8 @@ class Reader:
         self.began = 0.0
 
     def answers(self, command: str) -> Answers:
-        def member(screen: str) -> str:
-            return re.findall(r"^BMC of (\S+)", screen, re.M)[-1]
-
-        def compare(screen: str) -> str:
-            shown = re.sub(r"[:\s]", "", screen.rpartition("BMC of ")[2]).lower()
-            assert self.lab.bmc_fingerprint(member(screen)) in shown, f"this is not the BMC's fingerprint:\n{screen}"
-            return "yes"
-
-        if command.startswith("apt "):
-            return {r"\[Y/n\] $": lambda _: ""}
-        if command.startswith("apelora bmc add"):
-            # No pattern matches the question that follows a failure.
-            return {
-                r"^Address \(": lambda screen: self.lab.bmc_addresses[member(screen)],
-                r"Type yes": compare,
-                r"^User name": lambda screen: self.lab.bmc_account(member(screen))[0],
-                r"^Password": lambda screen: self.lab.bmc_account(member(screen))[1],
-            }
+        if command.startswith(("apt ", "apelora bmc add")):
+            return answers(self.lab)
         return {
             r"\byes\b.*[:?] $": lambda _: page.quoted("yes"),
             r"(?i)(password|again).*: $": lambda _: ADMIN_PASSWORD,
@@ -82,12 +80,10 @@ class Reader:
         self.began = self.began or time.monotonic()
 
         def type_on(host: Host) -> None:
-            if step.copied:
-                self.lab.members[0].run(f"scp {step.copied} {host.name}:")
-            screen = self.screens[step.command] = host.type(step.command, self.answers(step.command))
-            self.lab.keep(f"{host.name}.screen", f"{host.name}# {step.command}\n{screen}")
-            if step.copied:
-                host.run(f"rm {pathlib.Path(step.copied).name}")
+            command = step.command
+            if "TOKEN" in command:
+                command = command.replace("TOKEN", tokens(self.screens["apelora setup"])[host.name])
+            self.screens[step.command] = host.type(command, self.answers(command))
 
         hosts = [self.lab.members[position] for position in step.servers]
         if step.command.startswith("apt "):
@@ -102,6 +98,7 @@ class Reader:
         screen = self.screens[command]
         if command == "apelora setup":
             assert re.search(r"(?i)\b(0 of 3 servers|none of the 3 servers|no server)\b.* protected", screen), screen
+            equal(tokens(screen).keys(), set(MEMBERS[1:]), "the servers that get a token")
         elif command.startswith("apelora bmc add"):
             assert "Every member has a BMC" in screen, screen
         elif command.startswith("apelora notify add"):
@@ -118,48 +115,33 @@ class Reader:
             assert page.quoted("3 of 3") in host.run(page.quoted("apelora status"))
 
     def passwords_stay_private(self) -> None:
-        passwords = [self.lab.bmc_account(member)[1] for member in MEMBERS]
+        passwords_stay_private(self.lab)
+        equal(self.lab.members[0].run("stat -c '%U %a' /etc/apelora/join.json"), "root 600\n")
         for host in self.lab.members:
-            places = {
-                "the screens": "".join(self.screens.values()),
-                "the journal": host.run("journalctl --no-pager --all"),
-                "the database": host.run("mariadb-dump --skip-lock-tables apelora"),
-                "the files that the server can read": host.attempt(
-                    "runuser -u apelora -- grep -rh '' /etc/apelora"
-                ).stdout,
-            }
-            assert "auth_strategy" in places["the files that the server can read"]
-            assert "apelora_member" in places["the database"]
-            for place, text in places.items():
-                for password in [*passwords, ADMIN_PASSWORD]:
-                    assert password not in text, f"a password is in {place} of {host.name}"
-            equal(host.run("stat -c '%U %a' /etc/apelora/join.json"), "root 600\n")
             stranger = host.attempt("runuser -u nobody -- env -C / HOME=/nonexistent apelora audit list")
             assert stranger.returncode != 0, f"another user of {host.name} needs no account:\n{stranger.stdout}"
 
     def setup_can_be_repeated(self) -> None:
-        first, second, _ = self.lab.members
-        repeating_changes_nothing(first, "apelora setup")
-        first.run(f"scp /etc/apelora/join.json {second.name}:")
-        repeating_changes_nothing(second, "apelora setup --join join.json")
-        wait(lambda: is_protected(first), "protection is still on")
+        for host in self.lab.members:
+            repeating_changes_nothing(host, "apelora setup")
+        wait(lambda: is_protected(self.lab.members[0]), "protection is still on")
 
     def a_failure_is_handled_and_reported(self) -> None:
-        """The leader's host fails, so all that handles it has come from the join file or from the shared database."""
+        """The leader's host fails, so all that handles it has come from other hosts."""
         lab = self.lab
         failed = leader(lab.members[0])
         survivor = next(host for host in lab.members if host.name != failed)
         instance = lab.cluster.make("web", failed)
         wait(lambda: knows_it_runs(survivor, "web"), "Apelora knows the instance")
         wait(lambda: is_protected(survivor), "the instance is protected")
-        equal(lab.bmcs.asked(), dict.fromkeys(MEMBERS, 0), "power-offs before the failure")
+        equal(lab.bmcs.asked(), dict.fromkeys(lab.cluster.machines, 0), "power-offs before the failure")
 
         cut_at = time.monotonic()
         lab.cluster.script("cut", failed, "all")
         message = wait(lambda: self.message(f"Recovery of {failed} has ended"), "the summary arrives")
         print(f"# {message.at - cut_at:.0f} s after the cut: {message.json['title']} | {message.json['message']!r}")
         assert f"{failed} is off. web runs again" in message.json["message"]
-        equal(lab.bmcs.asked(), {member: int(member == failed) for member in MEMBERS}, "power-offs")
+        equal(lab.bmcs.asked(), {member: int(member == failed) for member in lab.cluster.machines}, "power-offs")
         instance.counts(starts=2)
         assert len(instance.where()) == 1 and instance.where() != [failed], instance.where()
         equal(ran_once(instance.lines()), [])
@@ -194,8 +176,21 @@ def cases_of_the_page(lab: Lab, whole: bool) -> Cases:
 ALL = {
     "page": functools.partial(cases_of_the_page, whole=False),
     "whole-page": functools.partial(cases_of_the_page, whole=True),
+    "upgrade": upgrade,
     **SCENARIOS,
 }
+YEARS = {"year-servers": protect_servers.YEAR, "year-changes": protect_changes.YEAR}
+
+
+def parse(scenario: str) -> Callable[[Lab], Cases]:
+    name, _, listed = scenario.partition(":")
+    jobs = listed.split(",") if listed else []
+    if name in YEARS and set(jobs) <= set(YEARS[name].names()):
+        return functools.partial(YEARS[name].cases, chosen=jobs)
+    if scenario in ALL:
+        return ALL[scenario]
+    known = [*ALL, *(f"{name}:{','.join(year.names())}" for name, year in YEARS.items())]
+    raise ValueError(f"{scenario} is none of these: {' '.join(known)}")
 
 
 def chained(lab: Lab, scenario: str, cases: Cases) -> Cases:
@@ -206,6 +201,8 @@ def chained(lab: Lab, scenario: str, cases: Cases) -> Cases:
         assert not broken, f"not tried, because this failed: {broken[0]}"
         try:
             case()
+        except Skip:
+            raise
         except Exception:
             broken.append(name)
             lab.keep_journals(scenario)
@@ -215,22 +212,40 @@ def chained(lab: Lab, scenario: str, cases: Cases) -> Cases:
     return [(name, functools.partial(run, name, case)) for name, case in cases]
 
 
-def main(package: str, debian: str, *scenarios: str) -> None:
-    logs = ROOT / f".work/protect-{debian}"
+def cases_of(lab: Lab, scenario: str) -> Cases:
+    return chained(lab, scenario.partition(":")[0], parse(scenario)(lab))
+
+
+def main(package: str, debian: str, scenarios: list[str]) -> None:
+    logs = ROOT / f".work/protect-{debian}" / scenarios[0].partition(":")[0]
     shutil.rmtree(logs, ignore_errors=True)
-    lab = Lab(debian, pathlib.Path(package), logs)
+    keep = os.environ.get("APELORA_TEST_KEEP_LAB")
+    needs_spares = keep or any(scenario.startswith(tuple(YEARS)) for scenario in scenarios)
+    lab = Lab(debian, pathlib.Path(package), logs, SPARES if needs_spares else ())
     lab.end_at_signals()
+
+    def run_again(scenario: str) -> None:
+        with contextlib.suppress(SystemExit):
+            report(cases_of(lab, scenario))
+
     try:
         lab.start()
-        cases: Cases = [("the page has at most ten commands and 600 words", the_page_is_short)]
-        for name in scenarios or ["page"]:
-            cases += chained(lab, name, ALL[name](lab))
-        report(cases)
+        cases: Cases = [("the page has at most nine commands and 600 words", the_page_is_short)]
+        try:
+            report(cases + [case for scenario in scenarios for case in cases_of(lab, scenario)])
+        finally:
+            if keep:
+                protect_console.serve(lab, run_again)
     finally:
         lab.end()
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 3 or not set(sys.argv[3:]) <= ALL.keys():
+    if len(sys.argv) < 3:
         sys.exit(__doc__)
-    main(*sys.argv[1:])
+    try:
+        for argument in sys.argv[3:]:
+            parse(argument)
+    except ValueError as unknown:
+        sys.exit(str(unknown))
+    main(sys.argv[1], sys.argv[2], sys.argv[3:] or ["page"])

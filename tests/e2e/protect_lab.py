@@ -6,12 +6,9 @@ A host shares its name, its network and /var/lib/incus with its member. It has n
 receiver of messages run on this machine's loopback, and appear in the lab's network through relays.
 """
 
-import asyncio
 import base64
 import concurrent.futures
 import contextlib
-import ctypes
-import hashlib
 import json
 import os
 import pathlib
@@ -20,29 +17,29 @@ import re
 import select
 import shutil
 import signal
-import socket
 import ssl
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from harness import ROOT
+from harness import ROOT, eventually
 from incus_cluster import MEMBERS, Bmcs, Cluster, clean_up
+from protect_network import Capture, RedfishFront, Relays
 from receivers import AUTHORITY, Webhook
 
 BOOT = ROOT / "tests/package/boot.sh"
 PREFIX = "apelora-protect."
 # A host that is no member of the cluster.
 OUTSIDE = "watcher"
+SPARES = ("m4", "m5", "m6", "m7")
+AGENT_PORT = 7385
 RECEIVER = "ntfy.example.org"
 # Ends a command that hangs. No case depends on how long anything takes.
-PATIENCE = 400
-CLONE_NEWNET = 0x40000000
+PATIENCE = int(os.environ.get("APELORA_TEST_PATIENCE", "400"))
 
 # What a person types at a prompt: the pattern of the screen's last line, and a function of the whole screen.
 Answers = dict[str, Callable[[str], str]]
@@ -63,6 +60,8 @@ class Host:
     def __init__(self, lab: "Lab", name: str, number: int) -> None:
         self.lab, self.name = lab, name
         self.address = f"{lab.network}.{number}"
+        self.cluster_address = f"{lab.cluster.environment['INCUS_LAB_NET1']}.{number}"
+        self.namespace = f"{lab.tag}-{name}"
         self.root = lab.folder / f"{os.getpid()}-{name}" / "root"
 
     def write(self, path: str, content: bytes, mode: int = 0o644) -> None:
@@ -71,7 +70,7 @@ class Host:
         file.write_bytes(content)
         file.chmod(mode)
 
-    def reinstall(self) -> None:
+    def reinstall(self, package: pathlib.Path | None = None) -> None:
         """Boots it as a new system, with the package in root's home and root's key on all hosts."""
         self.power_off()
         shutil.rmtree(self.root.parent, ignore_errors=True)
@@ -85,13 +84,14 @@ class Host:
         self.write("/root/.ssh/id_ed25519", (self.lab.folder / "key").read_bytes(), 0o600)
         self.write("/root/.ssh/authorized_keys", (self.lab.folder / "key.pub").read_bytes())
         self.write("/root/.ssh/known_hosts", b"* " + (self.lab.base / "etc/ssh/ssh_host_ed25519_key.pub").read_bytes())
-        self.write(f"/root/{self.lab.package.name}", self.lab.package.read_bytes())
+        package = package or self.lab.package
+        self.write(f"/root/{package.name}", package.read_bytes())
         self.boot()
         self.run("update-ca-certificates")
 
     def boot(self) -> None:
-        settings = {"BOOT_BASE": str(self.lab.base), "BOOT_NETWORK": f"{self.lab.tag}-{self.name}"}
-        if self.name in MEMBERS:
+        settings = {"BOOT_BASE": str(self.lab.base), "BOOT_NETWORK": self.namespace}
+        if self.name != OUTSIDE:
             settings["BOOT_INCUS"] = str(self.lab.cluster.folder / self.name)
         subprocess.run([BOOT, "start", self.root], env=os.environ | settings, stdin=subprocess.DEVNULL, check=True)
 
@@ -99,13 +99,30 @@ class Host:
         if self.root.exists():
             call(BOOT, "stop", self.root)
 
+    def is_up(self) -> bool:
+        try:
+            systemd = (self.root.with_suffix(".boot") / "pid").read_text().strip()
+        except FileNotFoundError:
+            return False
+        return pathlib.Path("/proc", systemd, "root/proc").exists()
+
+    def put(self, path: str, content: bytes) -> None:
+        """Like `write`, while the host runs."""
+        subprocess.run(self.shell(f"cat >{path}"), input=content, check=True)
+
     def shell(self, line: str) -> list[str]:
         return [str(BOOT), "run", str(self.root), "env", "-C", "/root", "TERM=dumb", "bash", "-c", line]
 
     def attempt(self, line: str, given: str = "") -> subprocess.CompletedProcess[str]:
         """Runs a line of root's shell without a terminal, as Ansible does."""
         return subprocess.run(
-            self.shell(line), input=given, text=True, capture_output=True, timeout=PATIENCE, start_new_session=True
+            self.shell(line),
+            input=given,
+            text=True,
+            errors="replace",
+            capture_output=True,
+            timeout=PATIENCE,
+            start_new_session=True,
         )
 
     def run(self, line: str, given: str = "", code: int = 0) -> str:
@@ -140,73 +157,18 @@ class Host:
             process.wait()
             os.close(ours)
             os.close(theirs)
+            self.lab.screens.append(screen)
+            self.lab.keep(f"{self.name}.screen", f"{self.name}# {line}\n{screen}")
         assert process.returncode == 0, f"{self.name}# {line}\n{screen}exit code {process.returncode}"
         return screen
-
-
-class Relays:
-    """Listens in a network namespace, and passes everything on to ports of this machine's loopback."""
-
-    def __init__(self, namespace: str) -> None:
-        self.namespace = namespace
-        self.loop = asyncio.new_event_loop()
-        # The loop keeps only weak references.
-        self.kept: list[Any] = []
-        threading.Thread(target=self.loop.run_forever, daemon=True).start()
-
-    def listener(self, kind: int, address: tuple[str, int]) -> socket.socket:
-        def make() -> socket.socket:
-            with open(f"/run/netns/{self.namespace}", "rb") as namespace:
-                assert ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) == 0
-            return socket.socket(socket.AF_INET, kind)
-
-        # A socket stays in the namespace in which it was made. The thread that went there ends.
-        with concurrent.futures.ThreadPoolExecutor(1) as thread:
-            made = thread.submit(make).result()
-        made.bind(address)
-        made.setblocking(False)
-        return made
-
-    def tcp(self, address: tuple[str, int], port: int, tls: ssl.SSLContext | None = None) -> None:
-        async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with contextlib.suppress(OSError), contextlib.closing(writer):
-                while data := await reader.read(65536):
-                    writer.write(data)
-                    await writer.drain()
-
-        async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            self.kept.append(asyncio.current_task())
-            far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
-            await asyncio.gather(copy(reader, far_writer), copy(far_reader, writer))
-
-        server = asyncio.start_server(connected, sock=self.listener(socket.SOCK_STREAM, address), ssl=tls)
-        self.kept.append(asyncio.run_coroutine_threadsafe(server, self.loop).result())
-
-    def udp(self, address: tuple[str, int], port: int) -> None:
-        near = self.listener(socket.SOCK_DGRAM, address)
-        far: dict[Any, socket.socket] = {}
-
-        def back(peer: Any) -> None:
-            with contextlib.suppress(OSError):
-                near.sendto(far[peer].recv(65536), peer)
-
-        def forth() -> None:
-            data, peer = near.recvfrom(65536)
-            if peer not in far:
-                far[peer] = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
-                far[peer].connect(("127.0.0.1", port))
-                self.loop.add_reader(far[peer], back, peer)
-            far[peer].send(data)
-
-        self.loop.call_soon_threadsafe(self.loop.add_reader, near, forth)
 
 
 class Members(Cluster):
     """The cluster. A power-off ends the member's Debian too."""
 
-    def __init__(self, hosts: pathlib.Path) -> None:
+    def __init__(self, hosts: pathlib.Path, spares: tuple[str, ...]) -> None:
         # Incus's own offline threshold, as a new user has it.
-        super().__init__("7.0", offline_threshold=20)
+        super().__init__("7.0", offline_threshold=20, spares=spares)
         self.hosts = hosts
 
     def power_off_command(self) -> str:
@@ -218,26 +180,35 @@ class Lab:
 
     RECEIVER_NUMBER = 100
 
-    def __init__(self, debian: str, package: pathlib.Path, logs: pathlib.Path) -> None:
+    def __init__(self, debian: str, package: pathlib.Path, logs: pathlib.Path, spares: tuple[str, ...] = ()) -> None:
         remove_abandoned_labs()
         self.package, self.logs = package, logs
         self.base = pathlib.Path(call(ROOT / "tests/labs/debian.sh", debian, "host").strip())
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f"{PREFIX}{os.getpid()}.", dir="/tmp"))
-        self.cluster = Members(self.folder)
+        self.cluster = Members(self.folder, spares)
         self.tag, self.network = (self.cluster.environment[f"INCUS_LAB_{name}"] for name in ("TAG", "NET2"))
-        self.hosts = {name: Host(self, name, number) for number, name in enumerate((*MEMBERS, OUTSIDE), 11)}
-        self.members = [self.hosts[name] for name in MEMBERS]
+        names = (*self.cluster.machines, OUTSIDE)
+        self.hosts = {name: Host(self, name, number) for number, name in enumerate(names, 11)}
+        self.spares = [self.hosts[name] for name in spares]
+        self.redfish: dict[str, RedfishFront] = {}
         # For each member, what a person types as the address of its BMC.
         self.bmc_addresses: dict[str, str] = {}
+        # What the hosts' terminals have shown.
+        self.screens: list[str] = []
         self.stack = contextlib.ExitStack()
+
+    @property
+    def members(self) -> list[Host]:
+        return [self.hosts[name] for name in self.cluster.members]
 
     def start(self) -> None:
         self.cluster.start()
         self.connect_outside_host()
-        self.bmcs = Bmcs(self.cluster, self.folder)
+        self.bmcs = Bmcs(self.cluster, self.folder, self.cluster.machines)
         self.stack.callback(self.bmcs.end)
         self.receiver = Webhook(self.stack)
         self.start_relays()
+        self.capture = Capture(f"{self.tag}-hub", AGENT_PORT)
         call("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.folder / "key")
         at_once(Host.reinstall, self.members)
 
@@ -273,17 +244,23 @@ class Lab:
                 self.relays.udp((address, 623), port)
                 self.bmc_addresses[member] = f"ipmi://{address}"
             else:
-                self.relays.tcp((address, 443), port)
+                password = self.bmcs.secrets()[entry["secret"]]
+                self.redfish[member] = RedfishFront(self.relays, address, port, entry["user"], password)
                 self.bmc_addresses[member] = address
 
     def bmc_account(self, member: str) -> tuple[str, str]:
         entry = self.bmcs.entries()[member]
+        if member in self.redfish:
+            return entry["user"], self.redfish[member].password
         return entry["user"], self.bmcs.secrets()[entry["secret"]]
 
     def bmc_fingerprint(self, member: str) -> str:
         """The SHA-256 that a Redfish BMC would show on its own page."""
-        port = int(self.bmcs.entries()[member]["address"].rpartition(":")[2])
-        return hashlib.sha256(ssl.PEM_cert_to_DER_cert(ssl.get_server_certificate(("127.0.0.1", port)))).hexdigest()
+        return self.redfish[member].fingerprint
+
+    def bmc_passwords(self) -> set[str]:
+        """Every password that a BMC has or had."""
+        return {*self.bmcs.secrets().values(), *(one for front in self.redfish.values() for one in front.passwords)}
 
     def cluster_token(self) -> str:
         """What `incus config trust add apelora` prints."""
@@ -299,6 +276,37 @@ class Lab:
         self.cluster.script("heal", member)
         self.hosts[member].boot()
 
+    def new_server(self) -> Host:
+        """The next spare server becomes a member of the cluster, with a new Debian."""
+        host = self.spares.pop(0)
+        self.cluster.join(host.name)
+        host.reinstall()
+        return host
+
+    def cut_power(self, member: str) -> None:
+        self.bmcs.tell(f"lose {member}")
+        eventually(lambda: f"{member}=off,asked" in self.bmcs.tell("status"), PATIENCE, f"{member} is off")
+
+    def break_mainboard(self, member: str) -> None:
+        """The server dies, and its BMC with it."""
+        self.bmcs.tell(f"trouble {member} unreachable")
+        self.cut_power(member)
+
+    @contextlib.contextmanager
+    def in_firmware(self, member: str) -> Iterator[None]:
+        """`systemctl reboot`. The server has power and runs nothing until the block ends; then it boots."""
+        host = self.hosts[member]
+        host.attempt("systemctl reboot")
+        eventually(lambda: not host.is_up(), PATIENCE, f"{member} has shut down")
+        # The daemon runs outside of the host's systemd, which would stop it after Apelora's services.
+        self.cluster.script("shutdown", member)
+        self.cluster.script("poweroff", member)
+        host.power_off()
+        yield
+        assert f"{member}=on,asked" in self.bmcs.tell("status"), f"{member} was switched off during its reboot"
+        self.cluster.script("heal", member)
+        host.boot()
+
     def keep(self, name: str, text: str) -> None:
         self.logs.mkdir(parents=True, exist_ok=True)
         with open(self.logs / name, "a") as log:
@@ -307,8 +315,10 @@ class Lab:
     def keep_journals(self, scenario: str) -> None:
         self.keep(f"messages.{scenario}.log", "".join(f"{one.body.decode()}\n" for one in self.receiver.accepted))
         for host in self.hosts.values():
-            if host.root.with_suffix(".boot").exists():
+            if host.is_up():
                 self.keep(f"{host.name}.{scenario}.log", host.attempt("journalctl --no-pager").stdout)
+                shown = host.attempt("timeout 20 apelora status 2>&1; timeout 20 apelora host list 2>&1").stdout
+                self.keep(f"{host.name}.{scenario}.status", shown)
 
     def end(self) -> None:
         self.stack.close()

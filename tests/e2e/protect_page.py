@@ -1,4 +1,4 @@
-"""Reads docs/protect.md as a person does: which commands are typed, on which servers, and which file is copied."""
+"""Reads docs/protect.md as a person does: which commands are typed, and on which servers."""
 
 import dataclasses
 import re
@@ -20,8 +20,6 @@ class Step:
     title: str
     command: str
     servers: tuple[int, ...]
-    # A file that is copied from the first server to these servers before the command.
-    copied: str | None
 
 
 def steps() -> list[Step]:
@@ -32,10 +30,10 @@ def steps() -> list[Step]:
             words = " ".join(f"{title} {before}".split())
             named = re.findall("|".join(PLACES), words)
             servers = PLACES[named[-1]] if named else found[-1].servers
-            copied = re.search(r"Copy `(/[^`]+)`", words)
+            assert not re.search(r"(?i)\bcopy `/", words), f"a file is copied by hand: {words}"
             for line in block.splitlines():
                 assert not re.search(r"[;&|]|\$\(", line), f"more than one command in a line: {line}"
-                found.append(Step(title, line, servers, copied[1] if copied else None))
+                found.append(Step(title, line, servers))
     assert len(re.findall(r"^```", TEXT.partition("\n## ")[0], re.M)) == 0, "a command stands before the first step"
     return found
 

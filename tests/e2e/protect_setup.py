@@ -1,6 +1,7 @@
 """The other ways of docs/setup.md, as scenarios of protect.py. Each begins with newly installed hosts."""
 
 import json
+import pathlib
 import time
 from collections.abc import Callable
 from typing import Any
@@ -12,7 +13,7 @@ from protect_lab import OUTSIDE, PATIENCE, Host, Lab, at_once
 ADMIN = "ada"
 ADMIN_PASSWORD = 'a $tall "horse" #7\\ü'
 UNCHANGED = "Nothing needs to be changed."
-SERVICES = "apelora-server apelora-worker mariadb"
+SERVICES = "apelora-agent apelora-server apelora-worker mariadb"
 SETUP = f"apelora setup --yes --admin {ADMIN} --admin-password-file /root/password"
 JOIN = "apelora setup --yes --join /root/join.json"
 
@@ -42,9 +43,9 @@ def knows_it_runs(host: Host, instance: str) -> bool:
     return any(one["name"] == instance and one["activity"] == "running" for one in listed["instances"])
 
 
-def leader(host: Host) -> str:
+def leader(host: Host) -> str | None:
     """Returns the host of the worker that leads."""
-    return json.loads(host.run("apelora member list --format json"))["leader"]["worker"]
+    return (json.loads(host.run("apelora member list --format json"))["leader"] or {}).get("worker")
 
 
 def state(host: Host) -> tuple[Any, ...]:
@@ -61,9 +62,9 @@ def repeating_changes_nothing(host: Host, command: str) -> None:
     equal(state(host), before)
 
 
-def install(lab: Lab, hosts: list[Host]) -> None:
+def install(lab: Lab, hosts: list[Host], package: pathlib.Path | None = None) -> None:
     def one(host: Host) -> None:
-        host.reinstall()
+        host.reinstall(package)
         host.run("apt-get install -y ./apelora_*.deb")
         host.run("cat >password", f"{ADMIN_PASSWORD}\n")
 

@@ -1,0 +1,40 @@
+"""Makes a scenario of protect.py from jobs, and ends it with the search for leaked passwords."""
+
+import dataclasses
+import functools
+from collections.abc import Callable
+
+from protect_failure import the_leader_is_cut_off_and_recovered
+from protect_lab import Lab
+from protect_leaks import passwords_stay_private
+from protect_operator import a_protected_cluster
+from protect_setup import Cases
+
+Step = Callable[[Lab], None]
+CUT = the_leader_is_cut_off_and_recovered
+
+
+def titled(lab: Lab, steps: list[Step], prefix: str = "") -> Cases:
+    return [(prefix + step.__name__.replace("_", " "), functools.partial(step, lab)) for step in steps]
+
+
+@dataclasses.dataclass
+class Year:
+    jobs: dict[str, list[Step]]
+    # The jobs after which there is no installation to search.
+    final: dict[str, list[Step]] = dataclasses.field(default_factory=dict)
+
+    def names(self) -> list[str]:
+        return [*self.jobs, *self.final]
+
+    def cases(self, lab: Lab, chosen: list[str]) -> Cases:
+        def of(jobs: dict[str, list[Step]]) -> Cases:
+            names = [name for name in jobs if name in (chosen or jobs)]
+            return [case for name in names for case in titled(lab, jobs[name], f"{name}: ")]
+
+        return [
+            *titled(lab, [a_protected_cluster]),
+            *of(self.jobs),
+            *titled(lab, [passwords_stay_private]),
+            *of(self.final),
+        ]
