@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use zeroize::Zeroizing;
@@ -105,7 +104,7 @@ impl ClientIdentity {
         self.0.cert.first().map(|leaf| sha256(leaf)).unwrap_or_default()
     }
 
-    pub(crate) fn resolver(&self) -> Arc<dyn ResolvesClientCert> {
+    pub(crate) fn resolver(&self) -> Arc<SingleCertAndKey> {
         Arc::new(SingleCertAndKey::from(Arc::clone(&self.0)))
     }
 

@@ -29,6 +29,7 @@ mod endpoint;
 mod error;
 mod forward;
 mod message;
+pub mod mutual;
 mod peer_text;
 pub mod pem;
 mod persistent_connection;

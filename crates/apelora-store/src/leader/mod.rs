@@ -32,6 +32,7 @@ mod record_world;
 pub(crate) mod recovery;
 mod row_types;
 mod run_under_lease;
+mod sharing;
 mod shutdown_lock;
 mod status_tables;
 mod switch;

@@ -3,7 +3,9 @@
 use sha2::{Digest as _, Sha256};
 
 use super::table_sql::create_tables;
-use super::{compatibility, core_tables, fencing_tables, former_nodes, hold_tables, message_tables};
+use super::{
+    compatibility, core_tables, fencing_tables, former_nodes, hold_tables, message_tables, sharing_tables,
+};
 use crate::Engine;
 use crate::engine::Sql;
 
@@ -144,6 +146,12 @@ pub(super) const MIGRATIONS: &[Migration] = &[
         usable_from: 14,
         statements: fencing_tables::add_double_runs,
     },
+    Migration {
+        version: 16,
+        name: "the version of the shared configuration, and the reports of its hosts",
+        usable_from: 14,
+        statements: sharing_tables::create,
+    },
 ];
 
 /// The first schema version with the table `node_maintenance`. The migrations before it create Ironic's tables.
@@ -236,6 +244,7 @@ mod tests {
             "cf62ce3cf78b",
             "33b891660197",
             "6e1ca15c9d0f",
+            "8cf586c3ffe3",
         ];
         let present: Vec<_> =
             MIGRATIONS.iter().map(|migration| migration.checksum()[..12].to_owned()).collect();

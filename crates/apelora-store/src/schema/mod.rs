@@ -9,6 +9,7 @@ mod hold_tables;
 mod ironic_database;
 mod message_tables;
 mod migrations;
+mod sharing_tables;
 mod table_sql;
 mod upgrade;
 

@@ -36,6 +36,7 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "cluster.member.returned",
     "cluster.member.shutdown_began",
     "cluster.member.shutdown_ended",
+    "configuration.changed",
     "database.restored",
     "maintenance.amended",
     "maintenance.asserted",

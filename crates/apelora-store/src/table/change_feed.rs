@@ -30,6 +30,9 @@ pub(crate) const RESTORE: &str = "restore";
 /// Kind of feed row: protection was enabled or disabled. The row's subject is empty.
 pub(crate) const SWITCH: &str = "switch";
 
+/// Kind of feed row: the shared configuration has a new version. The row's subject is empty.
+pub(crate) const CONFIGURATION: &str = "configuration";
+
 /// Inserts a row into the change feed.
 pub(crate) async fn insert(
     conn: &mut Conn,

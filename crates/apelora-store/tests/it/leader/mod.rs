@@ -13,6 +13,7 @@ mod races;
 mod records;
 mod rig;
 mod rows;
+mod sharing;
 mod shutdown;
 mod states;
 mod storm;

@@ -1,0 +1,23 @@
+//! The configuration that all hosts of an installation share. Nothing here has an effect.
+//!
+//! A [`Version`] holds secrets, and goes only from host to host. The database has its [`Head`], and so decides which
+//! of two changes comes first. `docs/decisions/one-configuration.md` has the reasons.
+
+mod catch_up;
+mod gate;
+mod head;
+mod roster;
+mod token;
+mod version;
+
+pub use catch_up::{Standing, newest_trusted};
+pub use gate::{Gate, Reading};
+pub use head::{Head, HostReport, ListedHost, REPORT_INTERVAL, REPORT_LIFETIME, Reported, Shared};
+pub use roster::{Database, Host, HostKey, Role, Roster, Wish, keepers};
+pub use token::{Invitation, TOKEN_LIFETIME, TOKEN_PREFIX, Token, check_clock};
+pub use version::{Conflict, Edits, Items, Key, Version, edits_between, with_edits};
+
+/// Formats bytes as hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
