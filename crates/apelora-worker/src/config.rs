@@ -57,6 +57,8 @@ pub struct WorkerConfig {
     pub effective_settings: Vec<SettingStatus>,
     /// Intervals that are not part of the fencing protocol.
     pub intervals: Intervals,
+    /// Is false while this host's configuration is older than that of the other hosts. The worker then takes no lead.
+    pub has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
 }
 
 /// Connection to the Incus cluster, and facts about it that the operator attests.
@@ -203,6 +205,7 @@ impl WorkerConfig {
             dry_run_setting: false,
             effective_settings: Vec::new(),
             intervals: Intervals::default(),
+            has_caught_up: None,
         }
     }
 

@@ -57,6 +57,18 @@ pub fn with_password(file: &str, name: &SecretName, password: &str) -> Option<St
     Some(Object::at(&file, &[])?.with(name.as_str(), &Value::from(password).to_string(), true))
 }
 
+/// Returns the BMC map's text without the entry of `member`.
+#[must_use]
+pub fn without_entry(map: &str, member: &str) -> Option<String> {
+    Some(Object::at(map, &["members"])?.without(member))
+}
+
+/// Returns the text of the passwords file without the password `name`.
+#[must_use]
+pub fn without_password(file: &str, name: &str) -> Option<String> {
+    Some(Object::at(file, &[])?.without(name))
+}
+
 /// Formats a JSON object on one line, with a space after each colon and comma.
 #[must_use]
 pub fn one_line(object: &Value) -> String {

@@ -102,7 +102,9 @@ impl Follower {
     fn publish(&self, state: &watch::Sender<ElectionState>, is_leading: bool) {
         let new = ElectionState {
             own_host: self.own_host.clone().filter(|_| self.knows_own_host),
-            competes: !self.own_host_offline && !self.is_foreign_database,
+            competes: !self.own_host_offline
+                && !self.is_foreign_database
+                && (is_leading || !self.is_behind()),
             is_leading,
         };
         state.send_if_modified(|old| std::mem::replace(old, new.clone()) != new);
@@ -127,6 +129,10 @@ impl Follower {
             health.set_not_ready("the cluster reports the host that this worker runs on as Offline".into());
             return None;
         }
+        if self.is_behind() {
+            health.set_not_ready("this host is not known to have the newest configuration".into());
+            return None;
+        }
         let clock = Arc::clone(&self.context.clock);
         let campaign = timeout(CAMPAIGN_TIMEOUT, self.context.database.campaign(self.holder, clock)).await;
         let problem = match campaign {
@@ -148,6 +154,10 @@ impl Follower {
             self.problem = Some(problem);
         }
         None
+    }
+
+    fn is_behind(&self) -> bool {
+        self.context.config.has_caught_up.as_ref().is_some_and(|gate| !*gate.borrow())
     }
 
     fn awaits_identity(&self) -> bool {

@@ -187,3 +187,20 @@ async fn members_without_a_hardware_uuid_get_nodes_later_and_no_power_off_waits_
     wait_secs(60).await;
     assert!(harness.is_fenced("s3"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_leads_only_once_its_host_has_caught_up() {
+    let (harness, (gate, has_caught_up)) = (Harness::new(), tokio::sync::watch::channel(false));
+    let _worker = harness.start_with(|context| context.config.has_caught_up = Some(has_caught_up));
+    wait_secs(120).await;
+    assert_eq!(harness.epoch(), 0);
+    gate.send_replace(true);
+    wait_secs(20).await;
+    assert_eq!(harness.epoch(), 1);
+
+    // A leader whose disk is full goes on fencing.
+    gate.send_replace(false);
+    harness.fail("s3");
+    wait_secs(60).await;
+    assert!(harness.is_fenced("s3"));
+}
