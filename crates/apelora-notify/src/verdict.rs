@@ -30,7 +30,12 @@ const URGENT_WAIT: Duration = Duration::from_secs(20);
 /// How long a finding must last that a change of leader, a returning host or a failure's first seconds also cause.
 const PASSING_TIME: Duration = Duration::from_secs(60);
 /// The codes of those findings.
-const OFTEN_PASSING: [&str; 9] = [
+const OFTEN_PASSING: [&str; 14] = [
+    "agent_silent",
+    "configuration_unavailable",
+    "host_behind",
+    "host_edited",
+    "not_joined",
     "cluster_unreadable",
     "leader_changes",
     "not_checked_yet",

@@ -34,6 +34,13 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
     ),
     (&["not_mapped", "mapping_invalid", "not_a_member"], "Guide: connect a BMC", "bmcs#add-a-bmc"),
     (&["bmc_maps_differ"], "Guide: the join file", "setup#the-join-file"),
+    (&["not_joined", "no_shutdown_lock"], "Guide: add a server", "hosts#add-a-server"),
+    (
+        &["host_behind", "host_edited", "agent_silent", "configuration_unavailable"],
+        "Guide: the hosts",
+        "hosts#when-a-host-is-away",
+    ),
+    (&["host_left"], "Guide: replace a server", "hosts#replace-remove-grow"),
     (&["no_node"], "Guide: connect a server to its node", "bmcs#the-bmc-map"),
     (&["cluster_unreadable"], "Runbook: no answer", "runbooks/night#the-cluster-does-not-answer"),
     (&["dry_run"], "Guide: protect a cluster", "protect"),

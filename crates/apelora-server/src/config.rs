@@ -115,6 +115,8 @@ pub struct ServerConfig {
     pub simulation: Option<Arc<dyn Simulation>>,
     /// The effective settings for `/apelora/v1/settings`. They do not contain the values of secrets.
     pub settings: Vec<SettingStatus>,
+    /// Is false while this host's accounts are older than those of the other hosts. Logins wait for it.
+    pub has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
 }
 
 impl ServerConfig {
@@ -133,6 +135,7 @@ impl ServerConfig {
             limits: ServerLimits::default(),
             simulation: None,
             settings: Vec::new(),
+            has_caught_up: None,
         }
     }
 

@@ -53,6 +53,8 @@ pub(crate) struct Api {
     /// Limits `/readyz` and `/metrics` to one database query at a time.
     pub(crate) probe_lock: tokio::sync::Mutex<()>,
     pub(crate) refusals: RefusalLog,
+    /// See [`crate::ServerConfig::has_caught_up`].
+    pub(crate) has_caught_up: Option<tokio::sync::watch::Receiver<bool>>,
 }
 
 /// Request metadata for the response, the log line and the metrics.
@@ -69,6 +71,9 @@ struct RequestMetadata {
 /// tests/data/ironic/README.md section 3.8.
 pub(crate) const RESERVATION_ATTEMPTS: u32 = 3;
 pub(crate) const RESERVATION_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// How long a request waits while this host fetches a newer configuration.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Timeout for a write request. It is long enough for a database cluster to evict a failed host and resume.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_millis(4_800);
@@ -152,6 +157,16 @@ impl Api {
                 "Without authentication, this server answers only at localhost or an IP address, for example \
                  http://127.0.0.1:6385, and at the host of its setting public_endpoint",
             ));
+        }
+        if let Some(mut gate) = self.has_caught_up.clone().filter(|gate| !*gate.borrow()) {
+            let opened = tokio::time::timeout(CATCH_UP_TIMEOUT, gate.wait_for(|is_open| *is_open)).await;
+            if !opened.is_ok_and(|opened| opened.is_ok()) {
+                return Err(ApiError::unavailable(
+                    "This host may have an old version of the configuration, and accepts no login until it has caught up. \
+                     Ask another host, or see `apelora host list` here",
+                    5,
+                ));
+            }
         }
         let (now, limit) = (|| self.app.now(), &self.login_limit);
         let authenticated =

@@ -3,7 +3,7 @@
 mod readiness;
 
 use std::net::SocketAddr;
-use std::path::Path;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +86,7 @@ impl Server {
                 body_timeout: config.limits.body_timeout,
                 probe_lock: Mutex::new(()),
                 refusals: RefusalLog::default(),
+                has_caught_up: config.has_caught_up.clone(),
             });
             Ok(Self { config, listener, api })
         })
@@ -117,7 +118,10 @@ impl Server {
         info!(%address, host = config.host, max_microversion = %config.max_microversion, "serving");
         let open_pages = OpenPages::new();
         let router = router(Arc::clone(&api), Arc::clone(&open_pages));
-        let users = api.authenticator.user_file().map(Path::to_owned).into_iter().collect();
+        let users = api.authenticator.user_file().into_iter();
+        let users = users
+            .flat_map(|path| [path.to_owned(), path.with_file_name(crate::user_file::HOST_ACCOUNTS)])
+            .collect();
         let serving = listener.serve(router, &config.limits, shutdown);
         tokio::select! {
             () = serving => {}

@@ -8,6 +8,7 @@ use apelora_fencing::worker_report::WorkerReport;
 
 use crate::facts::{CurrentPass, Facts};
 use crate::findings::finding;
+use crate::hosts;
 use crate::text::Names;
 
 /// How to give a host the map and the passwords of another. [`ALIGN_COMMAND`] is the last step.
@@ -18,7 +19,9 @@ pub(crate) const ALIGN_COMMAND: &str = "apelora setup --join join.json";
 /// Returns a finding for each worker that could lead, and would not use the same BMCs as the leader.
 pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
     let Some(leader) = leading.worker else { return Vec::new() };
-    let others = facts.workers.iter().filter(|worker| worker.competes);
+    // For two hosts that share their configuration, other findings name the cause.
+    let both_share = |worker| hosts::shares(facts, leader) && hosts::shares(facts, worker);
+    let others = facts.workers.iter().filter(|worker| worker.competes && !both_share(worker));
     others.filter_map(|worker| difference(leader, worker)).collect()
 }
 

@@ -23,6 +23,8 @@ pub struct Facts<'a> {
     pub servers: Vec<Server<'a>>,
     /// The workers that run, with the leader.
     pub workers: Vec<&'a WorkerReport>,
+    /// The configuration that the hosts share, if they do.
+    pub shared: Option<&'a apelora_sharing::Shared>,
     /// Describes each target for messages that keeps failing.
     pub failing_targets: Vec<String>,
     /// Whether any target for messages exists.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Activity, Level, Status};
+use apelora_api::{Activity, Finding, Level, Status};
 use apelora_fencing::ReasonCode;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::recovery::RestartStep;
@@ -63,6 +63,17 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     }
     if has_code("bmc_maps_differ") {
         sentences.push("The workers' BMC maps differ.".to_owned());
+    }
+    for (codes, sentence) in [
+        (&["not_joined"][..], "Not every server has joined."),
+        (&["no_shutdown_lock"], "A clean reboot would be switched off."),
+        (
+            &["configuration_unavailable", "host_behind", "host_edited", "agent_silent"],
+            "The hosts' configurations may differ.",
+        ),
+    ] {
+        let is_meant = |finding: &Finding| finding.needs_person && codes.contains(&finding.code.as_str());
+        sentences.extend(status.findings.iter().any(is_meant).then(|| sentence.to_owned()));
     }
     if has_code("target_failing") {
         sentences.push("Messages do not reach a target.".to_owned());

@@ -11,6 +11,7 @@ mod facts;
 mod failures;
 mod findings;
 mod headline;
+mod hosts;
 mod instances;
 mod notes;
 mod protection;
@@ -35,6 +36,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             findings.extend(failures::findings(facts, &placed));
             findings.extend(protection::findings(facts, leading, &causes));
             findings.extend(bmc_maps::findings(facts, leading));
+            findings.extend(hosts::about_members(facts));
             findings.extend(notes::about_cluster(facts, leading, &placed));
             (Some(causes), None)
         }
@@ -49,6 +51,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
             (None, Some(format!("{}{call}", missing.headline)))
         }
     };
+    findings.extend(hosts::about_configuration(facts));
     findings.extend(notes::about_messages(facts));
     findings.sort_by_key(|finding| (std::cmp::Reverse(finding.level.known()), !finding.needs_person));
     let servers: Vec<_> = facts

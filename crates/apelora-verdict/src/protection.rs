@@ -13,6 +13,7 @@ use apelora_fencing::{MemberName, ReasonCode};
 use crate::bmc_maps::{ALIGN, ALIGN_COMMAND};
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::finding;
+use crate::hosts;
 use crate::instances::Placed;
 use crate::succession::{self, LocatedWorker};
 use crate::text::Names;
@@ -125,7 +126,12 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Ca
     let has_return =
         facts.members().any(|server| server.status.is_some_and(|status| status.has_just_returned));
     let is_replicated = facts.workers.iter().any(|worker| worker.database_copies > 1);
-    let context = RemedyContext { leading, away, has_planned_work, has_return, is_replicated };
+    let awaited = facts.shared.into_iter().flat_map(|shared| &shared.head.awaited);
+    // Hosts that have joined by a file run workers, and are no hosts of the shared configuration.
+    let all_share = facts.workers.iter().all(|worker| hosts::shares(facts, worker));
+    let awaited = awaited.filter(|_| all_share || facts.workers.len() == 1).collect();
+    let context =
+        RemedyContext { leading, away, has_planned_work, has_return, is_replicated, all_share, awaited };
     let mut findings: Vec<_> =
         groups.iter().filter_map(|(cause, members)| cause.finding(members, &context)).collect();
     if causes.is_empty() {
@@ -145,6 +151,10 @@ struct RemedyContext<'a> {
     has_return: bool,
     /// Whether the database is known to be replicated.
     is_replicated: bool,
+    /// Whether every worker gets its map from the shared configuration.
+    all_share: bool,
+    /// The addresses of the replicated database that have not joined yet.
+    awaited: Names,
 }
 
 /// The remedy of a cause.
@@ -263,6 +273,9 @@ impl Cause {
                  the BMC map if it has left the cluster.",
                 Some("apelora bmc check".into()),
             ),
+            Self::NotEnabled if !context.awaited.is_empty() => Remedy::None(
+                "That is right while hosts still have to join; `apelora enable` ends it.".to_owned(),
+            ),
             Self::NotEnabled => person(
                 "It switches nothing off and restarts nothing until an administrator enables protection.",
                 Some("apelora enable".into()),
@@ -279,6 +292,16 @@ impl Cause {
                 if context.has_planned_work || !context.away.is_empty() =>
             {
                 Remedy::None("That may pass when all servers are back in service.".to_owned())
+            }
+            Self::OnlyWorker | Self::Database if !context.awaited.is_empty() => Remedy::Person(
+                format!(
+                    "Apelora's database waits for {}: run `apelora setup --join TOKEN` there. If you have no token, get one.",
+                    context.awaited
+                ),
+                Some("apelora host add NAME".into()),
+            ),
+            Self::SuccessorLacksBmc(_) if context.all_share => {
+                Remedy::None("That passes when its host uses the newest configuration.".to_owned())
             }
             Self::OnlyWorker | Self::Database | Self::SuccessorLacksCluster(_) if context.has_return => {
                 Remedy::None(JUST_BACK.to_owned())

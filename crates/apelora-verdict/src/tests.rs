@@ -1,5 +1,7 @@
 //! Tests the verdict on small, written-out clusters. The simulation of `apelora-fencing` tests its promises.
 
+mod hosts;
+
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::forecast::Forecast;
@@ -23,6 +25,7 @@ struct Cluster {
     members: Vec<Member>,
     workers: Vec<WorkerReport>,
     failing_targets: Vec<String>,
+    shared: Option<apelora_sharing::Shared>,
     lease_problems: Vec<String>,
 }
 
@@ -118,6 +121,7 @@ impl Cluster {
             members: NAMES.map(member).into(),
             workers: vec![worker("ops", "ops", 1)],
             failing_targets: Vec::new(),
+            shared: None,
             lease_problems: Vec::new(),
         }
     }
@@ -181,6 +185,7 @@ impl Cluster {
             servers: servers.collect(),
             workers: self.workers.iter().collect(),
             failing_targets: self.failing_targets.clone(),
+            shared: self.shared.as_ref(),
             has_targets: true,
         })
     }
@@ -276,7 +281,10 @@ fn the_worker_and_its_database_must_outlive_a_member() {
     ] {
         let mut cluster = Cluster { workers, ..Cluster::new() };
         cluster.member("s2").status.instances = vec![instance("tools", "s2")];
-        assert_eq!(cluster.findings(), expected, "{:?}", cluster.workers);
+        let mut findings = cluster.findings();
+        // The members without a worker are the subject of other tests.
+        findings.retain(|finding| !finding.starts_with("no_shutdown_lock"));
+        assert_eq!(findings, expected, "{:?}", cluster.workers);
     }
 }
 
@@ -578,7 +586,7 @@ fn a_standby_that_cannot_verify_the_certificate_is_no_successor() {
     let mut cluster = Cluster::new();
     let standby = WorkerReport { reads_cluster: false, refuses_certificate: true, ..worker("s2", "ops", 1) };
     cluster.workers = vec![worker("s1", "ops", 1), standby];
-    assert_eq!(cluster.findings(), ["successor_lacks_cluster s1"]);
+    assert_eq!(cluster.findings(), ["successor_lacks_cluster s1", "no_shutdown_lock s3,s4"]);
     let status = cluster.verdict();
     assert!(status.needs_person && status.findings[0].sentence.contains("new certificate"), "{status:?}");
 }

@@ -44,7 +44,7 @@ pub(super) fn describe(
         None => "All clear",
         Some(Urgency::Passing) if status.level() == Level::Unknown => "No verdict for now",
         Some(Urgency::Passing) => "At risk for now",
-        Some(Urgency::NeedsPerson) => "At risk until you act",
+        Some(Urgency::NeedsPerson) => UNTIL_YOU_ACT,
         Some(Urgency::Handled) => "Handling a failure",
         Some(Urgency::Urgent) => "You are needed",
     };
@@ -100,6 +100,13 @@ fn quoted_commands(line: &str) -> impl Iterator<Item = String> {
     line.split("`apelora ").skip(1).filter_map(|rest| Some(format!("apelora {}", rest.split_once('`')?.0)))
 }
 
+const UNTIL_YOU_ACT: &str = "At risk until you act";
+
+/// A first target is usually added while protection is not enabled yet, and that is no alarm.
+fn greeting_title(title: &str) -> String {
+    format!("Messages are set up. {}", title.replacen(UNTIL_YOU_ACT, "Still to do", 1))
+}
+
 /// Turns the description of a verdict into the first message to a new target.
 pub(super) fn greeting(mut content: Content, is_current: bool, everything: bool) -> Content {
     content.topic = Topic::TargetAdded;
@@ -107,9 +114,20 @@ pub(super) fn greeting(mut content: Content, is_current: bool, everything: bool)
         content.lines.push("This was announced last. `apelora status` shows the present verdict.".to_owned());
         content.commands.push("apelora status".to_owned());
     }
-    content.title = format!("Messages are set up. {}", content.title);
+    content.title = greeting_title(&content.title);
     let scope =
         if everything { "every change of the verdict and of the holds" } else { "what needs a person" };
     content.lines.insert(0, format!("From now on, Apelora reports here {scope}."));
     content
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_message_is_an_alarm_only_if_something_is_down() {
+        assert_eq!(greeting_title("At risk until you act: s1"), "Messages are set up. Still to do: s1");
+        assert_eq!(greeting_title("You are needed: s3"), "Messages are set up. You are needed: s3");
+    }
 }

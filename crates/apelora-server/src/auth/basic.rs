@@ -177,9 +177,13 @@ impl fmt::Debug for BasicAuth {
 }
 
 fn read_users(path: &Path) -> Result<Accounts, String> {
-    let users = user_file::read(path)?;
+    let mut users = user_file::read(path)?;
     if users.is_empty() {
         return Err(format!("{}: the file has no users: add one with `apelora user add`", path.display()));
+    }
+    let hosts = path.with_file_name(user_file::HOST_ACCOUNTS);
+    if hosts.exists() {
+        users.extend(user_file::read(&hosts)?);
     }
     Ok(users)
 }

@@ -17,6 +17,8 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use super::{RESERVED_USERS, Role};
 use crate::config_files;
 
+/// The file beside the user file that has the account of each host's root. It need not exist.
+pub const HOST_ACCOUNTS: &str = "host-accounts";
 /// The first word of a comment that gives an account its role.
 const ROLE_MARK: &str = "apelora-role";
 /// Maximum length of a user name in characters. It must fit into `asserted_by`.

@@ -43,6 +43,7 @@ pub(crate) struct ClusterSnapshot {
     /// The reports of the workers that run.
     workers: Vec<(HolderId, WorkerReport)>,
     targets: Vec<StoredTarget>,
+    shared: Option<apelora_sharing::Shared>,
     row: Option<StatusRow>,
     report: Option<Report>,
     /// Why the leader's status report could not be parsed, if parsing failed.
@@ -71,6 +72,7 @@ impl App {
             report.dry_run = report.is_dry_run(lease.enabled);
         }
         let targets = store.targets().await.map_err(store_error)?;
+        let shared = store.shared_configuration().await.map_err(store_error)?;
         let has_end =
             nodes.values().flat_map(|node| &node.power_locks).any(|lock| lock.entry.planned_end().is_some());
         let now = has_end.then(|| self.now());
@@ -80,6 +82,7 @@ impl App {
             nodes,
             workers,
             targets,
+            shared,
             has_majority,
             ..ClusterSnapshot::new(stored, open, lease, row)
         })
@@ -108,11 +111,17 @@ impl ClusterSnapshot {
             lease,
             workers: Vec::new(),
             targets: Vec::new(),
+            shared: None,
             row,
             report,
             parse_error,
             has_majority: true,
         }
+    }
+
+    /// Returns the state of the configuration that the hosts share, if they do.
+    pub(super) const fn shared(&self) -> Option<&apelora_sharing::Shared> {
+        self.shared.as_ref()
     }
 
     /// Returns the targets of messages.

@@ -58,6 +58,7 @@ impl ClusterSnapshot {
             watch: self.watch(),
             servers: names.iter().map(|name| self.server(name)).collect(),
             workers: self.workers().collect(),
+            shared: self.shared(),
             failing_targets: self.targets().iter().filter_map(messages::describe_if_failing).collect(),
             // A heartbeat gets no messages, but its failure must show.
             has_targets: self

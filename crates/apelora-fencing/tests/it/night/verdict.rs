@@ -75,6 +75,7 @@ impl Night {
             workers: workers.iter().flatten().collect(),
             failing_targets: Vec::new(),
             has_targets: true,
+            shared: None,
         }))
     }
 }

@@ -1,0 +1,172 @@
+//! Findings about Apelora's own hosts: which have not joined, and which lack the shared configuration.
+
+use std::time::Duration;
+
+use apelora_api::{Finding, Level};
+use apelora_fencing::foreign_text::quotable;
+use apelora_fencing::worker_report::WorkerReport;
+use apelora_sharing::{HostReport, REPORT_LIFETIME, Role, Shared};
+
+use crate::facts::{Facts, Server};
+use crate::findings::{Draft, finding};
+use crate::text::Names;
+
+/// How long the hosts may take to use a new version, and to report that.
+const SPREADING_TIME: Duration = Duration::from_secs(20);
+
+/// Whether the worker's host gets its BMC map and passwords from the shared configuration.
+pub(crate) fn shares(facts: &Facts<'_>, worker: &WorkerReport) -> bool {
+    let name = worker.host.member.as_ref().map_or(worker.host.name.as_str(), |member| member.as_str());
+    facts.shared.is_some_and(|shared| shared.head.hosts.len() > 1 && shared.head.hosts.contains_key(name))
+}
+
+/// Names the members that have not joined, and those whose clean reboot would be switched off.
+pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
+    let has_worker =
+        |server: &Server<'_>| facts.workers.iter().any(|it| it.host.member.as_ref() == Some(server.name));
+    let hosts = || facts.shared.into_iter().flat_map(|shared| &shared.head.hosts);
+    let running = || facts.members().filter(|server| server.runs());
+    let strangers = || running().filter(|server| hosts().all(|(name, _)| name != server.name.as_str()));
+    let add = |names: &Names| format!("apelora host add {}", names.first());
+    let mut findings = Vec::new();
+
+    // Elsewhere the members may be unable to run the package, or get access by a file that Apelora does not see.
+    let is_expected = hosts().count() > 1 && hosts().any(|(_, host)| host.is_member);
+    let unlocked: Names =
+        strangers().filter(|server| !has_worker(server)).map(|server| server.name).collect();
+    let all: Names = strangers().map(|server| server.name).collect();
+    if is_expected && !all.is_empty() {
+        let mut sentence = format!("{all} {} not joined Apelora.", all.pick("has", "have"));
+        if !unlocked.is_empty() {
+            sentence +=
+                &format!(" A clean reboot of {unlocked} would be taken for a failure, and switched off.");
+        }
+        if unlocked != all {
+            sentence += " A worker on a host that has not joined misses changed passwords, and its server changed accounts.";
+        }
+        let draft = finding("not_joined", Level::AtRisk, sentence).about(&all).needing_person();
+        findings.push(draft.with_command(add(&all)));
+    } else if !unlocked.is_empty() && (facts.shared.is_some() || running().any(has_worker)) {
+        let sentence = format!(
+            "A clean reboot of {unlocked} would be switched off, unless you lock the power first or have given the server \
+             access in shutdown.env. A server that has joined takes its own lock."
+        );
+        let command = if facts.shared.is_some() { add(&unlocked) } else { "apelora config share".to_owned() };
+        findings.push(
+            finding("no_shutdown_lock", Level::Protected, sentence).about(&unlocked).with_command(command),
+        );
+    }
+
+    let report = |server: &Server<'_>| facts.shared?.living(server.name.as_str());
+    let lacks_unit = |server: &&Server<'_>| report(server).is_some_and(|report| report.lacks_shutdown_unit);
+    let names: Names = running().filter(lacks_unit).map(|server| server.name).collect();
+    if !names.is_empty() {
+        let sentence = format!(
+            "A clean reboot of {names} would be switched off, because apelora-shutdown.service is not active there."
+        );
+        let draft = finding("no_shutdown_lock", Level::AtRisk, sentence).about(&names).needing_person();
+        findings.push(draft.with_command("systemctl enable --now apelora-shutdown".to_owned()));
+    }
+    findings.into_iter().map(Finding::from).collect()
+}
+
+/// Names a version that is lost, and the hosts that are behind, edited or silent.
+pub(crate) fn about_configuration(facts: &Facts<'_>) -> Vec<Finding> {
+    let Some(shared) = facts.shared else { return Vec::new() };
+    let number = shared.head.number;
+    let is_behind = |report: &HostReport| report.version < number && shared.age > SPREADING_TIME;
+    let living = || shared.head.hosts.keys().filter_map(|name| Some((name, shared.living(name)?)));
+    let call = |code, sentence, command: &str| {
+        finding(code, Level::AtRisk, sentence).needing_person().with_command(command.to_owned())
+    };
+    let mut findings = Vec::new();
+
+    let newest = shared.newest_supplied().filter(|newest| *newest < number && shared.age > SPREADING_TIME);
+    findings.extend(newest.map(|newest| {
+        let sentence = format!(
+            "No living host can supply version {number} of the configuration, so version {newest} is in use. Bring back a \
+             host that has it, or repeat the changes that the audit trail lists."
+        );
+        call("configuration_unavailable", sentence, "apelora audit list --action configuration.changed")
+    }));
+    for (name, report) in living() {
+        let problem = report.problem.as_deref().map(|text| quotable(text.trim_end_matches('.')));
+        let sentence = match problem {
+            _ if is_behind(report) && newest.is_none_or(|newest| report.version < newest) => {
+                let cause = problem.map_or("See `journalctl -u apelora-agent` there".to_owned(), |text| {
+                    format!("It says: {text}")
+                });
+                format!(
+                    "{name} uses version {} of the configuration, and {number} counts. {cause}.",
+                    report.version
+                )
+            }
+            Some(problem) => format!("{name} cannot use the shared configuration: {problem}."),
+            None => continue,
+        };
+        findings.push(call("host_behind", sentence, "apelora host list"));
+    }
+    let edited: Names = living().filter(|(_, report)| report.is_edited).map(|(name, _)| name).collect();
+    if !edited.is_empty() {
+        let sentence = format!(
+            "Shared files were edited on {edited}, and the other hosts do not have that. There, `apelora config apply` \
+             shares the edits, and `apelora config revert` undoes them."
+        );
+        findings.push(call("host_edited", sentence, "apelora config show"));
+    }
+    findings.extend(silent(facts, shared));
+    findings.into_iter().map(Finding::from).collect()
+}
+
+/// Describes the hosts without a recent report.
+fn silent(facts: &Facts<'_>, shared: &Shared) -> Vec<Draft> {
+    let is_up = |name: &str| {
+        let is_settled = |server: &Server<'_>| !server.status.is_some_and(|status| status.has_just_returned);
+        match facts.members().find(|server| server.name.as_str() == name) {
+            Some(server) => server.runs() && !server.is_in_planned_work() && is_settled(server),
+            None => facts.workers.iter().any(|worker| worker.host.name == name),
+        }
+    };
+    let is_silent = |name: &&String| {
+        shared.living(name).is_none() && (shared.reports.contains_key(*name) || shared.age > REPORT_LIFETIME)
+    };
+    // A host that shares with nobody misses nothing.
+    let hosts = shared.head.hosts.keys().filter(|_| shared.head.hosts.len() > 1);
+    let (up, away): (Vec<_>, Vec<_>) = hosts.filter(is_silent).partition(|name| is_up(name));
+    let (up, mut findings) = (Names::from_iter(up), Vec::new());
+    if !up.is_empty() {
+        let sentence = format!(
+            "The agent on {up} does not report, so changed passwords and accounts may not arrive. Look at its service \
+             there, and at its TCP port."
+        );
+        let draft = finding("agent_silent", Level::AtRisk, sentence).needing_person();
+        findings.push(draft.with_command("apelora host list".to_owned()));
+    }
+    let is_behind = |name: &&String| {
+        shared.reports.get(*name).is_none_or(|last| last.report.version < shared.head.number)
+    };
+    let has_left = |name: &&String| {
+        let is_listed = facts.members().any(|server| server.name.as_str() == name.as_str());
+        shared.head.hosts[*name].is_member && !is_listed && facts.members().next().is_some()
+    };
+    let (gone, away): (Vec<_>, Vec<_>) = away.into_iter().partition(has_left);
+    let behind: Names = away.into_iter().filter(is_behind).collect();
+    if !behind.is_empty() {
+        let (is, lacks) = (behind.is(), behind.pick("lacks", "lack"));
+        let sentence = format!(
+            "{behind} {is} away, and {lacks} the newest configuration. A host catches up when it is back."
+        );
+        findings.push(
+            finding("host_away", Level::Protected, sentence).with_command("apelora host list".to_owned()),
+        );
+    }
+    for name in gone {
+        let (what, command) = match shared.head.hosts[name].role {
+            Role::Worker => ("has a worker's place", format!("apelora host add NEW --replace {name}")),
+            Role::Member => ("is a host of Apelora", format!("apelora host remove {name}")),
+        };
+        let sentence = format!("{name} has left the cluster, and still {what}.");
+        findings.push(finding("host_left", Level::Protected, sentence).with_command(command));
+    }
+    findings
+}

@@ -1,0 +1,108 @@
+//! The findings about Apelora's own hosts.
+
+use std::time::Duration;
+
+use apelora_sharing::{Head, HostReport, ListedHost, Reported, Role, Shared};
+
+use super::*;
+
+const ALL_WELL: &str = "4 of 4 servers are protected. Nothing is needed from you.";
+
+/// s1 to s3 run workers, and the first `joined` servers have joined. All use version 7.
+fn sharing(joined: usize) -> Cluster {
+    let role = |name| if name == "s4" { Role::Member } else { Role::Worker };
+    let names = || NAMES.into_iter().take(joined);
+    let hosts =
+        names().map(|name| (name.to_owned(), ListedHost { role: role(name), is_member: true })).collect();
+    let reported =
+        Reported { age: Duration::ZERO, report: HostReport { version: 7, ..HostReport::default() } };
+    let shared = Shared {
+        head: Head { number: 7, hosts, ..Head::default() },
+        age: Duration::from_secs(60),
+        reports: names().map(|name| (name.to_owned(), reported.clone())).collect(),
+    };
+    Cluster {
+        shared: Some(shared),
+        workers: ["s1", "s2", "s3"].map(|on| worker(on, on, 3)).into(),
+        ..Cluster::new()
+    }
+}
+
+impl Cluster {
+    fn shared(&mut self) -> &mut Shared {
+        self.shared.as_mut().unwrap()
+    }
+
+    fn reported(&mut self, name: &str) -> &mut Reported {
+        self.shared().reports.get_mut(name).unwrap()
+    }
+}
+
+#[test]
+fn a_member_whose_reboot_would_be_switched_off_is_named() {
+    sharing(4).assert(0, false, ALL_WELL);
+    let mut cluster = sharing(3);
+    cluster.assert(1, true, "4 of 4 servers are protected. Not every server has joined.");
+    assert_eq!(cluster.findings(), ["not_joined s4"]);
+    assert!(
+        cluster.verdict().findings[0].sentence.contains("A clean reboot of s4 would be taken for a failure")
+    );
+
+    for shared in [sharing(1).shared, None] {
+        cluster.shared = shared;
+        cluster.assert(0, false, ALL_WELL);
+        assert_eq!(cluster.findings(), ["no_shutdown_lock s4"], "with join files");
+    }
+
+    let mut cluster = sharing(4);
+    cluster.reported("s2").report.lacks_shutdown_unit = true;
+    cluster.assert(1, true, "4 of 4 servers are protected. A clean reboot would be switched off.");
+    assert_eq!(cluster.findings(), ["no_shutdown_lock s2"]);
+}
+
+#[test]
+fn a_host_that_lacks_the_configuration_is_named_once_it_has_had_time() {
+    let mut cluster = sharing(4);
+    cluster.reported("s2").report =
+        HostReport { version: 6, problem: Some("No space left".into()), ..HostReport::default() };
+    cluster.assert(1, true, "4 of 4 servers are protected. The hosts' configurations may differ.");
+    assert_eq!(
+        cluster.verdict().findings[0].sentence,
+        "s2 uses version 6 of the configuration, and 7 counts. It says: No space left."
+    );
+
+    let mut cluster = sharing(4);
+    (cluster.shared().head.number, cluster.shared().age) = (8, Duration::from_secs(5));
+    cluster.assert(0, false, ALL_WELL);
+    cluster.shared().age = Duration::from_secs(30);
+    assert_eq!(cluster.findings(), ["configuration_unavailable"]);
+
+    let mut cluster = sharing(4);
+    cluster.reported("s4").age = Duration::from_secs(40);
+    cluster.reported("s3").report.is_edited = true;
+    assert_eq!(cluster.findings(), ["host_edited", "agent_silent"]);
+    cluster.reported("s4").report.version = 6;
+    cluster.member("s4").is_locked = true;
+    let findings = cluster.findings();
+    assert!(
+        findings.contains(&"host_away".to_owned()) && !findings.contains(&"agent_silent".to_owned()),
+        "{findings:?}"
+    );
+    cluster.members.pop();
+    assert_eq!(cluster.findings(), ["host_edited", "host_left"]);
+}
+
+#[test]
+fn until_all_hosts_of_the_database_have_joined_that_is_the_only_remedy() {
+    let mut cluster = sharing(2);
+    cluster.workers = ["s1", "s2"].map(|on| worker(on, on, 2)).into();
+    cluster.shared().head.awaited.push([10, 0, 0, 3].into());
+    let findings = cluster.verdict().findings;
+    let database = findings.iter().find(|finding| finding.code == "only_database").unwrap();
+    assert!(
+        database.sentence.contains("waits for 10.0.0.3: run `apelora setup --join TOKEN`"),
+        "{}",
+        database.sentence
+    );
+    assert!(!database.sentence.contains("RUNS_ON"));
+}
