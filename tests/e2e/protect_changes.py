@@ -135,7 +135,7 @@ def a_setting_is_changed_and_unset_on_one_host(lab: Lab) -> None:
     name = "bmc_fence_after_secs"
     with one_change(first) as job:
         job.type(first, f"apelora config set {name} 25")
-    for host in lab.members:
+    for host in workers(lab):
         assert is_set(host, "apelora config show", name, 25), host.name
     wait(lambda: is_set(second, "apelora settings show", name, 25), "the leader uses the setting")
 
@@ -242,13 +242,14 @@ def a_removed_host_can_neither_read_nor_change_anything(lab: Lab) -> None:
     with one_change(first) as job:
         job.type(first, f"apelora host remove {gone.name} --yes")
     is_forgotten(lab, gone)
+    wait(lambda: gone.attempt("apelora host list").returncode != 0, "it has deleted its copy")
 
     add_account(first, "successor")
     version = host_list(first)["version"]
     # Its own files are its own business: the command may succeed there.
     gone.attempt("apelora user add former --role administrator", password_of("former"))
     assert gone.attempt("apelora member list").returncode != 0, "it still reaches the API"
-    assert host_list(gone)["version"] != version
+    assert "shares no configuration" in gone.attempt("apelora host list").stderr
     assert "successor" not in gone.attempt("apelora user list; apelora config show").stdout
     equal(host_list(first)["version"], version)
     assert "former" not in accounts(first) and gone.name not in roles(first)

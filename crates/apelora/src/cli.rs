@@ -7,6 +7,7 @@ mod demo;
 mod examples;
 mod galera;
 mod groups;
+mod hosts;
 mod member;
 mod node;
 mod notify;
@@ -26,6 +27,7 @@ pub(crate) use common_args::{ClientArgs, CommonArgs, ConfigArgs, DbArgs, OutputA
 #[cfg(feature = "demo")]
 pub(crate) use demo::{DemoArgs, DemoCommand, DemoMemberArgs};
 pub(crate) use galera::GaleraCommand;
+pub(crate) use hosts::{ConfigCommand, HostCommand, HttpsCommand};
 pub(crate) use member::{
     BmcCommand, BmcTrustArgs, ConfirmOffArgs, DismissArgs, EndBootArgs, FenceExplainArgs, FenceWorldArgs,
     MemberCommand, MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand,
@@ -77,6 +79,17 @@ pub(crate) enum Command {
     ///
     /// It lists its steps and asks before it changes anything. It only adds what is missing, so it can be repeated.
     Setup(Box<SetupArgs>),
+    /// Add, replace and remove the hosts that share the configuration.
+    #[command(subcommand)]
+    Host(HostCommand),
+    /// Change the settings of all hosts.
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Serve the pages and the API over HTTPS on all hosts.
+    #[command(subcommand)]
+    Https(HttpsCommand),
+    /// Hand the configuration to the other hosts, and install theirs. It runs as root.
+    Agent,
     /// Serve the Bare Metal API and the cluster API.
     Server(ConfigArgs<ServerOptions>),
     /// Add typed maintenance to the API of a running Ironic, as a proxy in front of it.

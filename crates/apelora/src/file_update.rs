@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Maximum size of the file in bytes. The services read no larger BMC map or user file.
 pub(crate) const SIZE_MAX: u64 = 4 << 20;
@@ -32,7 +32,8 @@ pub(crate) fn update_file<E: From<io::Error>>(
         false => Err(io::Error::other("somebody changed it just now; try again")),
     };
     let access = Access::of(&old).map_err(with_path)?;
-    Ok(replace(&target, access, after.as_bytes(), is_unchanged).map_err(with_path)?)
+    let staged = Staged::new(target.clone(), access, after.as_bytes(), None).map_err(with_path)?;
+    Ok(is_unchanged().and_then(|()| staged.commit()).map_err(with_path)?)
 }
 
 /// Replaces or creates a file atomically. It waits for [`update_file`].
@@ -40,6 +41,11 @@ pub(crate) fn update_file<E: From<io::Error>>(
 /// With a `group`, a file that exists keeps its owner and permissions, and a new one is readable by that group.
 /// Without one, the file is for this user alone.
 pub(crate) fn write_file(path: &Path, content: &[u8], group: Option<u32>) -> io::Result<()> {
+    stage_file(path, content, group)?.commit()
+}
+
+/// Like [`write_file`], but the content takes the file's place only at [`Staged::commit`], which needs no room on the disk.
+pub(crate) fn stage_file(path: &Path, content: &[u8], group: Option<u32>) -> io::Result<Staged> {
     let (target, old) = match path.canonicalize() {
         Ok(target) => (target.clone(), Some(open_locked(&target)?)),
         Err(err) if err.kind() == io::ErrorKind::NotFound => (path.to_owned(), None),
@@ -50,7 +56,37 @@ pub(crate) fn write_file(path: &Path, content: &[u8], group: Option<u32>) -> io:
         (Some(_), None) => Access { user: None, group, mode: 0o640 },
         (Some(_), Some(old)) => Access::of(old)?,
     };
-    replace(&target, access, content, || Ok(()))
+    Staged::new(target, access, content, old)
+}
+
+/// New content that waits beside its file. Without a commit it is deleted.
+pub(crate) struct Staged {
+    path: PathBuf,
+    new: Option<PathBuf>,
+    _lock: Option<File>,
+}
+
+impl Staged {
+    fn new(path: PathBuf, access: Access, content: &[u8], lock: Option<File>) -> io::Result<Self> {
+        let new =
+            path.with_file_name(format!(".{}.new", path.file_name().unwrap_or_default().to_string_lossy()));
+        let staged = Self { path, new: Some(new.clone()), _lock: lock };
+        write_new(&new, access, content).map(|()| staged)
+    }
+
+    /// Puts the new content in the file's place.
+    pub(crate) fn commit(mut self) -> io::Result<()> {
+        self.new.iter().try_for_each(|new| fs::rename(new, &self.path))?;
+        self.new = None;
+        File::open(self.path.parent().unwrap_or(&self.path))?.sync_all()
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        // A failed cleanup must not hide the original error.
+        drop(self.new.take().map(fs::remove_file));
+    }
 }
 
 /// The owner and permissions of a file. `None` is this process's own id.
@@ -65,25 +101,6 @@ impl Access {
     fn of(file: &File) -> io::Result<Self> {
         file.metadata().map(|old| Self { user: Some(old.uid()), group: Some(old.gid()), mode: old.mode() })
     }
-}
-
-/// Puts a new file in the place of `path`, unless `check` fails just before.
-fn replace(
-    path: &Path,
-    access: Access,
-    content: &[u8],
-    check: impl FnOnce() -> io::Result<()>,
-) -> io::Result<()> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let new = path.with_file_name(format!(".{name}.new"));
-    let written =
-        write_new(&new, access, content).and_then(|()| check()).and_then(|()| fs::rename(&new, path));
-    if written.is_err() {
-        // Ignore a failed cleanup and report the original error.
-        drop(fs::remove_file(&new));
-    }
-    written?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// Opens a file and locks it, waiting for any other holder of the lock.

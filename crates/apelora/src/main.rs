@@ -16,6 +16,7 @@ mod filesystem;
 #[cfg(test)]
 mod generated_docs;
 mod human_time;
+mod local;
 mod logging;
 mod long_list;
 mod node_list;
@@ -23,6 +24,7 @@ mod output;
 mod printable;
 mod prompt;
 mod repair;
+mod sharing;
 mod signals;
 mod system;
 mod systemd;

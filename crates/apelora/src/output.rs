@@ -46,6 +46,11 @@ pub(crate) fn print_raw(text: &str) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Prints a line of the result, which may contain other people's text.
+pub(crate) fn print_line(text: &str) -> Result<(), CommandError> {
+    print_raw(&format!("{}\n", crate::printable::printable(text)))
+}
+
 /// Returns the width of the terminal in columns, or `None` if standard output is not a terminal.
 pub(crate) fn terminal_width() -> Option<usize> {
     let out = io::stdout();

@@ -86,6 +86,18 @@ pub(crate) fn new_id() -> Uuid {
     Uuid::new_v4()
 }
 
+/// Returns random bytes for a secret.
+pub(crate) fn random<const N: usize>() -> std::io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;
+    Ok(bytes)
+}
+
+/// Returns 128 random bits as text.
+pub(crate) fn random_text() -> std::io::Result<String> {
+    random::<16>().map(|bytes| apelora_sharing::hex(&bytes))
+}
+
 /// Creates the timestamp and the ids for a change made by the service named `host`.
 pub(crate) fn stamp(host: &str) -> Stamp {
     Stamp::new(new_id(), new_id(), now(), host.to_owned())

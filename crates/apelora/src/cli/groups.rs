@@ -8,12 +8,13 @@ use crate::table::hanging_indent;
 const WIDTH: usize = 80;
 
 /// Each task with its commands.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("See what is going on", &["status", "instance", "audit", "fence", "settings", "report"]),
     ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease"]),
+    ("Keep the hosts alike", &["host", "config"]),
     ("Work on servers", &["member", "node", "history"]),
-    ("Control access", &["login", "logout", "user", "policy"]),
-    ("Run the services", &["server", "worker", "db"]),
+    ("Control access", &["login", "logout", "user", "policy", "https"]),
+    ("Run the services", &["server", "worker", "agent", "db"]),
     ("Run beside an Ironic", &["adopt", "gateway"]),
     ("Get to know Apelora", &["demo", "version", "completion"]),
 ];

@@ -1,17 +1,23 @@
 //! Command-line definitions for `apelora setup`.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::Args;
 
 /// Options of `setup`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct SetupArgs {
-    /// Add this host, with a copy of /etc/apelora/join.json from a host that is set up
-    #[arg(long, value_name = "FILE")]
+    /// Add this host, with a token from `apelora host add`, a file that holds one, or a copy of /etc/apelora/join.json
+    #[arg(long, value_name = "TOKEN|FILE")]
     #[arg(conflicts_with_all = ["admin", "admin_password_file", "database", "incus_url", "outside"])]
     pub(crate) join: Option<PathBuf>,
+    /// With a token: replace this host's configuration even if it differs from the shared one
+    #[arg(long, requires = "join")]
+    pub(crate) discard_differences: bool,
+    /// Address at which the other hosts reach this one's agent [default: the one that faces the cluster, port 7385]
+    #[arg(long, value_name = "IP[:PORT]", value_parser = agent_address)]
+    pub(crate) address: Option<SocketAddr>,
     /// Do not ask before changing this host
     #[arg(long, short)]
     pub(crate) yes: bool,
@@ -40,4 +46,16 @@ pub(crate) struct SetupArgs {
     /// Reach the members at these addresses [default: their addresses in the cluster]
     #[arg(long, value_name = "URL,...", value_delimiter = ',')]
     pub(crate) incus_url: Vec<String>,
+}
+
+/// Parses the value of `--address`.
+pub(super) fn agent_address(text: &str) -> Result<SocketAddr, String> {
+    let address =
+        text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, crate::sharing::protocol::PORT)));
+    let address = address.map_err(|_| "give an IP address of this host, with or without a port")?;
+    match crate::local::network::is_own(address.ip()) && !address.ip().is_unspecified() && address.port() != 0
+    {
+        true => Ok(address),
+        false => Err("this host cannot be reached there; give one of its own addresses".to_owned()),
+    }
 }

@@ -18,12 +18,13 @@ use tokio::runtime::Runtime;
 use self::dialogue::{Answers, Dialogue, Flags, Stop};
 use self::files::Files;
 use super::bmc_check::{self, BMC_TIMEOUT};
-use super::{setup, worker};
+use super::worker;
 use crate::cli::BmcAddArgs;
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
 use crate::output::{print_message, print_raw};
 use crate::printable::printable;
+use crate::sharing::draft::Draft;
 use crate::{logging, system};
 
 pub(super) fn run(args: BmcAddArgs, environment: &EnvVars) -> Result<(), CommandError> {
@@ -35,11 +36,18 @@ pub(super) fn run(args: BmcAddArgs, environment: &EnvVars) -> Result<(), Command
     let (path, lab_vms) = (config.bmcs.bmc_map.unwrap_or_default(), config.bmcs.lab_san_vms);
     let runtime = Runtime::new()?;
     runtime.block_on(bmc_check::load_map(MapFile::new(Some(path.clone()), lab_vms.clone())))?;
-    let files = Files::open(worker::passwords(&path), path.clone(), lab_vms)?;
+    let mut draft = Draft::open(&path, environment)?;
+    let files = Files::open(worker::passwords(&draft.path()), draft.path(), lab_vms)?;
     let hardware = runtime
         .block_on(ReportedHardware::read(&incus))
         .map_err(|error| CommandError::escaped(format!("the cluster cannot be read: {error}")))?;
-    let mut walk = Walk { runtime: &runtime, files: &files, hardware: &hardware, stored: Vec::new() };
+    let mut walk = Walk {
+        runtime: &runtime,
+        files: &files,
+        hardware: &hardware,
+        stored: Vec::new(),
+        has_passwords: draft.has_passwords(),
+    };
 
     let members = if named.is_empty() { walk.without_bmc()? } else { walk.named(&named)? };
     flags.check_count(members.len())?;
@@ -59,7 +67,7 @@ pub(super) fn run(args: BmcAddArgs, environment: &EnvVars) -> Result<(), Command
             match added {
                 Ok(account) => {
                     previous = Some(account);
-                    reminder = setup::refresh_join_file(&path, environment)?;
+                    reminder = draft.publish()?.or(reminder);
                 }
                 Err(Stop::Skipped) => {}
                 Err(Stop::Fatal(error)) => return Err(error),
@@ -91,6 +99,8 @@ struct Walk<'a> {
     hardware: &'a ReportedHardware,
     /// The checks of the BMCs that this run has stored.
     stored: Vec<CheckRow>,
+    /// False on a host that is not given the passwords.
+    has_passwords: bool,
 }
 
 impl Walk<'_> {
@@ -99,7 +109,8 @@ impl Walk<'_> {
         let map = self.files.map()?;
         let lacks_password = |entry: &Arc<MapEntry>| {
             let mut password = entry.access.secrets().take(1);
-            entry.provider() != Provider::Maas
+            self.has_passwords
+                && entry.provider() != Provider::Maas
                 && password.any(|name| self.files.passwords.reveal(name).is_err())
         };
         let members = self.hardware.members().map(|(member, _)| member);

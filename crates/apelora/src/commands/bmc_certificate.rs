@@ -11,12 +11,13 @@ use apelora_worker::bmc_map::{MapFile, edit};
 use apelora_worker::{CertificateSummary, fetch_certificate};
 use serde::Serialize;
 
-use super::{bmc_check, setup};
+use super::bmc_check;
 use crate::cli::{BmcCertificateArgs, ConfigArgs};
 use crate::command_error::CommandError;
 use crate::config::{BmcCheckOptions, EnvVars};
 use crate::file_update::update_file;
 use crate::output::{print, print_message, terminal_width};
+use crate::sharing::draft::Draft;
 use crate::table::render_fields;
 use crate::{logging, prompt};
 
@@ -82,9 +83,11 @@ pub(super) fn run(args: BmcCertificateArgs, environment: &EnvVars) -> Result<(),
     if !is_confirmed(&certificate, yes.as_deref(), &path)? {
         return Ok(());
     }
-    write_pin(&path, &lab_vms, &name, entry, &certificate)?;
+    let mut draft = Draft::open(&path, environment)?;
+    write_pin(&draft.path(), &lab_vms, &name, entry, &certificate)?;
+    let spread = draft.publish()?;
     print_message(&format!("Pinned in {}. Now check it: {check}", path.display()));
-    setup::refresh_join_file(&path, environment)?.as_deref().into_iter().for_each(print_message);
+    spread.as_deref().into_iter().for_each(print_message);
     Ok(())
 }
 

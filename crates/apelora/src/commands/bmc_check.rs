@@ -7,6 +7,7 @@ use apelora_fencing::bmc_map::{BmcMap, MapState};
 use apelora_fencing::proof::PowerState;
 use apelora_fencing::status::Health;
 use apelora_fencing::{Limits, MemberName, ReasonCode};
+use apelora_sharing::Role;
 use apelora_worker::bmc_check::{CheckRow, ReportedHardware, check_all, targets};
 use apelora_worker::bmc_map::MapFile;
 use apelora_worker::secret::{Passwords, SecretProblem, SecretSource as _};
@@ -17,9 +18,10 @@ use secrecy::ExposeSecret;
 use super::worker;
 use crate::cli::BmcCheckArgs;
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, UsageError};
+use crate::config::{EnvVars, Installation, UsageError};
 use crate::output::{Format, print, print_message, progress_bar, terminal_width};
 use crate::printable::printable;
+use crate::sharing::state::Installed;
 use crate::table::{Fit, Table};
 use crate::{logging, system};
 
@@ -32,6 +34,11 @@ pub(super) const BMC_TIMEOUT: Duration =
 pub(super) fn run(args: BmcCheckArgs, environment: &EnvVars) -> Result<(), CommandError> {
     let format = args.common.output.format;
     let (config, _) = args.common.config.load(environment.clone())?;
+    if Installed::read(&Installation::new(environment)).is_some_and(|own| own.role == Some(Role::Member)) {
+        return Err(CommandError::escaped(
+            "this host runs no worker, and has no BMC passwords; run the command on one that `apelora host list` calls a worker",
+        ));
+    }
     logging::init(&config.log);
     // The default is never used: this command's configuration requires a BMC map.
     let passwords = Arc::new(worker::passwords(&config.bmcs.bmc_map.clone().unwrap_or_default()));

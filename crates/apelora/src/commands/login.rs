@@ -41,7 +41,8 @@ pub(super) fn log_in(args: LoginArgs, environment: EnvVars) -> Result<(), Comman
     }
     let user = account.as_ref().map(|account| account.user.clone());
     let ca_file = if let Trust::CaFile(file) = &config.trust { Some(absolute(file)?) } else { None };
-    let login = SavedLogin { endpoint: endpoint.clone(), account, ca_file, plain_http: config.plain_http };
+    let login =
+        SavedLogin { endpoint: endpoint.clone(), account, ca_file, plain_http: config.plain_http, pin: None };
     login.write(&path).map_err(|error| CommandError::escaped(format_args!("{}: {error}", path.display())))?;
 
     if has_other_account {

@@ -7,6 +7,7 @@ use apelora_client::api::ShutdownLock;
 use apelora_fencing::MemberName;
 use apelora_fencing::identity::SystemUuid;
 use apelora_maintenance::Authority;
+use apelora_sharing::Role;
 use apelora_store::{Engine, Store};
 use serde_json::json;
 
@@ -14,14 +15,19 @@ use super::api_client;
 use crate::cli::{ClientArgs, ShutdownLockArgs};
 use crate::command_error::CommandError;
 use crate::config::{
-    ClientUser, DatabaseOptions, DatabaseSettings, EnvVars, Loaded, Sources, load_installed,
+    ClientUser, DatabaseOptions, DatabaseSettings, EnvVars, Installation, Loaded, Sources, load_installed,
 };
+use crate::local::files::Files;
+use crate::output::Format;
+use crate::sharing::link::Agents;
+use crate::sharing::protocol::Request;
+use crate::sharing::state::{Installed, State};
 use crate::system;
 
 /// Time limit of the whole command. The host's shutdown waits for it.
 const TIME_LIMIT: Duration = Duration::from_secs(4);
 /// The actor in the audit trail if the command writes to the database itself.
-const ACTOR: &str = "system:shutdown";
+pub(crate) const ACTOR: &str = "system:shutdown";
 
 /// How the member is found.
 enum Target {
@@ -53,6 +59,13 @@ impl Target {
 
 pub(super) fn run(args: ShutdownLockArgs, environment: EnvVars) -> Result<(), CommandError> {
     let ShutdownLockArgs { member, hardware_uuid, database, common: ClientArgs { config, output } } = args;
+    let installation = Installation::new(&environment);
+    if member.is_none() && Installed::read(&installation).is_some_and(|own| own.role == Some(Role::Member)) {
+        let files = Files::open_to_read(installation)?;
+        let joined = State(&files).required()?;
+        let lock = Agents::new(&files, &joined)?.ask(&Request::ShutdownLock, &[], TIME_LIMIT / 2)?;
+        return print_lock(output.format, lock, &joined.name);
+    }
     let sources = Sources { file: config.config.clone(), environment: environment.clone(), flags: database };
     let Loaded { config: DatabaseOptions { database, .. }, account, .. } = load_installed(sources)?;
     let user = ClientUser::read(&environment)?;
@@ -92,17 +105,17 @@ pub(super) fn run(args: ShutdownLockArgs, environment: EnvVars) -> Result<(), Co
     // A name lookup that hangs cannot be cancelled. It must not keep the process alive.
     runtime.shutdown_background();
     let timed_out = format!("no answer within {} s; the shutdown lock may be missing", TIME_LIMIT.as_secs());
-    let Some(lock) = result.map_err(|_| CommandError::Failed(timed_out))?? else {
+    print_lock(output.format, result.map_err(|_| CommandError::Failed(timed_out))??, &host)
+}
+
+fn print_lock(format: Format, lock: Option<ShutdownLock>, host: &str) -> Result<(), CommandError> {
+    let Some(lock) = lock else {
         let sentence =
             format!("Nothing was locked: no database or API of this host knows {host} as a member.");
-        return api_client::print_result(
-            output.format,
-            &sentence,
-            &json!({"member": null, "node_uuid": null}),
-        );
+        return api_client::print_result(format, &sentence, &json!({"member": null, "node_uuid": null}));
     };
     let sentence = format!("{} is not switched off until it is back or has had time to boot.", lock.member);
-    api_client::print_result(output.format, &sentence, &lock)
+    api_client::print_result(format, &sentence, &lock)
 }
 
 /// Takes the lock in the database. Returns `None` if this host has no database, or the member is not in it.

@@ -1,6 +1,7 @@
 //! The implementations of the subcommands.
 
 mod adopt;
+mod agent;
 mod api_client;
 mod audit;
 mod bmc_add;
@@ -8,6 +9,7 @@ mod bmc_certificate;
 mod bmc_check;
 mod bmc_map;
 mod completion;
+mod config;
 mod db;
 #[cfg(feature = "demo")]
 mod demo;
@@ -17,6 +19,8 @@ mod fence;
 mod galera;
 mod gateway;
 mod history;
+mod host;
+mod https;
 mod lease;
 mod lease_hosts;
 mod login;
@@ -46,6 +50,9 @@ mod user;
 mod version;
 mod worker;
 
+pub(crate) use member_shutdown::ACTOR as SHUTDOWN_ACTOR;
+pub(crate) use setup::refresh_join_file;
+
 use crate::cli::{BmcCommand, Cli, Command};
 use crate::command_error::CommandError;
 use crate::config::EnvVars;
@@ -58,6 +65,10 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         Command::Disable(args) => switch::disable(args, environment),
         Command::Instance(command) => status::run_instance(command, environment),
         Command::Setup(args) => setup::run(&args, &environment),
+        Command::Host(command) => host::run(command, &environment),
+        Command::Config(command) => config::run(command, &environment),
+        Command::Https(command) => https::run(command, &environment),
+        Command::Agent => agent::run(environment),
         Command::Server(args) => server::run(args, environment),
         Command::Gateway(args) => gateway::run(args, environment),
         Command::Worker(args) => worker::run(*args, &environment),

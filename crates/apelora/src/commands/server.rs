@@ -9,10 +9,11 @@ use apelora_store::{BackfillProgress, Store, StoreConfig};
 use super::db::{BACKFILL_BATCH, ProgressThrottle};
 use crate::cli::ConfigArgs;
 use crate::command_error::CommandError;
-use crate::config::{EnvVars, ServerOptions};
+use crate::config::{EnvVars, Installation, ServerOptions};
 use crate::{cleanup, filesystem, logging, repair, signals, system, systemd};
 
 pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Result<(), CommandError> {
+    let installation = Installation::new(&environment);
     let (config, provenance) = args.load_for_service(environment)?;
     let warning = filesystem::check(&config.database.database_url)?;
     logging::init(&config.log);
@@ -21,10 +22,14 @@ pub(super) fn run(args: ConfigArgs<ServerOptions>, environment: EnvVars) -> Resu
     if let Some(warning) = warning {
         tracing::warn!("{warning}");
     }
-    tokio::runtime::Runtime::new()?.block_on(serve(config, provenance.effective))
+    tokio::runtime::Runtime::new()?.block_on(serve(config, provenance.effective, installation))
 }
 
-async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<(), CommandError> {
+async fn serve(
+    config: ServerOptions,
+    settings: Vec<SettingStatus>,
+    installation: Installation,
+) -> Result<(), CommandError> {
     let stop = signals::shutdown_signal()?;
     let host = config.database.host.unwrap_or_else(system::host_name);
     let store = Store::connect(&StoreConfig::new(config.database.database_url)).await?;
@@ -32,6 +37,11 @@ async fn serve(config: ServerOptions, settings: Vec<SettingStatus>) -> Result<()
         auth: config.auth,
         policy: config.policy,
         tls: config.tls,
+        has_caught_up: Some(crate::sharing::gate::watch(
+            installation,
+            store.clone(),
+            apelora_sharing::Gate::default(),
+        )),
         settings,
         public_endpoint: config.server.public_endpoint.clone(),
         proxy_headers: config.server.proxy_headers,

@@ -97,7 +97,20 @@ async fn await_leader(client: &Client, switch: Switch) -> Result<Enabled, Client
         }
         sleep(POLL_INTERVAL).await;
     }
-    Ok(Enabled { switch, leader_follows, status: client.status().await? })
+    let mut status = client.status().await?;
+    while leader_follows && awaits_new_bmcs(&status) && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+        status = client.status().await?;
+    }
+    Ok(Enabled { switch, leader_follows, status })
+}
+
+/// Whether nothing is wrong, but the workers have not checked the BMCs that were just added.
+fn awaits_new_bmcs(status: &Status) -> bool {
+    let passes = |code: &str| {
+        ["not_checked_yet", "successor_lacks_bmc", "not_listed_yet", "uuid_not_read_yet"].contains(&code)
+    };
+    !status.needs_person && status.findings.iter().any(|finding| passes(&finding.code))
 }
 
 /// Whether the present leader has reported that it is in no dry run.

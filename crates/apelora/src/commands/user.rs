@@ -11,13 +11,14 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::api_client::print_result;
-use super::setup;
+
 use crate::cli::{UserCommand, UserFileArgs};
 use crate::command_error::CommandError;
 use crate::config::{CONFIG_FILE_ENV, EnvVars, SavedLogin, UserOptions};
 use crate::file_update::update_file;
 use crate::output::{Format, print, print_message, terminal_width};
 use crate::prompt;
+use crate::sharing::draft::Draft;
 use crate::table::{Fit, Table};
 
 /// The permissions of a new user file. The server reads it as a member of its group.
@@ -82,27 +83,27 @@ impl UserFile {
         if is_new {
             self.create().map_err(|error| self.error(format_args!("it cannot be created: {error}")))?;
         }
-        self.change(name, |accounts| check_free(accounts).map(|()| Some((hash, role))))?;
+        let spread = self.change(name, |accounts| check_free(accounts).map(|()| Some((hash, role))))?;
         let sentence = format!("Added {name} with the role {role}.");
-        self.report(&sentence, &json!({"name": name, "role": role.as_str()}))
+        self.report(spread, &sentence, &json!({"name": name, "role": role.as_str()}))
     }
 
     fn set_role(&self, name: &str, role: Role) -> Result<(), CommandError> {
-        self.change(name, |accounts| Ok(Some((self.find(accounts, name)?.hash, role))))?;
+        let spread = self.change(name, |accounts| Ok(Some((self.find(accounts, name)?.hash, role))))?;
         let sentence = format!("{name} has the role {role}.");
-        self.report(&sentence, &json!({"name": name, "role": role.as_str()}))
+        self.report(spread, &sentence, &json!({"name": name, "role": role.as_str()}))
     }
 
     fn set_password(&self, name: &str) -> Result<(), CommandError> {
         let old = self.find(&self.read()?, name)?.hash;
         let (password, hash) = new_password()?;
-        self.change(name, |accounts| Ok(Some((hash, self.find(accounts, name)?.role))))?;
+        let spread = self.change(name, |accounts| Ok(Some((hash, self.find(accounts, name)?.role))))?;
         self.renew_login(name, &old, password)?;
-        self.report(&format!("Changed the password of {name}."), &json!({"name": name}))
+        self.report(spread, &format!("Changed the password of {name}."), &json!({"name": name}))
     }
 
     fn remove(&self, name: &str) -> Result<(), CommandError> {
-        self.change(name, |accounts| {
+        let spread = self.change(name, |accounts| {
             self.find(accounts, name)?;
             // A running server refuses a file without accounts, and would go on accepting this one.
             if accounts.len() == 1 {
@@ -110,7 +111,7 @@ impl UserFile {
             }
             Ok(None)
         })?;
-        self.report(
+        self.report(spread,
             &format!(
                 "Removed {name}. Its holds and power locks stay: `apelora node maintenance list --all-nodes` shows them."
             ),
@@ -148,11 +149,15 @@ impl UserFile {
         print(self.format, &table.render(terminal_width()), &json!({"users": users}))
     }
 
-    /// Prints the result of a change, and prepares it for the other hosts.
-    fn report(&self, sentence: &str, json: &serde_json::Value) -> Result<(), CommandError> {
-        let reminder = setup::refresh_join_file(self.path(), &self.environment)?;
+    /// Prints the result of a change, and what it means for the other hosts.
+    fn report(
+        &self,
+        spread: Option<String>,
+        sentence: &str,
+        json: &serde_json::Value,
+    ) -> Result<(), CommandError> {
         print_result(self.format, sentence, json)?;
-        reminder.as_deref().into_iter().for_each(print_message);
+        spread.into_iter().for_each(|text| print_message(&text));
         Ok(())
     }
 
@@ -182,20 +187,23 @@ impl UserFile {
         user_file::read(self.path()).map_err(CommandError::escaped)
     }
 
-    /// Replaces the account `name` by what `decide` returns, under the file's lock.
+    /// Replaces the account `name` by what `decide` returns, under the file's lock. Returns what [`Draft::publish`] says.
     fn change(
         &self,
         name: &str,
         decide: impl FnOnce(&Accounts) -> Result<Option<(PasswordHash, Role)>, CommandError>,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Option<String>, CommandError> {
         // This refuses a missing, huge or special file with the server's words.
         self.read()?;
-        update_file(self.path(), |text| {
+        let mut draft = Draft::open(self.path(), &self.environment)?;
+        update_file(&draft.path(), |text| {
             let accounts = user_file::parse(text).map_err(|problem| self.error(problem))?;
             let account = decide(&accounts)?;
             let account = account.as_ref().map(|(hash, role)| (hash, *role));
             user_file::with_account(text, name, account).map_err(|problem| self.error(problem))
         })?;
+
+        let spread = draft.publish()?;
 
         let may_confirm = |(name, account): (&String, &Account)| {
             account.role == Role::Administrator && !self.options.machine_accounts.contains(name)
@@ -206,7 +214,7 @@ impl UserFile {
                  `apelora user role NAME administrator` makes one.",
             );
         }
-        Ok(())
+        Ok(spread)
     }
 
     /// Creates the empty file.

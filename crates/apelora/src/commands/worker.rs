@@ -15,7 +15,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::server;
 use crate::cli::WorkerArgs;
 use crate::command_error::CommandError;
-use crate::config::{BmcSettings, EnvVars, Provenance, UsageError, WorkerOptions};
+use crate::config::{BmcSettings, EnvVars, Installation, Provenance, UsageError, WorkerOptions};
 use crate::{filesystem, logging, signals, system, systemd};
 
 pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), CommandError> {
@@ -35,7 +35,15 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Command
         let stop = signals::shutdown_signal()?;
         log_warnings(&settings, &provenance).await;
         let store = connect(&settings).await?;
-        let config = worker_config(settings, providers, leases, args.dry_run, provenance);
+        let has_caught_up = Some(crate::sharing::gate::watch(
+            Installation::new(environment),
+            store.clone(),
+            apelora_sharing::Gate::for_worker(),
+        ));
+        let config = WorkerConfig {
+            has_caught_up,
+            ..worker_config(settings, providers, leases, args.dry_run, provenance)
+        };
         let worker = bind(config, store.clone(), secrets, None).await?;
         tracing::info!("the worker's health and metrics are at {}", worker.url());
         let stop = systemd::ready_until(stop);

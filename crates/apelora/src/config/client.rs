@@ -48,7 +48,10 @@ impl ClientUser {
         let variables = openstack_env(environment)?;
         let has_auth_type = variable(environment, "OS_AUTH_TYPE").is_some();
         let has_own_way = has_auth_type || !matches!(variables.auth, Auth::None);
-        Ok(Self { variables, login: if has_own_way { None } else { SavedLogin::read(environment)? } })
+        Ok(Self {
+            variables,
+            login: if has_own_way { None } else { SavedLogin::read_or_root(&environment.to_vec())? },
+        })
     }
 
     /// Like [`Self::config`], but with the entry of `clouds.yaml` that `OS_CLOUD` names.

@@ -101,6 +101,11 @@ impl Installation {
         self.root.join("var/lib/apelora-worker")
     }
 
+    /// The folder in which root keeps this host's part of the shared configuration.
+    pub(crate) fn agent_folder(&self) -> PathBuf {
+        self.root.join("var/lib/apelora-agent")
+    }
+
     /// The folder of this host's Incus daemon.
     pub(crate) fn incus_folder(&self) -> PathBuf {
         self.root.join("var/lib/incus")

@@ -23,6 +23,9 @@ pub(crate) struct SavedLogin {
     pub(crate) account: Option<SavedAccount>,
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) plain_http: bool,
+    /// The digest of the certificate of this host's own server, if that is the endpoint.
+    #[serde(skip)]
+    pub(crate) pin: Option<[u8; 32]>,
 }
 
 /// An `http_basic` account.
@@ -61,6 +64,30 @@ impl SavedLogin {
         })
     }
 
+    /// Like [`Self::read`], but follows this host's server to HTTPS. Without a login, root has the host's account.
+    pub(crate) fn read_or_root(environment: &super::EnvVars) -> Result<Option<Self>, UsageError> {
+        let (saved, installation) = (Self::read(environment)?, super::Installation::new(environment));
+        let Some(root) = crate::sharing::root_login::read(&installation) else { return Ok(saved) };
+        let Ok(settings) = crate::local::settings::Settings::read(&installation) else {
+            // A mistake in the services' file must not keep root from `status` or `disable`.
+            return Ok(saved.or_else(|| Some(Self::at(apelora_client::DEFAULT_ENDPOINT.to_owned(), root))));
+        };
+        let (plain, pin) =
+            (format!("http://{}", settings.own_server()), settings.own_server_pin(&installation));
+        let login = saved
+            .unwrap_or_else(|| Self::at(settings.get("endpoint").unwrap_or_else(|| plain.clone()), root));
+        Ok(Some(match pin {
+            Some(_) if login.endpoint == plain => {
+                Self { endpoint: plain.replacen("http", "https", 1), pin, ..login }
+            }
+            _ => login,
+        }))
+    }
+
+    const fn at(endpoint: String, account: SavedAccount) -> Self {
+        Self { endpoint, account: Some(account), ca_file: None, plain_http: false, pin: None }
+    }
+
     fn read_file(path: &Path) -> io::Result<Self> {
         if fs::metadata(path)?.permissions().mode() & 0o077 != 0 {
             return Err(io::Error::other("other users have access to it, so consider a new password"));
@@ -85,6 +112,7 @@ impl SavedLogin {
             return config;
         }
         let trust = match (config.trust, self.ca_file) {
+            _ if self.pin.is_some() => Trust::PinnedLeaf(self.pin.into_iter().collect()),
             (Trust::SystemRoots, Some(file)) => Trust::CaFile(file),
             (trust, _) => trust,
         };

@@ -89,6 +89,22 @@ static SETTINGS: LazyLock<Vec<&'static SettingSpec>> = LazyLock::new(|| {
     all
 });
 
+/// Finds a setting by its key.
+///
+/// # Errors
+/// Fails if there is none, and names the most similar one.
+pub(crate) fn setting(name: &str) -> Result<&'static SettingSpec, UsageError> {
+    SETTINGS.iter().copied().find(|setting| setting.name == name).ok_or_else(|| {
+        let similar = SETTINGS
+            .iter()
+            .min_by_key(|setting| strsim::damerau_levenshtein(setting.name, &name.to_lowercase()));
+        let similar = similar.map_or("", |setting| setting.name);
+        UsageError::new(format_args!(
+            "there is no setting {name}; the most similar is {similar}, and settings.md lists all"
+        ))
+    })
+}
+
 /// The names of the settings whose values are files.
 pub(crate) fn file_settings() -> impl Iterator<Item = &'static str> {
     SETTINGS.iter().filter(|setting| setting.placeholder == "FILE").map(|setting| setting.name)

@@ -41,6 +41,11 @@ impl SettingSpec {
         }
     }
 
+    /// Whether the value may hold a password.
+    pub(crate) fn is_secret(&self) -> bool {
+        self.exposure != Exposure::Visible
+    }
+
     /// Whether the value is a list, separated by commas.
     pub(crate) fn is_list(&self) -> bool {
         self.placeholder.contains(',')

@@ -1,7 +1,7 @@
 //! Carries out the steps of a plan.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -9,25 +9,24 @@ use std::time::Duration;
 
 use apelora_server::Role;
 use apelora_server::user_file::{self, PasswordHash};
-use apelora_text::env_file;
+
 use apelora_worker::enrolment::Token;
 use serde::Deserialize;
 
-use super::files::{Files, Readers, at, optional};
 use super::host::{Host, Services, UNFINISHED, Unfinished, is_sqlite};
 use super::incus::Connection;
 use super::join_file::JoinFile;
-use super::programs::{self, MARIADB, SERVER, WORKER, command, run, systemctl};
-use super::settings::{DATABASE_URL, NAMES};
 use super::step::{MARIADB_PACKAGES, Step, list};
-use super::{plan, say};
+use super::{plan, say, sharing};
 use crate::command_error::CommandError;
-use crate::config::{
-    self, Configuration, EnvVars, Flags, SavedAccount, SavedLogin, ServerOptions, Sources, WorkerOptions,
-};
+use crate::config::{EnvVars, SavedAccount, SavedLogin};
 use crate::file_update::update_file;
+use crate::local::files::{Files, Readers, at, optional};
+use crate::local::network;
+use crate::local::programs::{self, GALERA, MARIADB, SERVER, WORKER, command, run, systemctl};
+use crate::local::settings::{DATABASE_URL, NAMES};
+use crate::sharing::state::State;
 
-const GALERA: &str = "/usr/sbin/apelora-galera";
 const GALERA_PORT: u16 = 4567;
 
 /// What the steps need besides their own values.
@@ -38,6 +37,7 @@ pub(super) struct Work<'a> {
     pub(super) token: Option<Token>,
     pub(super) admin: Option<(SavedAccount, PasswordHash)>,
     pub(super) unfinished: Unfinished,
+    pub(super) sharing: sharing::Work,
 }
 
 /// The part of `apelora db status` that setup reads.
@@ -50,16 +50,20 @@ struct Schema {
 /// Refuses steps that this host's network would let fail half-way, or wait for ever.
 pub(super) fn check_network(steps: &[Step]) -> Result<(), CommandError> {
     for step in steps {
-        let (Step::CreateGalera(hosts) | Step::JoinGalera(hosts) | Step::RejoinGalera(hosts)) = step else {
+        let (Step::CreateGalera(hosts)
+        | Step::JoinGalera(hosts)
+        | Step::RejoinGalera(hosts)
+        | Step::JoinSharedGalera(hosts)) = step
+        else {
             continue;
         };
         let (own, others): (Vec<Ipv4Addr>, Vec<_>) =
-            hosts.iter().partition(|host| UdpSocket::bind((**host, 0)).is_ok());
+            hosts.iter().partition(|host| network::is_own((**host).into()));
         let is_first = matches!(step, Step::CreateGalera(_));
         if own.len() != 1 {
             let remedy = match is_first {
                 true => "name exactly one of its addresses in --hosts",
-                false => "Apelora runs only on those hosts, and protects this one from there",
+                false => "join it with a token from `apelora host add`, so that it takes its shutdown lock",
             };
             return Err(CommandError::escaped(format_args!(
                 "this host is not one of the database's hosts, {}; {remedy}",
@@ -72,8 +76,8 @@ pub(super) fn check_network(steps: &[Step]) -> Result<(), CommandError> {
         match (is_first, others.iter().find(|host| answers(host))) {
             (true, Some(other)) => {
                 return Err(CommandError::escaped(format_args!(
-                    "{other} has a replicated database already; copy its /etc/apelora/join.json to this host, and run \
-                     `apelora setup --join join.json`"
+                    "{other} has a replicated database already; get a token with `apelora host add` there, and run \
+                     `apelora setup --join TOKEN` here"
                 )));
             }
             (false, None) => {
@@ -136,6 +140,14 @@ impl Work<'_> {
             Step::WriteJoinFile(_) => {
                 check_settings(&self.host()?).and_then(|()| write_join_file(files, self.environment))
             }
+            Step::AddRootAccount(name) => sharing::add_root_account(files, name),
+            Step::LogOut(_) => SavedLogin::path(self.environment)
+                .map_or(Ok(()), |path| fs::remove_file(&path).map_err(at(&path))),
+            Step::BeginSharing => self.sharing.begin(files, self.connection),
+            Step::JoinHosts(_) => self.sharing.join(files),
+            Step::JoinSharedGalera(_) => sharing::join_galera(files).map_err(|error| name_ports(&error)),
+            Step::StartAgent => sharing::start_agent(files),
+            Step::Publish => self.sharing.publish(files),
         }
     }
 
@@ -152,7 +164,7 @@ impl Work<'_> {
     fn add_administrator(&self, path: &Path) -> Result<(), CommandError> {
         let Some((account, hash)) = &self.admin else { return Ok(()) };
         let host = self.host()?;
-        if host.accounts.is_empty() && !host.has_foreign_login() {
+        if host.accounts.is_empty() && !host.has_foreign_login() && !self.unfinished.begins_sharing {
             self.store_login(account)?;
         }
         if !path.exists() {
@@ -170,7 +182,7 @@ impl Work<'_> {
         let host = self.host()?;
         let (endpoint, account) = (host.endpoint(), Some(account.clone()));
         let (ca_file, plain_http) = host.login.map_or((None, false), |old| (old.ca_file, old.plain_http));
-        SavedLogin { endpoint, account, ca_file, plain_http }.write(&path).map_err(at(&path))
+        SavedLogin { endpoint, account, ca_file, plain_http, pin: None }.write(&path).map_err(at(&path))
     }
 
     /// Runs `apelora db` on `url` as the server's user, who owns the database.
@@ -218,30 +230,15 @@ impl Work<'_> {
         self.check_schema(&host.database_url())?;
         systemctl(&["enable", SERVER, WORKER])?;
         [SERVER, WORKER].into_iter().try_for_each(programs::restart)?;
+        State(self.files).set_finisher(None)?;
         let marker = host.installation.file(UNFINISHED);
         optional(fs::remove_file(&marker)).map(drop).map_err(at(&marker))
     }
 }
 
 fn check_settings(host: &Host) -> Result<(), CommandError> {
-    // systemd provides these files only while the service runs.
-    let is_credential =
-        |name| host.settings.get(name).is_some_and(|path| path.starts_with("/run/credentials/"));
-    if config::file_settings().any(is_credential) {
-        return Ok(());
-    }
     std::env::set_current_dir(host.installation.state_folder())?;
-    check::<ServerOptions>(host, &host.settings.server)?;
-    check::<WorkerOptions>(host, &host.settings.worker)
-}
-
-/// Loads the settings as the service with the environment file `variables` will.
-fn check<C: Configuration>(host: &Host, variables: &str) -> Result<(), CommandError> {
-    let variables = env_file::parse(variables).variables.into_iter();
-    let environment = variables.map(|(name, value)| (name.into(), value.into())).collect();
-    let file = Some(host.installation.file(NAMES[0]));
-    config::load(&Sources::<C> { file, environment, flags: Flags::new(Vec::new()) })?;
-    Ok(())
+    host.settings.check_services(&host.installation.file(NAMES[0]))
 }
 
 fn name_ports(error: &CommandError) -> CommandError {

@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use apelora_server::user_file;
 use apelora_store::DatabaseUrl;
 use serde::{Deserialize, Serialize};
 
-use super::files::{Files, StoredFile, at, optional};
-use super::programs::{MARIADB, SERVER, WORKER, property};
-use super::settings::{DATABASE_URL, NAMES, Settings};
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation, SavedLogin};
+use crate::local::files::{Files, StoredFile, at, optional};
+use crate::local::mariadb::{self, Series};
+use crate::local::programs::{MARIADB, SERVER, WORKER, property};
+use crate::local::settings::{NAMES, Settings};
+use crate::local::snapshot::{Snapshot, is_local_mariadb, split_pem};
 use crate::system::host_name;
 
 /// The file in `/etc/apelora` that holds [`Unfinished`].
 pub(super) const UNFINISHED: &str = "setup-unfinished";
-/// The files of `apelora-galera`, below `/`.
-pub(super) const GALERA_PEM: &str = "etc/mysql/apelora.pem";
-const GALERA_CONFIG: &str = "etc/mysql/mariadb.conf.d/90-apelora.cnf";
+
 const MARIADB_FILES: [&str; 4] =
     ["usr/sbin/mariadbd", "usr/bin/mariadb-backup", "usr/bin/socat", "usr/lib/galera/libgalera_smm.so"];
 
@@ -31,6 +31,9 @@ pub(super) struct Unfinished {
     pub(super) was_live: bool,
     /// The SQLite database whose data are still to be copied.
     pub(super) moving_from: Option<String>,
+    /// Whether the host was new, and so is to share its configuration.
+    #[serde(default)]
+    pub(super) begins_sharing: bool,
 }
 
 /// The state of this host.
@@ -46,6 +49,7 @@ pub(super) struct Host {
     /// Whether the settings name an SQLite file that is not empty.
     pub(super) has_sqlite_data: bool,
     pub(super) has_mariadb: bool,
+    pub(super) mariadb: Option<Series>,
     /// The certificate of the replicated database, if this host is configured for one.
     pub(super) galera: Option<String>,
     pub(super) services: Services,
@@ -114,20 +118,21 @@ impl Host {
         services: Services,
         environment: &EnvVars,
     ) -> Result<Self, CommandError> {
-        let (installation, settings) = (files.installation.clone(), files.settings()?);
-        let below_root = |path| installation.root().join(path);
-        let (marker, pem) = (installation.file(UNFINISHED), below_root(GALERA_PEM));
+        let Snapshot { installation, settings, files, galera } = Snapshot::read(files)?;
+        let has_mariadb = MARIADB_FILES.iter().all(|path| installation.root().join(path).exists());
+        let marker = installation.file(UNFINISHED);
         let unfinished = optional(fs::read(&marker).and_then(|json| Ok(serde_json::from_slice(&json)?)));
-        let galera = below_root(GALERA_CONFIG).exists().then(|| fs::read_to_string(&pem));
+
         let mut host = Self {
             name: host_name(),
-            files: files.read_all()?,
+            files,
             accounts: Vec::new(),
             // A login that cannot be read is replaced.
             login: SavedLogin::read(environment).ok().flatten(),
             has_sqlite_data: false,
-            has_mariadb: MARIADB_FILES.iter().all(|path| below_root(path).exists()),
-            galera: galera.transpose().map_err(at(&pem))?,
+            has_mariadb,
+            mariadb: has_mariadb.then(mariadb::installed).flatten(),
+            galera,
             services,
             unfinished: unfinished.map_err(at(&marker))?,
             installation,
@@ -163,12 +168,12 @@ impl Host {
     }
 
     pub(super) fn database_url(&self) -> String {
-        self.settings.get(DATABASE_URL).unwrap_or_else(|| "sqlite://apelora.db".to_owned())
+        self.settings.database_url()
     }
 
     /// Whether the services use the replicated database of this host.
     pub(super) fn uses_galera(&self) -> bool {
-        self.galera.is_some() && self.database_url().contains("socket=/run/mysqld/")
+        self.galera.is_some() && is_local_mariadb(&self.settings)
     }
 
     /// Whether this host has a worker that its unit allows to act.
@@ -183,12 +188,7 @@ impl Host {
         // A certificate rarely names the loopback address.
         let public = || self.settings.get("public_endpoint").filter(|_| has_tls);
         self.settings.get("endpoint").or_else(public).unwrap_or_else(|| {
-            let listen = self.settings.get("listen").and_then(|listen| listen.parse::<SocketAddr>().ok());
-            let mut address = listen.unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 6385).into());
-            if address.ip().is_unspecified() {
-                address.set_ip(Ipv4Addr::LOCALHOST.into());
-            }
-            format!("{}://{address}", if has_tls { "https" } else { "http" })
+            format!("{}://{}", if has_tls { "https" } else { "http" }, self.settings.own_server())
         })
     }
 
@@ -207,6 +207,5 @@ pub(super) fn is_sqlite(url: &str) -> bool {
 
 /// The hosts of the replicated database, which `apelora-galera` notes in its certificate's file.
 pub(super) fn galera_hosts(pem: &str) -> Vec<Ipv4Addr> {
-    let line = pem.lines().find_map(|line| line.strip_prefix("Hosts: ")).unwrap_or_default();
-    line.split_whitespace().filter_map(|address| address.parse().ok()).collect()
+    split_pem(pem).0.split_whitespace().filter_map(|address| address.parse().ok()).collect()
 }

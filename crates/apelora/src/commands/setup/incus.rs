@@ -8,10 +8,11 @@ use apelora_worker::{IncusConfig, incus_endpoint};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P384_SHA384};
 use serde_json::json;
 
-use super::files::{Files, Readers};
 use super::host::Host;
 use crate::command_error::CommandError;
-use crate::system::single_thread_runtime;
+use crate::local::files::{Files, Readers};
+use crate::local::settings::Settings;
+use crate::system::{host_name, single_thread_runtime};
 
 /// Where the packages of Incus put its socket, below `/`.
 const SOCKETS: [&str; 2] = ["var/lib/incus/unix.socket", "run/incus/unix.socket"];
@@ -132,6 +133,20 @@ impl Connection {
     /// Reads the cluster through this host's socket, if it has one.
     pub(super) fn local_view(&self) -> Result<Option<Result<View, IncusError>>, CommandError> {
         Ok(self.socket.as_ref().map(views).transpose()?.and_then(|mut views| views.pop()))
+    }
+
+    /// Returns this host's name among Apelora's hosts. If it is a member, also the names and URLs of all members.
+    pub(super) fn own_name(
+        &self,
+        settings: &Settings,
+    ) -> Result<(String, Vec<(String, String)>), CommandError> {
+        // A host outside the cluster may run an Incus of its own.
+        Ok(match self.local_view()? {
+            Some(Ok(view)) => {
+                (view.server.name, view.members.into_iter().map(|it| (it.name, it.url)).collect())
+            }
+            _ => (settings.get("host").unwrap_or_else(host_name), Vec::new()),
+        })
     }
 
     /// Looks at the cluster without changing anything.

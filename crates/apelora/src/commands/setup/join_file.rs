@@ -3,37 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use apelora_fencing::bmc_map::{Access, BmcMap, parse_fingerprint};
+use apelora_fencing::bmc_map::{BmcMap, parse_fingerprint};
 use apelora_http::{CertificateSummary, pem};
 use apelora_server::user_file;
-use apelora_worker::secret::PASSWORDS_FILE;
+
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::files::{Readers, StoredFile, settings_readers};
-use super::host::{GALERA_PEM, Host, galera_hosts, is_sqlite};
+use super::host::{Host, galera_hosts, is_sqlite};
 use super::plan::{NO_DRY_RUN, finish};
-use super::settings::{DATABASE_URL, NAMES, Settings};
 use super::step::{Plan, Step, list};
 use crate::config::{self, Installation, SavedAccount};
+use crate::local::files::{Readers, StoredFile, settings_readers};
+use crate::local::mariadb::Series;
+use crate::local::settings::{DATABASE_URL, NAMES, OWN_SETTINGS, Settings};
+use crate::local::snapshot::{GALERA_PEM, named_files, needed_files, passwords, passwords_path};
 
 /// The version of the format. A reader refuses any other.
 const VERSION: u32 = 1;
-/// The settings that belong to one host.
-const OWN_SETTINGS: [&str; 10] = [
-    "host",
-    "listen",
-    "worker_listen",
-    "public_endpoint",
-    "endpoint",
-    "tls_cert",
-    "tls_key",
-    "gateway_listen",
-    "gateway_ironic_url",
-    "gateway_apelora_url",
-];
 
 /// The content of `join.json`. It has no `Debug`, because it holds every secret.
 #[derive(Serialize, Deserialize)]
@@ -45,6 +34,9 @@ pub(super) struct JoinFile {
     /// The certificate and key of the replicated database.
     galera: Option<String>,
     login: Option<SavedAccount>,
+    /// The version of MariaDB on the host that has written the file.
+    #[serde(default)]
+    pub(super) mariadb: Option<Series>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,15 +57,11 @@ impl JoinFile {
         }
         let mut settings = host.settings.clone();
         OWN_SETTINGS.iter().for_each(|name| settings.unset(name));
-        // A file is carried if a setting or the map names it.
-        let (folder, map) = (host.installation.file(""), host.map_file());
-        let mut names: Vec<_> = settings.values().into_iter().flat_map(BTreeMap::into_values).collect();
-        names.extend(host.files.get(&map).and_then(|map| apelora_text::decode(&map.content).ok()));
-        let passwords = map.with_file_name(PASSWORDS_FILE);
-        names.push(passwords.to_string_lossy().into_owned());
-        let files = host.files.iter().filter_map(|(path, file)| {
-            path.to_str().filter(|path| names.iter().any(|text| mentions(text, path)))?;
-            let readers = if *path == passwords { Readers::Worker } else { file.readers };
+        let (folder, secrets) = (host.installation.file(""), passwords_path(&host.installation, &settings));
+        let named = named_files(&host.installation, &settings, &host.files);
+        let files = host.files.iter().filter(|(path, _)| named.contains(path) || **path == secrets);
+        let files = files.filter_map(|(path, file)| {
+            let readers = if *path == secrets { Readers::Worker } else { file.readers };
             let carried = CarriedFile { readers, base64: BASE64_STANDARD.encode(&file.content) };
             Some((path.strip_prefix(&folder).ok()?.to_owned(), carried))
         });
@@ -84,6 +72,7 @@ impl JoinFile {
             settings,
             galera: host.galera.clone().filter(|_| host.uses_galera()),
             login: login.and_then(|login| login.account.clone()),
+            mariadb: host.mariadb.filter(|_| host.uses_galera()),
         };
         serde_json::to_string_pretty(&file).ok()
     }
@@ -131,17 +120,8 @@ impl JoinFile {
 
     /// The files that the settings or the map need, and that are not carried.
     pub(super) fn left_out(&self, installation: &Installation) -> BTreeSet<PathBuf> {
-        let mut paths: BTreeSet<_> =
-            config::file_settings().filter_map(|name| self.settings.get(name)).collect();
-        paths.remove("system");
-        let map =
-            self.named_by("bmc_map", installation).and_then(|map| BmcMap::parse(&map.content, &[]).ok());
-        for entry in map.iter().flat_map(BmcMap::iter).flat_map(|(_, entry)| entry.with_fallback()) {
-            if let Access::Redfish { ca_file, .. } | Access::Maas { ca_file, .. } = &entry.access {
-                paths.extend(ca_file.clone());
-            }
-        }
-        let paths = paths.into_iter().map(|path| installation.state_folder().join(path));
+        let map = self.named_by("bmc_map", installation).map(|map| map.content);
+        let paths = needed_files(installation, &self.settings, map.as_deref()).into_iter();
         paths.filter(|path| self.carried(path, installation).is_none()).collect()
     }
 
@@ -149,7 +129,7 @@ impl JoinFile {
     fn losses(&self, host: &Host) -> Option<String> {
         let own = |path| host.files.get(&path).map(|file| file.content.as_slice()).unwrap_or_default();
         let new = |setting| self.named_by(setting, &host.installation).map(|file| file.content);
-        let mut lost = Vec::new();
+        let (mut lost, mut added) = (Vec::new(), Vec::new());
         let map = |bytes: &[u8]| BmcMap::parse(bytes, &[]).ok();
         if let (Some(own), Some(new)) = (map(own(host.map_file())), new("bmc_map").as_deref().and_then(map)) {
             let members = own.iter().filter(|(member, entry)| new.get(member) != Some(entry));
@@ -161,13 +141,28 @@ impl JoinFile {
         {
             let names = own.iter().filter(|(name, account)| new.get(*name) != Some(account));
             lost.extend(names.map(|(name, _)| format!("the account {name}")));
+            added.extend(new.into_keys().filter(|name| !own.is_empty() && !own.contains_key(name)));
         }
-        (!lost.is_empty()).then(|| {
+        let path = passwords_path(&host.installation, &host.settings);
+        let carried = self.carried(&path, &host.installation).and_then(|file| passwords(&file.content));
+        if let (Some(own), Some(new)) = (passwords(own(path)), carried) {
+            let names = own.iter().filter(|(name, password)| new.get(*name) != Some(password));
+            lost.extend(names.map(|(name, _)| format!("the password {name}")));
+        }
+        let effects = [("changes or removes", lost), ("adds the accounts", added)];
+        let effects = effects.into_iter().filter(|(_, names)| !names.is_empty());
+        let effects: Vec<_> = effects.map(|(verb, names)| format!("{verb} {}", list(names))).collect();
+        (!effects.is_empty()).then(|| {
             format!(
-                "The join file changes or removes {}. Go on only if it is newer than this host's files.",
-                list(lost)
+                "The join file {}. Go on only if it is newer than this host's files.",
+                effects.join(", and ")
             )
         })
+    }
+
+    /// Whether the file has accounts, and none for root.
+    pub(super) fn lacks_login(&self) -> bool {
+        self.login.is_none() && self.settings.get("http_basic_user_file").is_some()
     }
 
     /// Plans `setup --join`. `member` is the member that this host is.
@@ -196,7 +191,7 @@ impl JoinFile {
             (Some(pem), Some(own)) if pem != own => {
                 return Err(format!(
                     "this host belongs to another replicated database, on {}. `apelora setup` is for one host only, and \
-                     the others join it. See 'Replace a host' in three-servers.md for how to start again here",
+                     the others join it. See 'Start again on a host' in three-servers.md",
                     list(galera_hosts(own))
                 ));
             }
@@ -267,10 +262,4 @@ fn backup(host: &Host, path: &Path) -> Option<PathBuf> {
     let endings = std::iter::once(String::new()).chain((2..).map(|number: u32| format!("-{number}")));
     let mut names = endings.map(|ending| path.with_added_extension(format!("before-join{ending}")));
     names.find(|name| !host.files.contains_key(name)).filter(|_| host.files.contains_key(path))
-}
-
-/// Whether `text` has the whole of `path`, and not only a longer one that begins with it.
-fn mentions(text: &str, path: &str) -> bool {
-    let continues = |c: char| c.is_alphanumeric() || "-_./".contains(c);
-    text.match_indices(path).any(|(at, _)| !text[at + path.len()..].starts_with(continues))
 }

@@ -3,86 +3,182 @@
 //! It reads the state of the [`host`] and of the cluster, [`plan`]s the missing steps, asks, and [applies](apply) them.
 
 mod apply;
-mod files;
+
+mod execute;
 mod host;
 mod incus;
 mod join_file;
+mod join_token;
 mod plan;
-mod programs;
+
 mod questions;
-mod settings;
+
+mod sharing;
 mod step;
 #[cfg(test)]
 mod tests;
 
 use std::fs::File;
 use std::path::Path;
-use std::process::Command;
-use std::time::{Duration, Instant};
 
-use apelora_client::api::{Level, Status};
+use std::time::Duration;
+
+use apelora_sharing::Role;
 
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Installation};
+use crate::local::files::{Files, at};
+use crate::local::mariadb;
+use crate::local::snapshot::file_key;
 use crate::output::{print_raw, terminal_width};
+
+use crate::sharing::root_login;
+use crate::sharing::state::{Joined, State};
 use crate::table::hanging_indent;
-use apply::Work;
-use files::{Files, at};
-use host::{Host, Services, Unfinished};
+use execute::execute;
+use host::{Host, Services};
 use incus::{Cluster, Connection};
 use join_file::JoinFile;
+use join_token::Joining;
 use step::{Plan, Step, list};
 
 /// Maximum size of a join file in bytes.
 const JOIN_FILE_MAX: u64 = 64 << 20;
-/// How long setup waits for a verdict that is not about the start of the worker.
-const VERDICT_TIMEOUT: Duration = Duration::from_secs(45);
-/// The findings that pass once a worker has started.
-const STARTING: [&str; 4] = ["no_leader", "leader_changes", "not_listed_yet", "not_checked_yet"];
+pub(super) use questions::confirm;
 
 pub(super) fn run(args: &SetupArgs, environment: &EnvVars) -> Result<(), CommandError> {
+    let (files, _lock) = open(environment)?;
+    let host = Host::read(&files, Services::read()?, environment)?;
+    let connection = Connection::new(&host, args.outside.is_some(), &args.incus_url)?;
+    let joined = State(&files).joined()?.filter(|joined| joined.host().is_some());
+    let (mut cluster, mut joining) = (Cluster::default(), None);
+    // With the token that it has used, a host goes on like without one.
+    let token = args.join.as_deref().map(join_token::token_in).transpose()?.flatten();
+    let has_used = token.as_ref().is_some_and(|token| State(&files).has_used(token));
+    let plan = match (&args.join, joined.as_ref()) {
+        (Some(_), Some(joined)) if has_used => plan_shared_host(args, &files, joined, &host, &connection)?,
+        (Some(path), _) => match token {
+            Some(token) => {
+                let (offered, plan) = Joining::plan(token, args, &files, &host, &connection)?;
+                joining = Some(offered);
+                plan
+            }
+            None if joined.as_ref().is_some_and(|joined| !joined.is_alone()) => {
+                return Err(CommandError::escaped(
+                    "this host shares its configuration with others, and a join file would undo their changes; make the \
+                     change on any of them instead",
+                ));
+            }
+            None => plan_join(path, &host, &connection)?,
+        },
+        (None, Some(joined)) if !joined.is_alone() => {
+            plan_shared_host(args, &files, joined, &host, &connection)?
+        }
+        (None, joined) => {
+            let mut plan;
+            (cluster, plan) = plan_first_host(args, &host, &connection)?;
+            match joined {
+                Some(joined) => sharing::plan_upkeep(&mut plan, joined, sharing::agent_runs()),
+                None if sharing::is_new(&host) => sharing::plan_beginning(&mut plan, &host),
+                None => {}
+            }
+            plan
+        }
+    };
+    execute(args, (&files, &host, &connection), &cluster, &plan, joining, environment)
+}
+
+/// `apelora config share`: makes an installation that exists share its configuration.
+pub(super) fn share(args: &SetupArgs, environment: &EnvVars) -> Result<(), CommandError> {
+    let (files, _lock) = open(environment)?;
+    if State(&files).joined()?.is_some() {
+        return say(
+            "",
+            "This host shares its configuration already. `apelora host add NAME` prints a token for another.",
+        );
+    }
+    let host = Host::read(&files, Services::read()?, environment)?;
+    if host.settings.get("bmc_map").is_none() {
+        return Err(CommandError::escaped(
+            "this host has no BMC map, so it runs no worker; run `apelora setup`",
+        ));
+    }
+    let is_outside = |name: &&str| {
+        host.settings.get(name).is_some() && file_key(&host.installation, &host.settings, name).is_none()
+    };
+    if let Some(name) = ["bmc_map", "http_basic_user_file"].into_iter().find(is_outside) {
+        return Err(CommandError::escaped(format_args!(
+            "only files in /etc/apelora are shared; move the file of {name} there, and change that setting"
+        )));
+    }
+    let connection = Connection::new(&host, false, &[])?;
+    let mut plan = plan::finish(Plan::default(), &host, true, true);
+    sharing::plan_beginning(&mut plan, &host);
+    plan.notes.push(
+        "From now on, each host that has joined rewrites the shared files of the others. Do not go on if a program such as \
+         Ansible manages them. When another host joins, it is shown how its files differ."
+            .to_owned(),
+    );
+    let cluster = connection.survey(&host).unwrap_or_default();
+    execute(args, (&files, &host, &connection), &cluster, &plan, None, environment)
+}
+
+/// Returns the names of the cluster's members, if they can be read.
+pub(super) fn members(files: &Files, environment: &EnvVars) -> Result<Option<Vec<String>>, CommandError> {
+    let host = Host::read(files, Services::default(), environment)?;
+    let servers = Connection::new(&host, false, &[])?.survey(&host).unwrap_or_default().servers;
+    Ok(Some(servers.into_iter().map(|server| server.name).collect())
+        .filter(|names: &Vec<_>| !names.is_empty()))
+}
+
+/// Also returns the lock that keeps a second run away.
+fn open(environment: &EnvVars) -> Result<(Files, File), CommandError> {
     let files = Files::open(Installation::new(environment))?;
     let folder = files.installation.file("");
     let lock = File::open(&folder).map_err(at(&folder))?;
-    lock.try_lock()
-        .map_err(|_| CommandError::escaped("another `apelora setup` runs on this host; wait for it"))?;
-
-    let host = Host::read(&files, Services::read()?, environment)?;
-    let connection = Connection::new(&host, args.outside.is_some(), &args.incus_url)?;
-    let (cluster, plan) = match &args.join {
-        Some(path) => (Cluster::default(), plan_join(path, &host, &connection)?),
-        None => plan_first_host(args, &host, &connection)?,
+    // The agent takes it for a moment, to see whether a run is under way.
+    let again = |_| {
+        std::thread::sleep(Duration::from_millis(200));
+        lock.try_lock()
     };
-    apply::check_network(&plan.steps)?;
-    announce(&cluster, &plan)?;
-    if args.dry_run {
-        return Ok(());
+    lock.try_lock()
+        .or_else(again)
+        .map_err(|_| CommandError::escaped("another `apelora setup` runs on this host; wait for it"))?;
+    Ok((files, lock))
+}
+
+/// Plans `setup` on a host that shares its configuration with others.
+fn plan_shared_host(
+    args: &SetupArgs,
+    files: &Files,
+    joined: &Joined,
+    host: &Host,
+    connection: &Connection,
+) -> Result<Plan, CommandError> {
+    let role = joined.role().unwrap_or(Role::Member);
+    if role == Role::Member || State(files).finisher().is_some() {
+        let plan = Plan {
+            steps: Vec::from_iter((!sharing::agent_runs()).then_some(Step::StartAgent)),
+            notes: Vec::new(),
+        };
+        return Ok(sharing::plan_role(plan, host, role, &joined.version.roster().database_hosts));
     }
-    let next = next_steps(args, &host, &cluster, &plan);
-    let has = |wanted: fn(&Step) -> bool| plan.steps.iter().any(wanted);
-    let restarts = has(|step| matches!(step, Step::StartServices));
-    if !plan.steps.is_empty() {
-        questions::confirm(args)?;
-        let token =
-            args.outside.as_deref().filter(|_| cluster.needs_token).map(questions::token).transpose()?;
-        let admin =
-            has(|step| matches!(step, Step::AddAdministrator(_))).then(|| questions::administrator(args));
-        let unfinished =
-            Unfinished { was_live: host.is_live(), ..host.unfinished.clone().unwrap_or_default() };
-        let admin = admin.transpose()?;
-        let mut work = Work { files: &files, connection: &connection, environment, token, admin, unfinished };
-        if restarts {
-            work.note_unfinished()?;
+    let (cluster, mut plan) = plan_first_host(args, host, connection)?;
+    // Whether the workers act is for all hosts to say, also if this one's is stopped.
+    for step in &mut plan.steps {
+        if let Step::Set(values) = step {
+            values.retain(|(name, _)| *name != "dry_run");
         }
-        carry_out(&mut work, &plan.steps)?;
     }
-    show_verdict(restarts, args.join.is_some())?;
-    next.iter().try_for_each(|line| print_raw("\n").and(say("", line)))
+    plan.steps.retain(|step| !matches!(step, Step::Set(values) if values.is_empty()));
+    plan.notes.splice(..0, plan::describe(&cluster));
+    sharing::plan_upkeep(&mut plan, joined, sharing::agent_runs());
+    Ok(plan)
 }
 
 /// Rewrites the join file after a change of `file`. Returns how to spread that change, if the host has a join file.
-pub(super) fn refresh_join_file(file: &Path, environment: &EnvVars) -> Result<Option<String>, CommandError> {
+pub(crate) fn refresh_join_file(file: &Path, environment: &EnvVars) -> Result<Option<String>, CommandError> {
     let installation = Installation::new(environment);
     let path = JoinFile::path(&installation);
     if !file.starts_with(installation.file("")) || !path.exists() {
@@ -90,7 +186,8 @@ pub(super) fn refresh_join_file(file: &Path, environment: &EnvVars) -> Result<Op
     }
     apply::write_join_file(&Files::open(installation)?, environment)?;
     Ok(Some(format!(
-        "This counts on this host only. Copy {} to the others, and run `apelora setup --join join.json` there.",
+        "This counts on this host only. If others have joined by a file, copy {} to them, and run `apelora setup --join \
+         join.json` there.",
         path.display()
     )))
 }
@@ -138,90 +235,22 @@ fn plan_join(path: &Path, host: &Host, connection: &Connection) -> Result<Plan, 
              the first host of this cluster, and copy its join file",
         ));
     }
-    file.plan(host, member.as_ref().map(|member| member.name.as_str())).map_err(CommandError::escaped)
+    let name = member.map(|member| member.name);
+    let mut plan = file.plan(host, name.as_deref()).map_err(CommandError::escaped)?;
+    if plan.steps.iter().any(|step| matches!(step, Step::JoinGalera(_))) {
+        mariadb::check_joiner("this host", mariadb::installed_or_offered(), file.mariadb)
+            .map_err(CommandError::escaped)?;
+    }
+    let start = plan.steps.iter().position(|step| matches!(step, Step::StartServices));
+    if let Some(start) = start.filter(|_| {
+        file.lacks_login() && host.login.is_none() && root_login::read(&host.installation).is_none()
+    }) {
+        plan.steps.insert(start, Step::AddRootAccount(name.unwrap_or_else(|| host.name.clone())));
+    }
+    Ok(plan)
 }
 
 /// Prints a paragraph, which may contain other people's text.
 fn say(prefix: &str, text: &str) -> Result<(), CommandError> {
     print_raw(&format!("{}\n", hanging_indent(prefix, text, terminal_width())))
-}
-
-fn announce(cluster: &Cluster, plan: &Plan) -> Result<(), CommandError> {
-    for line in plan::describe(cluster).iter().chain(&plan.notes) {
-        say("", line)?;
-        print_raw("\n")?;
-    }
-    say("", if plan.steps.is_empty() { "Nothing needs to be changed." } else { "These steps are needed:" })?;
-    for (number, step) in (1..).zip(&plan.steps) {
-        say(&format!("{number:3}. "), &format!("{step}."))?;
-    }
-    print_raw("\n")
-}
-
-fn carry_out(work: &mut Work<'_>, steps: &[Step]) -> Result<(), CommandError> {
-    for (index, step) in steps.iter().enumerate() {
-        say(&format!("[{}/{}] ", index + 1, steps.len()), &step.to_string())?;
-        work.apply(step).map_err(|error| {
-            let is_stopped = steps[..index].iter().any(|step| matches!(step, Step::StopServices { .. }));
-            let source = work.unfinished.moving_from.as_ref();
-            let state = if is_stopped || source.is_some() { ", and Apelora is stopped on this host" } else { "" };
-            let way_back = source.map(|url| format!("\nOr go back to the old database: apelora setup --database-url {url}"));
-            CommandError::Failed(format!(
-                "{error}\nThe setup is not finished{state}. Mend the cause and repeat the command: it goes on from here.{}",
-                way_back.unwrap_or_default()
-            ))
-        })?;
-    }
-    print_raw("\n")
-}
-
-/// Runs `apelora status`. After a restart it first waits for the worker's first look at the cluster.
-fn show_verdict(has_restarted: bool, has_joined: bool) -> Result<(), CommandError> {
-    let program = std::env::current_exe()?;
-    let start = Instant::now();
-    let passes = |code: &str| STARTING.contains(&code) || has_joined && code == "only_worker";
-    let is_starting = || {
-        let answer = programs::answer(Command::new(&program).args(["status", "--format", "json"]));
-        serde_json::from_str::<Status>(&answer).is_ok_and(|status| {
-            status.level() != Level::Unknown && status.findings.iter().any(|finding| passes(&finding.code))
-        })
-    };
-    while has_restarted && start.elapsed() < VERDICT_TIMEOUT && is_starting() {
-        std::thread::sleep(Duration::from_secs(1));
-    }
-    // The verdict's exit code is not that of setup: a new installation protects nothing yet.
-    Command::new(&program).arg("status").status()?;
-    Ok(())
-}
-
-fn next_steps(args: &SetupArgs, host: &Host, cluster: &Cluster, plan: &Plan) -> Vec<String> {
-    let join_file = JoinFile::path(&host.installation);
-    if let Some(copy) = &args.join {
-        let is_copy = copy.canonicalize().ok() != join_file.canonicalize().ok();
-        return Vec::from_iter(
-            is_copy.then(|| format!("Delete {}: it holds all keys and passwords.", copy.display())),
-        );
-    }
-    let mut lines = Vec::new();
-    for step in &plan.steps {
-        match step {
-            Step::Write { path, .. } if *path == host.map_file() => {
-                lines.push("Next, run `apelora bmc add`.".to_owned());
-            }
-            Step::CreateGalera(hosts) => {
-                let name = |address| {
-                    let server = cluster.servers.iter().find(|server| server.address == Some(address));
-                    server.map_or_else(|| address.to_string(), |server| server.name.clone())
-                };
-                lines.push(format!(
-                    "Apelora will run on {}. When the BMCs are added, copy {} to the others, and run `apelora setup \
-                     --join join.json` there, one after the other.",
-                    list(hosts.iter().copied().map(name)),
-                    join_file.display()
-                ));
-            }
-            _ => {}
-        }
-    }
-    lines
 }

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 
 use serde_json::json;
 
-use super::files::{Readers, StoredFile};
 use super::host::{Host, galera_hosts, is_sqlite};
 use super::incus::{Cluster, Server};
 use super::join_file::JoinFile;
-use super::settings::DATABASE_URL;
 use super::step::{Plan, Step, list, shown};
+use crate::local::files::{Readers, StoredFile};
+use crate::local::settings::DATABASE_URL;
 
 const EMPTY_MAP: &str = "{\n  \"members\": {}\n}\n";
 
@@ -17,7 +17,7 @@ pub(super) const NO_DRY_RUN: &str = "The worker of this host will not be in a dr
     it can switch a failed server off as soon as that has a BMC.";
 
 const UNNAMED_DATABASE: &str = "this host has a replicated database that its settings do not name. If other hosts have it \
-    too, run `apelora setup --join` with the join file of one of them. If none has ever joined, remove it as 'Replace a \
+    too, run `apelora setup --join` with a token or the join file of one of them. If none has ever joined, remove it as 'Start again on a \
     host' in three-servers.md says, and repeat this command";
 
 /// The database that the person asks for.
@@ -159,7 +159,7 @@ fn plan_database(
                 Some(old) if old.len() == hosts.len() && old.iter().all(|old| hosts.contains(old)) => {}
                 Some(old) => {
                     return Err(format!(
-                        "the database is replicated on {} already; leave --hosts out",
+                        "the database is replicated on {} already; leave --hosts out. `apelora host` changes its hosts",
                         list(old)
                     ));
                 }
@@ -240,8 +240,8 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
     }
     if cluster.is_pin_outdated {
         lines.push(
-            "The cluster's certificate is not the pinned one. This command pins it on this host only. If `apelora \
-             status` then names the certificate for another host, run `apelora setup` there too."
+            "The cluster's certificate is not the pinned one. This command pins it, also on the hosts that share \
+             this one's configuration. If `apelora status` then names the certificate for another, run it there too."
                 .to_owned(),
         );
     }

@@ -32,8 +32,8 @@ fn insist<T>(ask: impl Fn() -> Result<Result<T, String>, CommandError>) -> Resul
     }
 }
 
-pub(super) fn confirm(args: &SetupArgs) -> Result<(), CommandError> {
-    if args.yes {
+pub(in crate::commands) fn confirm(is_confirmed: bool) -> Result<(), CommandError> {
+    if is_confirmed {
         return Ok(());
     }
     require_terminal("--yes")?;

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use apelora_store::DatabaseUrl;
 use apelora_worker::enrolment::CERTIFICATE_NAME;
 
-use super::files::StoredFile;
 use crate::config::SavedAccount;
+use crate::local::files::StoredFile;
 
 pub(super) const MARIADB_PACKAGES: [&str; 4] = ["mariadb-server", "mariadb-backup", "galera-4", "socat"];
 
@@ -46,6 +46,19 @@ pub(super) enum Step {
     CopyData(String),
     StartServices,
     WriteJoinFile(PathBuf),
+    /// Gives root the account of the host with this name, on a host that shares nothing.
+    AddRootAccount(String),
+    /// Deletes root's login as this person.
+    LogOut(String),
+    /// Makes this host's files the first version of a shared configuration.
+    BeginSharing,
+    /// Uses the token, and installs the configuration that these hosts share.
+    JoinHosts(Vec<String>),
+    /// Joins the replicated database of the shared configuration, or completes that.
+    JoinSharedGalera(Vec<Ipv4Addr>),
+    StartAgent,
+    /// Gives the other hosts what the earlier steps have changed.
+    Publish,
 }
 
 pub(super) fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
@@ -81,13 +94,25 @@ impl fmt::Display for Step {
                 write!(f, "Stop Apelora on this host until its new database is ready")
             }
             Self::CreateGalera(hosts) => write!(f, "Create a database that is replicated on {}", list(hosts)),
-            Self::JoinGalera(hosts) | Self::RejoinGalera(hosts) => {
+            Self::JoinGalera(hosts) | Self::RejoinGalera(hosts) | Self::JoinSharedGalera(hosts) => {
                 write!(f, "Join the database that is replicated on {}", list(hosts))
             }
             Self::UseDatabase(url) => write!(f, "Use the database {}", shown(url)),
             Self::CopyData(source) => write!(f, "Copy all data from {source}, which is kept"),
             Self::StartServices => write!(f, "Enable and start the server and the worker, or restart them"),
-            Self::WriteJoinFile(path) => write!(f, "Write {} for the other hosts", path.display()),
+            Self::WriteJoinFile(path) => {
+                write!(f, "Write {} for hosts that join without a token", path.display())
+            }
+            Self::AddRootAccount(host) => write!(f, "Let root act as root@{host}"),
+            Self::LogOut(user) => write!(f, "Let root act under this host's name, and no longer as {user}"),
+            Self::BeginSharing => write!(f, "Make this host's configuration the one that all hosts share"),
+            Self::JoinHosts(hosts) => {
+                write!(f, "Take the configuration of {}, and share it from now on", list(hosts))
+            }
+            Self::StartAgent => {
+                write!(f, "Enable and start the agent, which keeps the configuration alike on all hosts")
+            }
+            Self::Publish => write!(f, "Give these changes to the other hosts"),
         }
     }
 }

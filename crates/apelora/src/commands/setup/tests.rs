@@ -1,12 +1,13 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use super::files::{Readers, StoredFile};
+use super::host::Unfinished;
 use super::incus::Server;
 use super::plan::{Database, first_host};
-use super::settings::{DATABASE_URL, Settings};
 use super::*;
 use crate::config::{SavedAccount, SavedLogin};
+use crate::local::files::{Readers, StoredFile};
+use crate::local::settings::{DATABASE_URL, Settings};
 
 const SQLITE: &str = "sqlite:///var/lib/apelora/apelora.db";
 const GALERA: &str = "mysql://apelora@localhost/apelora?socket=/run/mysqld/mysqld.sock";
@@ -31,6 +32,7 @@ fn new_host(name: &str) -> Host {
         login: None,
         has_sqlite_data: false,
         has_mariadb: false,
+        mariadb: None,
         galera: None,
         services: Services::default(),
         unfinished: None,
@@ -67,8 +69,13 @@ fn follow(host: &mut Host, steps: &[Step]) {
             Step::AddAdministrator(_) => host.accounts.push("ada".to_owned()),
             Step::StoreLogin(account) => {
                 let account = Some(account.clone());
-                host.login =
-                    Some(SavedLogin { endpoint: host.endpoint(), account, ca_file: None, plain_http: false });
+                host.login = Some(SavedLogin {
+                    endpoint: host.endpoint(),
+                    account,
+                    ca_file: None,
+                    plain_http: false,
+                    pin: None,
+                });
             }
             Step::Write { path, file, .. } => {
                 let text = String::from_utf8(file.content.clone()).unwrap();
@@ -82,8 +89,11 @@ fn follow(host: &mut Host, steps: &[Step]) {
             Step::Set(values) => values.iter().for_each(|(name, value)| host.settings.set(name, value)),
             Step::InstallMariadb => host.has_mariadb = true,
             Step::StopServices { moving_from } => {
-                host.unfinished =
-                    Some(Unfinished { was_live: host.is_live(), moving_from: moving_from.clone() });
+                host.unfinished = Some(Unfinished {
+                    was_live: host.is_live(),
+                    moving_from: moving_from.clone(),
+                    begins_sharing: false,
+                });
                 host.services = Services::default();
             }
             Step::CreateGalera(_) | Step::JoinGalera(_) => {
@@ -94,6 +104,7 @@ fn follow(host: &mut Host, steps: &[Step]) {
             Step::CopyData(_) => host.unfinished.as_mut().unwrap().moving_from = None,
             Step::StartServices => (host.services, host.unfinished) = (RUNNING, None),
             Step::WriteJoinFile(_) => put(host, "join.json", &JoinFile::text(host).unwrap()),
+            other => panic!("not simulated: {other}"),
         }
         host.has_sqlite_data &= host.database_url() == SQLITE;
     }
@@ -133,7 +144,7 @@ fn a_new_host_gets_everything_in_a_dry_run_and_a_repeat_changes_nothing() {
             "Install the packages mariadb-server, mariadb-backup, galera-4, socat",
             "Create a database that is replicated on 10.0.0.1, 10.0.0.2, 10.0.0.3",
             "Enable and start the server and the worker, or restart them",
-            "Write /etc/apelora/join.json for the other hosts",
+            "Write /etc/apelora/join.json for hosts that join without a token",
         ]
     );
     follow(&mut host, &plan.steps);
@@ -366,6 +377,44 @@ fn a_stopped_replicated_database_is_started() {
 fn acme_and_an_outdated_pin_are_named() {
     let acme_domains = vec!["incus.example.org".to_owned()];
     let text = plan::describe(&Cluster { acme_domains, is_pin_outdated: true, ..cluster(3) }).join("\n");
-    assert!(text.contains("for incus.example.org by ACME") && text.contains("on this host only"), "{text}");
+    assert!(
+        text.contains("for incus.example.org by ACME") && text.contains("also on the hosts that share"),
+        "{text}"
+    );
     assert_eq!(plan::describe(&cluster(3)).len(), 1);
+}
+
+#[test]
+fn only_a_new_host_begins_to_share_by_itself() {
+    let host = new_host("s1");
+    assert!(sharing::is_new(&host) && !sharing::is_new(&set_up(None)) && !sharing::is_new(&in_use()));
+    let mut plan = first_host(&host, &cluster(3), None, None).unwrap();
+    sharing::plan_beginning(&mut plan, &host);
+    assert!(matches!(
+        plan.steps[..],
+        [
+            ..,
+            Step::CreateGalera(_),
+            Step::BeginSharing,
+            Step::StartServices,
+            Step::StartAgent,
+            Step::WriteJoinFile(_)
+        ]
+    ));
+    let mut interrupted = set_up(None);
+    interrupted.unfinished = Some(Unfinished { begins_sharing: true, ..Unfinished::default() });
+    assert!(sharing::is_new(&interrupted));
+}
+
+#[test]
+fn a_host_gets_only_what_its_role_needs() {
+    let database = [[10, 0, 0, 1].into(), [10, 0, 0, 2].into()];
+    let steps = |host: &Host, role| sharing::plan_role(Plan::default(), host, role, &database).steps;
+    assert!(steps(&new_host("s4"), Role::Member).is_empty());
+    assert!(matches!(steps(&in_use(), Role::Member)[..], [Step::StopServices { .. }]));
+    assert!(matches!(
+        steps(&new_host("s2"), Role::Worker)[..],
+        [Step::InstallMariadb, Step::JoinSharedGalera(_), Step::StartServices, Step::WriteJoinFile(_)]
+    ));
+    assert!(matches!(steps(&set_up(None), Role::Worker)[..], [Step::StartServices, Step::WriteJoinFile(_)]));
 }

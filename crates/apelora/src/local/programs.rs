@@ -1,4 +1,4 @@
-//! Runs the programs that setup relies on: `systemctl`, `apt-get`, `apelora-galera` and Apelora itself.
+//! Runs the programs that setup and the agent rely on: `systemctl`, `apt-get`, `apelora-galera` and Apelora itself.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -7,27 +7,29 @@ use std::time::{Duration, Instant};
 use crate::command_error::CommandError;
 use crate::printable::printable;
 
-pub(super) const SERVER: &str = "apelora-server";
-pub(super) const WORKER: &str = "apelora-worker";
-pub(super) const MARIADB: &str = "mariadb";
+pub(crate) const SERVER: &str = "apelora-server";
+pub(crate) const WORKER: &str = "apelora-worker";
+pub(crate) const AGENT: &str = "apelora-agent";
+pub(crate) const GALERA: &str = "/usr/sbin/apelora-galera";
+pub(crate) const MARIADB: &str = "mariadb";
 /// How many lines of a failed program's output are shown.
 const LINES_SHOWN: usize = 15;
 /// How long the services may take to start. They wait for their database without a limit.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 
-pub(super) fn command(words: &[&str]) -> Command {
+pub(crate) fn command(words: &[&str]) -> Command {
     let mut command = Command::new(words[0]);
     command.args(&words[1..]);
     command
 }
 
 /// Runs a program with `input`. Its output is shown only if it fails.
-pub(super) fn run(command: &mut Command, input: &str) -> Result<(), CommandError> {
+pub(crate) fn run(command: &mut Command, input: &str) -> Result<(), CommandError> {
     output(command, input).map(drop)
 }
 
 /// Like [`run`], and returns the standard output.
-pub(super) fn output(command: &mut Command, input: &str) -> Result<String, CommandError> {
+pub(crate) fn output(command: &mut Command, input: &str) -> Result<String, CommandError> {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let name = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -52,28 +54,48 @@ fn last_lines(text: &str) -> String {
 }
 
 /// Returns what a program prints, whatever its exit code.
-pub(super) fn answer(command: &mut Command) -> String {
+pub(crate) fn answer(command: &mut Command) -> String {
     let output = command.stdin(Stdio::null()).output().map(|output| output.stdout).unwrap_or_default();
     String::from_utf8_lossy(&output).trim().to_owned()
 }
 
-pub(super) fn systemctl(arguments: &[&str]) -> Result<(), CommandError> {
+/// The path of this program. After an upgrade of the package, it names the new one.
+pub(crate) fn own_program() -> Result<std::path::PathBuf, CommandError> {
+    let path = std::env::current_exe()?;
+    Ok(path
+        .to_str()
+        .and_then(|text| text.strip_suffix(" (deleted)"))
+        .map_or_else(|| path.clone(), Into::into))
+}
+
+pub(crate) fn systemctl(arguments: &[&str]) -> Result<(), CommandError> {
     run(command(&["systemctl"]).args(arguments), "")
 }
 
 /// Asks systemd for a property of a unit. The answer is empty if systemd does not run.
-pub(super) fn property(unit: &str, name: &str) -> String {
+pub(crate) fn property(unit: &str, name: &str) -> String {
     answer(&mut command(&["systemctl", "show", "--value", "--property", name, unit]))
 }
 
 /// Restarts a service, and waits until it is ready.
-pub(super) fn restart(unit: &str) -> Result<(), CommandError> {
+pub(crate) fn restart(unit: &str) -> Result<(), CommandError> {
     systemctl(&["stop", unit])?;
     start(unit)
 }
 
+/// Makes a service read its settings again, unless a person has stopped it. Does not wait.
+pub(crate) fn renew(unit: &str) -> Result<(), CommandError> {
+    let verb = if property(unit, "ActiveState") == "failed" { "restart" } else { "try-restart" };
+    systemctl(&[verb, "--no-block", unit])
+}
+
+/// Runs `apelora-galera` outside the sandbox of the calling service.
+pub(crate) fn galera(arguments: &[&str]) -> Result<(), CommandError> {
+    run(command(&["systemd-run", "--quiet", "--wait", "--pipe", "--collect", GALERA]).args(arguments), "")
+}
+
 /// Starts a service unless it runs, and waits until it is ready.
-pub(super) fn start(unit: &str) -> Result<(), CommandError> {
+pub(crate) fn start(unit: &str) -> Result<(), CommandError> {
     // Fails if the unit is not loaded, and then there is no failure to forget.
     drop(systemctl(&["reset-failed", unit]));
     systemctl(&["start", "--no-block", unit])?;

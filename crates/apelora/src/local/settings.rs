@@ -1,22 +1,45 @@
 //! Reads and changes the texts of `apelora.toml`, `server.env` and `worker.env`. Comments stay.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::path::Path;
 
+use apelora_http::{CertificateSummary, pem};
+use apelora_sharing::{Items, Key};
 use apelora_text::{Position, env_file};
 use serde::{Deserialize, Serialize};
 use toml::de::{DeTable, DeValue};
 
+use super::files::{at, optional};
+use crate::command_error::CommandError;
+use crate::config::{self, Configuration, Flags, Installation, ServerOptions, Sources, WorkerOptions};
+use crate::file_update::SIZE_MAX;
+
 /// The file names of [`Settings::texts`].
-pub(super) const NAMES: [&str; 3] = ["apelora.toml", "server.env", "worker.env"];
-pub(super) const DATABASE_URL: &str = "database_url";
+pub(crate) const NAMES: [&str; 3] = ["apelora.toml", "server.env", "worker.env"];
+pub(crate) const DATABASE_URL: &str = "database_url";
+/// The settings that belong to one host.
+pub(crate) const OWN_SETTINGS: [&str; 10] = [
+    "host",
+    "listen",
+    "worker_listen",
+    "public_endpoint",
+    "endpoint",
+    "tls_cert",
+    "tls_key",
+    "gateway_listen",
+    "gateway_ironic_url",
+    "gateway_apelora_url",
+];
 
 /// The settings of a host. It has no `Debug`, because it holds passwords.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Settings {
-    pub(super) toml: String,
-    pub(super) server: String,
-    pub(super) worker: String,
+pub(crate) struct Settings {
+    pub(crate) toml: String,
+    pub(crate) server: String,
+    pub(crate) worker: String,
 }
 
 /// An assignment in the TOML file.
@@ -25,15 +48,104 @@ struct Assignment {
     span: Range<usize>,
     /// The content of a string, or any other value as it is written.
     value: String,
+    /// The value as TOML. Equal strings are written alike.
+    written: String,
 }
 
 impl Settings {
-    pub(super) fn texts(&self) -> [&str; 3] {
+    pub(crate) fn read(installation: &Installation) -> Result<Self, CommandError> {
+        let [toml, server, worker] = NAMES.map(|name| installation.file(name));
+        // systemd reads these as they are.
+        let raw = |path: &Path| {
+            let text = env_file::read_file(path, SIZE_MAX).and_then(|_| fs::read_to_string(path));
+            optional(text).map(Option::unwrap_or_default).map_err(at(path))
+        };
+        let toml = apelora_text::read_file(&toml, SIZE_MAX).map_err(at(&toml))?;
+        let settings = Self { toml, server: raw(&server)?, worker: raw(&worker)? };
+        settings.check().map_err(CommandError::usage)?;
+        Ok(settings)
+    }
+
+    /// The parts that all hosts share.
+    pub(crate) fn items(&self) -> Items {
+        let is_own = |name: &str| OWN_SETTINGS.iter().any(|own| *own == name || variable_name(own) == name);
+        let toml = assignments(&self.toml).into_iter().filter(|(name, _)| !is_own(name));
+        let variables = |text| env_file::parse(text).variables.into_iter().filter(|(name, _)| !is_own(name));
+        toml.map(|(name, found)| (Key::Setting(name), found.written))
+            .chain(variables(&self.server).map(|(name, value)| (Key::ServerVariable(name), value)))
+            .chain(variables(&self.worker).map(|(name, value)| (Key::WorkerVariable(name), value)))
+            .collect()
+    }
+
+    /// Sets or removes one of the [items](Self::items). Other keys are ignored.
+    pub(crate) fn put(&mut self, key: &Key, value: Option<&str>) {
+        match key {
+            Key::Setting(name) => {
+                set_line(&mut self.toml, name, value.map(|value| format!("{name} = {value}")).as_deref());
+            }
+            Key::ServerVariable(name) => set_variable(&mut self.server, name, value),
+            Key::WorkerVariable(name) => set_variable(&mut self.worker, name, value),
+            _ => {}
+        }
+    }
+
+    /// The settings among `items`.
+    pub(crate) fn of(items: &Items) -> Self {
+        let mut settings = Self::default();
+        items.iter().for_each(|(key, value)| settings.put(key, Some(value)));
+        settings
+    }
+
+    /// The address at which this host reaches its own server.
+    pub(crate) fn own_server(&self) -> SocketAddr {
+        let listen = self.get("listen").unwrap_or_default().replace("localhost", "127.0.0.1");
+        let listen = listen.rsplit("://").next().unwrap_or_default();
+        let without_port =
+            || listen.trim_matches(['[', ']']).parse().unwrap_or(IpAddr::from(Ipv4Addr::LOCALHOST));
+        let mut address = listen.parse().unwrap_or_else(|_| SocketAddr::new(without_port(), 6385));
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        address
+    }
+
+    /// The digest of the certificate that this host's server presents, if it serves HTTPS.
+    pub(crate) fn own_server_pin(&self, installation: &Installation) -> Option<[u8; 32]> {
+        let file = fs::read(installation.state_folder().join(self.get("tls_cert")?)).ok()?;
+        Some(CertificateSummary::from_der(pem::certificates(&file).ok()?.first()?).sha256)
+    }
+
+    pub(crate) fn database_url(&self) -> String {
+        self.get(DATABASE_URL).unwrap_or_else(|| "sqlite://apelora.db".to_owned())
+    }
+
+    /// Loads the settings as the server and the worker will. `toml` is a file with that text.
+    pub(crate) fn check_services(&self, toml: &Path) -> Result<(), CommandError> {
+        fn check<C: Configuration>(toml: &Path, variables: &str) -> Result<(), CommandError> {
+            let variables = env_file::parse(variables).variables.into_iter();
+            let environment = variables.map(|(name, value)| (name.into(), value.into())).collect();
+            config::load(&Sources::<C> {
+                file: Some(toml.to_owned()),
+                environment,
+                flags: Flags::new(Vec::new()),
+            })?;
+            Ok(())
+        }
+        // systemd provides these files only while the service runs.
+        let is_credential = |name| self.get(name).is_some_and(|path| path.starts_with("/run/credentials/"));
+        if config::file_settings().any(is_credential) {
+            return Ok(());
+        }
+        check::<ServerOptions>(toml, &self.server)?;
+        check::<WorkerOptions>(toml, &self.worker)
+    }
+
+    pub(crate) fn texts(&self) -> [&str; 3] {
         [&self.toml, &self.server, &self.worker]
     }
 
     /// Fails if the TOML file cannot be parsed. The other methods would take it for empty.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         DeTable::parse(&self.toml).map(drop).map_err(|error| {
             let position = Position::at(&self.toml, error.span().map_or(0, |span| span.start));
             format!("{}, {position}: {}; correct the TOML", NAMES[0], error.message())
@@ -41,47 +153,47 @@ impl Settings {
     }
 
     /// The names and values in each of the [texts](Self::texts).
-    pub(super) fn values(&self) -> [BTreeMap<String, String>; 3] {
+    pub(crate) fn values(&self) -> [BTreeMap<String, String>; 3] {
         let toml = assignments(&self.toml).into_iter().map(|(name, found)| (name, found.value)).collect();
         let variables = |text| env_file::parse(text).variables.into_iter().collect();
         [toml, variables(&self.server), variables(&self.worker)]
     }
 
     /// The value that a service gets, unless it is the default.
-    pub(super) fn get(&self, name: &str) -> Option<String> {
+    pub(crate) fn get(&self, name: &str) -> Option<String> {
         let value = self.variable(name).or_else(|| Some(assignments(&self.toml).remove(name)?.value));
         value.filter(|value| !value.is_empty())
     }
 
     /// The value in an environment file.
-    pub(super) fn variable(&self, name: &str) -> Option<String> {
+    pub(crate) fn variable(&self, name: &str) -> Option<String> {
         [&self.server, &self.worker]
             .into_iter()
             .find_map(|text| env_file::parse(text).get(&variable_name(name)).map(str::to_owned))
     }
 
     /// Sets `name` in the TOML file, and removes the variables that would override it.
-    pub(super) fn set(&mut self, name: &str, value: &serde_json::Value) {
+    pub(crate) fn set(&mut self, name: &str, value: &serde_json::Value) {
         self.set_variable(name, None);
         // JSON's strings, numbers and booleans are also TOML.
         set_line(&mut self.toml, name, Some(&format!("{name} = {value}")));
     }
 
     /// Removes `name` from all files.
-    pub(super) fn unset(&mut self, name: &str) {
+    pub(crate) fn unset(&mut self, name: &str) {
         self.set_variable(name, None);
         set_line(&mut self.toml, name, None);
     }
 
     /// Sets or removes the variable for `name` in both environment files.
-    pub(super) fn set_variable(&mut self, name: &str, value: Option<&str>) {
+    pub(crate) fn set_variable(&mut self, name: &str, value: Option<&str>) {
         for text in [&mut self.server, &mut self.worker] {
             set_variable(text, &variable_name(name), value);
         }
     }
 
     /// Gives `name` the values that it has in the files of `other`.
-    pub(super) fn copy_from(&mut self, other: &Self, name: &str) {
+    pub(crate) fn copy_from(&mut self, other: &Self, name: &str) {
         let line = assignments(&other.toml).remove(name).map(|found| &other.toml[found.span]);
         set_line(&mut self.toml, name, line);
         let name = variable_name(name);
@@ -91,7 +203,7 @@ impl Settings {
     }
 }
 
-fn variable_name(name: &str) -> String {
+pub(crate) fn variable_name(name: &str) -> String {
     format!("APELORA_{}", name.to_ascii_uppercase())
 }
 
@@ -99,9 +211,13 @@ fn assignments(text: &str) -> BTreeMap<String, Assignment> {
     let table = DeTable::parse(text).map(toml::Spanned::into_inner).unwrap_or_default();
     let assignment = |(key, value): (toml::Spanned<_>, toml::Spanned<DeValue<'_>>)| {
         let span = key.span().start..value.span().end;
-        let value =
-            value.get_ref().as_str().or_else(|| text.get(value.span())).unwrap_or_default().to_owned();
-        (String::from(key.into_inner()), Assignment { span, value })
+        let (string, raw) = (value.get_ref().as_str(), text.get(value.span()).unwrap_or_default());
+        let written =
+            string.map_or_else(|| raw.to_owned(), |string| serde_json::Value::from(string).to_string());
+        (
+            String::from(key.into_inner()),
+            Assignment { span, value: string.unwrap_or(raw).to_owned(), written },
+        )
     };
     table.into_iter().map(assignment).collect()
 }

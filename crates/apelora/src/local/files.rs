@@ -6,44 +6,43 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use apelora_text::env_file;
 use serde::{Deserialize, Serialize};
 
 use super::settings::{NAMES, Settings};
 use crate::account::Account;
 use crate::command_error::CommandError;
 use crate::config::Installation;
-use crate::file_update::{SIZE_MAX, write_file};
+use crate::file_update::{SIZE_MAX, Staged, stage_file};
 
 /// Who may read a file besides root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Readers {
+pub(crate) enum Readers {
     Nobody,
     Worker,
     Services,
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct StoredFile {
-    pub(super) content: Vec<u8>,
-    pub(super) readers: Readers,
+pub(crate) struct StoredFile {
+    pub(crate) content: Vec<u8>,
+    pub(crate) readers: Readers,
 }
 
 /// The package's files and users.
-pub(super) struct Files {
-    pub(super) installation: Installation,
-    pub(super) server: Account,
-    worker: Account,
+pub(crate) struct Files {
+    pub(crate) installation: Installation,
+    pub(crate) server: Account,
+    pub(crate) worker: Account,
 }
 
 /// Names the file in an error.
-pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> CommandError {
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> CommandError {
     move |error| CommandError::escaped(format_args!("{}: {error}", path.display()))
 }
 
 /// Turns the error for a missing file into `None`.
-pub(super) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(crate) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -52,11 +51,20 @@ pub(super) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 impl Files {
     /// Fails unless the package is installed, and this user may change its settings.
-    pub(super) fn open(installation: Installation) -> Result<Self, CommandError> {
+    pub(crate) fn open(installation: Installation) -> Result<Self, CommandError> {
+        Self::open_with(installation, fs::OpenOptions::new().append(true))
+    }
+
+    /// Like [`Self::open`], for a command that changes nothing. Its unit may not allow that.
+    pub(crate) fn open_to_read(installation: Installation) -> Result<Self, CommandError> {
+        Self::open_with(installation, fs::OpenOptions::new().read(true))
+    }
+
+    fn open_with(installation: Installation, access: &fs::OpenOptions) -> Result<Self, CommandError> {
         let path = installation.file(NAMES[0]);
         let [server, worker] =
             ["apelora", "apelora-worker"].map(|name| Account::find(installation.root(), name));
-        match (optional(fs::OpenOptions::new().append(true).open(&path)), server, worker) {
+        match (optional(access.open(&path)), server, worker) {
             (Ok(Some(_)), Some(server), Some(worker)) => Ok(Self { installation, server, worker }),
             (Ok(_), ..) => Err(CommandError::escaped(format_args!(
                 "the package is not installed: {} or the services' users are missing; run `apt install ./apelora_*.deb`",
@@ -69,21 +77,12 @@ impl Files {
         }
     }
 
-    pub(super) fn settings(&self) -> Result<Settings, CommandError> {
-        let [toml, server, worker] = NAMES.map(|name| self.installation.file(name));
-        // systemd reads these as they are.
-        let raw = |path: &Path| {
-            let text = env_file::read_file(path, SIZE_MAX).and_then(|_| fs::read_to_string(path));
-            optional(text).map(Option::unwrap_or_default).map_err(at(path))
-        };
-        let toml = apelora_text::read_file(&toml, SIZE_MAX).map_err(at(&toml))?;
-        let settings = Settings { toml, server: raw(&server)?, worker: raw(&worker)? };
-        settings.check().map_err(CommandError::usage)?;
-        Ok(settings)
+    pub(crate) fn settings(&self) -> Result<Settings, CommandError> {
+        Settings::read(&self.installation)
     }
 
     /// Applies `change` to the settings as they are now.
-    pub(super) fn change_settings(&self, change: impl FnOnce(&mut Settings)) -> Result<(), CommandError> {
+    pub(crate) fn change_settings(&self, change: impl FnOnce(&mut Settings)) -> Result<(), CommandError> {
         let before = self.settings()?;
         let mut after = before.clone();
         change(&mut after);
@@ -96,7 +95,7 @@ impl Files {
     }
 
     /// Reads all files in `/etc/apelora` and its folders.
-    pub(super) fn read_all(&self) -> Result<BTreeMap<PathBuf, StoredFile>, CommandError> {
+    pub(crate) fn read_all(&self) -> Result<BTreeMap<PathBuf, StoredFile>, CommandError> {
         let (mut files, mut folders) = (BTreeMap::new(), vec![self.installation.file("")]);
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(&folder).map_err(at(&folder))? {
@@ -127,7 +126,17 @@ impl Files {
     }
 
     /// Replaces a file atomically. One that exists keeps its owner and permissions, unless nobody may read it.
-    pub(super) fn write(&self, path: &Path, content: &[u8], readers: Readers) -> Result<(), CommandError> {
+    pub(crate) fn write(&self, path: &Path, content: &[u8], readers: Readers) -> Result<(), CommandError> {
+        self.stage(path, content, readers)?.commit().map_err(at(path))
+    }
+
+    /// Prepares [`Self::write`].
+    pub(crate) fn stage(
+        &self,
+        path: &Path,
+        content: &[u8],
+        readers: Readers,
+    ) -> Result<Staged, CommandError> {
         let group = match readers {
             Readers::Nobody => None,
             Readers::Worker => Some(self.worker.group),
@@ -138,13 +147,13 @@ impl Files {
                 fs::create_dir_all(folder)?;
                 fs::set_permissions(folder, Permissions::from_mode(0o755))?;
             }
-            write_file(path, content, group)
+            stage_file(path, content, group)
         };
         write().map_err(at(path))
     }
 }
 
 /// The readers of the settings file with this index in [`NAMES`].
-pub(super) const fn settings_readers(index: usize) -> Readers {
+pub(crate) const fn settings_readers(index: usize) -> Readers {
     if index == 0 { Readers::Services } else { Readers::Nobody }
 }

@@ -1,0 +1,227 @@
+//! `apelora host`: lists, adds, replaces and removes the hosts that share the configuration.
+
+use std::io::{self, IsTerminal as _};
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use apelora_fencing::bmc_map::BmcMap;
+use apelora_sharing::{HostReport, Role, Wish};
+use serde::Serialize;
+use serde_json::json;
+
+use super::setup;
+use crate::cli::HostCommand;
+use crate::command_error::CommandError;
+use crate::config::{EnvVars, Installation};
+use crate::local::files::Files;
+use crate::local::programs;
+
+use crate::local::snapshot::map_file;
+use crate::output::{Format, print, print_line, print_message, terminal_width};
+use crate::printable::printable;
+use crate::sharing::link::{Agents, LONG};
+use crate::sharing::protocol::{Change, Invited, Refusal, Request};
+use crate::sharing::state::{Joined, State};
+use crate::table::{Fit, Table};
+
+/// How long a host may take to install MariaDB and to copy the data.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// A row of `host list`.
+#[derive(Serialize)]
+struct Listed {
+    name: String,
+    address: SocketAddr,
+    role: Role,
+    version: Option<u64>,
+    program: Option<String>,
+    state: String,
+}
+
+pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), CommandError> {
+    let files = Files::open(Installation::new(environment))?;
+    Agents::refresh_own(&files)?;
+    let joined = State(&files).required()?;
+    let agents = Agents::new(&files, &joined)?;
+    // A member that cannot be shown to be gone keeps its BMC entry.
+    let gone = |names: &[String]| {
+        let members = setup::members(&files, environment)?;
+        let is_gone = |name: &&String| members.as_ref().is_some_and(|members| !members.contains(name));
+        Ok::<Vec<_>, CommandError>(names.iter().filter(is_gone).cloned().collect())
+    };
+    match command {
+        HostCommand::List(output) => list(&agents, output.format),
+        HostCommand::Add { name, replace, worker, output } => {
+            let is_member = setup::members(&files, environment)?.map(|members| members.contains(&name));
+            add(&files, &agents, (&name, is_member), Wish { worker, replaces: replace }, output.format)
+        }
+        HostCommand::Remove { names, yes } => {
+            let gone = gone(&names)?;
+            change(&agents, Change::Remove { names: names.clone(), gone: gone.clone() }, yes)?;
+            let mut kept = names.iter().filter(|name| !gone.contains(name) && has_bmc(&files, &joined, name));
+            kept.try_for_each(|name| {
+                print_line(&format!(
+                    "{name} may still be in the cluster, so its BMC entry stays. After `incus cluster remove {name}`, repeat this command."
+                ))
+            })
+        }
+        HostCommand::Replace { old, new, yes } => {
+            let is_gone = !gone(std::slice::from_ref(&old))?.is_empty();
+            change(&agents, Change::Replace { old, new: new.clone(), is_gone }, yes)?;
+            wait_for_worker(&files, &new)
+        }
+        HostCommand::Promote { names, yes } => promote(&files, &agents, &names, yes),
+    }
+}
+
+fn has_bmc(files: &Files, joined: &Joined, member: &str) -> bool {
+    let map = map_file(&files.installation, joined.version.items());
+    map.and_then(|(_, map)| BmcMap::parse(&map, &[]).ok())
+        .is_some_and(|map| map.get(&member.into()).is_some())
+}
+
+fn list(agents: &Agents<'_>, format: Format) -> Result<(), CommandError> {
+    let (roster, own) = (agents.joined.version.roster(), agents.joined.version.number);
+    let reports = agents.ask_all::<HostReport>(roster.hosts.clone(), Request::Refresh)?;
+    let newest = reports.values().flatten().map(|report| report.version).fold(own, u64::max);
+    let row = |(name, answer): (String, Result<HostReport, Refusal>)| {
+        let state = match &answer {
+            Err(cause) => cause.to_string(),
+            Ok(HostReport { problem: Some(problem), .. }) => problem.clone(),
+            Ok(report) if report.version < newest => "behind".to_owned(),
+            Ok(report) if report.is_preparing => "being set up".to_owned(),
+            Ok(report) if report.is_edited => "edited".to_owned(),
+            Ok(_) => "current".to_owned(),
+        };
+        let (host, (version, program)) =
+            (&roster.hosts[&name], answer.ok().map(|it| (it.version, it.program)).unzip());
+        Listed { address: host.address, role: host.role, version, program, state, name }
+    };
+    let hosts: Vec<_> = reports.into_iter().map(row).collect();
+    let mut text = Table::new(&hosts)
+        .column("Name", Fit::Full, |host| &host.name)
+        .column("Address", Fit::Full, |host| host.address)
+        .column("Role", Fit::Full, |host| if host.role == Role::Worker { "worker" } else { "member" })
+        .optional("Configuration", Fit::Full, |host| host.version)
+        .optional("Program", Fit::Full, |host| host.program.as_ref())
+        .column("State", Fit::Wrap, |host| &host.state)
+        .render(terminal_width());
+    for address in roster.awaited() {
+        text += &format!("\nThe database's host {address} has not joined.");
+    }
+    print(format, &text, &json!({"version": newest, "hosts": hosts, "awaited": roster.awaited()}))
+}
+
+fn add(
+    files: &Files,
+    agents: &Agents<'_>,
+    (name, is_member): (&str, Option<bool>),
+    wish: Wish,
+    format: Format,
+) -> Result<(), CommandError> {
+    let mut roster = agents.joined.version.roster();
+    let answers = agents.ask_all::<HostReport>(roster.hosts.remove_entry(name), Request::Refresh)?;
+    if answers.values().any(Result::is_ok) {
+        return Err(CommandError::escaped(format_args!(
+            "{name} has joined already; see `apelora host list`"
+        )));
+    }
+    let Invited { token, notes } = agents.ask(&Request::Invite { name: name.to_owned(), wish }, &[], LONG)?;
+    match is_member {
+        Some(true) if !has_bmc(files, agents.joined, name) => {
+            let is_asked = io::stdin().is_terminal() && format == Format::Text;
+            if !is_asked
+                || !Command::new(programs::own_program()?)
+                    .args(["bmc", "add", "--", name])
+                    .status()?
+                    .success()
+            {
+                print_message(&printable(&format!(
+                    "{name} has no BMC yet: `apelora bmc add {name}` adds it."
+                )));
+            }
+        }
+        Some(false) => print_message(&printable(&format!(
+            "The cluster has no member {name}. If the server is to be one, join it to Incus before you use the token."
+        ))),
+        _ => {}
+    }
+    notes.iter().for_each(|note| print_message(&printable(note)));
+    let text = format!("On {}, within an hour:\n  apelora setup --join {token}", printable(name));
+    print(format, &text, &json!({"name": name, "token": token}))
+}
+
+/// Says what a change does, asks, and makes it.
+fn change(agents: &Agents<'_>, change: Change, is_confirmed: bool) -> Result<(), CommandError> {
+    let trial = agents.change(change.clone(), true)?;
+    if !trial.changes.is_empty() {
+        print_line(&format!("This {}.", trial.changes.join("; ")))?;
+        setup::confirm(is_confirmed)?;
+    }
+    let changed = agents.change(change, false)?;
+    changed.notes.iter().chain([&changed.sentence()]).try_for_each(|line| print_line(line))
+}
+
+fn promote(
+    files: &Files,
+    agents: &Agents<'_>,
+    names: &[String],
+    is_confirmed: bool,
+) -> Result<(), CommandError> {
+    let (mut roster, items) = (agents.joined.version.roster(), agents.joined.version.items());
+    if names.iter().all(|name| roster.workers().any(|(worker, _)| worker == name)) {
+        return names.iter().try_for_each(|name| wait_for_worker(files, name));
+    }
+    for name in names {
+        agents.change(Change::Promote(name.clone()), true)?;
+        if items.contains_key(&apelora_sharing::Key::DatabaseHosts) {
+            roster.promote(name, apelora_sharing::Database::Replicated).map_err(CommandError::escaped)?;
+        }
+    }
+    print_line(&format!("This gives {} a worker, a server, and all passwords.", names.join(", ")))?;
+    match roster.database_hosts.len() {
+        0 => {}
+        count if count % 2 == 0 => print_line(&format!(
+            "The database will have {count} hosts, and survive no more failures than with one less."
+        ))?,
+        count => print_line(&format!("The database will have {count} hosts."))?,
+    }
+    setup::confirm(is_confirmed)?;
+    for name in names {
+        Agents::refresh_own(files)?;
+        print_line(
+            &Agents::new(files, &State(files).required()?)?
+                .change(Change::Promote(name.clone()), false)?
+                .sentence(),
+        )?;
+        wait_for_worker(files, name)?;
+    }
+    Ok(())
+}
+
+/// Waits while a host's agent sets it up. Two hosts must not join the database at once.
+fn wait_for_worker(files: &Files, name: &str) -> Result<(), CommandError> {
+    let (joined, start) = (State(files).required()?, Instant::now());
+    let (agents, host) = (Agents::new(files, &joined)?, joined.version.roster().hosts.remove_entry(name));
+    let mut is_announced = false;
+    while start.elapsed() < PROMOTION_TIMEOUT {
+        match agents.ask_all::<HostReport>(host.clone(), Request::Refresh)?.remove(name) {
+            Some(Ok(HostReport { problem: Some(problem), .. })) => {
+                return Err(CommandError::escaped(format_args!(
+                    "{name}: {problem}. Mend that, and run `apelora setup` there"
+                )));
+            }
+            Some(Ok(report)) if report.version >= joined.version.number && !report.is_preparing => {
+                return print_line(&format!("{name} runs a worker."));
+            }
+            _ if !std::mem::replace(&mut is_announced, true) => {
+                print_message(&printable(&format!("Waiting for {name}, which sets itself up.")));
+            }
+            _ => std::thread::sleep(Duration::from_secs(2)),
+        }
+    }
+    Err(CommandError::escaped(format_args!(
+        "{name} is not ready yet; see `journalctl -u apelora-setup` there"
+    )))
+}

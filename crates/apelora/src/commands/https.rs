@@ -1,0 +1,110 @@
+//! `apelora https`: switches HTTPS on or off for the servers of all hosts.
+
+use std::path::Path;
+
+use apelora_http::{CertificateSummary, ClientIdentity, pem};
+use apelora_sharing::{Edits, Key, Role};
+
+use crate::cli::HttpsCommand;
+use crate::command_error::CommandError;
+use crate::config::{EnvVars, Installation};
+use crate::file_update::SIZE_MAX;
+use crate::local::files::{Files, at};
+use crate::output::print_line;
+use crate::sharing::https::{AUTHORITY_FILE, Https};
+use crate::sharing::link::Agents;
+use crate::sharing::protocol::Change;
+use crate::sharing::state::{Joined, State};
+use crate::system;
+
+pub(super) fn run(command: HttpsCommand, environment: &EnvVars) -> Result<(), CommandError> {
+    let files = Files::open(Installation::new(environment))?;
+    Agents::refresh_own(&files)?;
+    let joined = State(&files).required()?;
+    let https = match command {
+        HttpsCommand::Enable { cert: Some(cert), key: Some(key), .. } => Some(from_files(&cert, &key)?),
+        HttpsCommand::Enable { name, .. } => Some(with_authority(&joined, name)?),
+        HttpsCommand::Disable => None,
+    };
+    let value = https.as_ref().map(serde_json::to_string).transpose().map_err(std::io::Error::from)?;
+    let is_on = https.is_some();
+    let changed =
+        Agents::new(&files, &joined)?.change(Change::Edits(Edits::from([(Key::Https, value)])), false)?;
+    let mut lines = vec![changed.sentence()];
+    if let Some(https) = https {
+        let port = files.settings()?.own_server().port();
+        let pages: Vec<_> = joined.workers().map(|(name, _)| format!("https://{name}:{port}/")).collect();
+        lines.push(format!("The pages are at {}.", pages.join(", ")));
+        lines.extend(https.authority.and(first_certificate(&https.certificate)).map(|authority| {
+            format!(
+                "Install {} of one of these hosts as an authority on each laptop and phone. Its SHA-256 fingerprint is {}.",
+                files.installation.file(AUTHORITY_FILE).display(),
+                authority.fingerprint()
+            )
+        }));
+    }
+    if changed.changes.is_empty() && !is_on && files.settings()?.get("tls_cert").is_some() {
+        lines.push(
+            "This host serves HTTPS by its own settings listen, tls_cert and tls_key, which stay.".to_owned(),
+        );
+    }
+    if !changed.changes.is_empty() {
+        wait_for_server();
+    }
+    lines.iter().try_for_each(|line| print_line(line))
+}
+
+/// Waits until root's next command finds the restarted server.
+fn wait_for_server() {
+    let Ok(program) = crate::local::programs::own_program() else { return };
+    for _ in 0..15 {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        if !crate::local::programs::answer(std::process::Command::new(&program).args(["settings", "show"]))
+            .is_empty()
+        {
+            return;
+        }
+    }
+}
+
+fn first_certificate(text: &str) -> Option<CertificateSummary> {
+    Some(CertificateSummary::from_der(pem::certificates(text.as_bytes()).ok()?.first()?))
+}
+
+/// Keeps the authority that there is, because people have installed it.
+fn with_authority(joined: &Joined, names: Vec<String>) -> Result<Https, CommandError> {
+    let is_name = |name: &String| {
+        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.*:".contains(c))
+    };
+    if let Some(name) = names
+        .iter()
+        .find(|name| !is_name(name) || name.contains(':') && name.parse::<std::net::IpAddr>().is_err())
+    {
+        return Err(CommandError::usage(format_args!("--name: {name:?} is no host name and no IP address")));
+    }
+    if joined.role() != Some(Role::Worker) && joined.version.changed_in(&Key::Https) != 0 {
+        return Err(CommandError::escaped(
+            "this host does not have the authority that may be in use; run the command on a worker's host",
+        ));
+    }
+    let present = Https::of(joined).filter(|https| https.authority.is_some());
+    Ok(Https { names, ..present.map_or_else(Https::new_authority, Ok)? })
+}
+
+fn from_files(cert: &Path, key: &Path) -> Result<Https, CommandError> {
+    ClientIdentity::from_files(cert, key).map_err(CommandError::usage)?;
+    let [certificate, key_text] =
+        [cert, key].map(|path| apelora_text::read_file(path, SIZE_MAX).map_err(at(path)));
+    let certificate = certificate?;
+    let end = first_certificate(&certificate).and_then(|summary| summary.not_after);
+    if let Some(end) = end.filter(|end| *end < system::now().assume_utc()) {
+        return Err(CommandError::usage(format_args!(
+            "{} expired on {}; give a valid certificate",
+            cert.display(),
+            end.date()
+        )));
+    }
+    // One file may hold both.
+    let key = key_text.map(|key| if key == certificate { String::new() } else { key })?;
+    Ok(Https { certificate, key, authority: None, names: Vec::new() })
+}

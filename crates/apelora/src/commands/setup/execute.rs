@@ -1,0 +1,152 @@
+//! Shows a plan, asks, carries it out, and says what comes next.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use apelora_client::api::{Level, Status};
+use apelora_sharing::Edits;
+
+use super::apply::{self, Work};
+use super::host::{Host, Unfinished};
+use super::incus::{Cluster, Connection};
+use super::join_file::JoinFile;
+use super::join_token::{self, Joining};
+use super::step::{Plan, Step};
+use super::{plan, questions, say, sharing};
+use crate::cli::SetupArgs;
+use crate::command_error::CommandError;
+use crate::config::EnvVars;
+use crate::local::files::Files;
+use crate::local::programs;
+use crate::local::snapshot::Snapshot;
+use crate::output::print_raw;
+use crate::sharing::link::Agents;
+use crate::sharing::protocol::Change;
+use crate::sharing::state::State;
+
+/// How long setup waits for a verdict that is not about the start of the worker.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(45);
+/// The findings that pass once a worker has started.
+const STARTING: [&str; 4] = ["no_leader", "leader_changes", "not_listed_yet", "not_checked_yet"];
+
+/// Announces the plan, asks, and carries it out.
+pub(super) fn execute(
+    args: &SetupArgs,
+    (files, host, connection): (&Files, &Host, &Connection),
+    cluster: &Cluster,
+    plan: &Plan,
+    joining: Option<Joining>,
+    environment: &EnvVars,
+) -> Result<(), CommandError> {
+    apply::check_network(&plan.steps)?;
+    announce(cluster, plan)?;
+    if args.dry_run {
+        return Ok(());
+    }
+    let has = |wanted: fn(&Step) -> bool| plan.steps.iter().any(wanted);
+    let restarts = has(|step| matches!(step, Step::StartServices));
+    let begins_sharing = has(|step| matches!(step, Step::BeginSharing));
+    let next = next_steps(args, host, plan);
+    if !plan.steps.is_empty() {
+        super::confirm(args.yes)?;
+        let token =
+            args.outside.as_deref().filter(|_| cluster.needs_token).map(questions::token).transpose()?;
+        let admin =
+            has(|step| matches!(step, Step::AddAdministrator(_))).then(|| questions::administrator(args));
+        let unfinished = Unfinished {
+            was_live: host.is_live(),
+            begins_sharing,
+            ..host.unfinished.clone().unwrap_or_default()
+        };
+        let before = Snapshot::read(files)?.items().unwrap_or_default();
+        let (admin, sharing) = (admin.transpose()?, sharing::Work { address: args.address, joining, before });
+        let mut work = Work { files, connection, environment, token, admin, unfinished, sharing };
+        if restarts {
+            work.note_unfinished()?;
+        }
+        carry_out(&mut work, &plan.steps)?;
+    }
+    let has_begun =
+        begins_sharing || host.unfinished.as_ref().is_some_and(|unfinished| unfinished.begins_sharing);
+    let invitations = if has_begun { invite_others(files, cluster) } else { Vec::new() };
+    show_verdict(restarts, args.join.is_some())?;
+    if !invitations.is_empty() {
+        // A token must not be wrapped.
+        print_raw(
+            &invitations
+                .iter()
+                .map(|line| format!("\n{}", crate::printable::printable(line)))
+                .chain(["\n".into()])
+                .collect::<String>(),
+        )?;
+    }
+    next.iter().try_for_each(|line| print_raw("\n").and(say("", line)))
+}
+
+/// Has the first version stored in the database, and returns how the other hosts join.
+fn invite_others(files: &Files, cluster: &Cluster) -> Vec<String> {
+    let invite = || {
+        Agents::new(files, &State(files).required()?)?.change(Change::Edits(Edits::new()), false)?;
+        sharing::invitations(files, &cluster.servers)
+    };
+    invite().unwrap_or_else(|error| vec![format!("No other host can join this one by a token now: {error}.")])
+}
+
+fn announce(cluster: &Cluster, plan: &Plan) -> Result<(), CommandError> {
+    for line in plan::describe(cluster).iter().chain(&plan.notes) {
+        say("", line)?;
+        print_raw("\n")?;
+    }
+    say("", if plan.steps.is_empty() { "Nothing needs to be changed." } else { "These steps are needed:" })?;
+    for (number, step) in (1..).zip(&plan.steps) {
+        say(&format!("{number:3}. "), &format!("{step}."))?;
+    }
+    print_raw("\n")
+}
+
+fn carry_out(work: &mut Work<'_>, steps: &[Step]) -> Result<(), CommandError> {
+    for (index, step) in steps.iter().enumerate() {
+        say(&format!("[{}/{}] ", index + 1, steps.len()), &step.to_string())?;
+        work.apply(step).map_err(|error| {
+            let is_stopped = steps[..index].iter().any(|step| matches!(step, Step::StopServices { .. }));
+            let source = work.unfinished.moving_from.as_ref();
+            let state = if is_stopped || source.is_some() { ", and Apelora is stopped on this host" } else { "" };
+            let way_back = source.map(|url| format!("\nOr go back to the old database: apelora setup --database-url {url}"));
+            CommandError::Failed(format!(
+                "{error}\nThe setup is not finished{state}. Mend the cause and repeat the command: it goes on from here.{}",
+                way_back.unwrap_or_default()
+            ))
+        })?;
+    }
+    print_raw("\n")
+}
+
+/// Runs `apelora status`. After a restart it first waits for the worker's first look at the cluster.
+fn show_verdict(has_restarted: bool, has_joined: bool) -> Result<(), CommandError> {
+    let program = std::env::current_exe()?;
+    let start = Instant::now();
+    let passes = |code: &str| STARTING.contains(&code) || has_joined && code == "only_worker";
+    let is_starting = || {
+        let answer = programs::answer(Command::new(&program).args(["status", "--format", "json"]));
+        serde_json::from_str::<Status>(&answer).is_ok_and(|status| {
+            status.level() != Level::Unknown && status.findings.iter().any(|finding| passes(&finding.code))
+        })
+    };
+    while has_restarted && start.elapsed() < VERDICT_TIMEOUT && is_starting() {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    // The verdict's exit code is not that of setup: a new installation protects nothing yet.
+    Command::new(&program).arg("status").status()?;
+    Ok(())
+}
+
+fn next_steps(args: &SetupArgs, host: &Host, plan: &Plan) -> Option<String> {
+    let join_file = JoinFile::path(&host.installation).canonicalize().ok();
+    let copy = args.join.as_ref().filter(|copy| copy.is_file() && copy.canonicalize().ok() != join_file);
+    if let Some(copy) = copy.filter(|copy| matches!(join_token::token_in(copy), Ok(None))) {
+        return Some(format!("Delete {}: it holds all keys and passwords.", copy.display()));
+    }
+    let makes_map = |step: &Step| matches!(step, Step::Write { path, .. } if *path == host.map_file());
+    (args.join.is_none() && plan.steps.iter().any(makes_map))
+        .then(|| "`apelora bmc add` adds the servers' BMCs.".to_owned())
+}

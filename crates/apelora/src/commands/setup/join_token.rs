@@ -1,0 +1,167 @@
+//! `setup --join TOKEN`: asks the token's issuer what a join would mean, and then joins.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use apelora_http::ClientIdentity;
+use apelora_sharing::{Items, Role, TOKEN_PREFIX, Token, Version, edits_between};
+use serde::de::DeserializeOwned;
+
+use super::host::Host;
+use super::incus::Connection;
+use super::sharing::{log_out, plan_role};
+use super::step::{Plan, Step, list};
+use crate::cli::SetupArgs;
+use crate::command_error::CommandError;
+use crate::local::files::Files;
+use crate::local::programs::{AGENT, systemctl};
+use crate::local::snapshot::Snapshot;
+use crate::local::{mariadb, network};
+use crate::output::print_message;
+use crate::sharing::install::Install;
+use crate::sharing::link::{LONG, Link};
+use crate::sharing::protocol::{Applicant, Offer, PORT, Refusal, Request};
+use crate::sharing::root_login;
+use crate::sharing::state::{Finisher, Joined, State, new_identity};
+use crate::system;
+
+/// A join that was offered.
+pub(super) struct Joining {
+    token: Token,
+    applicant: Applicant,
+}
+
+/// Returns the token that the value of `--join` is, or that the file of this name holds.
+pub(super) fn token_in(value: &Path) -> Result<Option<Token>, CommandError> {
+    let text = apelora_text::read_file(value, super::JOIN_FILE_MAX)
+        .unwrap_or_else(|_| value.to_string_lossy().into_owned());
+    let is_meant = text.trim_start().starts_with(TOKEN_PREFIX.trim_end_matches('_')) && !text.contains('.')
+        || text.len() > 40 && !text.contains(['/', '.', '{']);
+    let mistyped = || CommandError::usage("--join: the token is mistyped or cut short; copy it again");
+    is_meant.then(|| Token::parse(&text).ok_or_else(mistyped)).transpose()
+}
+
+impl Joining {
+    /// Plans the join. It changes nothing, and does not use the token up.
+    pub(super) fn plan(
+        token: Token,
+        args: &SetupArgs,
+        files: &Files,
+        host: &Host,
+        connection: &Connection,
+    ) -> Result<(Self, Plan), CommandError> {
+        let (name, cluster) = connection.own_name(&host.settings)?;
+        let is_configured =
+            ["bmc_map", "http_basic_user_file"].iter().any(|name| host.settings.get(name).is_some());
+        let addresses = match args.address {
+            Some(given) => vec![given.ip()],
+            None => network::address_towards(token.address).into_iter().chain(network::addresses()).collect(),
+        };
+        let applicant = Applicant {
+            addresses,
+            port: args.address.as_ref().map_or(PORT, SocketAddr::port),
+            cluster,
+            account: root_login::lines(&name, &system::random_text()?)?,
+            items: is_configured.then(|| Snapshot::read(files)?.items()).transpose()?,
+            runs_worker: host.services.is_worker_used,
+            mariadb: mariadb::installed_or_offered(),
+            time: system::unix_time(),
+            name,
+        };
+        let (joining, pem) = (Self { token, applicant }, new_identity()?);
+        let identity = match State(files).has_identity() {
+            true => State(files).identity()?,
+            false => {
+                ClientIdentity::from_pem(pem.as_bytes(), pem.as_bytes()).map_err(CommandError::escaped)?
+            }
+        };
+        let offer: Offer = joining.ask(identity, joining.applicant.clone(), true)?;
+        if State(files)
+            .joined()?
+            .is_some_and(|own| !own.is_alone() && own.version.installation != offer.installation)
+        {
+            return Err(CommandError::escaped(
+                "this host shares the configuration of another installation; run `apelora host remove` for it there first",
+            ));
+        }
+        let missing: Vec<_> = offer.files_left_out.iter().filter(|path| !path.exists()).collect();
+        if !missing.is_empty() {
+            return Err(CommandError::escaped(format_args!(
+                "only files in /etc/apelora are shared; copy these from another host, with their owners and permissions: {}",
+                list(missing.iter().map(|path| path.display()))
+            )));
+        }
+        let mut plan = Plan::default();
+        if !offer.differences.is_empty() {
+            let differences = format!(
+                "This host's configuration differs. The shared one {}.",
+                offer.differences.join("; ")
+            );
+            if !args.discard_differences && !args.dry_run {
+                return Err(CommandError::escaped(format_args!(
+                    "nothing was changed. {differences} Make each change that should count on a host that has joined, and \
+                     repeat this command. With --discard-differences, this host's files are replaced, and kept as copies"
+                )));
+            }
+            plan.notes.push(differences);
+        }
+        plan.notes.push(match offer.role {
+            Role::Worker => format!("{} will run a server and a worker.", joining.applicant.name),
+            Role::Member => format!(
+                "{} will take its shutdown lock. It runs no worker, and gets no BMC password.",
+                joining.applicant.name
+            ),
+        });
+        if host.has_sqlite_data {
+            plan.notes.push(format!(
+                "The data in {} stay, but its holds and locks no longer count.",
+                host.database_url()
+            ));
+        }
+        plan.steps.extend(
+            [Step::JoinHosts(offer.hosts)].into_iter().chain(log_out(host)).chain([Step::StartAgent]),
+        );
+        Ok((joining, plan_role(plan, host, offer.role, &offer.database_hosts)))
+    }
+
+    fn ask<T: DeserializeOwned>(
+        &self,
+        identity: ClientIdentity,
+        applicant: Applicant,
+        is_trial: bool,
+    ) -> Result<T, CommandError> {
+        let request = Request::Join { secret: self.token.secret, applicant: Box::new(applicant), is_trial };
+        let (link, issuer) = (Link(identity), (self.token.address, self.token.issuer));
+        system::single_thread_runtime()?.block_on(link.ask(issuer, &request, LONG)).map_err(|refusal| match refusal {
+            Refusal::NotHere(cause) => CommandError::escaped(format_args!(
+                "{cause}. The host that has issued the token must run, and the TCP port {} must be open between all hosts",
+                issuer.0.port()
+            )),
+            refusal => refusal.into(),
+        })
+    }
+
+    pub(super) fn join(&self, files: &Files) -> Result<(), CommandError> {
+        let (state, name) = (State(files), self.applicant.name.clone());
+        let account = root_login::ensure(files, &name)?;
+        let applicant = Applicant { account, time: system::unix_time(), ..self.applicant.clone() };
+        let joined = Joined { version: self.ask::<Version>(state.identity()?, applicant, false)?, name };
+        systemctl(&["stop", AGENT])?;
+        state.set_finisher((joined.role() == Some(Role::Worker)).then_some(Finisher::Person))?;
+        if joined.name != system::host_name() {
+            files.change_settings(|settings| {
+                if settings.get("host").is_none() {
+                    settings.set("host", &joined.name.as_str().into());
+                }
+            })?;
+        }
+        // The package's own files are not worth a copy.
+        let own = Snapshot::read(files)?.items()?;
+        let expected = if self.applicant.items.is_some() { &Items::new() } else { &own };
+        let edits = edits_between(&own, joined.version.items());
+        for copy in (Install { joined: &joined, edits: &edits, expected, restarts: false }).run(files)? {
+            print_message(&format!("The old file is kept as {}.", copy.display()));
+        }
+        state.set_used(&self.token)
+    }
+}

@@ -1,0 +1,8 @@
+//! What root's commands and the agent find and change on this host.
+
+pub(crate) mod files;
+pub(crate) mod mariadb;
+pub(crate) mod network;
+pub(crate) mod programs;
+pub(crate) mod settings;
+pub(crate) mod snapshot;

@@ -1,0 +1,209 @@
+//! Makes this host's files those of a version.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use apelora_fencing::bmc_map::SecretName;
+use apelora_server::user_file::HOST_ACCOUNTS;
+use apelora_sharing::{Edits, Items, Key, Role};
+use apelora_worker::bmc_map::edit;
+
+use super::check::settings_after;
+use super::https;
+use super::state::{Joined, State};
+use crate::command_error::CommandError;
+use crate::config::{Configuration, ServerOptions, WorkerOptions};
+use crate::file_update::Staged;
+use crate::local::files::{Files, Readers, at, optional, settings_readers};
+use crate::local::programs::{self, SERVER, WORKER};
+use crate::local::settings::{NAMES, Settings};
+use crate::local::snapshot::{Snapshot, content, file_key, mentions, passwords, passwords_path, path_of};
+
+/// The settings whose files the server or a client reads. All other files are for the worker alone.
+const OPEN_FILES: [&str; 4] = ["http_basic_user_file", "policy_file", "keystone_ca_file", "ca_file"];
+/// The settings whose files the worker reads only at its start.
+const READ_ONCE: [&str; 3] = ["incus_client_cert", "incus_client_key", "sanlock_hosts"];
+
+/// What to install.
+pub(crate) struct Install<'a> {
+    /// The version that the host has afterwards.
+    pub(crate) joined: &'a Joined,
+    /// The parts to write.
+    pub(crate) edits: &'a Edits,
+    /// What the files are expected to hold. One that holds something else is kept under another name.
+    pub(crate) expected: &'a Items,
+    /// Whether to restart the services whose settings change.
+    pub(crate) restarts: bool,
+}
+
+impl Install<'_> {
+    /// Writes all files beside their places first, so that a full disk changes nothing. The version's number comes
+    /// last, so that everything is repeated after a kill. Returns the copies that it has kept.
+    pub(crate) fn run(&self, files: &Files) -> Result<Vec<PathBuf>, CommandError> {
+        let state = State(files);
+        let _lock = state.lock()?;
+        let new = &self.joined.version;
+        if state.joined()?.is_some_and(|old| {
+            old.version.installation == new.installation && old.version.number > new.number
+        }) {
+            return Err(CommandError::escaped("a newer version was installed just now; repeat the command"));
+        }
+        let local = Snapshot::read(files)?;
+        let settings = settings_after(local.settings.clone(), self.edits, files);
+        let (writes, removals) = self.changes(files, &local, &settings)?;
+        let copies = self.copies(&local, &settings);
+        let mut staged = Vec::new();
+        for (copy, original) in &copies {
+            staged.push(files.stage(copy, &local.files[original].content, Readers::Nobody)?);
+        }
+        for (path, content, readers) in &writes {
+            if local.files.get(path).is_none_or(|old| old.content != *content) {
+                staged.push(files.stage(path, content, *readers)?);
+            }
+        }
+        let last = state.stage_joined(self.joined)?;
+        staged.into_iter().try_for_each(Staged::commit)?;
+        removals.iter().try_for_each(|path| optional(fs::remove_file(path)).map(drop).map_err(at(path)))?;
+        if self.restarts {
+            readers_of(self.edits, &settings, files).into_iter().try_for_each(programs::renew)?;
+        }
+        last.into_iter().try_for_each(Staged::commit)?;
+        state.drop_proposals(self.joined.version.number);
+        Ok(copies.into_keys().collect())
+    }
+
+    /// Returns the files to write, each after those that it names, and the files to delete.
+    fn changes(
+        &self,
+        files: &Files,
+        local: &Snapshot,
+        settings: &Settings,
+    ) -> Result<(Writes, Vec<PathBuf>), CommandError> {
+        let (installation, items) = (&files.installation, self.joined.version.items());
+        let has_worker = self.joined.role() == Some(Role::Worker);
+        let (mut writes, mut removals) = (Vec::new(), Vec::new());
+        if self.edits.keys().any(|key| matches!(key, Key::Password(_))) {
+            let path = passwords_path(installation, if has_worker { settings } else { &local.settings });
+            match has_worker {
+                true => {
+                    writes.push((path.clone(), self.passwords(local, &path).into_bytes(), Readers::Worker));
+                }
+                false => removals.push(path),
+            }
+        }
+        let map = file_key(installation, settings, "bmc_map");
+        let mut keys: Vec<_> = self.edits.keys().collect();
+        keys.sort_by_key(|key| Some(*key) == map.as_ref());
+        for key in keys {
+            let Key::File(name) = key else { continue };
+            let (path, is_override) = (installation.file(name), name.contains("policy.d/"));
+            let is_open = OPEN_FILES
+                .iter()
+                .any(|setting| file_key(installation, settings, setting).as_ref() == Some(key));
+            let is_in_url = mentions(&settings.database_url(), &path.to_string_lossy());
+            match content(items, key) {
+                Some(content) => writes.push((
+                    path,
+                    content,
+                    if is_open || is_override || is_in_url { Readers::Services } else { Readers::Worker },
+                )),
+                None if is_override || !has_worker => removals.push(path),
+                // No setting names it any more.
+                None => {}
+            }
+        }
+        if let Some(users) = path_of(installation, settings, "http_basic_user_file").filter(|_| has_worker) {
+            let accounts: String =
+                self.joined.version.roster().hosts.into_values().map(|host| host.account).collect();
+            writes.push((users.with_file_name(HOST_ACCOUNTS), accounts.into_bytes(), Readers::Services));
+        }
+        match self.edits.get(&Key::Https) {
+            Some(Some(_)) => writes.extend(https::files(self.joined, installation)?),
+            Some(None) => removals.extend(https::paths(installation)),
+            None => {}
+        }
+        for (index, (old, new)) in local.settings.texts().into_iter().zip(settings.texts()).enumerate() {
+            writes.extend(
+                (old != new).then(|| (installation.file(NAMES[index]), new.into(), settings_readers(index))),
+            );
+        }
+        Ok((writes, removals))
+    }
+
+    /// Returns the text of the passwords file. Its comments stay, unless it is broken.
+    fn passwords(&self, local: &Snapshot, path: &Path) -> String {
+        let old = local.files.get(path).filter(|old| passwords(&old.content).is_some());
+        let old = old.and_then(|old| apelora_text::decode(&old.content).ok());
+        let edited = old.and_then(|text| {
+            self.edits.iter().try_fold(text, |text, (key, value)| match (key, value) {
+                (Key::Password(name), Some(value)) => {
+                    edit::with_password(&text, &SecretName::new(name)?, value)
+                }
+                (Key::Password(name), None) => edit::without_password(&text, name),
+                _ => Some(text),
+            })
+        });
+        edited.unwrap_or_else(|| {
+            let all = self.joined.version.items().iter().filter_map(|(key, value)| match key {
+                Key::Password(name) => Some((name.clone(), value.as_str().into())),
+                _ => None,
+            });
+            format!("{:#}\n", serde_json::Value::Object(all.collect()))
+        })
+    }
+
+    /// Finds the files in which a person's edit is overwritten. Returns a free name for a copy of each.
+    fn copies(&self, local: &Snapshot, settings: &Settings) -> BTreeMap<PathBuf, PathBuf> {
+        let installation = &local.installation;
+        let present = local.items().unwrap_or_else(|_| local.settings.items());
+        let is_foreign = |key: &Key, path: &Path| match (key, local.files.get(path)) {
+            (_, None) => false,
+            (Key::File(_), Some(file)) => [self.expected, self.joined.version.items()]
+                .iter()
+                .all(|it| content(it, key).as_ref() != Some(&file.content)),
+            (Key::Password(_), Some(file)) if passwords(&file.content).is_none() => true,
+            _ => ![self.expected.get(key), self.edits[key].as_ref(), None].contains(&present.get(key)),
+        };
+        let originals = self.edits.keys().filter_map(|key| {
+            let path = match key {
+                Key::Setting(_) => installation.file(NAMES[0]),
+                Key::ServerVariable(_) => installation.file(NAMES[1]),
+                Key::WorkerVariable(_) => installation.file(NAMES[2]),
+                // Every file there would count as a policy.
+                Key::File(name) if !name.contains("policy.d/") => installation.file(name),
+                Key::Password(_) => passwords_path(installation, settings),
+                _ => return None,
+            };
+            is_foreign(key, &path).then_some(path)
+        });
+        let free = |original: PathBuf| {
+            let mut names =
+                (1..).map(|number: u32| original.with_added_extension(format!("before-{number}")));
+            Some((names.find(|name| !local.files.contains_key(name))?, original.clone()))
+        };
+        originals.filter_map(free).collect()
+    }
+}
+
+/// Files with their contents and readers.
+pub(super) type Writes = Vec<(PathBuf, Vec<u8>, Readers)>;
+
+/// Returns the services that must start again after `edits`.
+pub(crate) fn readers_of(edits: &Edits, settings: &Settings, files: &Files) -> BTreeSet<&'static str> {
+    let is_read_once =
+        |key| READ_ONCE.iter().any(|it| file_key(&files.installation, settings, it).as_ref() == Some(key));
+    let readers = [(SERVER, ServerOptions::settings()), (WORKER, WorkerOptions::settings())];
+    let units = edits.keys().flat_map(|key| match key {
+        Key::Setting(name) => readers
+            .iter()
+            .filter(|(_, all)| all.iter().any(|it| it.name == name))
+            .map(|(unit, _)| *unit)
+            .collect(),
+        Key::ServerVariable(_) | Key::Https => vec![SERVER],
+        Key::WorkerVariable(_) => vec![WORKER],
+        Key::File(_) if is_read_once(key) => vec![WORKER],
+        _ => Vec::new(),
+    });
+    units.collect()
+}

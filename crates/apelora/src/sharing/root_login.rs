@@ -1,0 +1,49 @@
+//! The account with which a host's root uses the API: `root@HOST`. Its password never leaves the host's files.
+
+use std::fs;
+
+use apelora_server::Role;
+use apelora_server::user_file::{self, PasswordHash};
+
+use crate::command_error::CommandError;
+use crate::config::{Installation, SavedAccount};
+use crate::local::files::{Files, Readers};
+use crate::system;
+
+/// The file in `/etc/apelora`.
+pub(crate) const FILE: &str = "host-login.json";
+
+pub(crate) fn user(host: &str) -> String {
+    format!("root@{host}")
+}
+
+/// Returns `None` if there is no such account, or this user may not read it.
+pub(crate) fn read(installation: &Installation) -> Option<SavedAccount> {
+    serde_json::from_slice(&fs::read(installation.file(FILE)).ok()?).ok()
+}
+
+/// Makes the account unless this host has it, and returns its lines for a user file.
+pub(crate) fn ensure(files: &Files, host: &str) -> Result<String, CommandError> {
+    let account = match read(&files.installation).filter(|account| account.user == user(host)) {
+        Some(account) => account,
+        None => {
+            let account = SavedAccount { user: user(host), password: system::random_text()? };
+            let json = serde_json::to_vec(&account).map_err(std::io::Error::from)?;
+            files.write(&files.installation.file(FILE), &json, Readers::Nobody)?;
+            account
+        }
+    };
+    lines(host, &account.password)
+}
+
+/// Returns the lines of a user file for the account of a host's root.
+pub(crate) fn lines(host: &str, password: &str) -> Result<String, CommandError> {
+    let hash = PasswordHash::new(password).map_err(CommandError::escaped)?;
+    user_file::with_account("", &user(host), Some((&hash, Role::Administrator)))
+        .map_err(CommandError::escaped)
+}
+
+/// Whether `lines` are the account of this host's root, and nothing else.
+pub(crate) fn is_account_of(lines: &str, host: &str) -> bool {
+    lines.ends_with('\n') && user_file::parse(lines).is_ok_and(|accounts| accounts.keys().eq([&user(host)]))
+}
