@@ -130,7 +130,14 @@ impl Supervisor {
             Some(proof) => proof.age <= self.limits.silent_after_send,
             None => facts.status == Some(ListedStatus::Offline) && !facts.power_locked,
         };
-        self.power_off.is_some() || latest.world.members.iter().any(is_open)
+        // A power-off casts its doubt also after its member has left the cluster.
+        let is_recent = |member| {
+            let proof = self.member(member).proof().filter(|proof| proof.kind.rules().may_hit_another_server);
+            proof.is_some_and(|proof| proof.age <= self.limits.silent_after_send)
+        };
+        self.power_off.is_some()
+            || latest.world.members.iter().any(is_open)
+            || latest.stored.members.keys().any(is_recent)
     }
 }
 
