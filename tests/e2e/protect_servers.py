@@ -126,6 +126,7 @@ def its_clean_reboot_switches_nothing_off(lab: Lab) -> None:
         instance.counts(starts=2)
         all_are_protected(lab)
         equal(lab.bmcs.asked(), asked, "power-offs")
+        wait(lambda: all(map(lab.cluster.is_reached_by_all, lab.cluster.members)), "Incus is whole again")
     print(f"# {status(host).splitlines()[0]}")
 
 

@@ -79,7 +79,7 @@ only_the_shutdown_unit_is_enabled() {
   in_root systemctl is-enabled apelora-shutdown.service
 }
 
-units=(/usr/lib/systemd/system/apelora-{server,worker,gateway,galera-watchdog,shutdown}.service)
+units=(/usr/lib/systemd/system/apelora-{server,worker,gateway,galera-watchdog,shutdown,agent}.service)
 verifies() {
   local said
   said=$(in_root systemd-analyze verify --man=no "${units[@]}" 2>&1) || { echo "$said"; return 1; }

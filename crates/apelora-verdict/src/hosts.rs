@@ -7,7 +7,7 @@ use apelora_fencing::foreign_text::quotable;
 use apelora_fencing::worker_report::WorkerReport;
 use apelora_sharing::{HostReport, REPORT_LIFETIME, Role, Shared};
 
-use crate::facts::{Facts, Server};
+use crate::facts::{Facts, LeaderView, Server};
 use crate::findings::{Draft, finding};
 use crate::text::Names;
 
@@ -72,7 +72,10 @@ pub(crate) fn about_members(facts: &Facts<'_>) -> Vec<Finding> {
 
 /// Names a version that is lost, and the hosts that are behind, edited or silent.
 pub(crate) fn about_configuration(facts: &Facts<'_>) -> Vec<Finding> {
-    let Some(shared) = facts.shared else { return Vec::new() };
+    // Without a majority, the database has only old reports.
+    let Some(shared) = facts.shared.filter(|_| !matches!(facts.watch, LeaderView::Unknown(_))) else {
+        return Vec::new();
+    };
     let number = shared.head.number;
     let is_behind = |report: &HostReport| report.version < number && shared.age > SPREADING_TIME;
     let living = || shared.head.hosts.keys().filter_map(|name| Some((name, shared.living(name)?)));

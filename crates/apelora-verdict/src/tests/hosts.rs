@@ -81,6 +81,7 @@ fn a_host_that_lacks_the_configuration_is_named_once_it_has_had_time() {
     cluster.reported("s4").age = Duration::from_secs(40);
     cluster.reported("s3").report.is_edited = true;
     assert_eq!(cluster.findings(), ["host_edited", "agent_silent"]);
+    assert_eq!(cluster.judge(Some(LeaderView::Unknown(String::new())), verdict).findings.len(), 1, "cut off");
     cluster.reported("s4").report.version = 6;
     cluster.member("s4").is_locked = true;
     let findings = cluster.findings();

@@ -69,7 +69,10 @@ impl Settings {
     /// The parts that all hosts share.
     pub(crate) fn items(&self) -> Items {
         let is_own = |name: &str| OWN_SETTINGS.iter().any(|own| *own == name || variable_name(own) == name);
-        let toml = assignments(&self.toml).into_iter().filter(|(name, _)| !is_own(name));
+        // The package's line has no effect once both services have their own.
+        let has_url = |text| env_file::parse(text).get(&variable_name(DATABASE_URL)).is_some();
+        let is_unused = |name: &str| name == DATABASE_URL && has_url(&self.server) && has_url(&self.worker);
+        let toml = assignments(&self.toml).into_iter().filter(|(name, _)| !is_own(name) && !is_unused(name));
         let variables = |text| env_file::parse(text).variables.into_iter().filter(|(name, _)| !is_own(name));
         toml.map(|(name, found)| (Key::Setting(name), found.written))
             .chain(variables(&self.server).map(|(name, value)| (Key::ServerVariable(name), value)))
@@ -295,6 +298,14 @@ mod tests {
         let [_, server, worker] = settings.values();
         assert_eq!([&server["APELORA_DATABASE_URL"], &worker["APELORA_DATABASE_URL"]], [url, url]);
         assert_eq!(worker["APELORA_HOSTS"], "c");
+    }
+
+    #[test]
+    fn hosts_do_not_differ_by_their_own_settings_their_spelling_or_an_unused_line() {
+        let url = "APELORA_DATABASE_URL=mysql://a@db/a\n";
+        let one = settings("database_url = 'sqlite://a.db'\nlog = 'warn'\nhost = 'a'\n", url, url);
+        assert_eq!(one.items(), settings("log = \"warn\" # mine\n", url, url).items());
+        assert_eq!(one.items().len(), 3);
     }
 
     #[test]

@@ -97,11 +97,9 @@ impl Work {
     pub(super) fn begin(&self, files: &Files, connection: &Connection) -> Result<(), CommandError> {
         // The line of the package would name a database that is not in use.
         files.change_settings(|settings| {
-            if [&settings.server, &settings.worker]
-                .iter()
-                .all(|text| text.contains(&format!("\n{}=", variable_name(DATABASE_URL))))
-            {
-                settings.put(&Key::Setting(DATABASE_URL.to_owned()), None);
+            let key = Key::Setting(DATABASE_URL.to_owned());
+            if !settings.items().contains_key(&key) {
+                settings.put(&key, None);
             }
         })?;
         let local = Snapshot::read(files)?;

@@ -387,7 +387,11 @@ fn acme_and_an_outdated_pin_are_named() {
 #[test]
 fn only_a_new_host_begins_to_share_by_itself() {
     let host = new_host("s1");
-    assert!(sharing::is_new(&host) && !sharing::is_new(&set_up(None)) && !sharing::is_new(&in_use()));
+    assert!(
+        sharing::is_new(&host)
+            && !sharing::is_new(&set_up(None))
+            && !sharing::is_new(&Host { services: RUNNING, ..new_host("s1") })
+    );
     let mut plan = first_host(&host, &cluster(3), None, None).unwrap();
     sharing::plan_beginning(&mut plan, &host);
     assert!(matches!(
@@ -411,7 +415,7 @@ fn a_host_gets_only_what_its_role_needs() {
     let database = [[10, 0, 0, 1].into(), [10, 0, 0, 2].into()];
     let steps = |host: &Host, role| sharing::plan_role(Plan::default(), host, role, &database).steps;
     assert!(steps(&new_host("s4"), Role::Member).is_empty());
-    assert!(matches!(steps(&in_use(), Role::Member)[..], [Step::StopServices { .. }]));
+    assert!(matches!(steps(&set_up(None), Role::Member)[..], [Step::StopServices { .. }]));
     assert!(matches!(
         steps(&new_host("s2"), Role::Worker)[..],
         [Step::InstallMariadb, Step::JoinSharedGalera(_), Step::StartServices, Step::WriteJoinFile(_)]
