@@ -415,11 +415,13 @@ class Joins(Story):
     def expired(self):
         """a token that was issued two hours ago is refused"""
         s4, token = Host(self.lab, "s4"), self.s1.token("s4")
-        path = self.s1.root / "var/lib/apelora-agent/invitations.json"
-        invitations = json.loads(path.read_text())
-        for invitation in invitations:
-            invitation["issued_at"]["secs"] -= 7200
-        path.write_text(json.dumps(invitations))
+        # Any worker's host may have issued it.
+        for host in self.s1, self.s2, self.s3:
+            for path in host.root.glob("var/lib/apelora-agent/invitations.json"):
+                invitations = json.loads(path.read_text())
+                for invitation in invitations:
+                    invitation["issued_at"]["secs"] -= 7200
+                path.write_text(json.dumps(invitations))
         s4.refuses(s4.joining(token), "expired", "apelora host add")
         assert "s4" not in self.s1.states()
 
