@@ -206,6 +206,10 @@ impl Settings {
     }
 }
 
+pub(crate) fn is_sqlite(url: &str) -> bool {
+    url.starts_with("sqlite:")
+}
+
 pub(crate) fn variable_name(name: &str) -> String {
     format!("APELORA_{}", name.to_ascii_uppercase())
 }

@@ -73,7 +73,8 @@ impl Install<'_> {
         Ok(copies.into_keys().collect())
     }
 
-    /// Returns the files to write, each after those that it names, and the files to delete.
+    /// Returns the files to write and the files to delete. Passwords come before the map, and settings last, so
+    /// that no file refers to one that is not there yet.
     fn changes(
         &self,
         files: &Files,

@@ -21,7 +21,9 @@ pub(crate) const PORT: u16 = 7385;
 /// The largest message of a host in bytes.
 pub(super) const MESSAGE_MAX: u32 = 64 << 20;
 
-/// A request. The comments name the answers. Nothing here has `Debug`, because it may hold secrets.
+/// A request to an agent. Each variant's comment names the type of its answer.
+///
+/// It has no `Debug`, because it may hold secrets.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     /// From anybody: `Standing`.

@@ -36,7 +36,7 @@ pub(crate) fn ensure(files: &Files, host: &str) -> Result<String, CommandError> 
     lines(host, &account.password)
 }
 
-/// Returns the lines of a user file for the account of a host's root.
+/// Formats the account `root@HOST` as lines for a user file.
 pub(crate) fn lines(host: &str, password: &str) -> Result<String, CommandError> {
     let hash = PasswordHash::new(password).map_err(CommandError::escaped)?;
     user_file::with_account("", &user(host), Some((&hash, Role::Administrator)))

@@ -14,7 +14,7 @@ use crate::command_error::CommandError;
 use crate::config::Installation;
 use crate::file_update::Staged;
 use crate::local::files::{Files, Readers, at, optional};
-use crate::local::settings::Settings;
+use crate::local::settings::{Settings, is_sqlite};
 use crate::local::snapshot::{Snapshot, is_local_mariadb};
 
 const IDENTITY: &str = "identity.pem";
@@ -40,7 +40,7 @@ pub(crate) struct Installed {
     pub(crate) role: Option<Role>,
 }
 
-/// Who runs `apelora setup` on a host that has become a worker's, and does not run one yet.
+/// Who must still run `apelora setup` on a host that was given the role of a worker.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Finisher {
     Person,
@@ -113,7 +113,7 @@ pub(crate) const fn is_in_files(key: &Key) -> bool {
 pub(crate) fn database_of(items: &Items) -> Database {
     match () {
         () if items.contains_key(&Key::DatabaseKey) => Database::Replicated,
-        () if Settings::of(items).database_url().starts_with("sqlite:") => Database::File,
+        () if is_sqlite(&Settings::of(items).database_url()) => Database::File,
         () => Database::External,
     }
 }

@@ -16,7 +16,7 @@ struct Position<'a> {
     change: i64,
 }
 
-/// What a person has said about the hosts, if it is complete.
+/// The checked arguments of `recover`: each other host has a position, or is declared lost.
 pub(super) struct Known<'a> {
     hosts: &'a [String],
     own: &'a str,

@@ -7,11 +7,15 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use apelora_sharing::TOKEN_PREFIX;
 use apelora_text::env_file;
+use apelora_worker::secret::PASSWORDS_FILE;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
 
 use crate::config::{EnvVars, Installation, SavedLogin};
+use crate::sharing::root_login;
 use crate::system;
 
 const MASK: &str = "[masked]";
@@ -19,7 +23,6 @@ const MASK: &str = "[masked]";
 const FILE_MAX: u64 = 4 << 20;
 /// A shorter secret is masked only where it is a whole word.
 const SHORT: usize = 6;
-const BMC_PASSWORDS: &str = "bmc-passwords.json";
 
 /// It has no `Debug`, because it holds passwords.
 #[derive(Default)]
@@ -58,14 +61,14 @@ impl Secrets {
             self.add_variables(&text);
         }
         let beside_maps =
-            self.maps.iter().map(|map| installation.state_folder().join(map).with_file_name(BMC_PASSWORDS));
-        for path in beside_maps.chain([installation.file(BMC_PASSWORDS)]).collect::<Vec<_>>() {
+            self.maps.iter().map(|map| installation.state_folder().join(map).with_file_name(PASSWORDS_FILE));
+        for path in beside_maps.chain([installation.file(PASSWORDS_FILE)]).collect::<Vec<_>>() {
             for (_, password) in json_strings(&self.read(&path)) {
                 self.add(&password);
             }
         }
         let logins = [
-            installation.file("host-login.json"),
+            installation.file(root_login::FILE),
             installation.root().join("root/.config/apelora/login.json"),
         ];
         for path in logins.into_iter().chain(SavedLogin::path(environment)) {
@@ -116,7 +119,7 @@ impl Secrets {
             self.maps.insert(value.into());
         }
         for range in url_passwords(value) {
-            self.add(&percent_decoded(&value[range.clone()]));
+            self.add(&percent_decode_str(&value[range.clone()]).decode_utf8_lossy());
             self.add(&value[range]);
         }
     }
@@ -133,7 +136,7 @@ impl Secrets {
     pub(super) fn mask(&self, text: &str) -> String {
         let mut ranges = url_passwords(text);
         ranges.extend(private_keys(text));
-        for (start, prefix) in text.match_indices("apl_") {
+        for (start, prefix) in text.match_indices(TOKEN_PREFIX) {
             let token = run_of(text, start + prefix.len(), |c| c.is_ascii_alphanumeric() || "_-".contains(c));
             ranges.extend((!token.is_empty()).then_some(start..token.end));
         }
@@ -189,18 +192,6 @@ fn private_keys(text: &str) -> Vec<Range<usize>> {
     }
     keys.extend(begin.map(|begin| begin..text.len()));
     keys
-}
-
-fn percent_decoded(text: &str) -> String {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
-    for piece in pieces {
-        match piece.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => bytes.extend([byte].iter().chain(&piece.as_bytes()[2..])),
-            None => bytes.extend(b"%".iter().chain(piece.as_bytes())),
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Finds each `"NAME": "VALUE"` in a JSON text, which may have comments or mistakes.

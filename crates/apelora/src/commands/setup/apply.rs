@@ -13,7 +13,7 @@ use apelora_server::user_file::{self, PasswordHash};
 use apelora_worker::enrolment::Token;
 use serde::Deserialize;
 
-use super::host::{Host, Services, UNFINISHED, Unfinished, is_sqlite};
+use super::host::{Host, Services, UNFINISHED, Unfinished};
 use super::incus::Connection;
 use super::join_file::JoinFile;
 use super::step::{MARIADB_PACKAGES, Step, list};
@@ -24,7 +24,7 @@ use crate::file_update::update_file;
 use crate::local::files::{Files, Readers, at, optional};
 use crate::local::network;
 use crate::local::programs::{self, GALERA, MARIADB, SERVER, WORKER, command, run, systemctl};
-use crate::local::settings::{DATABASE_URL, NAMES};
+use crate::local::settings::{DATABASE_URL, NAMES, is_sqlite};
 use crate::sharing::state::State;
 
 const GALERA_PORT: u16 = 4567;

@@ -201,10 +201,6 @@ impl Host {
     }
 }
 
-pub(super) fn is_sqlite(url: &str) -> bool {
-    url.starts_with("sqlite:")
-}
-
 /// The hosts of the replicated database, which `apelora-galera` notes in its certificate's file.
 pub(super) fn galera_hosts(pem: &str) -> Vec<Ipv4Addr> {
     split_pem(pem).0.split_whitespace().filter_map(|address| address.parse().ok()).collect()

@@ -12,13 +12,13 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::host::{Host, galera_hosts, is_sqlite};
+use super::host::{Host, galera_hosts};
 use super::plan::{NO_DRY_RUN, finish};
 use super::step::{Plan, Step, list};
 use crate::config::{self, Installation, SavedAccount};
 use crate::local::files::{Readers, StoredFile, settings_readers};
 use crate::local::mariadb::Series;
-use crate::local::settings::{DATABASE_URL, NAMES, OWN_SETTINGS, Settings};
+use crate::local::settings::{DATABASE_URL, NAMES, OWN_SETTINGS, Settings, is_sqlite};
 use crate::local::snapshot::{GALERA_PEM, named_files, needed_files, passwords, passwords_path};
 
 /// The version of the format. A reader refuses any other.

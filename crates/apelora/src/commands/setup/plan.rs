@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 
 use serde_json::json;
 
-use super::host::{Host, galera_hosts, is_sqlite};
+use super::host::{Host, galera_hosts};
 use super::incus::{Cluster, Server};
 use super::join_file::JoinFile;
 use super::step::{Plan, Step, list, shown};
 use crate::local::files::{Readers, StoredFile};
-use crate::local::settings::DATABASE_URL;
+use crate::local::settings::{DATABASE_URL, is_sqlite};
 
 const EMPTY_MAP: &str = "{\n  \"members\": {}\n}\n";
 

@@ -87,7 +87,10 @@ pub(super) fn plan_role(mut plan: Plan, host: &Host, role: Role, database_hosts:
     if !database_hosts.is_empty() && !is_in_database {
         plan.steps.extend((!host.has_mariadb).then_some(Step::InstallMariadb));
         plan.steps.extend(host.services.are_used.then_some(Step::StopServices { moving_from: None }));
-        let ipv4 = database_hosts.iter().filter_map(|address| address.to_string().parse().ok());
+        let ipv4 = database_hosts.iter().filter_map(|address| match address {
+            IpAddr::V4(address) => Some(*address),
+            IpAddr::V6(_) => None,
+        });
         plan.steps.push(Step::JoinSharedGalera(ipv4.collect()));
     }
     finish(plan, host, true, true)

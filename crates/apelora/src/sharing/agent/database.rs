@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::command_error::CommandError;
 use crate::config::Installation;
 use crate::local::files::Files;
-use crate::local::settings::{DATABASE_URL, Settings, variable_name};
+use crate::local::settings::{DATABASE_URL, Settings, is_sqlite, variable_name};
 use crate::sharing::protocol::Refusal;
 use crate::system::single_thread_runtime;
 
@@ -52,7 +52,7 @@ impl Database {
 
     /// Whether the database is a file, which no other host changes.
     pub(super) fn is_file(&self) -> bool {
-        self.url().is_ok_and(|url| url.starts_with("sqlite:"))
+        self.url().is_ok_and(|url| is_sqlite(&url))
     }
 
     /// Runs `job`. An error of the job is one of the database.
