@@ -1,0 +1,137 @@
+//! How a member arms, renews its lease and releases.
+
+use super::{Agent, Host, Peer};
+use crate::message::{Answer, Grant};
+use crate::roster::{peers_for_lease, peers_for_proof};
+use crate::{ASK_INTERVAL, BARRED_REBOOT, LEASE, Phase, SILENCE, STEADY_TIME, Time};
+
+impl Agent {
+    pub(super) fn on_answer(&mut self, now: Time, seat: usize, answer: Answer, host: &mut impl Host) {
+        let Answer { ask, grant, is_witness } = answer;
+        if ask.boot != self.stored.boot || ask.stamp > now {
+            return;
+        }
+        // A released member cannot be proven cut off, so nothing of it was restarted because of the bar.
+        if grant == Grant::Barred && self.stored.is_armed {
+            self.barred_at.get_or_insert(now);
+            self.change(host, |stored| stored.is_barred = true);
+            return self.settle_valve(now, host);
+        }
+        let peer = &mut self.peers[seat];
+        if ask.turn != self.stored.turn || Some(ask.stamp) <= peer.granted || self.barred_at.is_some() {
+            return;
+        }
+        let is_granted = matches!(grant, Grant::Timed | Grant::Endless);
+        if Some(ask.stamp) >= peer.answered {
+            (peer.answered, peer.is_witness) = (Some(ask.stamp), is_witness && is_granted);
+        }
+        if is_granted {
+            peer.granted = Some(ask.stamp);
+            peer.is_endless |= grant == Grant::Endless;
+            self.use_promises(now, host);
+        }
+    }
+
+    /// Releases the member, or renews its lease, if enough peers have promised.
+    fn use_promises(&mut self, now: Time, host: &mut impl Host) {
+        let needed = peers_for_lease(self.peers.len());
+        let is_free = self.peers.iter().filter(|peer| peer.is_endless).count() >= needed;
+        if is_free && !self.stored.is_timed && self.change(host, |stored| stored.is_armed = false) {
+            return self.settle_valve(now, host);
+        }
+        let mut stamps: Vec<_> = self.peers.iter().filter_map(|peer| peer.granted).collect();
+        stamps.sort_by(|a, b| b.cmp(a));
+        let Some(deadline) = stamps.get(needed.saturating_sub(1)).map(|stamp| *stamp + LEASE) else { return };
+        if self.valve.is_some_and(|current| deadline > current) {
+            self.hold_valve(deadline, host);
+        }
+    }
+
+    fn hold_valve(&mut self, deadline: Time, host: &mut impl Host) -> bool {
+        let is_held = host.hold_valve(&self.stored.roster, deadline);
+        if is_held {
+            (self.valve, self.is_opened_by_hand) = (Some(deadline), false);
+        }
+        is_held
+    }
+
+    /// Makes the valve and Incus agree with the stored state, also after a crash between two steps.
+    pub(super) fn settle_valve(&mut self, now: Time, host: &mut impl Host) {
+        if !self.stored.is_armed {
+            if (self.valve.is_some() || self.is_opened_by_hand) && host.remove_valve() {
+                (self.valve, self.is_opened_by_hand) = (None, false);
+            }
+            if !self.may_incus_run {
+                self.may_incus_run = true;
+                host.let_incus_start();
+            }
+            return;
+        }
+        let must_close = match self.valve {
+            Some(deadline) => self.barred_at.is_some() && deadline > now,
+            None => self.may_incus_run && (self.barred_at.is_some() || !self.is_opened_by_hand),
+        };
+        if must_close {
+            self.hold_valve(now, host);
+        }
+    }
+
+    pub(super) fn reboot_if_due(&self, now: Time, host: &mut impl Host) {
+        if self.barred_at.is_some_and(|at| now >= at + BARRED_REBOOT) {
+            host.reboot();
+        }
+    }
+
+    /// Begins a new turn if the member should arm or release.
+    pub(super) fn choose_turn(&mut self, now: Time, host: &mut impl Host) {
+        let heard = |within: Time, counts: fn(&Peer) -> bool| {
+            let is_heard = |peer: &&Peer| peer.answered.is_some_and(|stamp| now < stamp + within);
+            self.peers.iter().filter(is_heard).filter(|peer| counts(peer)).count()
+        };
+        let members = self.peers.len();
+        let is_provable = heard(SILENCE, |peer| peer.is_witness) >= peers_for_proof(members);
+        // A member that hears nobody keeps its timed turn. If its requests still arrive, endless promises would leave
+        // it closed and without a proof.
+        let could_release = heard(2 * ASK_INTERVAL, |_| true) >= peers_for_lease(members);
+        let is_deserted =
+            heard(SILENCE, |peer| !peer.is_witness) > members.saturating_sub(1 + peers_for_proof(members));
+        let is_wanted = self.stored.is_wished_armed
+            && self.stored.roster.phase == Phase::On
+            && self.hindrance.is_none()
+            && self.stopping_since.is_none()
+            && !self.is_superseded;
+        let lacks_witnesses = !is_provable && (now >= self.started_at + SILENCE || is_deserted);
+        if lacks_witnesses && (self.stored.is_timed || now < self.arm_from) {
+            self.arm_from = now + STEADY_TIME;
+        }
+        if self.barred_at.is_some() || !self.stored.is_enrolled {
+            return;
+        }
+        if self.stored.is_timed {
+            if !is_wanted || self.valve.is_none() || (lacks_witnesses && could_release) {
+                self.begin_turn(now, false, host);
+            }
+        } else if is_wanted && is_provable && now >= self.arm_from && self.is_released() {
+            // No peer can start its wait before the first timed request, so the first lease needs no promise.
+            if !(self.hold_valve(now + LEASE, host) && self.begin_turn(now, true, host)) {
+                self.arm_from = now + SILENCE;
+                self.settle_valve(now, host);
+            }
+        }
+    }
+
+    fn begin_turn(&mut self, now: Time, is_timed: bool, host: &mut impl Host) -> bool {
+        let is_stored = self.change(host, |stored| {
+            stored.turn += 1;
+            stored.is_timed = is_timed;
+            stored.is_armed |= is_timed;
+        });
+        if is_stored {
+            for peer in &mut self.peers {
+                (peer.granted, peer.is_endless) = (None, false);
+            }
+            self.ask(now, host);
+        }
+        is_stored
+    }
+}

@@ -1,0 +1,156 @@
+//! What agents and the leader say to each other.
+//!
+//! The order of variants and fields is the format on the wire. Only add variants, at the end.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Phase, Seat, Time};
+
+/// The longest [`Report::hindrance`], in bytes.
+pub const MAX_HINDRANCE: usize = 240;
+
+/// The content of one datagram.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Message {
+    /// A member asks a peer for a promise.
+    Ask(Ask),
+    /// The peer's answer.
+    Answer(Answer),
+    /// The leader or a command asks an agent for its report. The number is fresh for each round.
+    Check(u64, Option<Order>),
+    /// The agent's answer, with the same number. It shows the state after the order.
+    Report(u64, Report),
+    /// Tests whether a datagram gets out. It changes nothing.
+    Ping(u64),
+    /// The answer, with the same number.
+    Pong(u64),
+}
+
+/// A request for a promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Ask {
+    /// The member's boot.
+    pub boot: u64,
+    /// Its turn.
+    pub turn: u64,
+    /// When it asked, by its own clock.
+    pub stamp: Time,
+    /// Whether it wants an endless promise.
+    pub is_endless: bool,
+}
+
+/// A peer's answer to an [`Ask`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Answer {
+    /// The request.
+    pub ask: Ask,
+    /// What the peer promises.
+    pub grant: Grant,
+    /// Whether the peer could take part in a proof: its roster is on, and it is not about to stop.
+    pub is_witness: bool,
+}
+
+/// What a peer promises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Grant {
+    /// Nothing, because its roster is on trial or it cannot store the new boot.
+    Nothing,
+    /// Not to confirm a bar for [`crate::WAIT`].
+    Timed,
+    /// Not to confirm a bar until the member asks in a later turn.
+    Endless,
+    /// Nothing, for the rest of this boot.
+    Barred,
+}
+
+/// Identifies a report, so that a late or repeated order is void.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Quote {
+    /// The boot of the agent that has reported.
+    pub boot: u64,
+    /// When it has reported, by its own clock.
+    pub at: Time,
+}
+
+/// What the leader tells one agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Order {
+    /// The report that the order follows from.
+    pub quote: Quote,
+    /// Whether the agent's own member should be armed; `None` leaves the last wish standing.
+    pub wish: Option<bool>,
+    /// The members to bar, each with the boot.
+    pub bars: Vec<(Seat, u64)>,
+}
+
+/// The state of a member's valve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Valve {
+    /// There is no valve, and the member cannot be proven cut off.
+    Released,
+    /// The member is armed, and has a lease.
+    Open,
+    /// It has a lease, and waits for the promises that release it.
+    Releasing,
+    /// Its lease has ended, so it sends nothing.
+    Closed,
+    /// Its boot is barred. It sends nothing, and will reboot.
+    Barred,
+    /// It was armed before this boot, so Incus waits until it is released.
+    HoldsIncus,
+    /// A person has opened the valve, and the member is not released yet.
+    OpenedByHand,
+    /// The agent has lost its state, and takes no part until there is a new roster.
+    NotEnrolled,
+}
+
+/// What an agent knows.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Report {
+    /// What an order must quote.
+    pub quote: Quote,
+    /// The phase of the agent's roster.
+    pub phase: Phase,
+    /// The state of its own valve.
+    pub valve: Valve,
+    /// The last wish of a leader.
+    pub is_wished_armed: bool,
+    /// Why its member must not arm, as a clause with the remedy.
+    pub hindrance: Option<String>,
+    /// Its records, by seat. The one for its own seat means nothing.
+    pub peers: Vec<Record>,
+}
+
+impl Report {
+    /// Whether the member is released, and stays so until the leader or the roster changes that.
+    pub fn stays_released(&self) -> bool {
+        self.valve == Valve::Released && !(self.is_wished_armed && self.phase == Phase::On)
+    }
+}
+
+/// What an agent knows about one peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Record {
+    /// The newest boot that it has made a promise to; 0 if none.
+    pub boot: u64,
+    /// Whether the newest promise is timed.
+    pub is_timed: bool,
+    /// The newest barred boot; 0 if none.
+    pub bar: u64,
+    /// The age of the last promise, or of the agent if that is younger, in milliseconds.
+    pub promised_ms: u64,
+    /// How many seconds ago it first made a promise to `boot`; `None` if that was before the agent started.
+    pub boot_known_secs: Option<u32>,
+    /// Whether the peer answers the agent's own requests.
+    pub answers: bool,
+}
+
+impl Record {
+    /// The age of the last promise. It is never too high.
+    pub const fn promised(&self) -> Duration {
+        Duration::from_millis(self.promised_ms)
+    }
+}

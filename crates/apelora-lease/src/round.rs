@@ -1,0 +1,186 @@
+//! The leader's side: what the agents' reports prove, and the orders that follow from them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::message::{Order, Record};
+use crate::roster::peers_for_proof;
+use crate::{Phase, Report, Roster, SILENCE, Seat, WAIT};
+
+/// The agents' answers to one request that went to all of them.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Round {
+    generation: u64,
+    phase: Phase,
+    /// By seat.
+    reports: Vec<(String, Option<Report>)>,
+}
+
+/// What a round says about one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Standing {
+    /// The member is not in the roster, or so many peers hold endless promises that the others are no majority.
+    Released,
+    /// Too few peers report.
+    Unknown,
+    /// A majority holds timed promises to this boot, so it can be barred.
+    Armed(u64),
+    /// A majority has barred the newest boot. Their promises run out after the given time.
+    Barred(Duration),
+    /// A majority has barred the newest boot, and their promises have run out. The member sends nothing.
+    CutOff,
+}
+
+/// The leader's orders for the next round. The default only asks for reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Orders {
+    generation: u64,
+    by_seat: BTreeMap<Seat, Order>,
+}
+
+impl Orders {
+    /// The order for one agent; `None` if there is none, or the orders follow from a round of another roster.
+    pub fn for_seat(&self, roster: &Roster, seat: Seat) -> Option<Order> {
+        self.by_seat.get(&seat).filter(|_| roster.generation == self.generation).cloned()
+    }
+
+    /// Whether no agent gets an order.
+    pub fn is_empty(&self) -> bool {
+        self.by_seat.is_empty()
+    }
+}
+
+impl Round {
+    /// Begins a round in which nobody has answered.
+    pub fn new(roster: &Roster) -> Self {
+        let reports = roster.members.iter().map(|member| (member.name.clone(), None)).collect();
+        Self { generation: roster.generation, phase: roster.phase, reports }
+    }
+
+    /// Adds an answer to this round's request.
+    pub fn add(&mut self, from: Seat, report: Report) {
+        let is_whole = report.peers.len() == self.reports.len();
+        if let Some((_, slot)) = self.reports.get_mut(usize::from(from)).filter(|_| is_whole) {
+            slot.get_or_insert(report);
+        }
+    }
+
+    /// Whether all agents have answered.
+    pub fn is_complete(&self) -> bool {
+        self.reports.iter().all(|(_, report)| report.is_some())
+    }
+
+    /// The generation of the roster.
+    pub const fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The phase of the asker's roster.
+    pub const fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// The roster's members, each with its agent's report.
+    pub fn members(&self) -> impl Iterator<Item = (&str, Option<&Report>)> {
+        self.reports.iter().map(|(name, report)| (name.as_str(), report.as_ref()))
+    }
+
+    fn seat(&self, member: &str) -> Option<usize> {
+        self.reports.iter().position(|(name, _)| name == member)
+    }
+
+    /// Whether the roster names `member`.
+    pub fn has(&self, member: &str) -> bool {
+        self.seat(member).is_some()
+    }
+
+    /// The report of the member's own agent.
+    pub fn report(&self, member: &str) -> Option<&Report> {
+        self.reports[self.seat(member)?].1.as_ref()
+    }
+
+    /// What the member's peers report about it, each with the phase of its roster.
+    fn records(&self, member: &str) -> impl Iterator<Item = (Phase, &Record)> + Clone {
+        let seat = self.seat(member);
+        self.reports.iter().enumerate().filter_map(move |(from, (_, report))| {
+            let (seat, report) = (seat.filter(|seat| *seat != from)?, report.as_ref()?);
+            Some((report.phase, &report.peers[seat]))
+        })
+    }
+
+    /// The records that can count towards a proof.
+    fn timed(&self, member: &str) -> impl Iterator<Item = &Record> {
+        self.records(member).filter(|(phase, it)| *phase == Phase::On && it.is_timed).map(|(_, it)| it)
+    }
+
+    fn majority(&self) -> usize {
+        peers_for_proof(self.reports.len())
+    }
+
+    /// The member's newest boot that a peer knows; 0 if none does.
+    pub fn newest_boot(&self, member: &str) -> u64 {
+        self.records(member).map(|(_, record)| record.boot).max().unwrap_or_default()
+    }
+
+    /// How long the peers have known that boot, rounded down; `None` if one knew it before its agent started.
+    pub fn boot_known_for(&self, member: &str) -> Option<Duration> {
+        let boot = self.newest_boot(member);
+        let knowing = self.records(member).filter(|(_, record)| record.boot == boot);
+        let ages: Option<Vec<u32>> = knowing.map(|(_, record)| record.boot_known_secs).collect();
+        ages?.into_iter().max().map(|secs| Duration::from_secs(secs.into()))
+    }
+
+    /// The age of the youngest promise to the member.
+    pub fn last_promise(&self, member: &str) -> Option<Duration> {
+        self.records(member).map(|(_, record)| record.promised()).min()
+    }
+
+    /// Whether a majority holds fresh timed promises, so that a failure now would be proven.
+    pub fn is_protected(&self, member: &str) -> bool {
+        matches!(self.standing(member), Standing::Armed(_))
+            && self.timed(member).filter(|record| record.promised() < SILENCE).count() >= self.majority()
+    }
+
+    /// The peers that do not answer the member's agent.
+    pub fn unheard_by(&self, member: &str) -> impl Iterator<Item = &str> {
+        let records = self.report(member).into_iter().flat_map(|report| &report.peers);
+        let unheard = self.members().zip(records).filter(|(_, record)| !record.answers);
+        unheard.map(|((name, _), _)| name).filter(move |name| *name != member)
+    }
+
+    /// What the round says about `member`.
+    pub fn standing(&self, member: &str) -> Standing {
+        let (boot, majority) = (self.newest_boot(member), self.majority());
+        let barred = self.timed(member).filter(|record| record.bar >= boot);
+        let mut waits: Vec<_> = barred.map(|record| WAIT.saturating_sub(record.promised())).collect();
+        waits.sort();
+        let endless = self.records(member).filter(|(_, record)| !record.is_timed).count();
+        match waits.get(majority - 1) {
+            Some(&Duration::ZERO) => Standing::CutOff,
+            Some(&left) => Standing::Barred(left),
+            None if self.timed(member).filter(|record| record.boot == boot).count() >= majority => {
+                Standing::Armed(boot)
+            }
+            None if !self.has(member) || self.reports.len() - 1 - endless < majority => Standing::Released,
+            None => Standing::Unknown,
+        }
+    }
+
+    /// Returns the orders that fulfil `wish`, and bar each of `bars` whose given boot this round shows as armed.
+    pub fn orders(&self, wish: impl Fn(&str) -> Option<bool>, bars: &[(&str, u64)]) -> Orders {
+        let bars = bars.iter().filter(|(member, boot)| self.standing(member) == Standing::Armed(*boot));
+        let bars: Vec<_> = bars
+            .filter_map(|(member, boot)| Some((Seat::try_from(self.seat(member)?).ok()?, *boot)))
+            .collect();
+        let order = |(seat, (name, report)): (Seat, (&str, Option<&Report>))| {
+            let report = report?;
+            let wish = wish(name).filter(|wish| *wish != report.is_wished_armed);
+            let bars: Vec<_> = bars.iter().copied().filter(|(barred, _)| *barred != seat).collect();
+            (wish.is_some() || !bars.is_empty()).then_some((seat, Order { quote: report.quote, wish, bars }))
+        };
+        Orders {
+            generation: self.generation,
+            by_seat: (0..Seat::MAX).zip(self.members()).filter_map(order).collect(),
+        }
+    }
+}
