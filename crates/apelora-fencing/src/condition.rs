@@ -4,6 +4,7 @@
 //! leader creates the summary after each pass, and it appears in the member list, on the member page, in
 //! `apelora fence explain` and in the worker's log.
 
+mod bar;
 mod reason_text;
 mod restarts;
 mod summary;
@@ -234,6 +235,9 @@ impl Situation<'_> {
             if self.facts.proof.is_some() { self.absence.boot_left } else { self.facts.boot_left };
         if let Some(boot_left) = boot_left.filter(|left| !left.is_zero()) {
             return self.describe_booting(boot_left, silent_for);
+        }
+        if let Some(condition) = self.describe_bar(&silent, left) {
+            return condition;
         }
         let refusals = || {
             // A BMC that belongs to another server is the most important reason.

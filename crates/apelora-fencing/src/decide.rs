@@ -18,6 +18,8 @@ use crate::reason::ReasonCode;
 pub enum Action {
     /// Switch the member off: every guard holds.
     Intent,
+    /// Bar the member's boot: its BMC cannot switch it off, its network lease is armed, and every other guard holds.
+    Bar,
     /// Do not switch the member off, but poll its power state.
     ///
     /// This applies if the guards forbid a power-off, but the BMC can still be read safely.
@@ -31,6 +33,11 @@ impl Action {
     pub fn as_str(self) -> &'static str {
         self.into()
     }
+
+    /// Whether the member is to be switched off, or barred.
+    pub const fn opens_record(self) -> bool {
+        matches!(self, Self::Intent | Self::Bar)
+    }
 }
 
 /// The decision about one member.
@@ -40,6 +47,8 @@ pub struct Verdict {
     pub member: MemberName,
     /// The result of every guard.
     pub findings: [Finding; GUARDS.len()],
+    /// Whether its network lease allows a bar, apart from the guards; `None` while the lease is off.
+    pub network_lease: Option<Result<(), ReasonCode>>,
     /// What to do about the member.
     pub action: Action,
 }
@@ -50,6 +59,12 @@ impl Verdict {
         self.findings.iter().filter_map(|f| f.refusal).collect()
     }
 
+    /// All reasons why the member's boot may not be barred, the guards' first; empty if it may.
+    pub fn bar_refusals(&self) -> impl Iterator<Item = ReasonCode> {
+        let guards = self.findings.iter().filter(|f| f.guard.applies_to_bar()).filter_map(|f| f.refusal);
+        guards.chain(self.network_lease.unwrap_or(Err(ReasonCode::NotArmed)).err())
+    }
+
     /// Explains the verdict in one sentence.
     ///
     /// The sentence states the first of these that applies: the member is proven off, a guard refuses, or all
@@ -57,6 +72,12 @@ impl Verdict {
     pub fn sentence(&self) -> String {
         let refusals = || self.findings.iter().filter(|f| !f.holds());
         match refusals().find(|f| f.guard == Guard::Proof).or_else(|| refusals().next()) {
+            _ if self.action == Action::Bar => {
+                format!(
+                    "The BMC cannot switch {} off, and every guard holds for a bar of its boot.",
+                    self.member
+                )
+            }
             Some(finding) => finding.to_string(),
             None => format!("Every guard holds for {}.", self.member),
         }
@@ -91,7 +112,7 @@ impl Decision {
 pub fn decide(world: &World, limits: &Limits) -> Decision {
     let counts = MemberCounts::new(world);
     let verdicts: Vec<_> = world.members.iter().map(|member| judge(world, member, &counts, limits)).collect();
-    let chosen = (0..verdicts.len()).filter(|i| verdicts[*i].action == Action::Intent).min_by(|a, b| {
+    let chosen = (0..verdicts.len()).filter(|i| verdicts[*i].action.opens_record()).min_by(|a, b| {
         let key = |i: usize| (std::cmp::Reverse(world.members[i].offline_for), &world.members[i].name);
         key(*a).cmp(&key(*b))
     });
@@ -110,7 +131,20 @@ pub(crate) fn judge(
         let (refusal, measured) = evaluate(&input);
         Finding { guard, refusal, measured }
     });
-    Verdict { member: member.name.clone(), action: choose_action(&findings, &input), findings }
+    let network_lease = member.network_lease.map(|bar| bar.refusal(limits.loop_guard).map_or(Ok(()), Err));
+    let mut verdict = Verdict {
+        member: member.name.clone(),
+        action: choose_action(&findings, &input),
+        findings,
+        network_lease,
+    };
+    // The BMC comes first, unless it has been tried already and would only cost time.
+    let is_bmc_usable =
+        verdict.action == Action::Intent && !member.network_lease.is_some_and(|bar| bar.is_bmc_silent);
+    if !is_bmc_usable && verdict.bar_refusals().next().is_none() {
+        verdict.action = Action::Bar;
+    }
+    verdict
 }
 
 fn choose_action(findings: &[Finding], input: &GuardInput<'_>) -> Action {

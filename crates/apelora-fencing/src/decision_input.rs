@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster_view::{Healing, ListedStatus, NewConnection};
 use crate::event::SignOfLife;
 use crate::ids::MemberName;
+use crate::network_lease::BarFacts;
 use crate::proof_kind::ProofKind;
 use crate::reason::ReasonCode;
 
@@ -147,6 +148,9 @@ pub struct MemberFacts {
     /// Whether the member has a proof of a kind that the worker does not know.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unknown_proof: bool,
+    /// What decides about a bar; `None` while the network lease is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_lease: Option<BarFacts>,
 }
 
 /// A sign of life, and its age.
@@ -216,12 +220,13 @@ impl MemberFacts {
             hardware_unread: false,
             stranded: false,
             unknown_proof: false,
+            network_lease: None,
         }
     }
 }
 
 /// Serializes durations as whole milliseconds.
-mod ms {
+pub(crate) mod ms {
     use std::time::Duration;
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -238,7 +243,7 @@ mod ms {
         u64::deserialize(d).map(Duration::from_millis)
     }
 
-    pub(super) mod option {
+    pub(crate) mod option {
         use super::{Deserialize, Deserializer, Duration, Serialize, Serializer, to_millis};
 
         #[allow(clippy::ref_option, reason = "serde calls it so")]

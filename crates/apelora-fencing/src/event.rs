@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_lease::{Orders, Round};
 use serde::{Deserialize, Serialize};
 
 use crate::bmc_map::{MapEntry, MapSha, MapState};
 use crate::cluster_view::{ClusterView, Healing, NewConnection, SecondView, ViewError};
 use crate::identity::OwnUuid;
 use crate::ids::{ClusterId, MemberName, RecordId, Ticket};
+use crate::network_lease::LeaseInput;
 use crate::proof::{Reading, Reported, SendReport};
 use crate::reason::ReasonCode;
 use crate::storage_lease::LeaseReading;
@@ -61,6 +63,8 @@ pub struct Pass {
     pub reports: BTreeMap<MemberName, MemberReport>,
     /// The lease readings of all lockspaces that could be read.
     pub leases: Vec<LeaseReading>,
+    /// What is known about the network lease; `None` while it is off.
+    pub network_lease: Option<LeaseInput>,
     /// The fencing state stored in the database; `None` if it could not be read.
     pub stored: Option<StoredState>,
     /// The BMC map.
@@ -107,6 +111,8 @@ pub enum EffectOutcome {
     Read(ReadDone),
     /// The result of [`Effect::SendOff`].
     Sent(SendReport),
+    /// The result of [`Effect::AskAgents`]; `None` if there is no roster, or nothing could be sent.
+    Agents(Option<Round>),
 }
 
 /// One attempt to read a BMC's identity and power state.
@@ -183,6 +189,8 @@ pub enum Effect {
     SendOff(Ticket, Reading, BootTime),
     /// Close the BMC session. The supervisor ignores any results that still arrive from it.
     Close(Ticket),
+    /// Ask all agents of the network lease for a report, at once and with these orders. Answer within a second.
+    AskAgents(Ticket, Orders),
     /// Renew the leader lease now, because it would expire too soon for a power-off.
     ///
     /// The regular renewals leave 15 to 25 s, which does not always cover a permit and its request.

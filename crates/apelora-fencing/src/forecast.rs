@@ -10,7 +10,7 @@ use strum::IntoStaticStr;
 
 use crate::{BootTime, MemberName, OpenEnum, ProofKind, ReasonCode, Recovery, Supervisor};
 
-/// What would happen if a member failed now. Without refusals and doubts, it would be recovered.
+/// What would happen if a member failed now. With a proof and without doubts, it would be recovered.
 ///
 /// It assumes that a worker with the leader's settings leads after the failure, on another host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

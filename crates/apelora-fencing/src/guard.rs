@@ -78,6 +78,14 @@ impl Guard {
     pub fn as_str(self) -> &'static str {
         self.into()
     }
+
+    /// Whether the guard must hold for a bar too. A bar has [a rule of its own](crate::network_lease::BarFacts) against loops.
+    pub const fn applies_to_bar(self) -> bool {
+        !matches!(
+            self,
+            Self::Mapping | Self::Lab | Self::Trust | Self::Hardware | Self::BmcPause | Self::Loop
+        )
+    }
 }
 
 /// The value that a guard checked.

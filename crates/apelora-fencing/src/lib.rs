@@ -14,6 +14,8 @@
 //! * **Proof**: the stored reason why a member counts as off. It is valid for one incarnation of the member.
 //! * **Incarnation**: counts how often a member came Online after being away.
 //! * **Watch**: repeated readings of a BMC while no power-off is allowed.
+//! * **Bar**: takes the place of a power-off where the network lease is armed and the BMC fails.
+//! * **Round**: one request to all agents of the network lease.
 //! * **Drill**: regular readings of all BMCs, to find wrong entries in the BMC map early.
 
 mod bmc_drill;
@@ -38,6 +40,7 @@ mod login_backoff;
 mod member_tracker;
 pub mod memory_store;
 pub mod move_back;
+pub mod network_lease;
 mod open_enum;
 mod power_off;
 pub mod proof;

@@ -12,6 +12,7 @@ use crate::limits::Limits;
 use crate::power_off::retries::Attempts;
 use crate::proof::{PowerState, Reading};
 use crate::reason::ReasonCode;
+use crate::supervisor::cut_off::BarOfProof;
 use crate::supervisor::history::History;
 use crate::time::BootTime;
 
@@ -37,6 +38,10 @@ pub(crate) struct TrackedMember {
     /// Why no power-off may begin, and until when.
     pub(crate) bmc_pause: Option<(ReasonCode, BootTime)>,
     pub(crate) attempts: Attempts,
+    /// Until when no bar may begin, because one has failed.
+    pub(crate) bar_paused_until: Option<BootTime>,
+    /// The bar that belongs to the member's proof.
+    pub(crate) bar: Option<BarOfProof>,
     /// The reasons and time of the last refused power-off that was written to the audit trail.
     pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime)>,
     /// The watch that reads the member's BMC.
@@ -195,6 +200,7 @@ impl MemberTracker {
             if listed.status.is_alive() {
                 (tracked.alive_at, tracked.bmc_pause) = (Some(view.requested_at()), None);
                 (tracked.life, tracked.blackout, tracked.attempts) = (None, None, Attempts::default());
+                tracked.bar_paused_until = None;
             } else {
                 tracked.blackout = blackout.or(tracked.blackout);
             }

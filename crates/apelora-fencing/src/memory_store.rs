@@ -19,8 +19,8 @@ use crate::reason::ReasonCode;
 use crate::stored_rows::{Boot, BootSign, OpenRecord, RecordStatus, SendRow, StoredState};
 use crate::write::{
     AuditAction, AuditRow, AuditedRefusal, Check, CheckFinding, CommitError, Committed, Contradiction,
-    FinalRecord, Intent, LockTakeover, NewProof, Observation, ObservedMember, RecordOutcome, Withdrawal,
-    Write,
+    FinalRecord, Intent, LockTakeover, Means, NewProof, Observation, ObservedMember, RecordOutcome,
+    Withdrawal, Write,
 };
 
 mod double_run;
@@ -109,7 +109,7 @@ impl MemoryStore {
     /// Returns the stored state that the leader reads in each pass.
     pub fn read(&self, now: DbTime) -> StoredState {
         let open = self.records.iter().find(|r| r.status.is_open());
-        let sends = self.records.iter().filter_map(|r| {
+        let send = |r: &RecordRow| {
             let age = now.saturating_sub(r.send_at?);
             (age < self.loop_guard).then(|| SendRow {
                 member: r.member.clone(),
@@ -118,7 +118,7 @@ impl MemoryStore {
                 open: r.status.is_open(),
                 is_refused: r.is_refused,
             })
-        });
+        };
         StoredState {
             members: self.members.iter().map(|(name, m)| (name.clone(), m.row(now))).collect(),
             open: open.map(|r| OpenRecord {
@@ -131,7 +131,8 @@ impl MemoryStore {
                 epoch: r.epoch,
                 holder: r.holder,
             }),
-            sends: sends.collect(),
+            sends: self.records.iter().filter(|r| !r.is_bar()).filter_map(send).collect(),
+            bars: self.records.iter().filter(|r| r.is_bar()).filter_map(send).collect(),
             history_gap: self.history_gap_at.map(|at| now.saturating_sub(at)),
             cluster: self.cluster.clone(),
             enabled: self.enabled,
@@ -243,6 +244,10 @@ impl MemoryStore {
                 self.withdraw(now, withdrawal, &mut audit_rows);
                 Ok(Committed::Done)
             }
+            Write::Bar { .. } if self.enabled == Some(false) => refused(ReasonCode::DryRun),
+            Write::Bar { member, incarnation, .. } => self.change_proof(member, *incarnation, |_| {
+                audit_rows.push(audit(AuditAction::BarPermitted, member, None));
+            }),
             Write::Checked(checks) => self.store_checks(checks, &mut audit_rows),
             Write::RecoveryStarted { member, incarnation } => {
                 self.change_proof(member, *incarnation, |proof| proof.recovery_started = true)
@@ -411,7 +416,8 @@ impl MemoryStore {
             return refused(ReasonCode::AnotherInProgress);
         }
         let Some(row) = self.members.get(&intent.member) else { return refused(ReasonCode::NeverOnline) };
-        if let Some(reason) = row.power_off_refusal(intent.incarnation, now, self.boot_time) {
+        let is_bar = matches!(intent.means, Means::Bar { .. });
+        if let Some(reason) = row.power_off_refusal((intent.incarnation, is_bar), now, self.boot_time) {
             return refused(reason);
         }
         if let (Some(reported), Some(mapped)) = (row.hardware, intent.uuid)
@@ -425,7 +431,12 @@ impl MemoryStore {
         };
         let is_same_server =
             |r: &&RecordRow| r.member == intent.member || (r.uuid.is_some() && r.uuid == intent.uuid);
-        let power_offs = self.records.iter().filter(is_same_server).filter(|r| !r.is_refused);
+        // A power-off and a bar for one failure count once.
+        let is_loop = |r: &&RecordRow| match intent.means {
+            Means::Bmc(_) => !r.is_bar(),
+            Means::Bar { boot_age, .. } => boot_age.zip(r.send_at).is_some_and(|(age, at)| at + age < now),
+        };
+        let power_offs = self.records.iter().filter(is_same_server).filter(|r| !r.is_refused).filter(is_loop);
         if power_offs.filter_map(|r| r.send_at).any(blocks_power_off) {
             return refused(ReasonCode::PoweredOffRecently);
         }
@@ -464,7 +475,9 @@ impl MemoryStore {
             return refused(ReasonCode::MappingChanged);
         }
         let member = self.members.get(&row.member);
-        if let Some(reason) = member.and_then(|m| m.power_off_refusal(row.incarnation, now, self.boot_time)) {
+        if let Some(reason) =
+            member.and_then(|m| m.power_off_refusal((row.incarnation, row.is_bar()), now, self.boot_time))
+        {
             return refused(reason);
         }
         if let Some(row) = self.open_record_mut(epoch, record) {
@@ -494,8 +507,10 @@ impl MemoryStore {
             return refused(ReasonCode::LeaderChanged);
         };
         let (mut outcome, mut reason) = (closing.outcome, closing.reason);
-        let proven = closing.proof.is_some()
-            && self.store_proof(now, &record.member, record.incarnation, ProofKind::PowerOff);
+        let kind = closing
+            .proof_kind()
+            .filter(|kind| self.store_proof(now, &record.member, record.incarnation, *kind));
+        let proven = kind.is_some();
         if outcome == RecordOutcome::Success && !proven {
             outcome = if closing.sent { RecordOutcome::Failed } else { RecordOutcome::Refused };
             let is_kept = self.members.get(&record.member).is_some_and(StoredMember::has_unknown_proof);
@@ -519,9 +534,7 @@ impl MemoryStore {
             sent: closing.sent,
             ..audit(AuditAction::PowerOff, &record.member, Some(closing.record))
         });
-        if proven {
-            audit_rows.push(fenced(&record.member, ProofKind::PowerOff, Some(closing.record)));
-        }
+        audit_rows.extend(kind.map(|kind| fenced(&record.member, kind, Some(closing.record))));
         Ok(Committed::Proof(proven))
     }
 
@@ -563,7 +576,9 @@ impl MemoryStore {
         let Some(proof) = row.valid_proof() else { return };
 
         let is_contradicted = match contradiction {
+            Contradiction::Reads(_) if proof.kind.rules().outlasts_power_on => false,
             Contradiction::Reads(_) => proof.kind.rules().includes_off_reading || row.boot.was_off(),
+            Contradiction::NewBoot => true,
             Contradiction::FellSilent(_) => proof.kind.rules().may_hit_another_server,
         };
         if !is_contradicted {
@@ -574,6 +589,10 @@ impl MemoryStore {
             Contradiction::Reads(_) => {
                 row.boot = Boot::Since(now);
                 ReasonCode::CameBackOn
+            }
+            Contradiction::NewBoot => {
+                row.boot = Boot::Since(now);
+                ReasonCode::NewBoot
             }
             Contradiction::FellSilent(_) => ReasonCode::AnotherFellSilent,
         };

@@ -4,11 +4,13 @@
 //! steps that `docs/fencing.md` describes, for all BMC protocols. The supervisor evaluates the guards and
 //! passes in the result.
 
+pub(crate) mod bar;
 pub(crate) mod dialogue;
 pub(crate) mod retries;
 
 use std::sync::Arc;
 
+use self::bar::BarStep;
 use self::dialogue::{AfterReading, Dialogue, DialogueStep, RequestState, permit_is_valid};
 use self::retries::PowerOffEnd;
 use crate::bmc_map::{MapEntry, MapSha};
@@ -61,6 +63,8 @@ pub(crate) enum Phase {
     CommittingAdoption(Option<Arc<MapEntry>>),
     /// Talks to the BMC: reads the power state and sends the power-off request.
     InDialogue(Dialogue),
+    /// Bars this boot instead of switching the member off.
+    Barring(u64, BarStep),
     /// The database's reply to a commit was lost. Rereads the record to learn whether the commit succeeded.
     ReadingBack(LostCommit),
     /// Waits for the database write that closes the record.
@@ -150,7 +154,7 @@ impl PowerOff {
             | Phase::CommittingPermit { plan, .. } => Some(&plan.entry),
             Phase::CommittingAdoption(entry) => entry.as_ref(),
             Phase::InDialogue(dialogue) => Some(&dialogue.entry),
-            Phase::ReadingBack(_) | Phase::CommittingFinal(_) => None,
+            Phase::Barring(..) | Phase::ReadingBack(_) | Phase::CommittingFinal(_) => None,
         }
     }
 
@@ -164,6 +168,7 @@ impl PowerOff {
             Phase::InDialogue(dialogue) => dialogue.step.session(),
             Phase::CommittingIntent(_)
             | Phase::CommittingAdoption(_)
+            | Phase::Barring(..)
             | Phase::ReadingBack(_)
             | Phase::CommittingFinal(_) => None,
         }
@@ -171,7 +176,13 @@ impl PowerOff {
 
     /// Whether this or an earlier leader may have sent the power-off request.
     fn may_have_sent(&self) -> bool {
-        matches!(&self.phase, Phase::InDialogue(dialogue) if dialogue.may_have_sent())
+        match &self.phase {
+            Phase::InDialogue(dialogue) => dialogue.may_have_sent(),
+            Phase::Barring(_, step) => {
+                matches!(step, BarStep::Sending { sent_at: Some(_), .. } | BarStep::Confirmed { .. })
+            }
+            _ => false,
+        }
     }
 
     fn add_evidence(&mut self, now: BootTime, kind: EvidenceKind, detail: &str) {
@@ -208,10 +219,10 @@ impl PowerOff {
         reason: ReasonCode,
         proof: Option<PowerOffProof>,
     ) {
-        let outcome = match (&proof, sent) {
-            (Some(_), _) => RecordOutcome::Success,
-            (None, true) => RecordOutcome::Failed,
-            (None, false) => RecordOutcome::Refused,
+        let outcome = match (proof.is_some() || reason == ReasonCode::CutOff, sent) {
+            (true, _) => RecordOutcome::Success,
+            (false, true) => RecordOutcome::Failed,
+            (false, false) => RecordOutcome::Refused,
         };
         let evidence = std::mem::take(&mut self.evidence);
         let closing = FinalRecord { record: self.record, outcome, reason, sent, proof, evidence };
@@ -226,7 +237,12 @@ impl PowerOff {
     pub(crate) fn on_pass(&mut self, cx: &mut EventContext<'_>, pass: Ticket, guards: Permit) {
         match (&self.phase, guards) {
             (Phase::ReadingBack(_), _) => self.retry_write(cx, Write::ReadBack(self.record)),
-            (Phase::CommittingIntent(_) | Phase::CommittingAdoption(_), _) => {}
+            (
+                Phase::CommittingIntent(_)
+                | Phase::Barring(_, BarStep::CommittingIntent)
+                | Phase::CommittingAdoption(_),
+                _,
+            ) => {}
             (Phase::CommittingFinal(closing), _) => self.retry_write(cx, Write::Final(closing.clone())),
             (phase, Err(ReasonCode::BackOnline)) => {
                 // Once a request was sent, keep polling the BMC, so that the record shows what really
@@ -257,13 +273,17 @@ impl PowerOff {
                     *permit = Err(reason);
                 }
             }
+            (Phase::Barring(..), Ok(until)) => self.on_bar_allowed(cx, pass, until),
             (_, Ok(_)) => {}
         }
     }
 
     fn permit_mut(&mut self) -> Option<&mut Permit> {
         match &mut self.phase {
-            Phase::CommittingPermit { permit, .. } => Some(permit),
+            Phase::CommittingPermit { permit, .. }
+            | Phase::Barring(_, BarStep::CommittingPermit(permit) | BarStep::Sending { permit, .. }) => {
+                Some(permit)
+            }
             Phase::InDialogue(dialogue) => dialogue.permit_mut(),
             _ => None,
         }
@@ -319,6 +339,7 @@ impl PowerOff {
                 self.phase = Phase::ReadingBack(lost);
                 cx.writes.queue_record_write(Write::ReadBack(self.record));
             }
+            (Phase::Barring(..), _) => return self.on_bar_committed(cx, result),
             (Phase::CommittingIntent(plan), Ok(_)) => {
                 let plan = plan.clone();
                 let session = self.open_session(cx, &plan.entry);
@@ -341,7 +362,10 @@ impl PowerOff {
             }
             (Phase::CommittingAdoption(entry), Ok(Committed::Record(Some(RecordStatus::Sent)))) => {
                 let Some(entry) = entry.clone() else {
-                    self.commit_final(cx, true, ReasonCode::MappingChanged, None);
+                    // A bar that has reached a majority gives its proof without a record.
+                    let reason =
+                        if self.is_bar() { ReasonCode::BarUnconfirmed } else { ReasonCode::MappingChanged };
+                    self.commit_final(cx, true, reason, None);
                     return false;
                 };
                 let session = self.open_session(cx, &entry);
@@ -547,7 +571,9 @@ impl PowerOff {
     /// If the power-off is waiting for a new pass, returns the ticket that this pass must come after.
     pub(crate) const fn awaited_pass_after(&self) -> Option<Ticket> {
         match self.phase {
-            Phase::AwaitingPass { after, .. } => Some(after),
+            Phase::AwaitingPass { after, .. } | Phase::Barring(_, BarStep::AwaitingPass { after, .. }) => {
+                Some(after)
+            }
             _ => None,
         }
     }
@@ -560,6 +586,7 @@ impl PowerOff {
                 | Phase::OpeningSession(..)
                 | Phase::InDialogue(Dialogue { request: RequestState::Preparing { .. }, .. })
                 | Phase::AwaitingPass { .. }
+                | Phase::Barring(_, BarStep::CommittingIntent | BarStep::AwaitingPass { .. })
         )
     }
 

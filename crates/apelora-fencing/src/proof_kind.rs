@@ -20,6 +20,21 @@ pub enum ProofKind {
     Person,
     /// The member's BMC reads Off.
     PowerOff,
+    /// A majority has barred the member's boot, and its network lease has ended.
+    CutOff,
+}
+
+/// What a proof has to do with the network lease of a member that is armed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseRule {
+    /// Nothing.
+    Ignores,
+    /// The leader bars the member's boot, and the restarts do not wait for that.
+    Bars,
+    /// The leader bars the member's boot, and the restarts wait until its lease has ended, if a majority confirms that.
+    BarsAndWaits,
+    /// The proof is the bar. Each move and start needs a majority to confirm it anew.
+    IsBar,
 }
 
 /// When the BMC is read once more before restarts rely on a proof.
@@ -31,6 +46,8 @@ pub enum Recheck {
     AfterOffOrGap,
     /// If this leader has not seen the member down ever since the proof.
     AfterGap,
+    /// Never, because the proof has a check of its own.
+    Never,
 }
 
 /// What one kind of proof means.
@@ -40,6 +57,12 @@ pub struct ProofRules {
     pub includes_off_reading: bool,
     /// Whether it shows that the server had no power. Otherwise the server may be at the end of a boot already.
     pub shows_no_power: bool,
+    /// Whether it stands although the BMC reads Off and then On, because Incus waits after such a boot.
+    pub outlasts_power_on: bool,
+    /// Whether it covers instances that a closed valve may not stop.
+    pub stops_everything: bool,
+    /// What it has to do with the network lease. Unless it ignores that, a new boot of the member ends it.
+    pub network_lease: LeaseRule,
     /// When restarts wait for another reading of the BMC.
     pub recheck: Recheck,
     /// Whether it may be about another server, if the BMC map is wrong.
@@ -75,6 +98,9 @@ impl ProofKind {
             Self::PowerOff => ProofRules {
                 includes_off_reading: true,
                 shows_no_power: true,
+                outlasts_power_on: false,
+                stops_everything: true,
+                network_lease: LeaseRule::BarsAndWaits,
                 recheck: Recheck::Always,
                 may_hit_another_server: true,
                 overrules_signs_of_life: false,
@@ -88,6 +114,9 @@ impl ProofKind {
             Self::LeaseDead => ProofRules {
                 includes_off_reading: false,
                 shows_no_power: false,
+                outlasts_power_on: false,
+                stops_everything: true,
+                network_lease: LeaseRule::Ignores,
                 recheck: Recheck::AfterGap,
                 may_hit_another_server: false,
                 overrules_signs_of_life: false,
@@ -101,6 +130,9 @@ impl ProofKind {
             Self::Person => ProofRules {
                 includes_off_reading: false,
                 shows_no_power: true,
+                outlasts_power_on: false,
+                stops_everything: true,
+                network_lease: LeaseRule::Bars,
                 recheck: Recheck::AfterOffOrGap,
                 may_hit_another_server: false,
                 overrules_signs_of_life: true,
@@ -110,6 +142,22 @@ impl ProofKind {
                 evidence: "a person confirmed that it is off",
                 source: "a person's confirmation",
                 condition: ("confirmed off by a person", ""),
+            },
+            Self::CutOff => ProofRules {
+                includes_off_reading: false,
+                shows_no_power: false,
+                outlasts_power_on: true,
+                stops_everything: false,
+                network_lease: LeaseRule::IsBar,
+                recheck: Recheck::Never,
+                may_hit_another_server: false,
+                overrules_signs_of_life: false,
+                waits_for_storage_lease: true,
+                allows_lock_takeover: false,
+                is_persons_word: false,
+                evidence: "its boot is barred, and its network lease has ended",
+                source: "its network lease",
+                condition: ("cut off", " by its network lease"),
             },
         }
     }

@@ -159,7 +159,22 @@ reasons! {
     IncusHealingOn, "incus_healing_on", Guard,
         "The cluster's own healing is switched on or cannot be read; it restarts instances without a proof.",
         "Run `incus config set cluster.healing_threshold=0`, and let the worker's certificate read the server's configuration. Only if it must stay restricted, attest that healing is off with APELORA_INCUS_HEALING_OFF=1.";
+    OlderProgram, "older_program", Guard,
+        "A worker or a server does not know the proof cut-off, so the network lease is not used.",
+        "Upgrade all hosts and restart their services; `apelora host list` shows the versions.";
+    NotArmed, "not_armed", Guard,
+        "No majority of the members reports timed promises to this one, so its network lease proves nothing.",
+        "`apelora network-lease show` says which agents answer. If the member is off, confirm it by hand.";
+    OutlivedLease, "outlived_lease", Guard,
+        "The member has answered the cluster after its network lease had ended, so it has no valve.",
+        "If it is off, confirm it by hand. Once it is back, see that `apelora-lease.service` runs there.";
 
+    BarUnconfirmed, "bar_unconfirmed", Protocol,
+        "No majority of the members has confirmed the bar and the end of its promises in time.",
+        "It is tried again. `apelora network-lease show` says which agents answer; if the member is off, confirm it by hand.";
+    NewBoot, "new_boot", Protocol,
+        "The member has booted: its agent has asked its peers for promises.",
+        "Wait until it is Online. If it hangs: `apelora member end-boot MEMBER --reason TEXT`.";
     AnotherFellSilent, "another_fell_silent", Protocol,
         "Another member fell silent right after this one was switched off: this BMC may control the other server.",
         "Look at both servers. Correct the BMC map, then `apelora bmc trust MEMBER --reason TEXT` for both; if this one is off, confirm it by hand.";
@@ -317,6 +332,9 @@ reasons! {
         "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
     AlreadyOff, "already_off", Success,
         "The member read Off already; the power-off was sent anyway, and it still reads Off.",
+        "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
+    CutOff, "cut_off", Success,
+        "The member's boot is barred and its network lease has ended, so it sends nothing.",
         "Its instances restart elsewhere; `apelora member show MEMBER` shows their progress, or what they are waiting for.";
 }
 

@@ -15,6 +15,7 @@
 mod activity;
 mod begin;
 mod context;
+mod cut_off;
 mod double_run;
 mod event;
 mod inventory;
@@ -247,10 +248,14 @@ impl Recovery {
 
     /// Whether `restart` may go on, as far as its own failed member is concerned.
     fn clearance(&self, at: (BootTime, &Supervisor), restart: &Restart) -> Clearance {
-        let RecoveryRow { member, incarnation, .. } = &restart.row;
-        let server = self.old_servers.get(member);
-        server
-            .map_or(Clearance::Lost, |server| server.clearance(at, (member, *incarnation), restart.moved_at))
+        let RecoveryRow { member, incarnation, project, instance, .. } = &restart.row;
+        let is_behind_valve = || {
+            let settings = self.inventory.settings(&InstanceId::new(project, instance));
+            settings.is_some_and(|settings| cut_off::valve_gap(at.1, settings).is_none())
+        };
+        self.old_servers.get(member).map_or(Clearance::Lost, |server| {
+            server.clearance(at, (member, *incarnation), restart.moved_at, is_behind_valve)
+        })
     }
 
     /// Returns the other servers on which the instance of `key` may still run.

@@ -14,6 +14,7 @@ use strum::IntoStaticStr;
 
 use self::packing::{Demand, Room};
 use crate::ids::MemberName;
+use crate::network_lease::ValveGap;
 use crate::status::Health;
 
 /// The instance's `cluster.evacuate` setting.
@@ -82,6 +83,8 @@ pub struct Instance {
     ///
     /// Examples are a passed-through disk, GPU or USB device.
     pub local_device: bool,
+    /// Why a closed valve of the network lease may not stop the instance.
+    pub valve_gap: Option<ValveGap>,
     /// The instance's memory limit in bytes, if any.
     pub memory: Option<u64>,
     /// Whether the instance's memory comes from the pool of huge pages.
@@ -109,6 +112,7 @@ impl Instance {
             shared_storage: true,
             volumes: Vec::new(),
             local_device: false,
+            valve_gap: None,
             memory: None,
             hugepages: false,
         }
@@ -219,6 +223,8 @@ pub enum StayReason {
     Evacuated,
     /// Every other member is either not Online or in maintenance.
     NoTarget,
+    /// Its member can only be cut off, and a closed valve may not stop the instance or one that shares a volume with it.
+    BypassesValve,
     /// No member supports the instance's CPU architecture.
     Architecture,
     /// Incus' scheduling rules allow no member.
@@ -235,9 +241,17 @@ impl StayReason {
         self.into()
     }
 
-    /// Whether the reason lies in the other members, so that a target may still turn up.
+    /// Whether the reason lies in the other members or the proof, so that a target may still turn up.
     pub const fn is_temporary(self) -> bool {
-        matches!(self, Self::NoTarget | Self::Architecture | Self::Scheduling | Self::Refused | Self::NoRoom)
+        matches!(
+            self,
+            Self::NoTarget
+                | Self::BypassesValve
+                | Self::Architecture
+                | Self::Scheduling
+                | Self::Refused
+                | Self::NoRoom
+        )
     }
 
     /// Explains the reason in one sentence, with what to do about it.
@@ -260,6 +274,10 @@ impl StayReason {
                  by hand."
             }
             Self::NoTarget => "No other member is Online and out of maintenance.",
+            Self::BypassesValve => {
+                "The network lease cannot stop it, because it is not on Ceph or a device sends past the valve; it restarts \
+                 only after a power-off or `apelora member confirm-off`."
+            }
             Self::Architecture => "No other member has its architecture.",
             Self::Scheduling => {
                 "No other member may take it; check its cluster group, its project's restricted.cluster.groups and \
@@ -304,11 +322,13 @@ pub struct Request<'a> {
     pub start: bool,
     /// Members that refused the instance, or must not get it for another reason.
     pub excluded: Vec<&'a MemberName>,
+    /// Whether its member is only cut off, and a closed valve may not stop it.
+    pub bypasses_valve: bool,
 }
 
 impl<'a> From<&'a Instance> for Request<'a> {
     fn from(instance: &'a Instance) -> Self {
-        Self { instance, start: instance.should_run(), excluded: Vec::new() }
+        Self { instance, start: instance.should_run(), excluded: Vec::new(), bypasses_valve: false }
     }
 }
 
@@ -383,8 +403,9 @@ impl<'a> Targets<'a> {
             return Err(StayReason::SharedVolume);
         }
         type Rule<'r> = &'r dyn Fn(&Request<'_>, &MemberCapacity) -> bool;
-        let rules: [(StayReason, Rule<'_>); 4] = [
+        let rules: [(StayReason, Rule<'_>); 5] = [
             (StayReason::NoTarget, &|_, _| true),
+            (StayReason::BypassesValve, &|r, _| !r.bypasses_valve),
             (StayReason::Architecture, &|r, member| member.architectures.contains(&r.instance.architecture)),
             (StayReason::Scheduling, &|r, member| self.may_schedule(r.instance, member)),
             (StayReason::Refused, &|r, member| !r.excluded.contains(&&member.member)),

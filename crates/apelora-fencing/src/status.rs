@@ -15,6 +15,7 @@ use crate::decision_input::World;
 use crate::forecast::Forecast;
 use crate::guard::{Finding, Guard};
 use crate::ids::{MemberName, RecordId};
+use crate::network_lease::{NetworkLeaseStatus, ValveGap};
 use crate::proof::PowerState;
 use crate::recovery::RestartStep;
 use crate::restart_plan::{PlanKind, StayReason};
@@ -126,7 +127,7 @@ pub struct MemberStatus {
     /// it.
     #[serde(default)]
     pub condition: Option<Condition>,
-    /// What the leader decided to do about the member: `intent`, `watch` or `refuse`.
+    /// What the leader decided to do about the member: `intent`, `bar`, `watch` or `refuse`.
     pub action: OpenEnum<Action>,
     /// The leader's decision about the member, as one sentence.
     pub sentence: String,
@@ -160,6 +161,9 @@ pub struct MemberStatus {
     /// What would happen if the member failed now; `None` if it does not run, or the leader's version is too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Forecast>,
+    /// Its network lease; `None` while that is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_lease: Option<NetworkLeaseStatus>,
 }
 
 /// The result of one guard.
@@ -251,6 +255,9 @@ pub struct InstanceStatus {
     /// Why the plan leaves the instance on its member. Once the restart has begun, only `sentence` says that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stays_because: Option<OpenEnum<StayReason>>,
+    /// Why the proof `cut-off` would not restart the instance; `None` also while the network lease is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valve_gap: Option<OpenEnum<ValveGap>>,
     /// Whether the instance runs or ran, and its settings leave it stopped after a failure or a reboot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_left_stopped: bool,

@@ -78,7 +78,7 @@ pub struct OpenRecord {
 pub enum VoidReason {
     /// Later evidence contradicted the proof.
     ///
-    /// Either the BMC read On, or another member fell silent after the power-off, which suggests that the
+    /// The BMC read On, the member has booted, or another member fell silent after the power-off, which suggests that the
     /// wrong server was switched off.
     Withdrawn,
     /// A later proof replaced it.
@@ -98,6 +98,8 @@ pub enum EvidenceTopic {
     Power,
     /// The power-off request.
     Send,
+    /// A step of a bar.
+    Lease,
 }
 
 /// A stored proof.
@@ -400,6 +402,8 @@ pub struct StoredState {
     pub open: Option<OpenRecord>,
     /// The recent power-offs, covering at least the period `Limits::loop_guard`.
     pub sends: Vec<SendRow>,
+    /// The same for the bars that took the place of a power-off.
+    pub bars: Vec<SendRow>,
     /// How long ago the database lost part of its history, for example by being restored from a backup.
     pub history_gap: Option<Duration>,
     /// The cluster that this database belongs to.

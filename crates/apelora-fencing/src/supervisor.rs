@@ -1,9 +1,12 @@
 //! The supervisor runs the fencing protocol for as long as this worker is the leader.
 
+mod agents;
 mod boot;
+pub(crate) mod cut_off;
 mod dispatch;
 mod foresight;
 pub(crate) mod history;
+mod lease_status;
 mod member_view;
 mod outage;
 mod pass;
@@ -18,6 +21,7 @@ mod wrong_server;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use self::agents::Agents;
 use crate::bmc_drill::Drill;
 use crate::bmc_map::{MapEntry, MapState, Provider};
 use crate::cluster_view::{ClusterView, Healing, ListedStatus};
@@ -53,7 +57,7 @@ pub struct SupervisorSettings {
     /// Whether to refuse power-offs in a failure domain whose members are all Offline
     /// (`APELORA_FAILURE_DOMAIN_RULE`).
     pub failure_domain_rule: bool,
-    /// Whether the Lima provider for lab VMs may be used (`APELORA_BMC_ALLOW_LAB`).
+    /// Whether the Lima provider for lab VMs may be used, and the network lease on any storage (`APELORA_BMC_ALLOW_LAB`).
     pub allow_lab: bool,
     /// `--dry-run`: make decisions and write audit rows, but never commit a permit or send a power-off.
     pub dry_run: bool,
@@ -120,6 +124,7 @@ pub struct Supervisor {
     tracker: MemberTracker,
     logins: LoginBackoff,
     lease_watch: LeaseWatch,
+    agents: Agents,
     writes: WriteQueue,
     power_off: Option<PowerOff>,
     sessions: ReadSessions,
@@ -152,6 +157,7 @@ impl Supervisor {
             tracker: MemberTracker { latest_view_at: now, ..MemberTracker::default() },
             logins: LoginBackoff::default(),
             lease_watch: LeaseWatch::default(),
+            agents: Agents::default(),
             writes: WriteQueue::default(),
             power_off: None,
             sessions: ReadSessions::default(),
@@ -200,6 +206,16 @@ impl Supervisor {
     /// The member and the record of the power-off in progress.
     pub fn in_progress(&self) -> Option<(&MemberName, RecordId)> {
         self.power_off.as_ref().map(|e| (&e.member, e.record))
+    }
+
+    /// Whether the latest pass has found the network lease switched on.
+    pub const fn has_network_lease(&self) -> bool {
+        self.agents.input.is_some()
+    }
+
+    /// Whether the power-off in progress is a bar.
+    pub fn is_barring(&self) -> bool {
+        self.power_off.as_ref().is_some_and(PowerOff::is_bar)
     }
 
     pub(crate) fn limits(&self) -> &Limits {

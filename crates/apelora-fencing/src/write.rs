@@ -70,6 +70,8 @@ pub enum Write {
     /// * It has not reported a hardware UUID that differs from the BMC map, unless that UUID is cloned.
     /// * `Limits::loop_guard` allows another power-off. Earlier power-offs are matched by member name and by
     ///   hardware UUID, and their age is measured by the database's clock. Refused requests do not count.
+    ///
+    /// For a bar, nothing about the BMC counts, and only power-offs and bars of earlier boots are a loop.
     Intent(Intent),
     /// Stores the permit and its time, and changes the record from `Intent` to `Sent`.
     ///
@@ -104,6 +106,17 @@ pub enum Write {
     /// - If the member's power came back, the member counts as booting.
     /// - If another member fell silent after the power-off, the BMCs of both members become distrusted.
     Withdraw(Withdrawal),
+    /// Permits and audits the bar that follows another proof.
+    ///
+    /// It is refused unless the member has a valid proof, and Apelora is enabled.
+    Bar {
+        /// The member that is proven off.
+        member: MemberName,
+        /// The incarnation that the proof is for.
+        incarnation: Incarnation,
+        /// The boot to bar.
+        boot: u64,
+    },
     /// Stores the drill results that have changed.
     Checked(Vec<Check>),
     /// Marks the member's proof as being used for restarting instances. The store refuses the write if the
@@ -274,11 +287,11 @@ pub struct Intent {
     pub uuid: Option<SystemUuid>,
     /// The hardware UUID that the member reports, if another member reports it too. It identifies nothing.
     pub cloned_uuid: Option<SystemUuid>,
-    /// The protocol used to reach the BMC.
-    pub provider: Provider,
-    /// The BMC's address, without the user name.
+    /// How the member is to be stopped.
+    pub means: Means,
+    /// The BMC's address, without the user name, or the boot to bar.
     pub target: String,
-    /// The version of the BMC map.
+    /// The version of the BMC map; [`MapSha::NONE`] for a bar.
     pub map: MapSha,
     /// The values that the guards checked.
     pub guard_values: GuardValues,
@@ -286,6 +299,33 @@ pub struct Intent {
     pub witnesses: (MemberName, Option<MemberName>),
     /// The complete input of the decision, kept with the record so that the decision can be replayed.
     pub world: Arc<World>,
+}
+
+/// How a member is stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Means {
+    /// Its BMC switches it off, by this protocol.
+    Bmc(Provider),
+    /// Its peers bar its boot.
+    Bar {
+        /// The boot.
+        boot: u64,
+        /// For how long the peers have known it, if they know that.
+        boot_age: Option<Duration>,
+    },
+}
+
+impl Means {
+    /// The name under which a bar is stored as a record's provider.
+    pub const BAR: &str = "network-lease";
+
+    /// The name that is stored as the record's provider.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Bmc(provider) => provider.as_str(),
+            Self::Bar { .. } => Self::BAR,
+        }
+    }
 }
 
 /// The outcome of a power-off.
@@ -320,10 +360,18 @@ pub struct FinalRecord {
     pub reason: ReasonCode,
     /// Whether a power-off was or may have been sent.
     pub sent: bool,
-    /// The proof; present only with outcome `Success`.
+    /// The BMC's proof; present only with outcome `Success`.
     pub proof: Option<PowerOffProof>,
     /// The evidence, in order of time.
     pub evidence: Vec<Evidence>,
+}
+
+impl FinalRecord {
+    /// The kind of proof that the record ends with, if any.
+    pub fn proof_kind(&self) -> Option<ProofKind> {
+        let cut_off = (self.reason == ReasonCode::CutOff).then_some(ProofKind::CutOff);
+        self.proof.as_ref().map(|_| ProofKind::PowerOff).or(cut_off)
+    }
 }
 
 /// One BMC reading or action during a power-off.
@@ -350,6 +398,8 @@ pub enum EvidenceKind {
     Error(ReasonCode),
     /// A power-off was requested; contains the BMC's answer.
     Sent(SendAnswer),
+    /// A step of a bar.
+    Lease,
 }
 
 /// A proof that was obtained without a power-off, and so has no record.
@@ -370,6 +420,11 @@ pub enum ProofSource {
     LeaseDead(LeaseDeadProof),
     /// The BMC of a watched member read Off twice.
     Watched(PowerOffProof),
+    /// A bar whose record is closed has ended the member's network lease.
+    CutOff {
+        /// The barred boot.
+        boot: u64,
+    },
 }
 
 impl ProofSource {
@@ -378,6 +433,7 @@ impl ProofSource {
         match self {
             Self::LeaseDead(_) => ProofKind::LeaseDead,
             Self::Watched(_) => ProofKind::PowerOff,
+            Self::CutOff { .. } => ProofKind::CutOff,
         }
     }
 }
@@ -402,6 +458,8 @@ pub enum Contradiction {
     ///
     /// The BMC may have switched off that member instead.
     FellSilent(MemberName),
+    /// The member's agent has asked for promises in a new boot.
+    NewBoot,
 }
 
 /// The result of one periodic BMC check.
@@ -477,6 +535,8 @@ pub enum AuditAction {
     PowerOff,
     /// A member was proven off (`cluster.member.fenced`).
     Fenced,
+    /// The boot of a member that is proven off may be barred (`cluster.member.bar_permitted`).
+    BarPermitted,
     /// A person confirmed that a member is off (`cluster.member.confirmed_off`).
     ConfirmedOff,
     /// A member that was proven off came back (`cluster.member.returned`).
@@ -505,6 +565,7 @@ impl AuditAction {
         match self {
             Self::PowerOff => "cluster.member.power_off",
             Self::Fenced => "cluster.member.fenced",
+            Self::BarPermitted => "cluster.member.bar_permitted",
             Self::ConfirmedOff => "cluster.member.confirmed_off",
             Self::Returned => "cluster.member.returned",
             Self::ProofWithdrawn => "cluster.member.proof_withdrawn",

@@ -38,6 +38,8 @@ pub(crate) struct PendingWrites {
     pub(crate) cluster: Option<ClusterId>,
     /// The proofs to withdraw, because later observations contradict them.
     pub(crate) withdrawals: Vec<Withdrawal>,
+    /// The permits of the bars that follow proofs. Each round queues them anew.
+    pub(crate) bars: BTreeMap<MemberName, Write>,
     /// The pending intent and its deadline. After the deadline, the data that justified the intent is too
     /// old.
     pub(crate) intent: Option<(Intent, BootTime)>,
@@ -180,6 +182,9 @@ impl PendingWrites {
         }
         if let Some(withdrawal) = self.withdrawals.pop() {
             return Some(Write::Withdraw(withdrawal));
+        }
+        if let Some((_, bar)) = self.bars.pop_first() {
+            return Some(bar);
         }
         if let Some((intent, _)) = self.intent.take().filter(|(_, until)| now < *until) {
             return Some(Write::Intent(intent));

@@ -75,6 +75,10 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         R::NeverOff => "the power-off was sent, and its BMC still does not read Off",
         R::CameBackOn => "it was off, and something switched it on again",
         R::ReadbackTimeout => "the power-off was sent, and its BMC has been unreachable since",
+        R::OlderProgram => "a worker or a server is too old for the network lease",
+        R::NotArmed => "its network lease is not armed",
+        R::OutlivedLease => "it has gone on sending after its network lease had ended",
+        R::BarUnconfirmed => "too few members have confirmed that its network lease has ended",
         R::NotOffline
         | R::OfflineTooShort
         | R::StillRuns
@@ -95,6 +99,8 @@ pub const fn persistent_reason_text(reason: ReasonCode) -> Option<&'static str> 
         | R::StoreUnreadable
         | R::SeenOnline
         | R::ReadsOn
+        | R::NewBoot
+        | R::CutOff
         | R::PoweredOff
         | R::AlreadyOff => return None,
     })
@@ -141,7 +147,11 @@ impl Obstacle {
     pub fn clause(&self, member: &MemberName) -> String {
         let confirmation_helps = match self {
             Self::Listed(status) => !status.is_alive(),
-            Self::NotWatched | Self::MayBeSwapped(_) | Self::WasAlive => true,
+            Self::NotWatched
+            | Self::MayBeSwapped(_)
+            | Self::WasAlive
+            | Self::BarUnconfirmed
+            | Self::BypassesValve => true,
             _ => false,
         };
         if confirmation_helps {
@@ -162,11 +172,17 @@ impl Obstacle {
             | Self::FellSilent(_)
             | Self::MayBeSwapped(_)
             | Self::Answers
+            | Self::BypassesValve
             | Self::WasAlive => true,
             Self::Listed(status) => {
                 !matches!(status, ListedStatus::Online | ListedStatus::Blocked | ListedStatus::Offline)
             }
-            Self::NotLeading | Self::NotProven | Self::NotReadAgain | Self::StorageLease => false,
+            Self::NotLeading
+            | Self::NotProven
+            | Self::NotReadAgain
+            | Self::NetworkLease
+            | Self::BarUnconfirmed
+            | Self::StorageLease => false,
         }
     }
 }

@@ -107,6 +107,7 @@ impl MemberCase {
             project: "default".to_owned(),
             name: name.to_owned(),
             plan: "restart".into(),
+            valve_gap: None,
             target: target.map(MemberName::from),
             step: step.map(|step| step.as_str().into()),
             sentence: sentence.to_owned(),

@@ -51,6 +51,13 @@ pub struct RecordRow {
     pub is_refused: bool,
 }
 
+impl RecordRow {
+    /// Whether the record is that of a bar.
+    pub fn is_bar(&self) -> bool {
+        self.map == MapSha::NONE
+    }
+}
+
 /// A stored proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoredProof {
@@ -125,10 +132,10 @@ impl StoredMember {
         self.proof.as_ref().filter(|proof| is_proof_valid(proof.incarnation, self.incarnation, self.online))
     }
 
-    /// Returns the reason to refuse a power-off, or `None` if the stored state allows one.
+    /// Returns the reason to refuse a power-off or a bar, or `None` if the stored state allows one.
     pub(super) fn power_off_refusal(
         &self,
-        incarnation: Incarnation,
+        (incarnation, is_bar): (Incarnation, bool),
         now: DbTime,
         boot_time: Duration,
     ) -> Option<ReasonCode> {
@@ -144,7 +151,7 @@ impl StoredMember {
             (incarnation == Incarnation(0), ReasonCode::NeverOnline),
             (row.is_kept_on(boot_time), ReasonCode::PowerLocked),
             (self.disable_power_off, ReasonCode::PowerOffDisabled),
-            (self.distrusted, ReasonCode::Distrusted),
+            (self.distrusted && !is_bar, ReasonCode::Distrusted),
             (row.boot.time_left(boot_time).is_some(), ReasonCode::Booting),
         ];
         flags.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)

@@ -10,6 +10,7 @@ use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
 use super::event::RecoveryEffect;
 use crate::cluster_view::ListedStatus;
 use crate::ids::{Incarnation, MemberName, Ticket};
+use crate::proof_kind::Recheck;
 use crate::stored_rows::{Boot, ProofRow};
 use crate::supervisor::{MemberView, Obstacle, Supervisor};
 use crate::time::BootTime;
@@ -95,10 +96,12 @@ pub(super) struct Proof {
 }
 
 impl Proof {
-    /// Ends the gap if the BMC or the storage lease rules out that the member booted in it and was cut off again.
+    /// Ends the gap if the BMC or a lease rules out that the member booted in it and was cut off again.
     fn review_gap(&mut self, now: BootTime, member: MemberView<'_>) {
         let off_until = member.off_readings().map(|(_, last)| last + READING_LIFETIME);
-        self.gap.take_if(|(end, _)| Some(*end) <= off_until.max(member.lease_dead_at()));
+        self.gap.take_if(|(end, _)| {
+            Some(*end) <= off_until.max(member.lease_dead_at()).max(member.cut_off_at(now))
+        });
         if let Some((end, obstacle)) = &mut self.gap
             && now.since(*end) >= CONFIRMATION_TIME
             && member.rechecked_at().is_none_or(|at| at >= *end)
@@ -233,6 +236,7 @@ impl OldServer {
         (now, supervisor): (BootTime, &Supervisor),
         (member, incarnation): (&MemberName, Incarnation),
         moved_at: Option<BootTime>,
+        is_behind_valve: impl FnOnce() -> bool,
     ) -> Clearance {
         if moved_at.is_some_and(|at| self.booted_after > at) {
             return Clearance::Clear;
@@ -246,17 +250,24 @@ impl OldServer {
         if let Some(obstacle) = self.with_sign_of_life(proof.obstacle.clone()) {
             return Clearance::Blocked(obstacle);
         }
+        let rules = proof.row.kind.rules();
+        if !rules.stops_everything && !is_behind_valve() {
+            return Clearance::Blocked(Obstacle::BypassesValve);
+        }
         // A booting member answers before it starts its instances. So if a probe that began after the move
         // goes unanswered, the member has not started this instance, and will not.
         let is_fresh = |began: BootTime| now.since(began) <= PROBE_LIFETIME && Some(began) >= moved_at;
         let is_silent = proof.probed.is_some_and(|(began, _)| is_fresh(began));
         let view = supervisor.member(member);
         let awaits_bmc = match moved_at {
+            _ if rules.recheck == Recheck::Never => false,
             Some(_) => view.is_off_held(),
             // An old proof is rechecked only once a minute.
             None => view.rechecked_at().is_some_and(|at| now.since(at) > READING_LIFETIME),
         };
-        let is_checked = is_silent && !awaits_bmc;
+        // The member may have booted and started the instance before the move. Its peers would know that boot.
+        let awaits_peers = moved_at.is_some_and(|at| view.awaits_round_after(at));
+        let is_checked = is_silent && !awaits_bmc && !awaits_peers;
         if is_checked && proof.row.recovery_started { Clearance::Clear } else { Clearance::Checking }
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Recovery;
 use super::context::{Poll, RETRY_PAUSE, RecoveryContext};
+use super::cut_off::{is_only_cut_off, valve_gap};
 use super::event::{RecoveryEffect, RestartKey};
 use super::restart::Restart;
 use super::row::RestartStep;
@@ -159,7 +160,7 @@ impl Recovery {
         }
         let Some(mut targets) = self.targets(cx.supervisor, None, &keys) else { return };
         self.failing_members(cx.now).into_iter().for_each(|member| targets.demote(member));
-        let requests: Vec<_> = keys.iter().filter_map(|key| self.request(cx.now, key)).collect();
+        let requests: Vec<_> = keys.iter().filter_map(|key| self.request(cx, key)).collect();
         let plans = targets.plan(&requests);
         for (key, plan) in keys.iter().zip(plans) {
             self.apply_plan(cx, key, plan);
@@ -193,16 +194,18 @@ impl Recovery {
         groups.flatten().map(|index| restarts[index].0.clone()).collect()
     }
 
-    fn request(&self, now: BootTime, key: &RestartKey) -> Option<Request<'_>> {
+    fn request(&self, cx: &RecoveryContext<'_>, key: &RestartKey) -> Option<Request<'_>> {
         let (restart, instance) = (self.restarts.get(key)?, self.inventory.settings(&key.instance)?);
         let mut excluded: Vec<_> =
-            restart.refusals.keys().filter(|member| restart.avoids(now, member)).collect();
+            restart.refusals.keys().filter(|member| restart.avoids(cx.now, member)).collect();
         excluded.push(&restart.row.member);
         if let Some(required) = self.member_of_volume(key) {
             let all = self.capacity.latest.iter().flat_map(|(_, capacity)| &capacity.members);
             excluded.extend(all.map(|capacity| &capacity.member).filter(|member| *member != required));
         }
-        Some(Request { instance, start: restart.row.start, excluded })
+        let bypasses_valve =
+            is_only_cut_off(cx.supervisor, &key.member) && valve_gap(cx.supervisor, instance).is_some();
+        Some(Request { instance, start: restart.row.start, excluded, bypasses_valve })
     }
 
     /// Returns the member on which a finished restart has left an instance that shares a volume with this one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Recovery;
+use super::cut_off::{is_only_cut_off, valve_gap};
 use super::event::{InstanceId, InstanceState, RestartKey};
 use super::inventory::Entry;
 use super::old_server::Clearance;
@@ -62,6 +63,9 @@ impl Recovery {
         }
         let autostart_time = self.autostart_time(member);
         for (id, status) in &mut statuses {
+            let settings = self.inventory.settings(id).filter(|_| supervisor.has_network_lease());
+            status.valve_gap =
+                settings.and_then(|settings| valve_gap(supervisor, settings)).map(OpenEnum::Known);
             self.describe_activity((now, supervisor), (member, autostart_time), id, status);
         }
         statuses.into_values().collect()
@@ -77,8 +81,15 @@ impl Recovery {
         let entries: Vec<_> = self.inventory.on_member(member).collect();
         let (parked, entries): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|(id, _)| self.is_parked(supervisor, member, id));
+        let view = supervisor.member(member);
+        let is_cut_off =
+            is_only_cut_off(supervisor, member) || (view.proof().is_none() && view.has_only_network_lease());
+        let request = |instance| Request {
+            bypasses_valve: is_cut_off && valve_gap(supervisor, instance).is_some(),
+            ..Request::from(instance)
+        };
         let requests: Vec<_> =
-            entries.iter().filter_map(|(_, entry)| entry.settings.as_deref()).map(Request::from).collect();
+            entries.iter().filter_map(|(_, entry)| entry.settings.as_deref()).map(request).collect();
         let plans = self.targets(supervisor, Some(member), &[]).map(|targets| targets.plan(&requests));
         let mut plans = plans.into_iter().flatten();
         let proof = self.old_servers.get(member).and_then(|server| server.usable_proof());
@@ -260,6 +271,7 @@ fn plan_status(id: &InstanceId, entry: &Entry, plan: Option<RestartPlan>) -> Ins
         location: None,
         activity: None,
         stays_because,
+        valve_gap: None,
         is_left_stopped: false,
     }
 }
@@ -281,6 +293,7 @@ fn restart_status(row: &RecoveryRow, sentence: String, needs_person: bool) -> In
         location: None,
         activity: None,
         stays_because: None,
+        valve_gap: None,
         is_left_stopped: false,
     }
 }

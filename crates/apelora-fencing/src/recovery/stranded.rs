@@ -40,7 +40,7 @@ impl Recovery {
     }
 
     /// Whether instances on other members are in danger, or stay down, until this one is proven off.
-    fn is_proof_needed(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
+    pub(super) fn is_proof_needed(&self, supervisor: &Supervisor, member: &MemberName) -> bool {
         let has_second_copy = supervisor.member(member).row().is_some_and(|row| row.double_run.is_some());
         let is_awaited = self.restarts.iter().any(|(key, restart)| {
             key.member == *member
@@ -63,7 +63,7 @@ impl Recovery {
                 let (instance, start) = (entry.settings.as_deref()?, self.should_start(id)?);
                 // Only a move shows whether it was started in the last seconds before the failure.
                 let may_be_started = entry.is_changing && instance.autostart != Some(false);
-                let request = Request { instance, start: start || may_be_started, excluded: Vec::new() };
+                let request = Request { start: start || may_be_started, ..instance.into() };
                 Some((may_be_started || self.is_missed(id, entry), request))
             })
             .unzip();

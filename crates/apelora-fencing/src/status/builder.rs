@@ -206,7 +206,7 @@ impl StatusBuilder {
             row: self.stored.members.get(name),
             age: now.since(supervisor.decided_at()?),
             heartbeat: self.view.as_ref().and_then(|view| Some(view.listed(name)?.heartbeat?.age)),
-            power_off,
+            power_off: power_off.filter(|_| !supervisor.is_barring()),
             last_failure: self.failures.get(name).copied().filter(|it| *it != ReasonCode::DryRun || dry_run),
             retries: member.retries(),
             obstacle: obstacle.as_ref(),
@@ -219,7 +219,8 @@ impl StatusBuilder {
             now: wall_clock,
         };
         let (condition, is_flapping) = (situation.condition(), situation.is_flapping());
-        let was_sent = self.switched.contains(name);
+        let was_sent =
+            self.switched.contains(name) || situation.facts.network_lease.is_some_and(|it| it.is_barred);
         // A power-off may take effect after its member was listed as Online once more.
         let is_known_unsent = member.was_seen_alive() && situation.facts.last_send.is_none();
         let power = |(at, power): &(BootTime, PowerState)| PowerStatus {
@@ -242,6 +243,7 @@ impl StatusBuilder {
             was_sent_power_off: (was_sent || is_known_unsent).then_some(was_sent),
             instances,
             forecast: None,
+            network_lease: supervisor.lease_status(now, name),
         })
     }
 
@@ -304,7 +306,8 @@ fn judge(
     }
     let facts = supervisor.world().and_then(|world| world.members.iter().find(|it| it.name == target.member));
     // Without a power-off in progress, the reading is a regular check.
-    let is_check = supervisor.in_progress().is_none_or(|(member, _)| *member != target.member);
+    let is_check = supervisor.is_barring()
+        || supervisor.in_progress().is_none_or(|(member, _)| *member != target.member);
     let reads = power_detail(reported.power);
     match reported.power {
         _ if is_check && facts.is_some_and(|facts| facts.hardware == HardwareMatch::Different) => {

@@ -98,7 +98,7 @@ impl Supervisor {
             let running = self.tracker.members.get(member).and_then(|tracked| tracked.running);
             if let Some(queued) = withdrawals.iter().find(|withdrawal| withdrawal.member == *member) {
                 row.proof = None;
-                if matches!(queued.contradiction, Contradiction::Reads(_)) {
+                if matches!(queued.contradiction, Contradiction::Reads(_) | Contradiction::NewBoot) {
                     row.boot = Boot::Since(Duration::ZERO);
                 }
             } else if let Some(power) = running.filter(|_| proof.kind.rules().includes_off_reading) {
@@ -133,7 +133,8 @@ impl Supervisor {
         };
 
         let was_off = row.boot.was_off() || read_off;
-        let proof = row.valid_proof().filter(|_| power.is_running());
+        let proof =
+            row.valid_proof().filter(|proof| power.is_running() && !proof.kind.rules().outlasts_power_on);
         let contradicted = proof.filter(|proof| was_off || proof.kind.rules().includes_off_reading).copied();
         let came_back = was_off || row.boot == Boot::Awaited || contradicted.is_some();
         let sign = match power {

@@ -12,7 +12,7 @@ use crate::read_session::ReadPurpose;
 use crate::reason::ReasonCode;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
-use crate::write::{CheckFinding, CommitError, Committed, Intent, Observation, ObservedMember, Write};
+use crate::write::{CheckFinding, CommitError, Committed, Intent, Means, Observation, ObservedMember, Write};
 use crate::write_queue::FinishedWrite;
 
 impl Supervisor {
@@ -64,6 +64,10 @@ impl Supervisor {
         outcome: EffectOutcome,
         effects: &mut Vec<Effect>,
     ) -> bool {
+        if let EffectOutcome::Agents(round) = outcome {
+            self.on_round(now, ticket, round, effects);
+            return false;
+        }
         let is_power_off_session =
             self.power_off.as_ref().is_some_and(|power_off| power_off.session() == Some(ticket));
         if is_power_off_session {
@@ -91,7 +95,7 @@ impl Supervisor {
             }
             (EffectOutcome::Opened(result), _) => self.sessions.on_opened(&mut cx, ticket, result),
             (EffectOutcome::Read(done), _) => self.sessions.on_read(&mut cx, ticket, done),
-            (EffectOutcome::Sent(_), _) => None,
+            (EffectOutcome::Sent(_) | EffectOutcome::Agents(_), _) => None,
         };
         match power_reading {
             // The Off is stored later: with the proof if there is one, otherwise by the next pass.
@@ -134,7 +138,9 @@ impl Supervisor {
         let is_unseen_by_passes = result.is_ok()
             && matches!(&write, Write::Checked(checks)
                 if checks.iter().all(|check| check.finding != CheckFinding::Contradiction));
-        if !is_unseen_by_passes {
+        if let (Write::Bar { member, incarnation, boot }, Ok(_)) = (&write, &result) {
+            self.on_bar_permitted(now, member, (*incarnation, *boot));
+        } else if !is_unseen_by_passes {
             self.stale_passes = Ticket(self.last_ticket);
         }
         if result == Ok(Committed::Proof(true)) {
@@ -182,8 +188,12 @@ impl Supervisor {
                 reason,
                 AlreadyFenced | BackOnline | PersonConfirmed | PowerLocked | PowerOffDisabled
             ) {
-                self.tracker.member_mut(&intent.member).bmc_pause =
-                    Some((*reason, now + self.limits.pause_refused));
+                let (tracked, until) =
+                    (self.tracker.member_mut(&intent.member), now + self.limits.pause_refused);
+                match intent.means {
+                    Means::Bmc(_) => tracked.bmc_pause = Some((*reason, until)),
+                    Means::Bar { .. } => tracked.bar_paused_until = Some(until),
+                }
             }
         }
         let mut cx = EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
@@ -193,8 +203,13 @@ impl Supervisor {
         {
             if let Some(end) = power_off.end(now) {
                 let tracked = self.tracker.member_mut(&power_off.member);
-                let pause = tracked.attempts.on_end(end, &self.limits);
-                tracked.bmc_pause = pause.map(|(reason, pause)| (reason, now + pause));
+                if power_off.is_bar() {
+                    tracked.bar_paused_until =
+                        (end.reason == ReasonCode::BarUnconfirmed).then(|| now + self.limits.pause_refused);
+                } else {
+                    let pause = tracked.attempts.on_end(end, &self.limits);
+                    tracked.bmc_pause = pause.map(|(reason, pause)| (reason, now + pause));
+                }
             }
             self.power_off = None;
         }
@@ -203,6 +218,7 @@ impl Supervisor {
 
     /// Starts all actions that are due at `now`. This runs after every event.
     fn run_due_actions(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
+        self.ask_agents(now, effects);
         let ticket = Ticket(self.last_ticket + 1);
         if let Some(effect) = self.writes.next(now, ticket) {
             self.last_ticket += 1;
@@ -230,6 +246,10 @@ impl Supervisor {
     ///
     /// Stops all other readings of the member's BMC.
     fn start_power_off(&mut self, now: BootTime, intent: Intent, effects: &mut Vec<Effect>) {
+        if let Means::Bar { boot, .. } = intent.means {
+            self.power_off = Some(PowerOff::bar(intent, boot, now));
+            return;
+        }
         let Some(entry) = self.latest.as_ref().and_then(|l| l.map.entry(&intent.member)).cloned() else {
             return;
         };
@@ -295,9 +315,16 @@ impl Supervisor {
         let has_map = matches!(self.latest.as_ref().map(|l| &l.map), Some(MapState::Valid(_)));
         let may_drill = has_map && self.sessions.count(ReadPurpose::Drill) == 0;
         let drill = may_drill.then(|| self.drill.next_read_at.max(self.active_from));
-        [power_off, watch, drill, self.sessions.wake_at(), Some(self.leadership.deadline)]
-            .into_iter()
-            .flatten()
-            .fold(next_pass, BootTime::min)
+        [
+            power_off,
+            watch,
+            drill,
+            self.sessions.wake_at(),
+            self.agents.wake_at(),
+            Some(self.leadership.deadline),
+        ]
+        .into_iter()
+        .flatten()
+        .fold(next_pass, BootTime::min)
     }
 }

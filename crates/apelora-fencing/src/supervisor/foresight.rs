@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cluster_view::ListedStatus;
-use crate::decide::judge;
+use crate::decide::{Verdict, judge};
 use crate::decision_input::{HardwareMatch, LeaseFacts, MemberFacts, World};
 use crate::forecast::{Doubt, Forecast, Gap};
 use crate::guard::MemberCounts;
@@ -37,7 +37,9 @@ impl Supervisor {
                 let doubts = vec![OpenEnum::Known(Doubt::NotListedYet)];
                 return (facts.name.clone(), Forecast { doubts, ..Forecast::default() });
             }
-            let mut refusals = self.refusals_after_failure(latest, &mut world, index);
+            let verdict = self.verdict_after_failure(latest, &mut world, index);
+            let mut refusals: Vec<_> =
+                verdict.findings.iter().filter_map(|finding| finding.refusal).collect();
             let mut doubts = Vec::new();
             let is_overdue =
                 self.member(&facts.name).online_since().is_some_and(|since| now.since(since) >= REPORT_TIME);
@@ -63,6 +65,11 @@ impl Supervisor {
                     &latest.stored.own_leases(&facts.name),
                 ),
                 ProofKind::Person => false,
+                ProofKind::CutOff => {
+                    let round = self.agents.round(now);
+                    verdict.bar_refusals().next().is_none()
+                        && round.is_some_and(|(_, round)| self.why_unarmed(now, round, &facts.name).is_none())
+                }
             };
             let forecast = Forecast {
                 proofs: ProofKind::ALL.iter().copied().filter(is_possible).map(OpenEnum::Known).collect(),
@@ -78,12 +85,7 @@ impl Supervisor {
     /// Asks the guards about the member at `index`, as if it had been Offline for the whole grace period.
     ///
     /// `world` is changed for that, and then put back.
-    fn refusals_after_failure(
-        &self,
-        latest: &LatestPass,
-        world: &mut World,
-        index: usize,
-    ) -> Vec<ReasonCode> {
+    fn verdict_after_failure(&self, latest: &LatestPass, world: &mut World, index: usize) -> Verdict {
         let (facts, view) = (world.members[index].clone(), world.view);
         let survivors = world.members.iter().filter(|other| other.name != facts.name);
         let witnesses = survivors.filter(|other| other.status.as_ref().is_some_and(ListedStatus::is_alive));
@@ -102,7 +104,7 @@ impl Supervisor {
         };
         let verdict = judge(world, &world.members[index], &MemberCounts::new(world), &self.limits);
         (world.members[index], world.view) = (facts, view);
-        verdict.findings.iter().filter_map(|finding| finding.refusal).collect()
+        verdict
     }
 
     /// Returns why the latest check of the member's BMC failed; `Ok(None)` if it passed, or if there is no BMC.

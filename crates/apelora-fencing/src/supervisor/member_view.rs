@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use apelora_lease::Standing;
+
 use crate::cluster_view::{ListedMember, ListedStatus};
 use crate::condition::Absence;
 use crate::event::SignOfLife;
 use crate::ids::{Incarnation, MemberName};
 use crate::member_tracker::TrackedMember;
+use crate::proof_kind::LeaseRule;
 use crate::storage_lease::RecordedLease;
 use crate::stored_rows::{MemberRow, ProofRow};
 use crate::supervisor::{Retries, Supervisor};
@@ -153,6 +156,37 @@ impl<'a> MemberView<'a> {
             &self.supervisor.stored()?.own_leases(self.name),
         )?;
         self.supervisor.decided_at()
+    }
+
+    /// When the latest round began, if that has found it cut off.
+    pub(crate) fn cut_off_at(self, now: BootTime) -> Option<BootTime> {
+        let (began, round) = self.supervisor.agents.round(now)?;
+        (round.standing(self.name.as_str()) == Standing::CutOff).then_some(began)
+    }
+
+    /// Whether its proof relies on its network lease, and no round has begun after `at`.
+    pub(crate) fn awaits_round_after(self, at: BootTime) -> bool {
+        let agents = &self.supervisor.agents;
+        let relies = self.proof().is_some_and(|proof| match proof.kind.rules().network_lease {
+            LeaseRule::IsBar => true,
+            LeaseRule::BarsAndWaits => agents.input.is_some(),
+            LeaseRule::Ignores | LeaseRule::Bars => false,
+        });
+        relies && agents.asked_at() <= Some(at)
+    }
+
+    /// Whether the network lease is on, and neither a BMC nor a storage lease could prove it off.
+    pub(crate) fn has_only_network_lease(self) -> bool {
+        let Supervisor { latest, lease_watch, settings, .. } = self.supervisor;
+        self.supervisor.has_network_lease()
+            && latest.as_ref().is_some_and(|latest| {
+                latest.map.entry(self.name).is_none()
+                    && !lease_watch.could_prove(
+                        &settings.leases,
+                        self.name,
+                        &latest.stored.own_leases(self.name),
+                    )
+            })
     }
 
     /// The timestamps of its storage leases that cannot predate a power-off at `off_at`, by lockspace.

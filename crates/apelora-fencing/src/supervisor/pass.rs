@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bmc_map::MapState;
+use crate::bmc_map::{MapSha, MapState};
 use crate::build_decision_input::{WorldInputs, build_world, cloned_uuid};
 use crate::cluster_view::{ClusterView, ListedMember, ListedStatus, ViewError};
 use crate::decide::{Action, Decision, decide};
@@ -19,7 +19,7 @@ use crate::stored_rows::{Boot, MemberRow, StoredState};
 use crate::supervisor::{LatestPass, Supervisor};
 use crate::time::BootTime;
 use crate::write::{
-    AuditedRefusal, GuardValues, Intent, NewProof, ObservedMember, OnlineDetails, ProofSource,
+    AuditedRefusal, GuardValues, Intent, Means, NewProof, ObservedMember, OnlineDetails, ProofSource,
 };
 
 impl Supervisor {
@@ -37,6 +37,7 @@ impl Supervisor {
         if self.is_other_cluster(&mut pass) {
             return Some(StepDownCause::OtherCluster);
         }
+        self.agents.input = pass.network_lease.take().map(Arc::new);
         let leases = std::mem::take(&mut pass.leases);
         if let Ok(view) = &pass.view {
             self.lease_watch.observe(leases);
@@ -210,16 +211,19 @@ impl Supervisor {
             lease_left: self.leadership.deadline.since(now),
             open: member_in_progress.or_else(|| stored.open.as_ref().map(|o| o.member.clone())),
         };
-        let world = Arc::new(build_world(&pass, &stored, &inputs));
+        let mut world = build_world(&pass, &stored, &inputs);
+        self.add_bar_facts(now, &pass, &stored, &mut world);
+        let world = Arc::new(world);
         let decision = decide(&world, &self.limits);
         self.queue_node_bindings(&pass, &stored);
         self.queue_observations(&pass, &stored);
         self.queue_lease_proofs(&pass, &stored);
+        self.queue_cut_off_proofs(now, &world, &stored);
         self.queue_shutdown_ends(&pass, &stored);
         self.queue_refusals(now, &world, &decision);
         self.update_power_off(now, &pass, &stored, &decision, effects);
         self.adopt_open_record(now, &pass, &stored, effects);
-        self.queue_intent(&pass, &stored, &world, &decision);
+        self.queue_intent(now, &pass, &stored, &world, &decision);
         self.update_watches(now, &pass, &stored, &decision, effects);
         self.read_suspects(now, &pass, &stored, effects);
         let latest = LatestPass {
@@ -234,6 +238,7 @@ impl Supervisor {
         };
         self.remember_possible_swaps(&latest);
         self.latest = Some(Arc::new(latest));
+        self.follow_proofs(now);
     }
 
     /// Queues a write for each member that the BMC map now assigns to a different node.
@@ -349,10 +354,11 @@ impl Supervisor {
         for (facts, verdict) in world.members.iter().zip(&decision.verdicts) {
             let is_past_grace =
                 facts.status == Some(ListedStatus::Offline) && facts.offline_for >= Some(world.fence_after);
-            if !is_past_grace || verdict.action == Action::Intent {
+            if !is_past_grace || verdict.action.opens_record() {
                 continue;
             }
-            let reasons = verdict.reasons();
+            let mut reasons = verdict.reasons();
+            reasons.extend(verdict.network_lease.and_then(Result::err));
             if [AlreadyFenced, AlreadyInProgress, PersonConfirmed].iter().any(|r| reasons.contains(r)) {
                 continue;
             }
@@ -386,11 +392,14 @@ impl Supervisor {
         let is_back = status.is_some_and(ListedStatus::is_alive)
             || row.is_none_or(|r| r.incarnation != power_off.incarnation);
         let verdict = decision.verdict(&power_off.member);
-        let refusal = verdict.map_or(Some(ReasonCode::NotAMember), |v| {
-            v.reasons().into_iter().find(|r| *r != ReasonCode::AlreadyInProgress)
+        let is_other = |reason: &ReasonCode| *reason != ReasonCode::AlreadyInProgress;
+        let refusal = verdict.map_or(Some(ReasonCode::NotAMember), |v| match power_off.is_bar() {
+            true => v.bar_refusals().find(is_other),
+            false => v.reasons().into_iter().find(is_other),
         });
-        let same_map =
-            pass.map.sha() == Some(power_off.map) && pass.map.entry(&power_off.member) == power_off.entry();
+        let same_map = power_off.is_bar()
+            || (pass.map.sha() == Some(power_off.map)
+                && pass.map.entry(&power_off.member) == power_off.entry());
         let guards = if is_back {
             Err(ReasonCode::BackOnline)
         } else if let Some(reason) = refusal {
@@ -427,27 +436,42 @@ impl Supervisor {
     }
 
     /// Queues the intent that opens a power-off record for the member chosen by `decision`.
-    fn queue_intent(&mut self, pass: &Pass, stored: &StoredState, world: &Arc<World>, decision: &Decision) {
+    fn queue_intent(
+        &mut self,
+        now: BootTime,
+        pass: &Pass,
+        stored: &StoredState,
+        world: &Arc<World>,
+        decision: &Decision,
+    ) {
         self.writes.pending.intent = None;
         let Some(index) = decision.chosen.filter(|_| self.power_off.is_none() && stored.open.is_none())
         else {
             return;
         };
         let facts = &world.members[index];
-        let (Some(entry), Some(map), Some(row), Ok(view)) =
-            (pass.map.entry(&facts.name), pass.map.sha(), stored.members.get(&facts.name), &pass.view)
-        else {
-            return;
+        let (Some(row), Ok(view)) = (stored.members.get(&facts.name), &pass.view) else { return };
+        let boot = facts.network_lease.and_then(|bar| bar.armed_boot);
+        let bmc = pass.map.entry(&facts.name).zip(pass.map.sha());
+        let (means, target, map, uuid) = match (decision.verdicts[index].action, boot, bmc) {
+            (Action::Bar, Some(boot), _) => {
+                let means = Means::Bar { boot, boot_age: self.boot_age(now, &facts.name) };
+                (means, format!("boot {boot}"), MapSha::NONE, None)
+            }
+            (Action::Intent, _, Some((entry, map))) => {
+                (Means::Bmc(entry.provider()), entry.target(), map, entry.identity.uuid())
+            }
+            _ => return,
         };
         let second = pass.second.witness(view).map(|w| w.responder().clone());
         let intent = Intent {
             record: pass.fresh_id,
             member: facts.name.clone(),
             incarnation: row.incarnation,
-            uuid: entry.identity.uuid(),
+            uuid,
             cloned_uuid: cloned_uuid(view, stored, &facts.name),
-            provider: entry.provider(),
-            target: entry.target(),
+            means,
+            target,
             map,
             guard_values: guard_values(world, facts.offline_for),
             witnesses: (view.responder().clone(), second),

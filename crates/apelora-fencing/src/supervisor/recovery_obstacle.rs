@@ -2,13 +2,14 @@
 
 use std::fmt;
 
+use apelora_lease::Standing;
 use strum::IntoStaticStr;
 
 use crate::bmc_map::MapState;
 use crate::cluster_view::{ClusterView, Healing, ListedMember, ListedStatus};
 use crate::ids::MemberName;
 use crate::member_tracker::TrackedMember;
-use crate::proof_kind::Recheck;
+use crate::proof_kind::{LeaseRule, Recheck};
 use crate::stored_rows::{MemberRow, ProofRow};
 use crate::supervisor::wrong_server::Suspicion;
 use crate::supervisor::{LatestPass, Supervisor};
@@ -43,6 +44,12 @@ pub enum Obstacle {
     FellSilent(MemberName),
     /// The given member is also silent, and the two members' BMCs may be swapped in the BMC map.
     MayBeSwapped(MemberName),
+    /// The member's network lease has not ended yet.
+    NetworkLease,
+    /// The member was proven cut off, but no majority confirms that now.
+    BarUnconfirmed,
+    /// The member is only cut off, and a closed valve may not stop the instance.
+    BypassesValve,
     /// The member still holds a storage lease.
     StorageLease,
     /// The member still answers requests sent directly to its address.
@@ -94,6 +101,13 @@ impl fmt::Display for Obstacle {
                 "{other} did not answer either and neither has a verified hardware UUID, so the BMC that reads Off may belong \
                  to {other}. Look at both servers"
             ),
+            Self::NetworkLease => f.write_str("its network lease has not ended yet"),
+            Self::BarUnconfirmed => f.write_str(
+                "too few members confirm that it is cut off; `apelora network-lease show` says which agents answer",
+            ),
+            Self::BypassesValve => {
+                f.write_str("it is only cut off from the network, which may not stop this instance; switch it off")
+            }
             Self::StorageLease => f.write_str("its storage lease is not released yet"),
             Self::Answers => f.write_str(
                 "it answers at its own address: it may be back, so nothing is moved or started; if it should not be \
@@ -121,8 +135,17 @@ struct Case<'a> {
 /// All checks must pass before a restart. The first obstacle is shown.
 ///
 /// [`storage_lease`] must stay last: locks are taken over if it is the only obstacle.
-const CHECKS: [fn(&Case<'_>) -> Option<Obstacle>; 8] =
-    [status, unstored_return, absence, healing, recheck, silenced_neighbour, swap, storage_lease];
+const CHECKS: [fn(&Case<'_>) -> Option<Obstacle>; 9] = [
+    status,
+    unstored_return,
+    absence,
+    healing,
+    recheck,
+    silenced_neighbour,
+    swap,
+    network_lease,
+    storage_lease,
+];
 
 impl Supervisor {
     /// Whether instances of `member` may be restarted elsewhere now.
@@ -201,6 +224,7 @@ fn recheck(case: &Case<'_>) -> Option<Obstacle> {
         Recheck::Always => true,
         Recheck::AfterOffOrGap => case.row.boot.was_off() || !case.is_away_since_proof(),
         Recheck::AfterGap => !case.is_away_since_proof(),
+        Recheck::Never => false,
     };
     let is_recent = |at: BootTime| case.now.since(at) <= case.supervisor.limits.recheck_interval;
     let is_done =
@@ -232,6 +256,15 @@ fn swap(case: &Case<'_>) -> Option<Obstacle> {
     let earlier = || case.tracked?.swap_suspect.as_ref();
     let suspect = case.supervisor.possibly_swapped_with(&case.listed.name, case.latest).or_else(earlier);
     suspect.filter(|_| case.proof.kind.rules().may_hit_another_server).cloned().map(Obstacle::MayBeSwapped)
+}
+
+/// The member's network lease has ended, if the proof relies on that or can have it as a second witness.
+fn network_lease(Case { supervisor, now, latest, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
+    let is_bar = proof.kind.rules().network_lease == LeaseRule::IsBar;
+    let is_ending = matches!(supervisor.standing(*now, &listed.name), Standing::Barred(_));
+    supervisor
+        .awaits_network_lease(*now, &listed.name, (proof, latest.decided_at))
+        .then_some(if is_bar && !is_ending { Obstacle::BarUnconfirmed } else { Obstacle::NetworkLease })
 }
 
 /// The member's storage lease is released or dead, or should be by now according to sanlock's timeouts.

@@ -78,6 +78,7 @@ impl Supervisor {
             tracker,
             logins: _,
             lease_watch: _,
+            agents: _,
             writes,
             power_off,
             sessions,
@@ -161,6 +162,8 @@ impl Supervisor {
                 unlocked_at,
                 swap_suspect,
                 history: _,
+                bar_paused_until: _,
+                bar: _,
             } = tracked;
             let life = life.map(|(sign, at)| (sign, now.age(at, limits.fence_after)));
             // A reading of a running server matters only for a proof that is not yet stored, or not yet read.
@@ -252,6 +255,7 @@ fn hash_write(write: &Write, sink: &mut impl StateSink) {
         Write::Refused(refusals) => refusals.iter().for_each(|r| sink.add_for(&r.member, "refused")),
         Write::Checked(checks) => checks.iter().for_each(|k| sink.add_for(&k.member, ("checked", k.finding))),
         Write::RecoveryStarted { member, incarnation } => sink.add_for(member, ("recovery", incarnation)),
+        Write::Bar { member, incarnation, boot } => sink.add_for(member, ("bar", incarnation, boot)),
         Write::SeenAlive { member, incarnation, kind } => {
             sink.add_for(member, ("seen alive", incarnation, kind));
         }
@@ -273,6 +277,7 @@ fn hash_write_queue(
         cluster,
         proofs,
         withdrawals,
+        bars: _,
         intent,
         checks,
         refusals,
@@ -336,6 +341,7 @@ fn hash_power_off(
             sink.add(permit_key(permit, now, limits));
         }
         Phase::CommittingAdoption(entry) => sink.add((entry.is_some(), adopted_for)),
+        Phase::Barring(..) => unreachable!("this search has no network lease"),
         Phase::InDialogue(dialogue) => hash_dialogue(dialogue, now, limits, sink),
         Phase::ReadingBack(lost) => {
             sink.add(std::mem::discriminant(lost));

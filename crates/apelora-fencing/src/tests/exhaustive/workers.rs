@@ -41,6 +41,7 @@ impl Exploration {
                 worker.tasks.retain(|t| !matches!(t.operation, Operation::Pass(..)));
                 worker.begin(Operation::Pass(ticket, now));
             }
+            Effect::AskAgents(..) => unreachable!("this search has no network lease"),
             Effect::Commit(ticket, write) => worker.begin(Operation::Commit(ticket, write)),
             Effect::Permit(ticket, request) => {
                 worker.begin(Operation::Commit(ticket, Write::Permit(request)));
@@ -177,6 +178,7 @@ impl Exploration {
             cluster: None,
             reports: reports.collect(),
             leases: Vec::new(),
+            network_lease: None,
             shutdown_timeout: None,
             stored: s.database.then(|| s.store.read(s.db())),
             map: self.maps[s.map].clone(),

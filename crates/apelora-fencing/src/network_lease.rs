@@ -1,0 +1,183 @@
+//! What the decisions and the status know about the network lease. The crate `apelora-lease` has its protocol.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use apelora_lease::Valve;
+use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr};
+
+use crate::decision_input::ms;
+use crate::{MemberName, OpenEnum, ReasonCode};
+
+/// What a pass knows about the network lease while it is switched on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaseInput {
+    /// Whether all workers and servers know the proof `cut-off`.
+    pub is_known_to_all: bool,
+    /// From [`crate::Recovery::cut_off_plans`]. A member is missing while it has no plan.
+    pub plans: BTreeMap<MemberName, CutOffPlan>,
+}
+
+/// What the proof `cut-off` would do for a member's instances.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum CutOffPlan {
+    /// At least one would restart elsewhere.
+    Restarts,
+    /// None would, but one would after a power-off.
+    Bypassed,
+    /// None would after any proof.
+    Nothing,
+}
+
+/// Why a closed valve may not stop an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, EnumString, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum ValveGap {
+    /// Its devices were stored by a version that did not look at this.
+    Unread,
+    /// A network card or another device of it can send past the host's kernel.
+    Device,
+    /// Nothing else applies, but one of its volumes is not on Ceph.
+    Storage,
+}
+
+impl ValveGap {
+    /// The gap, as a clause about the instance.
+    pub const fn clause(self) -> &'static str {
+        match self {
+            Self::Unread => "its devices have not been read yet",
+            Self::Device => "one of its devices can send past the valve",
+            Self::Storage => "one of its volumes is not on Ceph",
+        }
+    }
+}
+
+/// What decides about a bar of one member, besides the guards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct BarFacts {
+    /// Whether all workers and servers know the proof `cut-off`.
+    pub is_known_to_all: bool,
+    /// The boot to which a majority has just reported timed promises.
+    pub armed_boot: Option<u64>,
+    /// Whether a majority has barred its newest boot.
+    pub is_barred: bool,
+    /// Whether the cluster has had a heartbeat from it after its lease had ended, so that it has no valve.
+    pub has_outlived_lease: bool,
+    /// Whether an instance would restart elsewhere.
+    pub restarts: bool,
+    /// The age of the latest bar or power-off of an earlier boot, unless it has been Online since.
+    #[serde(rename = "earlier_send_ms", with = "ms::option")]
+    pub earlier_send: Option<Duration>,
+    /// Whether Apelora is in a dry run.
+    pub is_dry_run: bool,
+    /// Whether a bar has just failed.
+    pub is_paused: bool,
+    /// Whether its BMC was asked since it fell silent, and has given no reading.
+    pub is_bmc_silent: bool,
+}
+
+impl BarFacts {
+    /// Why the network lease cannot prove the member cut off, whatever the guards say.
+    pub fn refusal(&self, loop_guard: Duration) -> Option<ReasonCode> {
+        let conditions = [
+            (self.is_dry_run, ReasonCode::DryRun),
+            (!self.is_known_to_all, ReasonCode::OlderProgram),
+            (self.has_outlived_lease, ReasonCode::OutlivedLease),
+            (self.armed_boot.is_none(), ReasonCode::NotArmed),
+            (!self.restarts, ReasonCode::NothingToRestart),
+            (self.earlier_send.is_some_and(|age| age < loop_guard), ReasonCode::PoweredOffRecently),
+            (self.is_paused, ReasonCode::BarUnconfirmed),
+        ];
+        conditions.into_iter().find(|(refuses, _)| *refuses).map(|(_, reason)| reason)
+    }
+}
+
+/// A member's network lease, in the status document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkLeaseStatus {
+    /// What its agent reports; `None` if that does not answer.
+    pub valve: Option<OpenEnum<Valve>>,
+    /// Whether it has no valve, and will get none as things are. Only then may its cables be pulled.
+    pub is_released: bool,
+    /// Why a failure now would not be proven by its lease; `None` if it is armed.
+    pub unarmed: Option<OpenEnum<Unarmed>>,
+    /// Its state as a clause, such as "it is armed", with the remedy if one is needed.
+    pub clause: String,
+    /// The running members that do not answer its agent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unheard: Vec<MemberName>,
+}
+
+/// Why a member is not armed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
+pub enum Unarmed {
+    /// The agents have not been asked lately.
+    NotAsked,
+    /// The roster does not name it, or its agent has lost its state.
+    NotInRoster,
+    /// Its boot is barred.
+    Barred,
+    /// Its agent does not answer.
+    AgentSilent,
+    /// Its lease has ended, so it sends nothing or its Incus waits.
+    Closed,
+    /// The roster is being changed.
+    RosterChanging,
+    /// A worker or a server does not know the proof.
+    OlderProgram,
+    /// Apelora is disabled, or in a dry run.
+    DryRun,
+    /// It has a power lock, or `disable_power_off`.
+    PowerLocked,
+    /// None of its instances would restart elsewhere.
+    NothingToRestart,
+    /// The valve may not stop any of the instances that would restart.
+    Bypassed,
+    /// Its agent names a condition that does not hold.
+    Hindered,
+    /// Too few other members could confirm a bar.
+    TooFewPeers,
+    /// It is about to arm.
+    Arming,
+}
+
+impl Unarmed {
+    /// The cause as a clause, with its remedy.
+    pub const fn clause(self) -> &'static str {
+        match self {
+            Self::NotAsked => "the agents have not been asked yet",
+            Self::NotInRoster => {
+                "it takes no part in the network lease; run `apelora network-lease enable` again"
+            }
+            Self::Barred => "its boot is barred, so it sends nothing until it has rebooted",
+            Self::AgentSilent => {
+                "its agent does not answer; see `systemctl status apelora-lease` there, and open the agents' UDP port"
+            }
+            Self::Closed => {
+                "it has no lease, so its instances are cut off; look at the agents and at their UDP port"
+            }
+            Self::RosterChanging => {
+                "the roster is being changed; if that was interrupted, run `apelora network-lease enable` again"
+            }
+            Self::OlderProgram => {
+                "a worker or a server is too old for the network lease; upgrade and restart it"
+            }
+            Self::DryRun => "it is released, because Apelora is in a dry run",
+            Self::PowerLocked => "it is released, because it must not be switched off",
+            Self::NothingToRestart => "it is released, because none of its instances would restart elsewhere",
+            Self::Bypassed => {
+                "it is released, because its instances are not on Ceph, or have devices that send past the valve"
+            }
+            Self::Hindered => "a condition on its host does not hold",
+            Self::TooFewPeers => {
+                "too few other members answer its agent; look at their agents and at the agents' UDP port"
+            }
+            Self::Arming => "it is about to arm",
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Asks the agents of the network lease for their reports, and sends them wishes and bars.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_lease::{QUOTE_VALID, Round};
+
+use crate::event::Effect;
+use crate::event_context::EventContext;
+use crate::ids::{MemberName, Ticket};
+use crate::network_lease::{CutOffPlan, LeaseInput, Unarmed};
+use crate::supervisor::Supervisor;
+use crate::time::BootTime;
+
+/// The time between two rounds. An order must quote a report that is younger than [`QUOTE_VALID`].
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// The same while a proof or a restart may be waiting for a round.
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The leader's rounds with the agents.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Agents {
+    /// What the latest pass has read; `None` while the lease is off.
+    pub(super) input: Option<Arc<LeaseInput>>,
+    /// The round in flight, and when it began.
+    awaited: Option<(Ticket, BootTime)>,
+    /// When the latest finished round began, and its answers.
+    latest: Option<(BootTime, Option<Arc<Round>>)>,
+    next_at: BootTime,
+}
+
+impl Agents {
+    /// The latest round and when it began, unless the lease is off or the round is too old to act on.
+    pub(super) fn round(&self, now: BootTime) -> Option<(BootTime, &Round)> {
+        let (began, round) = self.latest.as_ref().filter(|_| self.input.is_some())?;
+        Some((*began, round.as_deref().filter(|_| now.since(*began) <= QUOTE_VALID)?))
+    }
+
+    /// When the latest finished round began.
+    pub(super) fn asked_at(&self) -> Option<BootTime> {
+        self.latest.as_ref().map(|(began, _)| *began)
+    }
+
+    /// Has the next round begin as soon as possible.
+    pub(super) const fn hurry(&mut self, now: BootTime) {
+        self.next_at = now;
+    }
+
+    /// When the next round begins, or the one in flight is given up.
+    pub(super) fn wake_at(&self) -> Option<BootTime> {
+        self.input.as_ref()?;
+        Some(self.awaited.map_or(self.next_at, |(_, began)| began + QUOTE_VALID))
+    }
+}
+
+impl Supervisor {
+    /// Begins a round if one is due.
+    pub(super) fn ask_agents(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
+        let round = self.agents.round(now).and_then(|_| self.agents.latest.as_ref()?.1.clone());
+        if let Some((ticket, _)) = self.agents.awaited.filter(|(_, began)| now >= *began + QUOTE_VALID) {
+            self.on_round(now, ticket, None, effects);
+        }
+        // A bar that is in doubt waits for the regular round, so that rounds never follow each other without a pause.
+        let is_bar_due = self.power_off.as_ref().zip(round.as_deref()).is_some_and(|(power_off, round)| {
+            let armed = power_off.barred_boot().map(apelora_lease::Standing::Armed);
+            power_off.is_bar_due(now) && Some(round.standing(power_off.member.as_str())) == armed
+        });
+        let is_due = now >= self.agents.next_at || is_bar_due;
+        let is_needed = self.agents.input.is_some() || self.power_off.as_ref().is_some_and(|it| it.is_bar());
+        if !is_needed || !is_due || self.agents.awaited.is_some() {
+            return;
+        }
+        let orders = round.filter(|_| now >= self.active_from).map(|round| {
+            let mut bars = self.bars_after_proofs(now);
+            if let Some(power_off) = &mut self.power_off {
+                bars.extend(power_off.send_bar(now, &round).map(|boot| (power_off.member.clone(), boot)));
+            }
+            let bars: Vec<_> = bars.iter().map(|(member, boot)| (member.as_str(), *boot)).collect();
+            round.orders(|name| self.wish(now, &MemberName::from(name)).map(|wish| wish.is_ok()), &bars)
+        });
+        let is_busy = self.tracker.members.iter().any(|(member, tracked)| {
+            let is_settled =
+                self.member(member).proof().is_some_and(|proof| proof.age > self.limits.loop_guard);
+            tracked.offline_since.is_some() && !is_settled
+        });
+        self.last_ticket += 1;
+        let ticket = Ticket(self.last_ticket);
+        self.agents.awaited = Some((ticket, now));
+        self.agents.next_at = now + if is_busy { BUSY_INTERVAL } else { ROUND_INTERVAL };
+        effects.push(Effect::AskAgents(ticket, orders.unwrap_or_default()));
+    }
+
+    /// Handles the answers of a round.
+    pub(super) fn on_round(
+        &mut self,
+        now: BootTime,
+        ticket: Ticket,
+        round: Option<Round>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some((_, began)) = self.agents.awaited.take_if(|(awaited, _)| *awaited == ticket) else { return };
+        if let Some(power_off) = &mut self.power_off {
+            let mut cx =
+                EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
+            power_off.on_round(&mut cx, began, round.as_ref());
+        }
+        self.agents.latest = Some((began, round.map(Arc::new)));
+        self.follow_proofs(now);
+    }
+
+    /// Whether `member` should be armed, or why not; `None` if this leader does not know well enough to change that.
+    pub(super) fn wish(&self, now: BootTime, member: &MemberName) -> Option<Result<(), Unarmed>> {
+        let (input, latest) = (self.agents.input.as_ref()?, self.latest.as_ref()?);
+        let row = latest.stored.members.get(member);
+        let is_locked = row.is_some_and(|row| row.is_kept_on(self.limits.boot_time) || row.disable_power_off);
+        let is_current = latest.view.is_some() && now.since(latest.decided_at) <= self.limits.pass_gap();
+        Some(match input.plans.get(member) {
+            _ if self.is_dry_run() => Err(Unarmed::DryRun),
+            _ if is_locked => Err(Unarmed::PowerLocked),
+            // Its restarts rely on the lease, and take away its instances one by one.
+            _ if !is_current || row.is_none_or(|row| row.is_proven_off()) => return None,
+            _ if !input.is_known_to_all => Err(Unarmed::OlderProgram),
+            None => return None,
+            Some(CutOffPlan::Restarts) => Ok(()),
+            Some(CutOffPlan::Bypassed) => Err(Unarmed::Bypassed),
+            Some(CutOffPlan::Nothing) => Err(Unarmed::NothingToRestart),
+        })
+    }
+}

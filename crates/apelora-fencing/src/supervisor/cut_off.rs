@@ -1,0 +1,222 @@
+//! Uses the agents' reports: for the decision about a bar, as a proof, and as the second witness of other proofs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_lease::{Standing, WAIT};
+
+use crate::cluster_view::{ClusterView, ListedStatus};
+use crate::decision_input::World;
+use crate::event::Pass;
+use crate::ids::{Incarnation, MemberName};
+use crate::network_lease::{BarFacts, CutOffPlan};
+use crate::proof_kind::LeaseRule;
+use crate::stored_rows::{Boot, MemberRow, ProofRow, StoredState};
+use crate::supervisor::Supervisor;
+use crate::time::BootTime;
+use crate::write::{Contradiction, NewProof, ProofSource, Withdrawal, Write};
+
+/// How long a BMC's proof waits for a majority to confirm the bar, before it counts alone.
+const SECOND_WITNESS_TIME: Duration = Duration::from_secs(60);
+/// The ages of a boot and of a proof come from different clocks, and the former is rounded down.
+const AGE_TOLERANCE: Duration = Duration::from_secs(3);
+
+/// The bar that belongs to a member's proof.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BarOfProof {
+    incarnation: Incarnation,
+    boot: u64,
+    /// When a round first showed that a majority has it.
+    confirmed_at: Option<BootTime>,
+}
+
+impl Supervisor {
+    /// Adds the facts for a bar to each member of `world`, while the lease is on.
+    pub(super) fn add_bar_facts(&self, now: BootTime, pass: &Pass, stored: &StoredState, world: &mut World) {
+        let Some(input) = &self.agents.input else { return };
+        for facts in &mut world.members {
+            let (name, standing) = (&facts.name, self.standing(now, &facts.name));
+            let last_online = stored.members.get(name).and_then(|row| row.last_online);
+            let boot_age = self.boot_age(now, name);
+            let sends = stored.sends.iter().chain(&stored.bars).filter(|send| {
+                send.member == *name
+                    && !send.is_refused
+                    && boot_age.is_some_and(|boot_age| boot_age < send.age)
+                    && last_online.is_none_or(|online| online >= send.age)
+            });
+            let tracked = self.tracker.members.get(name);
+            facts.network_lease = Some(BarFacts {
+                is_known_to_all: input.is_known_to_all,
+                armed_boot: if let Standing::Armed(boot) = standing { Some(boot) } else { None },
+                is_barred: matches!(standing, Standing::Barred(_) | Standing::CutOff),
+                has_outlived_lease: pass
+                    .view
+                    .as_ref()
+                    .is_ok_and(|view| self.has_outlived_lease(now, view, name)),
+                restarts: input.plans.get(name) == Some(&CutOffPlan::Restarts),
+                earlier_send: sends.map(|send| send.age).min(),
+                is_dry_run: self.is_dry_run_with(stored.enabled),
+                is_paused: tracked.and_then(|it| it.bar_paused_until).is_some_and(|until| now < until),
+                is_bmc_silent: facts.mapped && self.is_bmc_silent(name),
+            });
+        }
+    }
+
+    pub(super) fn standing(&self, now: BootTime, member: &MemberName) -> Standing {
+        self.agents.round(now).map_or(Standing::Unknown, |(_, round)| round.standing(member.as_str()))
+    }
+
+    /// For how long the peers have known the member's newest boot, at most.
+    pub(super) fn boot_age(&self, now: BootTime, member: &MemberName) -> Option<Duration> {
+        let (began, round) = self.agents.round(now)?;
+        Some(round.boot_known_for(member.as_str())? + now.since(began) + AGE_TOLERANCE)
+    }
+
+    /// Whether a member that holds no endless promises has answered the cluster after its lease had ended.
+    ///
+    /// It has no valve then: somebody has opened it by hand, or has reinstalled the server.
+    fn has_outlived_lease(&self, now: BootTime, view: &ClusterView, member: &MemberName) -> bool {
+        let Some((began, round)) = self.agents.round(now) else { return false };
+        let Some(promised) = round.last_promise(member.as_str()) else { return false };
+        let heartbeat = view.listed(member).and_then(|listed| listed.heartbeat);
+        let heard_at = heartbeat.map(|heartbeat| view.requested_at().earlier(heartbeat.age));
+        let heard_at = heard_at.or_else(|| self.tracker.members.get(member)?.alive_at);
+        round.standing(member.as_str()) != Standing::Released
+            && heard_at.is_some_and(|at| at > began.earlier(promised) + WAIT)
+    }
+
+    /// Whether the member's BMC was asked since the member fell silent, and has given no reading.
+    fn is_bmc_silent(&self, member: &MemberName) -> bool {
+        let Some(tracked) = self.tracker.members.get(member) else { return false };
+        let Some(since) = tracked.away_since else { return false };
+        let checked_at = self.drill.members.get(member).and_then(|state| state.read_at);
+        tracked.read_at < Some(since) && (checked_at >= Some(since) || self.sessions.is_reading(member))
+    }
+
+    /// Queues a proof for each Offline member that is cut off by a bar whose record has been closed without one.
+    pub(super) fn queue_cut_off_proofs(&mut self, now: BootTime, world: &World, stored: &StoredState) {
+        let Some((_, round)) = self.agents.round(now) else { return };
+        for facts in world.members.iter().filter(|facts| facts.status == Some(ListedStatus::Offline)) {
+            let name = &facts.name;
+            let is_usable =
+                facts.network_lease.is_some_and(|it| it.is_known_to_all && !it.has_outlived_lease);
+            let is_open = |row: &&MemberRow| {
+                let is_booting = row.boot != Boot::Awaited && facts.boot_left.is_some();
+                facts.ever_online
+                    && !row.online
+                    && !row.is_proven_off()
+                    && !row.has_unknown_proof()
+                    && !is_booting
+            };
+            if let Some(row) = stored.members.get(name).filter(is_open)
+                && is_usable
+                && world.open.as_ref() != Some(name)
+                && round.standing(name.as_str()) == Standing::CutOff
+            {
+                let source = ProofSource::CutOff { boot: round.newest_boot(name.as_str()) };
+                let proof = NewProof { member: name.clone(), incarnation: row.incarnation, source };
+                self.writes.pending.proofs.insert(name.clone(), proof);
+            }
+        }
+    }
+
+    /// The proofs of members that the latest pass, which must be recent, lists as down. Each comes with its age now.
+    fn current_proofs(&self, now: BootTime) -> Vec<(MemberName, ProofRow)> {
+        let is_recent = self.tracker.series_view_at.is_some_and(|at| now.since(at) <= self.limits.pass_gap());
+        let Some(latest) = self.latest.as_ref().filter(|_| is_recent) else { return Vec::new() };
+        let current = |(member, row): (&MemberName, &MemberRow)| {
+            let proof = row.valid_proof()?;
+            let is_down =
+                !self.member(member).status()?.is_alive() && !self.writes.has_unstored_return(member);
+            is_down.then(|| {
+                (member.clone(), ProofRow { age: proof.age + now.since(latest.decided_at), ..*proof })
+            })
+        };
+        latest.stored.members.iter().filter_map(current).collect()
+    }
+
+    fn bar_of(&self, member: &MemberName, proof: &ProofRow) -> Option<BarOfProof> {
+        self.tracker.members.get(member)?.bar.filter(|bar| bar.incarnation == proof.incarnation)
+    }
+
+    /// Withdraws each proof whose member has booted since, and prepares the bars that other proofs call for.
+    pub(super) fn follow_proofs(&mut self, now: BootTime) {
+        self.writes.pending.bars.clear();
+        for (member, proof) in self.current_proofs(now) {
+            let Some((began, round)) = self.agents.round(now) else { return };
+            let (standing, boot) = (round.standing(member.as_str()), round.newest_boot(member.as_str()));
+            let (rule, incarnation) = (proof.kind.rules().network_lease, proof.incarnation);
+            let bar = self.bar_of(&member, &proof);
+            let has_booted = bar.is_some_and(|bar| bar.boot < boot)
+                || self.boot_age(now, &member).is_some_and(|age| age < proof.age);
+            match standing {
+                _ if rule == LeaseRule::Ignores => {}
+                _ if has_booted => self.withdraw_after_boot(member, incarnation),
+                Standing::Barred(_) | Standing::CutOff => {
+                    let confirmed_at = bar.and_then(|bar| bar.confirmed_at).or(Some(began));
+                    self.tracker.member_mut(&member).bar =
+                        Some(BarOfProof { incarnation, boot, confirmed_at });
+                }
+                Standing::Armed(boot) if bar.is_none() && rule != LeaseRule::IsBar && !self.is_dry_run() => {
+                    self.writes.pending.bars.insert(member.clone(), Write::Bar { member, incarnation, boot });
+                }
+                Standing::Armed(_) | Standing::Released | Standing::Unknown => {}
+            }
+        }
+    }
+
+    fn withdraw_after_boot(&mut self, member: MemberName, incarnation: Incarnation) {
+        // Clear the cached proof now, so that no instance is restarted before the next pass.
+        if let Some(row) =
+            self.latest.as_mut().and_then(|it| Arc::make_mut(it).stored.members.get_mut(&member))
+        {
+            (row.proof, row.boot) = (None, Boot::Since(Duration::ZERO));
+        }
+        self.tracker.member_mut(&member).bar = None;
+        self.writes.pending.proofs.remove(&member);
+        self.writes.pending.withdrawals.push(Withdrawal {
+            member,
+            incarnation,
+            contradiction: Contradiction::NewBoot,
+        });
+    }
+
+    /// Notes that the database has permitted the bar that follows a proof.
+    pub(super) fn on_bar_permitted(&mut self, now: BootTime, member: &MemberName, of: (Incarnation, u64)) {
+        let (incarnation, boot) = of;
+        self.writes.pending.bars.remove(member);
+        self.tracker.member_mut(member).bar = Some(BarOfProof { incarnation, boot, confirmed_at: None });
+        self.agents.hurry(now);
+    }
+
+    /// The permitted bars of members whose proofs still stand.
+    pub(super) fn bars_after_proofs(&self, now: BootTime) -> Vec<(MemberName, u64)> {
+        let proofs = self.current_proofs(now).into_iter().filter(|_| !self.is_dry_run());
+        proofs
+            .filter_map(|(member, proof)| Some((member.clone(), self.bar_of(&member, &proof)?.boot)))
+            .collect()
+    }
+
+    /// Whether the restarts after `proof`, which was read at `read_at`, must wait for the member's network lease.
+    pub(super) fn awaits_network_lease(
+        &self,
+        now: BootTime,
+        member: &MemberName,
+        (proof, read_at): (&ProofRow, BootTime),
+    ) -> bool {
+        match (proof.kind.rules().network_lease, self.standing(now, member)) {
+            (LeaseRule::Ignores | LeaseRule::Bars, _) | (_, Standing::CutOff) => false,
+            (LeaseRule::IsBar, _) => true,
+            (LeaseRule::BarsAndWaits, _) if self.agents.input.is_none() => false,
+            (LeaseRule::BarsAndWaits, Standing::Released) => false,
+            (LeaseRule::BarsAndWaits, Standing::Barred(_)) => true,
+            (LeaseRule::BarsAndWaits, Standing::Armed(_) | Standing::Unknown) => {
+                // A confirmed bar holds although the peers have stopped reporting.
+                match self.bar_of(member, proof).and_then(|bar| bar.confirmed_at) {
+                    Some(confirmed_at) => now < confirmed_at + SECOND_WITNESS_TIME,
+                    None => now < read_at.earlier(proof.age).max(self.active_from) + SECOND_WITNESS_TIME,
+                }
+            }
+        }
+    }
+}
