@@ -39,6 +39,7 @@ fn the_table_of_proofs_is_that_of_the_rules() {
             Recheck::Always => "always",
             Recheck::AfterOffOrGap => "after an Off or a gap",
             Recheck::AfterGap => "after a gap",
+            Recheck::Never => "never",
         }),
         ("is checked for [the wrong server](#further-safeguards)", |rules| yes(rules.may_hit_another_server)),
         ("overrules [signs of life](recovery.md#when-restarts-wait)", |rules| {

@@ -96,6 +96,7 @@ impl Invariants {
                 site.servers[site.controlled_server(n)].powered.then_some(SWAPPED_FALSE_OFF)
             }
             ProofKind::PowerOff => testimony.is_latest_off_false().then_some(FALSE_OFF),
+            ProofKind::CutOff => None,
             ProofKind::Person => server.powered.then_some(FALSE_WORD),
             ProofKind::LeaseDead => {
                 let held = store.members[&server.name].leases.first().map(|lease| lease.generation);
@@ -125,6 +126,7 @@ impl Invariants {
         let judged = testimony.proof.filter(|judged| judged.at == proof.at)?;
         let lie = judged.lie.filter(|_| judged.boot == server.on_at);
         let lie = match proof.kind {
+            ProofKind::CutOff => return None,
             ProofKind::Person | ProofKind::LeaseDead => lie,
             ProofKind::PowerOff => {
                 // No BMC can be read while the map is invalid.

@@ -349,6 +349,7 @@ impl Invariants {
                 AuditAction::LocksTakenOver => self.count("a takeover was audited"),
                 AuditAction::MayRunTwice => self.count("may run twice was stored"),
                 AuditAction::DoubleRunEnded => self.count("may run twice ended"),
+                AuditAction::BarPermitted => self.count("a bar followed another proof"),
                 AuditAction::BmcChecked | AuditAction::TakeoverPermitted => {}
             }
         }

@@ -388,6 +388,7 @@ impl Night {
             Effect::Close(ticket) => {
                 self.workers[w].sessions.remove(&ticket);
             }
+            Effect::AskAgents(..) => panic!("the site has no network lease"),
             Effect::Renew => {
                 let after = self.rng.range(self.delays.database.clone());
                 self.schedule_answer(w, after, Answer::Renew);
@@ -473,6 +474,7 @@ impl Night {
                     cluster: None,
                     reports: self.site.reports(self.now, probes),
                     leases: self.site.lease_readings(boot, self.now),
+                    network_lease: None,
                     shutdown_timeout: self.site.shutdown_timeout,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),

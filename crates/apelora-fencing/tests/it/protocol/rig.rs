@@ -124,6 +124,7 @@ fn kind(write: &Write) -> &'static str {
         Write::Final(_) => "final",
         Write::ReadBack(_) => "read back",
         Write::Proof(_) => "proof",
+        Write::Bar { .. } => "bar",
         Write::Withdraw(_) => "withdraw",
         Write::Checked(_) => "checked",
         Write::RecoveryStarted { .. } => "recovery",
@@ -378,6 +379,7 @@ impl Rig {
                 self.answer(self.send_delay, Event::Done(ticket, EffectOutcome::Sent(report)));
             }
             Effect::Close(ticket) => self.sessions.retain(|(t, _)| *t != ticket),
+            Effect::AskAgents(..) => panic!("the rig has no network lease"),
             Effect::Renew => {
                 self.record_call("renew", "");
                 self.renew();
@@ -426,6 +428,7 @@ impl Rig {
             second: second.map_or(SecondView::Missing, |responder| SecondView::Available(list(responder))),
             healing: Healing::Off,
             leases: self.lease_readings(),
+            network_lease: None,
             shutdown_timeout: None,
             stored: self.database.then(|| self.store.read(self.db())),
             map: self.map.clone(),

@@ -153,7 +153,7 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
             member: member.into(),
             incarnation: Incarnation(1),
             uuid,
-            provider: Provider::Redfish,
+            means: apelora_fencing::write::Means::Bmc(Provider::Redfish),
             target: String::new(),
             map: MapSha::from_bytes([0; 32]),
             guard_values: GuardValues::default(),

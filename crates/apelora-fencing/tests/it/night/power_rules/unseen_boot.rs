@@ -106,7 +106,7 @@ fn after_a_gap_the_bmc_the_lease_or_a_person_confirms_the_proof() {
             it.make_room();
             match kind {
                 ProofKind::PowerOff => it.victim_mut().bmc_away_until = 0,
-                ProofKind::LeaseDead => {}
+                ProofKind::LeaseDead | ProofKind::CutOff => {}
                 ProofKind::Person => {
                     it.wait(70);
                     it.within(60, |it| it.condition().reason.as_deref() == Some("not_watched"));
