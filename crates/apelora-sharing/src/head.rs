@@ -55,6 +55,8 @@ pub struct HostReport {
     pub lacks_shutdown_unit: bool,
     /// Whether it is to run a worker, and is still being set up for that.
     pub is_preparing: bool,
+    /// Whether its program knows the proof `cut-off`, and installs the roster of the network lease.
+    pub knows_cut_off: bool,
     /// Why it cannot do what the configuration asks of it.
     pub problem: Option<String>,
 }

@@ -29,6 +29,8 @@ pub enum Key {
     DatabaseKey,
     /// The certificate of the pages.
     Https,
+    /// The roster of the network lease, with its key.
+    NetworkLease,
     /// A part that only a newer program knows. It is passed on unchanged.
     Other(String),
 }
@@ -45,6 +47,7 @@ impl From<String> for Key {
             _ if text == "database/hosts" => Self::DatabaseHosts,
             _ if text == "database/key" => Self::DatabaseKey,
             _ if text == "https" => Self::Https,
+            _ if text == "network-lease" => Self::NetworkLease,
             _ => Self::Other(text),
         }
     }
@@ -62,6 +65,7 @@ impl From<Key> for String {
             Key::DatabaseHosts => "database/hosts".to_owned(),
             Key::DatabaseKey => "database/key".to_owned(),
             Key::Https => "https".to_owned(),
+            Key::NetworkLease => "network-lease".to_owned(),
             Key::Other(text) => text,
         }
     }
@@ -79,6 +83,7 @@ impl std::fmt::Display for Key {
             Self::DatabaseHosts => f.write_str("the list of the database's hosts"),
             Self::DatabaseKey => f.write_str("the key of the replicated database"),
             Self::Https => f.write_str("HTTPS"),
+            Self::NetworkLease => f.write_str("the roster of the network lease"),
             Self::Other(name) => f.write_str(name),
         }
     }

@@ -59,6 +59,11 @@ pub(crate) fn stage_file(path: &Path, content: &[u8], group: Option<u32>) -> io:
     Staged::new(target, access, content, old)
 }
 
+/// Like [`stage_file`], but only this user and `group` can read the result, whatever is in its place.
+pub(crate) fn stage_replacement(path: &Path, content: &[u8], group: u32) -> io::Result<Staged> {
+    Staged::new(path.to_owned(), Access { user: None, group: Some(group), mode: 0o640 }, content, None)
+}
+
 /// New content that waits beside its file. Without a commit it is deleted.
 pub(crate) struct Staged {
     path: PathBuf,

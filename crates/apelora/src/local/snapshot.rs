@@ -15,6 +15,7 @@ use super::files::{Files, StoredFile, at};
 use super::settings::{NAMES, OWN_SETTINGS, Settings};
 use crate::command_error::CommandError;
 use crate::config::{self, Installation};
+use crate::sharing::network_lease;
 
 /// The files of `apelora-galera`, below `/`.
 pub(crate) const GALERA_PEM: &str = "etc/mysql/apelora.pem";
@@ -142,8 +143,9 @@ pub(crate) fn named_files<'a>(
     };
     let is_named =
         |path: &Path| path.to_str().is_some_and(|path| texts.iter().any(|text| mentions(text, path)));
-    let is_other_part =
-        |path: &Path| NAMES.into_iter().chain([PASSWORDS_FILE]).any(|name| path.ends_with(name));
+    let is_other_part = |path: &Path| {
+        NAMES.into_iter().chain([PASSWORDS_FILE, network_lease::FILE]).any(|name| path.ends_with(name))
+    };
     files.keys().filter(|path| (is_override(path) || is_named(path)) && !is_other_part(path)).collect()
 }
 

@@ -10,8 +10,8 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 
 use super::protocol::{Applicant, Change};
-use super::root_login;
 use super::state::database_of;
+use super::{network_lease, root_login};
 use crate::config::Installation;
 use crate::local::settings::Settings;
 use crate::local::snapshot::map_file;
@@ -68,10 +68,18 @@ pub(super) fn changed(
     let (mut roster, database) = (version.roster(), database_of(version.items()));
     let gone = match change {
         Change::Edits(edits) => {
-            return match edits.keys().find(|key| matches!(key, Key::Host(_))) {
+            return match edits.keys().find(|key| matches!(key, Key::Host(_) | Key::NetworkLease)) {
+                Some(key @ Key::NetworkLease) => {
+                    Err(format!("{key} is changed only by `apelora network-lease`"))
+                }
                 Some(key) => Err(format!("{key} is changed only by `apelora host`")),
                 None => Ok(with_edits(version.items(), edits)),
             };
+        }
+        Change::NetworkLease(text) => {
+            let after = apelora_lease::Roster::parse(text).map_err(|problem| problem.to_string())?;
+            network_lease::check_step(network_lease::roster_of(version)?.as_ref(), &after)?;
+            return Ok(with_edits(version.items(), &[(Key::NetworkLease, Some(text.clone()))].into()));
         }
         Change::Remove { names, gone } => {
             for name in names {

@@ -8,8 +8,8 @@ use apelora_server::user_file;
 use apelora_sharing::{Database, Edits, Host, Items, Key, Role, edits_between};
 
 use super::draft::Scratch;
-use super::https;
 use super::state::{database_of, is_in_files, new_identity};
+use super::{https, network_lease};
 use crate::command_error::CommandError;
 use crate::config;
 use crate::local::files::{Files, Readers};
@@ -82,6 +82,7 @@ fn is_allowed(key: &Key, items: &Items, settings: &Settings) -> bool {
         Key::File(name) => {
             Path::new(name).components().all(|part| matches!(part, Component::Normal(_)))
                 && !NAMES.contains(&name.as_str())
+                && name != network_lease::FILE
         }
         Key::Password(name) => SecretName::new(name).is_some() || !items.contains_key(key),
         _ => !is_in_files(key) || settings.items().get(key) == items.get(key),

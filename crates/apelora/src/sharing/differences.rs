@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apelora_fencing::bmc_map::BmcMap;
+use apelora_lease::{Phase, Roster};
 use apelora_server::user_file;
-use apelora_sharing::{Host, Items, Role, edits_between};
+use apelora_sharing::{Host, Items, Key, Role, edits_between};
 
 use crate::config::Installation;
 use crate::local::settings::Settings;
@@ -27,6 +28,9 @@ pub(crate) fn describe(installation: &Installation, before: &Items, after: &Item
         let detailed = match (role(before), role(after)) {
             _ if Some(&key) == users.as_ref() => within(accounts),
             _ if Some(&key) == map.as_ref() => within(bmcs),
+            _ if key == Key::NetworkLease => {
+                Vec::from_iter(after.get(&key).and_then(|text| lease_step(text)))
+            }
             (None, Some(Role::Worker)) => vec![format!("adds {key}, with a worker")],
             (Some(Role::Member), Some(Role::Worker)) => vec![format!("gives {key} a worker")],
             (Some(Role::Worker), Some(Role::Member)) => vec![format!("takes the worker from {key}")],
@@ -38,6 +42,17 @@ pub(crate) fn describe(installation: &Installation, before: &Items, after: &Item
         }
     }
     phrases
+}
+
+fn lease_step(roster: &str) -> Option<String> {
+    let roster = Roster::parse(roster).ok()?;
+    let names = Vec::from_iter(roster.members.iter().map(|member| member.name.as_str())).join(", ");
+    Some(match roster.phase {
+        Phase::Trial => format!("tries the network lease with {names}"),
+        Phase::On => format!("switches the network lease on for {names}"),
+        Phase::Releasing => format!("asks {names} to release their network leases"),
+        Phase::Off => "switches the network lease off".to_owned(),
+    })
 }
 
 fn phrase(before: Option<&String>, after: Option<&String>, what: &str) -> String {
@@ -70,7 +85,6 @@ fn bmcs(file: &[u8]) -> Option<BTreeMap<String, String>> {
 
 #[cfg(test)]
 mod tests {
-    use apelora_sharing::Key;
     use base64::Engine as _;
     use base64::prelude::BASE64_STANDARD;
 
@@ -96,5 +110,19 @@ mod tests {
             describe(items("ada:H\n", "x"), items("# mine\nada:H\n", "x")),
             ["changes the file users"]
         );
+    }
+
+    #[test]
+    fn a_step_of_the_network_lease_is_named_without_its_key() {
+        let members = [1, 2, 3]
+            .map(|n| serde_json::json!({"name": format!("s{n}"), "addresses": [format!("10.0.0.{n}")]}));
+        let key = BASE64_STANDARD.encode([7; 32]);
+        let roster =
+            serde_json::json!({"generation": 1, "phase": "on", "port": 1, "key": key, "members": members});
+        let describe = |text| {
+            describe(&Installation::new(&Vec::new()), &Items::new(), &[(Key::NetworkLease, text)].into())
+        };
+        assert_eq!(describe(roster.to_string()), ["switches the network lease on for s1, s2, s3"]);
+        assert_eq!(describe(key), ["adds the roster of the network lease"]);
     }
 }

@@ -10,8 +10,8 @@ use apelora_sharing::{Edits, Items, Key, Role};
 use apelora_worker::bmc_map::edit;
 
 use super::check::settings_after;
-use super::https;
 use super::state::{Joined, State};
+use super::{https, network_lease};
 use crate::command_error::CommandError;
 use crate::config::{Configuration, ServerOptions, WorkerOptions};
 use crate::file_update::Staged;
@@ -63,12 +63,13 @@ impl Install<'_> {
             }
         }
         let last = state.stage_joined(self.joined)?;
+        let roster = network_lease::stage(files, self.joined)?;
         staged.into_iter().try_for_each(Staged::commit)?;
         removals.iter().try_for_each(|path| optional(fs::remove_file(path)).map(drop).map_err(at(path)))?;
         if self.restarts {
             readers_of(self.edits, &settings, files).into_iter().try_for_each(programs::renew)?;
         }
-        last.into_iter().try_for_each(Staged::commit)?;
+        last.into_iter().chain(roster).try_for_each(Staged::commit)?;
         state.drop_proposals(self.joined.version.number);
         Ok(copies.into_keys().collect())
     }

@@ -12,6 +12,7 @@ pub(crate) mod gate;
 pub(crate) mod https;
 pub(crate) mod install;
 pub(crate) mod link;
+pub(crate) mod network_lease;
 pub(crate) mod protocol;
 pub(crate) mod root_login;
 pub(crate) mod state;

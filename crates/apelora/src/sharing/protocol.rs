@@ -65,6 +65,8 @@ pub(crate) enum Change {
         is_gone: bool,
     },
     Promote(String),
+    /// Takes the network lease one step further, to the roster with this text.
+    NetworkLease(String),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ pub(super) fn for_role(version: &Version, role: Role, installation: &Installatio
     let authorities =
         needed_files(installation, &Settings::default(), map.as_ref().map(|(_, map)| map.as_slice()));
     version.restricted(|key| match key {
-        Key::Host(_) | Key::DatabaseHosts => true,
+        Key::Host(_) | Key::DatabaseHosts | Key::NetworkLease => true,
         Key::Setting(name) => MEMBER_SETTINGS.contains(&name.as_str()),
         Key::ServerVariable(name) | Key::WorkerVariable(name) => {
             MEMBER_SETTINGS.iter().any(|it| variable_name(it) == *name)

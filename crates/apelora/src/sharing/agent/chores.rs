@@ -15,7 +15,7 @@ use crate::local::snapshot::split_pem;
 use crate::sharing::link::SHORT;
 use crate::sharing::protocol::{Change, Refusal, Request};
 use crate::sharing::state::Finisher;
-use crate::sharing::{changes, https, root_login};
+use crate::sharing::{changes, https, network_lease, root_login};
 
 /// The time between two runs of `apelora setup` that the agent starts.
 const SETUP_INTERVAL: Duration = Duration::from_secs(300);
@@ -50,6 +50,11 @@ impl Chores {
 
     /// Keeps up what follows from the version, outside its files.
     fn keep_host(&mut self, agent: &Agent) -> Result<(), CommandError> {
+        if network_lease::restore(&agent.files)? {
+            warn!(
+                "the roster of the network lease was written again; only `apelora network-lease` changes it"
+            );
+        }
         if agent.state().finisher() == Some(Finisher::Agent) && !agent.is_in_setup() {
             match self.setup_started.map(|at| at.elapsed()) {
                 Some(time) if time < SETUP_START => {}
@@ -123,6 +128,7 @@ impl Agent {
             lacks_shutdown_unit: programs::property("apelora-shutdown", "ActiveState") == "inactive"
                 && has_booted(),
             is_preparing: is_unfinished,
+            knows_cut_off: true,
             problem: lock(&self.problem).clone().or(unfinished).or_else(|| lock(&self.chore_problem).clone()),
         }
     }
