@@ -9,6 +9,7 @@ mod galera;
 mod groups;
 mod hosts;
 mod member;
+mod network_lease;
 mod node;
 mod notify;
 mod parser;
@@ -33,6 +34,7 @@ pub(crate) use member::{
     MemberCommand, MemberShowArgs, MoveBackArgs, SettingsCommand, ShutdownLockArgs, WorkCommand,
     WorkStartArgs, WorkStopArgs,
 };
+pub(crate) use network_lease::{NetworkLeaseArgs, NetworkLeaseCommand};
 pub(crate) use node::{
     EntryFilterArgs, MaintenanceAddArgs, MaintenanceCommand, MaintenanceListArgs, MaintenanceRemoveArgs,
     MaintenanceSetArgs, NodeArgs, NodeCommand, NodeCreateArgs, NodeDeleteArgs, NodeFieldArgs, NodeFilterArgs,
@@ -73,7 +75,8 @@ pub(crate) enum Command {
     Enable(SwitchArgs),
     /// Go back to a dry run: switch nothing off and restart nothing, until `apelora enable`.
     ///
-    /// A power-off, move or start that is under way is finished. It prints the verdict. The exit code is 1 if a worker is too old to follow.
+    /// A power-off, move or start that is under way is finished. It prints the verdict. The exit code is 1 if a
+    /// worker is too old to follow, or a member has not confirmed the release of its network lease.
     Disable(SwitchArgs),
     /// Set this host up to protect an Incus cluster, or join it to a host that is set up.
     ///
@@ -149,6 +152,9 @@ pub(crate) enum Command {
     /// Show storage leases.
     #[command(subcommand)]
     Lease(Box<LeaseCommand>),
+    /// Protect servers without a BMC: a member that is cut off stops sending.
+    #[command(subcommand)]
+    NetworkLease(NetworkLeaseCommand),
     /// Read the audit trail.
     #[command(subcommand)]
     Audit(AuditCommand),

@@ -134,6 +134,18 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Repeat its decision", "fence replay <world.jsonl"),
     ("Could the leases prove a server off?", "lease check"),
     ("Which host id has each server?", "lease hosts"),
+    ("Protect the servers without their BMCs, or take in a new member", "network-lease enable"),
+    ("Is any valve closed?", "network-lease show"),
+    ("Only if you know that this host's instances run nowhere else", "network-lease open-valve"),
+    ("Release all members, and switch it off", "network-lease disable"),
+    (
+        "Renew the leases over a second network too",
+        "network-lease enable --member-address s1=10.0.1.1 --member-address s2=10.0.1.2 --member-address s3=10.0.1.3",
+    ),
+    (
+        "The members reach each other by routes that they learn with BGP",
+        "network-lease enable --open-port 179",
+    ),
     ("What happened last?", "audit list --newest-first --limit 20"),
     ("What happened to s3?", "audit list --member s3"),
     ("What happened in the last two hours?", "audit list --from 2h"),

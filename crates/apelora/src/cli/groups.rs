@@ -6,11 +6,13 @@ use crate::table::hanging_indent;
 
 /// The width of the list of commands, in columns.
 const WIDTH: usize = 80;
+/// The width of the column of names.
+const NAME_WIDTH: usize = 15;
 
 /// Each task with its commands.
 const GROUPS: [(&str, &[&str]); 8] = [
     ("See what is going on", &["status", "instance", "audit", "fence", "settings", "report"]),
-    ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease"]),
+    ("Protect a cluster", &["setup", "bmc", "notify", "enable", "disable", "lease", "network-lease"]),
     ("Keep the hosts alike", &["host", "config"]),
     ("Work on servers", &["member", "node", "history"]),
     ("Control access", &["login", "logout", "user", "policy", "https"]),
@@ -23,11 +25,11 @@ const GROUPS: [(&str, &[&str]); 8] = [
 pub(super) fn apply(program: Command) -> Command {
     let (header, mut lists) = (*program.get_styles().get_header(), Vec::new());
     for (task, names) in GROUPS {
-        let mut list = format!("  {:<12}-- {header}{task}{header:#} --\n", "");
+        let mut list = format!("  {:<NAME_WIDTH$}-- {header}{task}{header:#} --\n", "");
         let commands = names.iter().filter_map(|name| program.find_subcommand(name));
         for command in commands.filter(|command| !command.is_hide_set()) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            list += &hanging_indent(&format!("  {:<12}", command.get_name()), &about, Some(WIDTH));
+            list += &hanging_indent(&format!("  {:<NAME_WIDTH$}", command.get_name()), &about, Some(WIDTH));
             list.push('\n');
         }
         lists.push(list);
@@ -54,7 +56,7 @@ mod tests {
             let lines = list.matches(&format!("\n  {name} ")).count();
             assert_eq!(lines, usize::from(!command.is_hide_set()), "add {name} to GROUPS:\n{screen}");
         }
-        assert!(screen.contains("   -- Work on servers --\n  member      Show "), "{screen}");
+        assert!(screen.contains("   -- Work on servers --\n  member         Show "), "{screen}");
         assert!(screen.lines().all(|line| line.chars().count() <= WIDTH), "{screen}");
     }
 }

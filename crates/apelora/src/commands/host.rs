@@ -10,6 +10,7 @@ use apelora_sharing::{HostReport, Role, Wish};
 use serde::Serialize;
 use serde_json::json;
 
+use super::network_lease::advice;
 use super::setup;
 use crate::cli::HostCommand;
 use crate::command_error::CommandError;
@@ -46,19 +47,23 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
     let agents = Agents::new(&files, &joined)?;
     // A member that cannot be shown to be gone keeps its BMC entry.
     let gone = |names: &[String]| {
-        let members = setup::members(&files, environment)?;
+        let members = if names.is_empty() { None } else { setup::members(&files, environment)? };
         let is_gone = |name: &&String| members.as_ref().is_some_and(|members| !members.contains(name));
         Ok::<Vec<_>, CommandError>(names.iter().filter(is_gone).cloned().collect())
     };
     match command {
         HostCommand::List(output) => list(&agents, output.format),
         HostCommand::Add { name, replace, worker, output } => {
-            let is_member = setup::members(&files, environment)?.map(|members| members.contains(&name));
-            add(&files, &agents, (&name, is_member), Wish { worker, replaces: replace }, output.format)
+            let members = setup::members(&files, environment)?.unwrap_or_default();
+            let left = gone(replace.as_slice())?;
+            check_seats(&agents, replace.iter().filter(|old| !left.contains(old)))?;
+            add(&files, &agents, (&name, &members), Wish { worker, replaces: replace }, output.format)
         }
         HostCommand::Remove { names, yes } => {
             let gone = gone(&names)?;
+            check_seats(&agents, names.iter().filter(|name| !gone.contains(name)))?;
             change(&agents, Change::Remove { names: names.clone(), gone: gone.clone() }, yes)?;
+            advice::after_removal(&joined.version, &names).iter().try_for_each(|line| print_line(line))?;
             let mut kept = names.iter().filter(|name| !gone.contains(name) && has_bmc(&files, &joined, name));
             kept.try_for_each(|name| {
                 print_line(&format!(
@@ -68,14 +73,36 @@ pub(super) fn run(command: HostCommand, environment: &EnvVars) -> Result<(), Com
         }
         HostCommand::Replace { old, new, yes } => {
             let is_gone = !gone(std::slice::from_ref(&old))?.is_empty();
+            let advice =
+                advice::after_removal(&joined.version, &Vec::from_iter(is_gone.then(|| old.clone())));
             change(&agents, Change::Replace { old, new: new.clone(), is_gone }, yes)?;
+            advice.iter().try_for_each(|line| print_line(line))?;
             wait_for_worker(&files, &new)
         }
         HostCommand::Promote { names, yes } => promote(&files, &agents, &names, yes),
     }
 }
 
-fn has_bmc(files: &Files, joined: &Joined, member: &str) -> bool {
+/// Refuses to remove a running member of the network lease. It would never learn of a change of the roster.
+fn check_seats<'a>(agents: &Agents<'_>, names: impl Iterator<Item = &'a String>) -> Result<(), CommandError> {
+    let (version, mut roster) = (&agents.joined.version, agents.joined.version.roster());
+    let seated = names
+        .filter(|name| advice::has_seat(version, name))
+        .filter_map(|name| roster.hosts.remove_entry(name));
+    match agents
+        .ask_all::<HostReport>(seated, Request::Refresh)?
+        .into_iter()
+        .find(|(_, answer)| answer.is_ok())
+    {
+        None => Ok(()),
+        Some((name, _)) => Err(CommandError::escaped(format_args!(
+            "nothing was changed: {name} runs, and is a member of the network lease. First run `incus cluster remove \
+             {name}`, or `apelora network-lease disable`"
+        ))),
+    }
+}
+
+pub(super) fn has_bmc(files: &Files, joined: &Joined, member: &str) -> bool {
     let map = map_file(&files.installation, joined.version.items());
     map.and_then(|(_, map)| BmcMap::parse(&map, &[]).ok())
         .is_some_and(|map| map.get(&member.into()).is_some())
@@ -116,7 +143,7 @@ fn list(agents: &Agents<'_>, format: Format) -> Result<(), CommandError> {
 fn add(
     files: &Files,
     agents: &Agents<'_>,
-    (name, is_member): (&str, Option<bool>),
+    (name, members): (&str, &[String]),
     wish: Wish,
     format: Format,
 ) -> Result<(), CommandError> {
@@ -127,7 +154,11 @@ fn add(
             "{name} has joined already; see `apelora host list`"
         )));
     }
-    let Invited { token, notes } = agents.ask(&Request::Invite { name: name.to_owned(), wish }, &[], LONG)?;
+    let version = &agents.joined.version;
+    let is_member = (!members.is_empty()).then(|| members.iter().any(|member| member == name));
+    let Invited { token, mut notes } =
+        agents.ask(&Request::Invite { name: name.to_owned(), wish }, &[], LONG)?;
+    notes.extend(advice::for_newcomer(version, name).filter(|_| is_member != Some(false)));
     match is_member {
         Some(true) if !has_bmc(files, agents.joined, name) => {
             let is_asked = io::stdin().is_terminal() && format == Format::Text;
@@ -140,6 +171,7 @@ fn add(
                 print_message(&printable(&format!(
                     "{name} has no BMC yet: `apelora bmc add {name}` adds it."
                 )));
+                notes.extend(advice::offer(members.len()).filter(|_| !advice::is_on(version)));
             }
         }
         Some(false) => print_message(&printable(&format!(

@@ -16,6 +16,9 @@ use crate::printable::{printable, whole_seconds};
 use crate::prompt;
 use crate::table::render_fields;
 
+/// What it means if a server that counts as off still acts.
+pub(super) const DOUBLE_RUN_WARNING: &str = "instances run twice, and their data can be destroyed";
+
 pub(super) fn run(args: ConfirmOffArgs, environment: EnvVars) -> Result<(), CommandError> {
     let ConfirmOffArgs { member, reason: reason_arg, yes, incarnation, although_it_reads_on, common } = args;
     if yes.is_none() && !io::stdin().is_terminal() {
@@ -83,7 +86,7 @@ fn summary(detail: &MemberDetail) -> String {
         ("last BMC reading", bmc),
     ];
     if let Some(record) = detail.records.first() {
-        rows.push(("last power-off", last_power_off(record)));
+        rows.push((if record.is_bar() { "last bar" } else { "last power-off" }, last_power_off(record)));
     }
     let mut text = format!("{}\n\n", printable(&detail.leader.sentence));
     text.push_str(&format!("You are about to confirm that {name} is off.\n\n"));
@@ -110,8 +113,8 @@ fn consequences(member: &Member) -> String {
         _ => format!("its {start} instances start on other members"),
     };
     format!(
-        "Consequences: {effect}. IF THE SERVER STILL RUNS, instances run twice, and their data can be destroyed. Your \
-         confirmation switches nothing off."
+        "Consequences: {effect}. IF THE SERVER STILL RUNS, {DOUBLE_RUN_WARNING}. Your confirmation \
+         switches nothing off."
     )
 }
 

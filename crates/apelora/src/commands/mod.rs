@@ -36,6 +36,7 @@ mod member_list;
 mod member_move_back;
 mod member_shutdown;
 mod member_work;
+mod network_lease;
 mod node;
 mod notify;
 mod package_files;
@@ -97,6 +98,7 @@ pub(crate) fn run(cli: Cli, environment: EnvVars) -> Result<(), CommandError> {
         },
         Command::Fence(command) => fence::run(*command, environment),
         Command::Lease(command) => lease::run(*command, environment),
+        Command::NetworkLease(command) => network_lease::run(command, &environment),
         Command::Audit(command) => audit::run(command, environment),
         Command::Settings(command) => settings::run(*command, environment),
         Command::Report { file } => report::run(file, &environment),

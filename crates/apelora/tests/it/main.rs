@@ -29,6 +29,7 @@ mod long_lists;
 mod maintenance;
 mod members;
 mod move_back;
+mod network_lease;
 mod nights;
 mod nodes;
 mod policy;

@@ -15,6 +15,8 @@ use super::step::{Plan, Step};
 use super::{plan, questions, say, sharing};
 use crate::cli::SetupArgs;
 use crate::command_error::CommandError;
+use crate::commands::host::has_bmc;
+use crate::commands::network_lease::advice;
 use crate::config::EnvVars;
 use crate::local::files::Files;
 use crate::local::programs;
@@ -80,7 +82,22 @@ pub(super) fn execute(
                 .collect::<String>(),
         )?;
     }
-    next.iter().try_for_each(|line| print_raw("\n").and(say("", line)))
+    next.iter()
+        .chain(&lease_advice(args, files, connection, host))
+        .try_for_each(|line| print_raw("\n").and(say("", line)))
+}
+
+/// Offers the network lease if a member has no BMC, or says how this host gets into it.
+fn lease_advice(args: &SetupArgs, files: &Files, connection: &Connection, host: &Host) -> Option<String> {
+    let joined = State(files).joined().ok()??;
+    if advice::is_on(&joined.version) {
+        let is_new = args.join.is_some() || !advice::has_seat(&joined.version, &joined.name);
+        let is_member = joined.host()?.incus_url.is_some();
+        return advice::for_newcomer(&joined.version, &joined.name).filter(|_| is_new && is_member);
+    }
+    let servers = connection.survey(host).ok()?.servers;
+    advice::offer(servers.len())
+        .filter(|_| servers.iter().any(|server| !has_bmc(files, &joined, &server.name)))
 }
 
 /// Has the first version stored in the database, and returns how the other hosts join.
@@ -148,5 +165,5 @@ fn next_steps(args: &SetupArgs, host: &Host, plan: &Plan) -> Option<String> {
     }
     let makes_map = |step: &Step| matches!(step, Step::Write { path, .. } if *path == host.map_file());
     (args.join.is_none() && plan.steps.iter().any(makes_map))
-        .then(|| "`apelora bmc add` adds the servers' BMCs.".to_owned())
+        .then(|| "`apelora bmc add` adds the servers' BMCs, if they have any.".to_owned())
 }

@@ -1,0 +1,175 @@
+//! Decides the next step of a change of the roster. Nothing here has an effect.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use apelora_lease::{Phase, Report, Roster, Round, Standing, Valve};
+
+use super::layout::Layout;
+use super::show::valve_text;
+
+/// How long the members may take to answer, before any is asked to release.
+const ANSWER_TIME: Duration = Duration::from_secs(10);
+/// How long they may take to get the new phase and to release.
+const RELEASE_TIME: Duration = Duration::from_secs(40);
+/// How long their agents may take to start and to probe their valves.
+const TRIAL_TIME: Duration = Duration::from_secs(60);
+
+/// What the command has found.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Facts {
+    /// The shared roster with its agents' reports; `None` while the lease is off.
+    pub(super) present: Option<(Roster, Round)>,
+    /// The roster's members that have left the cluster, or their address.
+    pub(super) gone: BTreeSet<String>,
+    /// The members that are proven off.
+    pub(super) off: BTreeSet<String>,
+    /// The hosts that have installed the shared roster. Another may report a phase that it is about to leave.
+    pub(super) installed: BTreeSet<String>,
+    /// The recovery that is under way, or why that is not known, with the remedy.
+    pub(super) recovery: Option<String>,
+    /// Whether this run has asked the members to release.
+    pub(super) has_asked: bool,
+    /// How long this run has known the present phase.
+    pub(super) waited: Duration,
+}
+
+/// What to do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Done,
+    Wait,
+    /// Share the present roster in this phase.
+    Enter(Phase),
+    /// Share a new generation: the wanted one on trial, or else one that is off.
+    Replace,
+    /// Fail with these causes. The lease goes back to on from a release, and to off from a trial.
+    Refuse(Vec<String>),
+}
+
+/// Returns the next step towards `wanted`. `None` wants the lease off.
+pub(super) fn next(wanted: Option<&Layout>, facts: &Facts) -> Step {
+    let refusal = facts.recovery.clone().map(|cause| Step::Refuse(vec![cause]));
+    let Some((roster, round)) = &facts.present else {
+        return if wanted.is_some() { refusal.unwrap_or(Step::Replace) } else { Step::Done };
+    };
+    let is_wanted = wanted == Some(&Layout::of(roster));
+    let has_lost_state =
+        round.members().filter_map(|(_, report)| report).any(|it| it.valve == Valve::NotEnrolled);
+    let stays = is_wanted && !has_lost_state && !facts.has_asked;
+    match roster.phase {
+        // Nobody can arm in a generation that has never been on.
+        Phase::Trial | Phase::Off if !is_wanted => Step::Replace,
+        Phase::Trial | Phase::Off => after_trial(roster, round, facts.waited),
+        Phase::On if stays => Step::Done,
+        Phase::Releasing if stays => Step::Enter(Phase::On),
+        Phase::On => refusal.unwrap_or_else(|| before_release(roster, round, facts)),
+        Phase::Releasing => refusal.unwrap_or_else(|| after_release(roster, round, facts)),
+    }
+}
+
+/// The members whose word is needed.
+fn remaining<'a>(round: &'a Round, facts: &Facts) -> impl Iterator<Item = (&'a str, Option<&'a Report>)> {
+    round.members().filter(|(name, _)| !facts.gone.contains(*name) && !facts.off.contains(*name))
+}
+
+fn silent(name: &str, roster: &Roster) -> String {
+    format!(
+        "{name} does not answer on the UDP port {}: open that port between all hosts, and see `systemctl status \
+         apelora-lease` there",
+        roster.port
+    )
+}
+
+fn silent_or_failed(name: &str, roster: &Roster) -> String {
+    format!(
+        "{}. If it has failed, wait until it is proven off, or use `apelora member confirm-off {name}`",
+        silent(name, roster)
+    )
+}
+
+fn behind(name: &str) -> String {
+    format!("{name} lacks the newest roster: see `apelora host list`")
+}
+
+/// A change that is bound to be refused must not take the protection away meanwhile.
+fn before_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
+    let is_barred = |name| matches!(round.standing(name), Standing::Barred(_) | Standing::CutOff);
+    if let Some((name, _)) = remaining(round, facts).find(|(name, _)| is_barred(name)) {
+        return Step::Refuse(vec![format!("{name} is barred; wait until `apelora status` calls it off")]);
+    }
+    let fault = |(name, report): (&str, Option<&Report>)| match report {
+        None => Some(silent_or_failed(name, roster)),
+        // Its word from an earlier attempt must not count for this one.
+        Some(report) => (report.phase != Phase::On).then(|| behind(name)),
+    };
+    match Vec::from_iter(remaining(round, facts).filter_map(fault)) {
+        causes if causes.is_empty() => Step::Enter(Phase::Releasing),
+        _ if facts.waited < ANSWER_TIME => Step::Wait,
+        causes => Step::Refuse(causes),
+    }
+}
+
+fn after_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
+    let fault = |(name, report): (&str, Option<&Report>)| match report {
+        None => Some(silent_or_failed(name, roster)),
+        Some(report) if report.phase != Phase::Releasing || !facts.installed.contains(name) => {
+            Some(behind(name))
+        }
+        Some(report) if report.allows_new_roster() => None,
+        Some(report) => Some(format!(
+            "{name} is not released, and its valve is: {}. See `journalctl -u apelora-lease` there",
+            valve_text(report.valve)
+        )),
+    };
+    let causes: Vec<_> = remaining(round, facts).filter_map(fault).collect();
+    // A member whose word is not needed may still run, and only the old peers can release it.
+    let is_leaving = facts
+        .gone
+        .union(&facts.off)
+        .filter_map(|name| round.report(name))
+        .any(|it| matches!(it.valve, Valve::Open | Valve::Releasing));
+    match () {
+        () if facts.waited < RELEASE_TIME && (is_leaving || !causes.is_empty()) => Step::Wait,
+        () if causes.is_empty() => Step::Replace,
+        () => Step::Refuse(causes),
+    }
+}
+
+/// A member with a hindrance stays unarmed, but is a witness for the others. So it fails no trial, unless all do.
+fn after_trial(roster: &Roster, round: &Round, waited: Duration) -> Step {
+    let fault = |(name, report): (&str, Option<&Report>)| {
+        let Some(report) = report else { return Some(silent(name, roster)) };
+        let unheard: Vec<_> = round.unheard_by(name).filter(|peer| round.report(peer).is_some()).collect();
+        match report.valve {
+            Valve::Released if unheard.is_empty() => None,
+            Valve::Released => Some(format!(
+                "{name} does not hear {}: open the UDP port {} between them",
+                unheard.join(", "),
+                roster.port
+            )),
+            valve => Some(format!(
+                "{name} cannot take part, because its valve is: {}. Reboot it",
+                valve_text(valve)
+            )),
+        }
+    };
+    let (mut causes, hindrances) = (Vec::from_iter(round.members().filter_map(fault)), hindrances(round));
+    if waited < TRIAL_TIME && !(causes.is_empty() && hindrances.is_empty()) {
+        return Step::Wait;
+    }
+    if causes.is_empty() && hindrances.len() < roster.members.len() {
+        return Step::Enter(Phase::On);
+    }
+    causes.extend(hindrances);
+    Step::Refuse(causes)
+}
+
+/// Says which members cannot arm, and why.
+fn hindrances(round: &Round) -> Vec<String> {
+    let hindered = round.members().filter_map(|(name, report)| Some((name, report?.hindrance.as_ref()?)));
+    hindered.map(|(name, hindrance)| format!("{name} cannot arm: {hindrance}")).collect()
+}

@@ -1,0 +1,152 @@
+use apelora_lease::message::{Quote, Record};
+use apelora_lease::roster::{Key, Member};
+
+use super::*;
+
+fn layout(port: u16) -> Layout {
+    let member = |n: u8| Member { name: format!("s{n}"), addresses: vec![[10, 0, 0, n].into()] };
+    Layout { port, members: (1..=3).map(member).collect(), open_ports: Vec::new() }
+}
+
+/// Three released members in `phase`, with the port 1. `edit` changes the report of each seat.
+fn facts_with(phase: Phase, edit: impl Fn(u8, Report) -> Option<Report>) -> Facts {
+    let roster = layout(1).roster(1, phase, Key([1; 32]));
+    let record =
+        Record { boot: 1, is_timed: false, bar: 0, promised_ms: 0, boot_known_secs: None, answers: true };
+    let mut round = Round::new(&roster);
+    for (seat, _) in roster.seats() {
+        let (quote, peers) = (Quote::default(), vec![record; 3]);
+        let report =
+            Report { quote, phase, valve: Valve::Released, is_wished_armed: true, hindrance: None, peers };
+        edit(seat, report).into_iter().for_each(|report| round.add(seat, report));
+    }
+    let installed = names(&["s1", "s2", "s3"]);
+    Facts { present: Some((roster, round)), installed, ..Facts::default() }
+}
+
+fn facts(phase: Phase) -> Facts {
+    facts_with(phase, |_, report| Some(report))
+}
+
+fn with_s3(phase: Phase, edit: impl Fn(Report) -> Option<Report>) -> Facts {
+    facts_with(phase, |seat, report| if seat == 2 { edit(report) } else { Some(report) })
+}
+
+fn with_valve(phase: Phase, valve: Valve) -> Facts {
+    with_s3(phase, |report| Some(Report { valve, ..report }))
+}
+
+fn names(names: &[&str]) -> BTreeSet<String> {
+    names.iter().map(ToString::to_string).collect()
+}
+
+fn late(facts: &Facts) -> Facts {
+    Facts { waited: TRIAL_TIME, ..facts.clone() }
+}
+
+/// Asserts that the command waits at first, and then refuses with these words.
+#[track_caller]
+fn assert_fails(wanted: Option<&Layout>, facts: &Facts, words: &str) {
+    assert_eq!(next(wanted, facts), Step::Wait);
+    let step = next(wanted, &late(facts));
+    assert!(matches!(&step, Step::Refuse(causes) if causes.concat().contains(words)), "{step:?}");
+}
+
+#[test]
+fn a_run_goes_on_from_every_phase() {
+    use Step::{Done, Enter, Replace};
+    for (facts, same, other, off) in [
+        (Facts::default(), Replace, Replace, Done),
+        (facts(Phase::Trial), Enter(Phase::On), Replace, Replace),
+        (facts(Phase::On), Done, Enter(Phase::Releasing), Enter(Phase::Releasing)),
+        (facts(Phase::Releasing), Enter(Phase::On), Replace, Replace),
+    ] {
+        let steps = [Some(&layout(1)), Some(&layout(2)), None].map(|wanted| next(wanted, &facts));
+        assert_eq!(steps, [same, other, off], "{facts:?}");
+    }
+}
+
+#[test]
+fn nobody_gets_a_new_key_until_every_remaining_member_has_confirmed_its_release() {
+    let armed = [Valve::Open, Valve::Releasing, Valve::Closed, Valve::Barred];
+    let mut cases = Vec::from(armed.map(|valve| (with_valve(Phase::Releasing, valve), "s3 is not released")));
+    let unwished = |report| Some(Report { phase: Phase::On, is_wished_armed: false, ..report });
+    cases.extend([
+        (with_s3(Phase::Releasing, |_| None), "s3 does not answer"),
+        (with_s3(Phase::Releasing, unwished), "s3 lacks the newest roster"),
+        (Facts { installed: names(&["s1", "s2"]), ..facts(Phase::Releasing) }, "s3 lacks the newest roster"),
+    ]);
+    for (facts, words) in cases {
+        for wanted in [None, Some(&layout(2))] {
+            assert_fails(wanted, &facts, words);
+            assert_fails(
+                wanted,
+                &Facts { off: names(&["s2"]), gone: names(&["s1"]), ..facts.clone() },
+                words,
+            );
+            assert_eq!(next(wanted, &late(&Facts { off: names(&["s3"]), ..facts.clone() })), Step::Replace);
+            assert_eq!(next(wanted, &late(&Facts { gone: names(&["s3"]), ..facts.clone() })), Step::Replace);
+        }
+    }
+}
+
+#[test]
+fn a_member_that_has_left_gets_time_to_release_only_if_it_runs() {
+    let left = |facts| next(None, &Facts { gone: names(&["s3"]), ..facts });
+    assert_eq!(left(with_valve(Phase::Releasing, Valve::Open)), Step::Wait);
+    assert_eq!(left(with_s3(Phase::Releasing, |_| None)), Step::Replace);
+}
+
+#[test]
+fn the_protection_stays_if_a_member_could_not_confirm() {
+    let outdated = with_s3(Phase::On, |report| Some(Report { phase: Phase::Releasing, ..report }));
+    assert_fails(None, &outdated, "s3 lacks the newest roster");
+    let facts = with_s3(Phase::On, |_| None);
+    assert_fails(None, &facts, "`apelora member confirm-off s3`");
+    assert_eq!(next(None, &Facts { off: names(&["s3"]), ..facts }), Step::Enter(Phase::Releasing));
+}
+
+#[test]
+fn a_recovery_or_a_bar_stops_a_change() {
+    for facts in [Facts::default(), facts(Phase::On), facts(Phase::Releasing)] {
+        let facts = Facts { recovery: Some("s2 is recovered".into()), ..facts };
+        assert_eq!(next(Some(&layout(2)), &facts), Step::Refuse(vec!["s2 is recovered".into()]));
+    }
+    let barred = facts_with(Phase::On, |_, mut report| {
+        (report.peers[2].is_timed, report.peers[2].bar) = (true, 1);
+        Some(report)
+    });
+    assert!(matches!(next(None, &barred), Step::Refuse(causes) if causes[0].starts_with("s3 is barred")));
+    let interrupted = Facts { recovery: Some(String::new()), ..facts(Phase::Releasing) };
+    assert_eq!(next(Some(&layout(1)), &interrupted), Step::Enter(Phase::On));
+}
+
+#[test]
+fn a_member_that_has_lost_its_state_gets_a_new_generation() {
+    let same = Some(&layout(1));
+    assert_eq!(next(same, &with_valve(Phase::On, Valve::NotEnrolled)), Step::Enter(Phase::Releasing));
+    assert_eq!(next(same, &with_valve(Phase::Releasing, Valve::NotEnrolled)), Step::Replace);
+    let report_lost = Facts { has_asked: true, ..with_s3(Phase::Releasing, |_| None) };
+    assert_eq!(next(same, &report_lost), Step::Wait);
+}
+
+#[test]
+fn a_trial_passes_only_if_every_member_takes_part_and_one_can_arm() {
+    let same = Some(&layout(1));
+    let deaf = |mut report: Report| {
+        report.peers[0].answers = false;
+        Some(report)
+    };
+    let hindered = |report| Some(Report { hindrance: Some("nft is missing".into()), ..report });
+    assert_fails(same, &with_s3(Phase::Trial, |_| None), "s3 does not answer on the UDP port 1");
+    assert_fails(same, &with_s3(Phase::Trial, deaf), "s3 does not hear s1");
+    assert_fails(same, &with_valve(Phase::Trial, Valve::NotEnrolled), "s3 cannot take part");
+    assert_fails(
+        same,
+        &facts_with(Phase::Trial, |_, report| hindered(report)),
+        "s1 cannot arm: nft is missing",
+    );
+
+    let one = with_s3(Phase::Trial, hindered);
+    assert_eq!((next(same, &one), next(same, &late(&one))), (Step::Wait, Step::Enter(Phase::On)));
+}

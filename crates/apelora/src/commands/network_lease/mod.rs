@@ -1,0 +1,71 @@
+//! `apelora network-lease`: switches the lease on and off, and shows and opens valves.
+//!
+//! A [`change`] of the roster looks at the members, [decides](decide) one step, and shares it, until it is done. All
+//! its state is the shared roster, so any run can go on where another was interrupted.
+
+pub(super) mod advice;
+mod change;
+mod decide;
+mod layout;
+pub(super) mod release;
+mod show;
+
+use std::process::Command;
+use std::time::Duration;
+
+use apelora_lease::{Orders, Roster, Round};
+
+pub(super) use show::reported_valve;
+
+use super::member_confirm_off::DOUBLE_RUN_WARNING;
+use super::setup;
+use crate::cli::NetworkLeaseCommand;
+use crate::command_error::CommandError;
+use crate::config::{EnvVars, Installation};
+use crate::output::{print_message, terminal_width};
+use crate::system::single_thread_runtime;
+use crate::table::hanging_indent;
+
+/// The program of the lease's agent, below `/`.
+const PROGRAM: &str = "usr/lib/apelora/apelora-lease";
+/// How long the agents may take to report.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+pub(super) fn run(command: NetworkLeaseCommand, environment: &EnvVars) -> Result<(), CommandError> {
+    match command {
+        NetworkLeaseCommand::Enable(args) => change::enable(&args, environment),
+        NetworkLeaseCommand::Disable { yes } => change::disable(yes, environment),
+        NetworkLeaseCommand::Show(output) => show::run(output.format, environment),
+        NetworkLeaseCommand::OpenValve { yes } => open_valve(yes, environment),
+    }
+}
+
+/// Asks all agents for their reports. It orders nothing.
+fn ask(roster: &Roster) -> Result<Round, CommandError> {
+    let round = single_thread_runtime()?.block_on(async {
+        apelora_worker::network_lease::ask(roster, &Orders::default(), ANSWER_TIME).await
+    });
+    round.map_err(|error| CommandError::escaped(format_args!("the members cannot be asked: {error}")))
+}
+
+fn open_valve(is_confirmed: bool, environment: &EnvVars) -> Result<(), CommandError> {
+    let warning = format!(
+        "This host will send again, and start Incus, although no peer has promised it a lease. The others may count it \
+         as off, and may have started its instances elsewhere. IF THEY HAVE, {DOUBLE_RUN_WARNING}. Go on only if you \
+         have seen that no other member runs them. Otherwise reboot this host, and mend its network."
+    );
+    print_message(&hanging_indent("", &warning, terminal_width()));
+    setup::confirm(is_confirmed)?;
+    let program = Installation::new(environment).root().join(PROGRAM);
+    let status = Command::new(&program).arg("open").status().map_err(|error| {
+        CommandError::escaped(format_args!(
+            "{} cannot be run: {error}. Run the command as root on the member, with the package installed",
+            program.display()
+        ))
+    })?;
+    match status.code() {
+        Some(0) => Ok(()),
+        Some(_) => Err(CommandError::AlreadyReported),
+        None => Err(CommandError::escaped(format_args!("{} has ended with {status}", program.display()))),
+    }
+}

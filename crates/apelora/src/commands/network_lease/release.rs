@@ -1,0 +1,74 @@
+//! Waits until members have released their leases, for the commands after which a person pulls cables.
+
+use std::time::Duration;
+
+use apelora_client::Client;
+use apelora_client::api::{Member, Members};
+use tokio::time::{Instant, sleep};
+
+/// How long the agents may take. That covers three of the leader's slowest passes.
+const WAIT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A pass that has ended sooner after the wish may have read the database before it.
+const PASS_MARGIN: Duration = Duration::from_secs(2);
+
+/// Waits for `only`, or else for all members. Call it once the wish is stored. It returns at once while the lease is off.
+///
+/// Returns a warning about members that have failed, and so cannot confirm anything.
+///
+/// # Errors
+/// Says what has not happened, and what to do.
+pub(in crate::commands) async fn confirmed(
+    client: &Client,
+    only: Option<&str>,
+) -> Result<Option<String>, String> {
+    let start = Instant::now();
+    loop {
+        let waited = start.elapsed();
+        let cause = match client.members().await.as_ref().map(|list| unconfirmed(list, only, waited)) {
+            Ok((failed, running)) if running.is_empty() => {
+                return Ok((!failed.is_empty()).then(|| {
+                    format!(
+                        "NOT confirmed: the release of {} from the network lease. A member that has failed cannot \
+                         answer. If it still runs, its valve is closed, or closes soon.",
+                        names(&failed)
+                    )
+                }));
+            }
+            Ok((_, running)) => {
+                format!("the release of {} from the network lease is not confirmed", names(&running))
+            }
+            Err(error) => format!("the release from the network lease cannot be checked ({error})"),
+        };
+        if waited >= WAIT {
+            return Err(format!(
+                "{cause} after {} s. DO NOT PULL CABLES YET: a member that is still armed stops sending without its peers. \
+                 Your wish is stored. `apelora status` and `apelora network-lease show` say what is in the way; then \
+                 repeat this command",
+                WAIT.as_secs()
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The members concerned whose release no pass has seen in the `waited` time since the wish: failed ones, and others.
+fn unconfirmed<'a>(
+    list: &'a Members,
+    only: Option<&str>,
+    waited: Duration,
+) -> (Vec<&'a Member>, Vec<&'a Member>) {
+    let is_fresh =
+        list.leader.pass_age_secs.is_some_and(|age| age + PASS_MARGIN.as_secs_f64() <= waited.as_secs_f64());
+    let concerned = list.members.iter().filter(|member| only.is_none_or(|name| name == member.name));
+    let armed = concerned
+        .filter(|member| member.network_lease.as_ref().is_some_and(|it| !(it.is_released && is_fresh)));
+    armed.partition(|member| {
+        let is_silent = member.network_lease.as_ref().is_some_and(|lease| lease.valve.is_none());
+        member.fenced || is_silent && member.is_offline()
+    })
+}
+
+fn names(members: &[&Member]) -> String {
+    Vec::from_iter(members.iter().map(|member| member.name.as_str())).join(", ")
+}

@@ -1,0 +1,120 @@
+//! `network-lease show`: each member's valve, as the agents report it.
+
+use std::net::IpAddr;
+
+use apelora_client::api::OpenEnum;
+use apelora_lease::roster::Member;
+use apelora_lease::{Phase, Roster, Round, Standing, Valve};
+use apelora_worker::network_lease::read_roster;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::command_error::CommandError;
+use crate::config::{EnvVars, Installation};
+use crate::output::{Format, print, terminal_width};
+use crate::sharing::network_lease::FILE;
+use crate::table::{Fit, Table, hanging_indent};
+
+/// One member.
+#[derive(Serialize)]
+struct Row<'a> {
+    name: &'a str,
+    addresses: &'a [IpAddr],
+    /// `None` if its agent does not answer.
+    valve: Option<Valve>,
+    standing: &'static str,
+    is_protected: bool,
+    hindrance: Option<&'a str>,
+    unheard: Vec<&'a str>,
+}
+
+/// Names the state of a valve.
+pub(super) const fn valve_text(valve: Valve) -> &'static str {
+    match valve {
+        Valve::Released => "released",
+        Valve::Open => "armed, open",
+        Valve::Releasing => "being released",
+        Valve::Closed => "CLOSED",
+        Valve::Barred => "CLOSED, barred",
+        Valve::HoldsIncus => "holding Incus back",
+        Valve::OpenedByHand => "opened by hand",
+        Valve::NotEnrolled => "not enrolled",
+    }
+}
+
+/// Names the state of a valve as the leader reports it.
+pub(in crate::commands) fn reported_valve(valve: Option<&OpenEnum<Valve>>) -> String {
+    valve.map_or("no answer", |valve| valve.known().map_or("not known", valve_text)).to_owned()
+}
+
+pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandError> {
+    let roster = read_roster(&Installation::new(environment).file(FILE)).map_err(CommandError::escaped)?;
+    let active = roster.as_ref().filter(|roster| roster.phase != Phase::Off);
+    let round = active.map(super::ask).transpose()?;
+    let rows = active.zip(round.as_ref()).map(|(roster, round)| rows(roster, round)).unwrap_or_default();
+    let json = json!({
+        "phase": roster.as_ref().map(|it| it.phase), "generation": roster.as_ref().map(|it| it.generation),
+        "port": active.map(|it| it.port), "open_ports": active.map_or(&[][..], |it| &it.open_ports), "members": rows,
+    });
+    let mut text = hanging_indent("", &headline(active), terminal_width());
+    if !rows.is_empty() {
+        let table = Table::new(&rows)
+            .column("Member", Fit::Full, |row| row.name)
+            .column("Addresses", Fit::Wrap, |row| joined(row.addresses))
+            .column("Valve", Fit::Full, |row| row.valve.map_or("no answer", valve_text))
+            .column("Its peers say", Fit::Full, |row| row.standing.replace('_', " "))
+            .if_any("Notes", Fit::Wrap, notes);
+        text += &format!("\n\n{}", table.render(terminal_width()));
+    }
+    print(format, &text, &json)
+}
+
+fn headline(active: Option<&Roster>) -> String {
+    let Some(roster) = active else {
+        return "The network lease is off. `apelora network-lease enable` switches it on.".to_owned();
+    };
+    let state = match roster.phase {
+        Phase::On => "is on",
+        _ => {
+            "is being changed, and protects nobody. If that command was interrupted, repeat `apelora network-lease \
+             enable` or `disable`"
+        }
+    };
+    let open = match joined(&roster.open_ports) {
+        none if none.is_empty() => none,
+        ports => format!(" These ports pass a closed valve too: {ports}."),
+    };
+    format!("The network lease {state}. It uses the UDP port {}.{open}", roster.port)
+}
+
+fn rows<'a>(roster: &'a Roster, round: &'a Round) -> Vec<Row<'a>> {
+    let row = |Member { name, addresses }: &'a Member| Row {
+        name,
+        addresses,
+        valve: round.report(name).map(|report| report.valve),
+        standing: match round.standing(name) {
+            Standing::Released => "released",
+            Standing::Unknown => "unknown",
+            Standing::Armed(_) => "armed",
+            Standing::Barred(_) => "barred",
+            Standing::CutOff => "cut_off",
+        },
+        is_protected: round.is_protected(name),
+        hindrance: round.report(name).and_then(|report| report.hindrance.as_deref()),
+        unheard: round.unheard_by(name).collect(),
+    };
+    roster.members.iter().map(row).collect()
+}
+
+fn notes(row: &Row<'_>) -> Option<String> {
+    let notes = [
+        (row.valve == Some(Valve::NotEnrolled)).then(|| "run `apelora network-lease enable`".to_owned()),
+        row.hindrance.map(|hindrance| format!("cannot arm: {hindrance}")),
+        (!row.unheard.is_empty()).then(|| format!("does not hear {}", joined(&row.unheard))),
+    ];
+    notes.into_iter().flatten().reduce(|all, note| format!("{all}; {note}"))
+}
+
+fn joined(items: &[impl ToString]) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
