@@ -34,10 +34,13 @@ const PART_MAX: usize = 2 << 20;
 /// How many parts are gathered at once.
 const AT_ONCE: usize = 8;
 /// The units whose last journal lines are included.
-const UNITS: [&str; 8] = [
+const UNITS: [&str; 11] = [
     "apelora-server",
     "apelora-worker",
     "apelora-agent",
+    "apelora-lease",
+    "apelora-valve",
+    "apelora-incus-gate",
     "apelora-gateway",
     "apelora-shutdown",
     "apelora-galera-watchdog",
@@ -117,6 +120,7 @@ fn parts(apelora: &Path, root: &Path) -> Vec<Part> {
         own("config show"),
         own("settings show"),
         own("member list"),
+        own("network-lease show"),
         Part { limit: BMC_LIMIT, ..own("bmc check") },
         own("audit list --newest-first --limit 200"),
     ];

@@ -24,12 +24,14 @@ fn a_report_is_private_has_every_part_and_no_secret() {
         ("etc/apelora/worker.env", "APELORA_BMC_SECRET_S1=\"hush env\"\n"),
         ("etc/apelora/bmc-passwords.json", "// comment\n{\"S2\": \"hush-bmc\"}"),
         ("var/lib/apelora/bmc-passwords.json", r#"{"S3": "hush-beside"}"#),
+        ("etc/apelora/network-lease.json", r#"{"key": "hush-lease"}"#),
         ("etc/apelora/host-login.json", r#"{"user": "host-s1", "password": "hush-host"}"#),
         ("root/.config/apelora/login.json", r#"{"account": {"user": "ada", "password": "hush-root"}}"#),
     ] {
         write(root, name, text, 0o600);
     }
-    let leaks = "hush-toml hush-url hush env hush-bmc hush-beside hush-host hush-root hush-own apl_hush";
+    let leaks =
+        "hush-toml hush-url hush env hush-bmc hush-beside hush-host hush-root hush-own hush-lease apl_hush";
     write(root, "bin/journalctl", &format!("#!/bin/sh\necho \"$*: host-s1 {leaks}\"\n"), 0o755);
     write(root, "usr/sbin/apelora-galera", "#!/bin/sh\necho no majority\nexit 1\n", 0o755);
     let (path, incus) = (root.join("bin"), format!("unix://{}/incus.socket", root.display()));

@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 
 use crate::config::{EnvVars, Installation, SavedLogin};
-use crate::sharing::root_login;
+use crate::sharing::{network_lease, root_login};
 use crate::system;
 
 const MASK: &str = "[masked]";
@@ -67,6 +67,8 @@ impl Secrets {
                 self.add(&password);
             }
         }
+        let roster = json_strings(&self.read(&installation.file(network_lease::FILE)));
+        roster.iter().filter(|(name, _)| name == "key").for_each(|(_, key)| self.add(key));
         let logins = [
             installation.file(root_login::FILE),
             installation.root().join("root/.config/apelora/login.json"),
