@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apelora_client::api::{
-    Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail, Status,
-    StoredProof,
+    Check, Condition, FenceRecord, GuardOutcome, Instance, Leader, MapEntry, Member, MemberDetail,
+    ServerStatus, Status, StoredProof,
 };
 use apelora_client::{Client, ClientError};
 use apelora_fencing::cluster_view::ListedStatus;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::{
     api_client, evidence_table, member_confirm_off, member_list, member_move_back, member_shutdown,
-    member_work, status,
+    member_work, network_lease, status,
 };
 use crate::cli::{
     BmcTrustArgs, ClientArgs, DismissArgs, EndBootArgs, FenceExplainArgs, MemberCommand, MemberShowArgs,
@@ -116,8 +116,9 @@ fn detail_text(detail: &MemberDetail, status: Option<&Status>) -> String {
     let server = status.and_then(|status| status.server(&member.name));
     let mut text = heading(&member.name, &member.condition, &detail.leader);
     let summary = [
-        ("state", Some(status::state_text(member.condition.state).to_owned())),
+        ("state", Some(status::state_text(member.condition.state, member.is_cut_off()).to_owned())),
         ("protected", server.map(status::protection_text)),
+        ("protected by", server.and_then(ServerStatus::protection)),
         ("instances", server.map(|server| server.instances.to_string())),
     ];
     text.push_str(&render_known_fields(summary));
@@ -157,6 +158,11 @@ fn details_text(detail: &MemberDetail, health: Option<&impl ToString>) -> String
         ("power-off", member.in_progress.as_ref().map(|open| format!("in progress ({})", open.status))),
         ("power lock", locks.or_else(|| member.held.then(|| "yes".to_owned()))),
         ("BMC", Some(detail.mapped.as_ref().map_or_else(|| "not in the BMC map".to_owned(), map_entry_text))),
+        ("network lease", member.network_lease.as_ref().map(|lease| lease.clause.clone())),
+        (
+            "valve",
+            member.network_lease.as_ref().map(|lease| network_lease::reported_valve(lease.valve.as_ref())),
+        ),
         ("distrusted", member.distrusted.then(|| "yes".to_owned())),
         ("last check", member.check.as_ref().map(check_details)),
         ("health", health.map(ToString::to_string)),
@@ -224,6 +230,7 @@ fn record_text(record: &FenceRecord) -> String {
         format!("{}: {sentence} {}", reason.code, reason.remedy.as_deref().unwrap_or_default())
     });
     let sent = match record.sent {
+        Some(true) if record.is_bar() => "a bar was, or may have been, sent",
         Some(true) => "a power-off was, or may have been, sent",
         Some(false) => "nothing",
         None => "",
@@ -233,7 +240,10 @@ fn record_text(record: &FenceRecord) -> String {
             ("status", record.status.to_string()),
             ("reason", reason.unwrap_or_default()),
             ("sent", sent.to_owned()),
-            ("BMC", format!("{} at {}", record.provider, record.target)),
+            match record.is_bar() {
+                true => ("bar", record.target.clone()),
+                false => ("BMC", format!("{} at {}", record.provider, record.target)),
+            },
             ("began", whole_seconds(&record.intent_at)),
             ("ended", record.final_at.as_deref().map(whole_seconds).unwrap_or_default()),
         ],

@@ -3,10 +3,12 @@
 //! The output is the verdict, with the leader and each member's condition. Members that need an operator come
 //! first.
 
+use std::collections::BTreeMap;
+
 use apelora_client::api::{Condition, Level, Member, Members, Status};
 use apelora_fencing::condition::MemberState;
 
-use super::{member_work, status};
+use super::{member_work, network_lease, status};
 use crate::printable::printable;
 use crate::table::hanging_indent;
 
@@ -44,10 +46,20 @@ pub(super) fn render(list: &Members, status: Option<&Status>, max_width: Option<
     let locks = list.members.iter().flat_map(|member| {
         member.work_locks().map(|lock| format!("{} {}", member.name, member_work::describe_lock(lock)))
     });
+    let valves = list.members.iter().filter_map(|member| {
+        let valve = member.network_lease.as_ref()?.valve.as_ref();
+        Some((network_lease::reported_valve(valve), member.name.as_str()))
+    });
+    let mut by_valve = BTreeMap::<_, Vec<_>>::new();
+    valves.for_each(|(valve, name)| by_valve.entry(valve).or_default().push(name));
     for (heading, items) in [
         ("Somebody is needed:", urgent.iter().map(describe).collect::<Vec<_>>()),
         ("Other states:", others.iter().map(describe).collect()),
         ("Locked for planned work:", locks.collect()),
+        (
+            "Valves:",
+            by_valve.iter().map(|(valve, names)| format!("{}: {valve}.", names.join(", "))).collect(),
+        ),
     ] {
         if !items.is_empty() {
             let items: Vec<_> = items.iter().map(|text| item(text, max_width)).collect();

@@ -100,13 +100,14 @@ pub(super) fn render(status: &Status, max_width: Option<usize>) -> String {
 pub(super) fn server_table(servers: &[ServerStatus], max_width: Option<usize>) -> String {
     let table = Table::new(servers)
         .column("Server", Fit::Full, |server| &server.name)
-        .column("State", Fit::Full, |server| state_text(server.state))
+        .column("State", Fit::Full, |server| state_text(server.state, server.cut_off))
         .column("Instances", Fit::Full, |server| server.instances);
     let table = match servers.iter().any(|server| server.health.is_some()) {
         true => table.optional("Health", Fit::Full, |server| server.health.as_ref()),
         false => table,
     };
-    table.column("Protected", Fit::Wrap, protection_text).render(max_width)
+    let table = table.column("Protected", Fit::Wrap, protection_text);
+    table.if_any("By", Fit::Wrap, ServerStatus::protection).render(max_width)
 }
 
 /// Says whether a server is protected, and if not, why.
@@ -118,8 +119,9 @@ pub(super) fn protection_text(server: &ServerStatus) -> String {
     }
 }
 
-pub(super) const fn state_text(state: MemberState) -> &'static str {
+pub(super) const fn state_text(state: MemberState, is_cut_off: bool) -> &'static str {
     match state {
+        MemberState::ProvenOff | MemberState::RestartingElsewhere if is_cut_off => "cut off",
         MemberState::Healthy | MemberState::Unprotected => "running",
         MemberState::NotProvenOff | MemberState::Silent => "silent",
         MemberState::ProvenOff | MemberState::RestartingElsewhere => "off",
