@@ -21,6 +21,7 @@ use time::PrimitiveDateTime;
 use tokio::time::Instant;
 
 use super::api_client;
+use super::network_lease::release;
 use crate::cli::{WorkCommand, WorkStartArgs, WorkStopArgs};
 use crate::command_error::CommandError;
 use crate::config::{EnvVars, Flags, Sources, UsageError, load_installed};
@@ -131,6 +132,12 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
                 ))
             })?;
     }
+    let unconfirmed = match now.network_lease {
+        None => None,
+        Some(_) => system::single_thread_runtime()?
+            .block_on(release::confirmed(&client, Some(&member)))
+            .map_err(|problem| CommandError::escaped(format_args!("{member} is locked, but {problem}")))?,
+    };
     // The lock records only that an evacuation was requested. The status shows whether it succeeded.
     let is_evacuated = evacuate || (lock.evacuated && now.is_evacuated());
     let was_locked = before.member.power_locks.iter().any(|lock| lock.entry_uuid == entry.uuid);
@@ -167,10 +174,11 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
             "WAIT: a power-off was sent before {member} was locked. It may go off at any moment."
         ));
     }
+    lines.extend(unconfirmed.clone());
     let json = json!({
         "member": member, "node": node, "entry": entry.uuid, "since": entry.asserted_at, "until": lock.until,
         "evacuated": is_evacuated, "power_off_was_sent": was_sent, "other_locks": others,
-        "held_targets": held.keys().collect::<Vec<_>>(),
+        "held_targets": held.keys().collect::<Vec<_>>(), "is_released": unconfirmed.is_none(),
     });
     let lines: Vec<_> = lines.iter().map(|line| printable(line)).collect();
     print(format, &lines.join("\n"), &json)

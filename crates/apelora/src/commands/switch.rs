@@ -7,6 +7,7 @@ use apelora_client::{Client, ClientError};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use super::network_lease::release;
 use super::{api_client, status};
 use crate::cli::SwitchArgs;
 use crate::command_error::CommandError;
@@ -34,6 +35,8 @@ struct Enabled {
 struct Disabled {
     #[serde(flatten)]
     switch: Switch,
+    /// Whether no member is armed in the network lease any more.
+    is_released: bool,
     /// `None` if the verdict cannot be read.
     status: Option<Status>,
 }
@@ -63,15 +66,17 @@ pub(super) fn enable(args: SwitchArgs, environment: EnvVars) -> Result<(), Comma
 
 pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), CommandError> {
     let (client, format) = api_client::create(args.common, environment)?;
-    let (switch, status) = api_client::block_on(async {
+    let (switch, released, status) = api_client::block_on(async {
         let switch = client.set_enabled(false, args.reason.as_deref()).await?;
-        Ok((switch, client.status().await))
+        let released = release::confirmed(&client, None).await;
+        Ok((switch, released, client.status().await))
     })?;
     let is_followed = switch.not_following.is_empty();
     let first = format!(
         "Protection {}{}",
         if switch.changed { "is disabled" } else { "was disabled already" },
         match is_followed {
+            true if released.is_err() => ", but members may still be armed.",
             true => ". Until `apelora enable`, no power-off and no restart begins, and a failure needs you.",
             false => ", but not every worker follows.",
         }
@@ -80,8 +85,11 @@ pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), Comm
         Ok(status) => status::render(status, terminal_width()),
         Err(error) => hanging_indent("", &format!("The verdict cannot be read: {error}"), terminal_width()),
     };
-    let text = format!("{}\n\n{verdict}", render(&first, &switch));
-    print(format, &text, &Disabled { switch, status: status.ok() })?;
+    let warning =
+        released.iter().flatten().map(|line| format!("\n{}", hanging_indent("", line, terminal_width())));
+    let text = format!("{}{}\n\n{verdict}", render(&first, &switch), warning.collect::<String>());
+    print(format, &text, &Disabled { switch, is_released: released == Ok(None), status: status.ok() })?;
+    released.map_err(CommandError::escaped)?;
     if is_followed { Ok(()) } else { Err(CommandError::AlreadyReported) }
 }
 

@@ -18,13 +18,13 @@ use apelora_fencing::status::{
 use apelora_fencing::stored_rows::BootSign;
 use apelora_fencing::supervisor::Retries;
 use apelora_fencing::write::{
-    Check, CheckFinding, GuardValues, Intent, Observation, ObservedMember, OnlineDetails,
+    Check, CheckFinding, GuardValues, Intent, Means, Observation, ObservedMember, OnlineDetails,
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
 use apelora_store::{DatabaseUrl, LeaderConfig, LeaderHandle, Store, StoreConfig};
 use serde_json::{Value, json};
 
-use crate::command::{apelora, run_with_input};
+use crate::command::{apelora, run, run_with_input};
 use crate::nodes::TestServer;
 use crate::terminal::{run_in_terminal, terminal, widest};
 
@@ -101,6 +101,7 @@ fn report(age: Duration) -> StatusDocument {
         activity: None,
         stays_because: None,
         is_left_stopped: false,
+        valve_gap: None,
     }];
     for (member, facts) in members.iter_mut().zip(&world.members) {
         let situation = Situation {
@@ -133,6 +134,7 @@ fn report(age: Duration) -> StatusDocument {
     });
     StatusDocument {
         lease_problems: Vec::new(),
+        roster_problem: None,
         worker: "w1".to_owned(),
         dry_run: false,
         pass: Some(PassStatus {
@@ -300,6 +302,56 @@ fn an_old_report_is_shown_as_what_it_is() {
     assert!(alike.ends_with("not known: nobody has looked for 4 min; before that: healthy."), "{alike}");
     let json = fixture.server.ok(&["member", "list", "--format", "json"]).json();
     assert_eq!((&json["leader"]["current"], &json["members"][1]["status"]), (&json!(false), &Value::Null));
+}
+
+#[test]
+fn work_start_and_disable_succeed_only_once_the_release_is_confirmed() {
+    let fixture = LeaderFixture::begin();
+    // s1 releases late, s2 has failed, s4 never releases, and s5 has released.
+    let publish = |has_s1_released: bool| {
+        let mut told = report(Duration::ZERO);
+        for (index, valve) in
+            [(0, json!("open")), (1, Value::Null), (3, json!("open")), (4, json!("released"))]
+        {
+            let is_released = index == 4 || index == 0 && has_s1_released;
+            let lease =
+                json!({"valve": valve, "is_released": is_released, "unarmed": null, "clause": "it is armed"});
+            told.members[index].network_lease = Some(serde_json::from_value(lease).unwrap());
+        }
+        fixture.publish(&told);
+    };
+    publish(false);
+    let server = &fixture.server;
+    let list = server.ok(&["member", "list"]).out;
+    assert!(list.contains("Valves:\n  s1, s4: armed, open.\n  s2: no answer.\n  s5: released."), "{list}");
+    assert!(line(&server.ok(&["member", "show", "s4"]).out, "valve ").ends_with("armed, open"));
+
+    let (dir, environment) = (server.dir.path(), [("APELORA_ENDPOINT", server.url.as_str())]);
+    let start = |member| ["member", "work", "start", member, "--reason", "cables"].to_vec();
+    let [s1, s2, s4, all] = std::thread::scope(|scope| {
+        let runs = [start("s1"), start("s2"), start("s4"), vec!["disable"]]
+            .map(|arguments| scope.spawn(move || run(dir, &environment, &arguments)));
+        for round in 0.. {
+            assert!(round > 10 || !runs[0].is_finished(), "s1 was not waited for");
+            if runs.iter().all(std::thread::ScopedJoinHandle::is_finished) {
+                break;
+            }
+            drop(fixture.runtime.block_on(fixture.leader.renew()));
+            publish(round >= 10);
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        runs.map(|run| run.join().unwrap())
+    });
+    assert!(s1.code == 0 && s1.out.contains("Safe: ") && !s1.out.contains("NOT confirmed"), "{s1:?}");
+    assert!(s2.code == 0 && s2.out.contains("NOT confirmed: the release of s2 "), "{s2:?}");
+    for refused in [&s4, &all] {
+        let words = ["the release of s4 from", "DO NOT PULL CABLES YET", "Your wish is stored"];
+        assert!(refused.code == 1 && words.iter().all(|it| refused.err.contains(it)), "{refused:?}");
+    }
+    assert!(
+        s4.out.is_empty() && all.out.starts_with("Protection is disabled, but members may still be armed.")
+    );
+    assert_eq!(fixture.member("s4")["power_locks"][0]["reason"], "cables");
 }
 
 #[test]
@@ -526,7 +578,7 @@ fn a_past_decision_is_replayed_from_its_record() {
         incarnation: Incarnation(1),
         uuid: None,
         cloned_uuid: None,
-        provider: Provider::Redfish,
+        means: Means::Bmc(Provider::Redfish),
         target: "10.0.0.12".to_owned(),
         map: MapSha::from_bytes([7; 32]),
         guard_values: GuardValues {
