@@ -1,0 +1,112 @@
+//! The commands for people and for the package's scripts. They need neither the agent nor the peers.
+
+use std::io;
+
+use apelora_lease::Phase;
+
+use crate::control::{self, Held};
+use crate::notice::{self, Topic};
+use crate::paths::{Flag, Paths};
+use crate::process::Daemon;
+use crate::state::{self, State};
+use crate::{Result, agent, clock, gate};
+
+const NEVER_ON: &str = "The network lease was never switched on for this host.";
+
+/// The state on disk; damaged if the disk fails.
+fn read_state(paths: &Paths) -> Result<State> {
+    match state::read(&paths.state()) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Err(format!("Cannot read {}: {error}. Run this as root.", paths.state().display()))
+        }
+        read => Ok(read.unwrap_or(State::Damaged)),
+    }
+}
+
+fn is_barred(paths: &Paths, state: &State) -> bool {
+    paths.is_set(Flag::Barred)
+        || matches!(state, State::Valid(it) if it.is_barred && clock::boot_id().is_ok_and(|id| id == it.kernel))
+}
+
+/// Removes the valve and lets Incus start.
+pub fn open(paths: &Paths) -> Result<String> {
+    if is_barred(paths, &read_state(paths)?) {
+        return Err(
+            "This member's boot is barred, so its instances may run elsewhere. Its valve stays closed. \
+                    Restart the host with `systemctl reboot --force --force`."
+                .to_owned(),
+        );
+    }
+    paths.make_run_directory()?;
+    let is_override = Held::recorded(paths).is_some() || gate::may_be_armed(paths);
+    if is_override {
+        paths.set(Flag::OpenedByHand, true)?;
+        paths.set(Flag::IncusMayRun, true)?;
+    }
+    // Also without a record: a saved firewall may have brought tables back.
+    control::remove_valve(paths).map_err(|why| format!("The valve is not open: {why}. Restart the host."))?;
+    notice::take_down(paths, Topic::Valve);
+    notice::take_down(paths, Topic::Gate);
+    Ok(if is_override {
+        "The valve is open, and Incus may start. IF THIS MEMBER'S INSTANCES WERE RESTARTED ELSEWHERE, they run twice, \
+         and their data can be destroyed."
+    } else {
+        "This host has no valve, and its Incus does not wait."
+    }
+    .to_owned())
+}
+
+/// Fails if this host needs its agent.
+pub fn released(paths: &Paths) -> Result<()> {
+    read_state(paths)?;
+    if paths.is_set(Flag::OpenedByHand) || (Held::recorded(paths).is_none() && !gate::may_be_armed(paths)) {
+        return Ok(());
+    }
+    Err(format!(
+        "This member is not released from the network lease. Connect it to the others. {}",
+        notice::WAY_OUT
+    ))
+}
+
+/// This host's state, one sentence or a few in each line.
+pub fn show(paths: &Paths) -> Result<String> {
+    let (state, now) = (read_state(paths)?, clock::now());
+    if state == State::Missing && !paths.roster().exists() && Held::recorded(paths).is_none() {
+        return Ok(NEVER_ON.to_owned());
+    }
+    let held = Held::recorded(paths);
+    let stored = if let State::Valid(stored) = &state { Some(stored) } else { None };
+    let is_seated = stored.is_some_and(|stored| stored.seat.is_some());
+    let mut lines = vec![match &held {
+        _ if is_barred(paths, &state) => notice::BARRED.to_owned(),
+        Some(held) if now >= held.deadline => format!("{} {}", notice::CLOSED, notice::WAY_OUT),
+        Some(held) => {
+            format!("This member is armed. Its valve is open for {} s more.", (held.deadline - now).as_secs())
+        }
+        None if paths.is_set(Flag::OpenedByHand) => {
+            "This member's valve was opened by hand. The other members have not released it yet.".to_owned()
+        }
+        None if gate::may_be_armed(paths) && paths.is_set(Flag::IncusMayRun) => {
+            "This member has no valve, although the other members may not have released it.".to_owned()
+        }
+        None if gate::may_be_armed(paths) => format!("{} {}", notice::HOLDS_INCUS, notice::WAY_OUT),
+        None if is_seated => {
+            "This member is released: it has no valve, and cannot be proven cut off.".to_owned()
+        }
+        None if stored.is_some_and(|it| it.roster.phase == Phase::Off) => {
+            "The network lease is off.".to_owned()
+        }
+        None => "This host takes no part in the network lease.".to_owned(),
+    }];
+    if state == State::Damaged || stored.is_some_and(|stored| !stored.is_enrolled) {
+        lines.push("The agent has lost its state. Run `apelora network-lease enable` again.".to_owned());
+    }
+    if Daemon::Agent.is_running(paths) {
+        lines.extend(
+            std::fs::read_to_string(paths.run(agent::HINDRANCE)).ok().filter(|text| !text.is_empty()),
+        );
+    } else if is_seated || held.is_some() {
+        lines.push("The agent is not running. Start it with `systemctl start apelora-lease`.".to_owned());
+    }
+    Ok(lines.join("\n"))
+}

@@ -1,0 +1,188 @@
+//! Checks on a thread of its own whether this host may be armed, because the checks wait for other programs.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use apelora_lease::{Roster, Seat, Time};
+
+use crate::control::{self, Request};
+use crate::nft::{self, Nft};
+use crate::paths::{Flag, Paths};
+use crate::process::{Daemon, systemctl};
+use crate::{Result, clock, devices, netlink, power, probe};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// How long a check that starts a program stays passed, and failed.
+const PASSED_FOR: Duration = Duration::from_secs(60);
+const FAILED_FOR: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How many checks in a row the holder may leave unanswered.
+const SILENT_CHECKS: u32 = 3;
+
+/// The member that is checked.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    pub roster: Roster,
+    pub seat: Seat,
+    pub is_armed: bool,
+    pub is_stopping: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    subject: Option<Subject>,
+    /// The latest outcome, with the generation that it is about.
+    outcome: Option<(u64, Result<()>)>,
+}
+
+#[derive(Clone, Default)]
+pub struct Conditions(Arc<Mutex<Shared>>);
+
+impl Conditions {
+    pub fn start(paths: &Paths, has_systemd: bool) -> Result<Self> {
+        let conditions = Self::default();
+        let checker = Checker { paths: paths.clone(), has_systemd, slow: None, probed: None, silent: 0 };
+        let shared = conditions.clone();
+        // All of a stack is locked in memory.
+        let started = thread::Builder::new().stack_size(256 << 10).spawn(move || checker.run(&shared));
+        started.map(|_| conditions).map_err(|error| format!("Cannot start a thread: {error}."))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has `subject` checked from now on, and returns what is known to hinder it.
+    pub fn hindrance(&self, subject: Option<Subject>) -> Option<String> {
+        let mut shared = self.lock();
+        shared.subject = subject;
+        let subject = shared.subject.as_ref()?;
+        match &shared.outcome {
+            Some((generation, outcome)) if *generation == subject.roster.generation => outcome.clone().err(),
+            // An armed member has passed the checks, so a restart of its agent does not release it.
+            _ => (!subject.is_armed).then(|| probe::UNFINISHED.to_owned()),
+        }
+    }
+}
+
+struct Checker {
+    paths: Paths,
+    has_systemd: bool,
+    /// The outcome of the checks that start programs, and until when it holds.
+    slow: Option<(Time, Result<()>)>,
+    /// The same for a probe that has failed, with its generation.
+    probed: Option<(Time, u64, String)>,
+    silent: u32,
+}
+
+impl Checker {
+    fn run(mut self, conditions: &Conditions) {
+        loop {
+            let subject = conditions.lock().subject.clone();
+            let Some(subject) = subject else {
+                thread::sleep(Duration::from_millis(250));
+                continue;
+            };
+            let outcome = self.check(&subject);
+            conditions.lock().outcome = Some((subject.roster.generation, outcome));
+            thread::sleep(INTERVAL);
+        }
+    }
+
+    fn check(&mut self, subject: &Subject) -> Result<()> {
+        let holder = self.check_holder(subject);
+        nft::program().ok_or(nft::MISSING)?;
+        if !power::may_reboot() {
+            return Err(
+                "its agent has no right to restart the host; give apelora-lease.service CAP_SYS_BOOT".into(),
+            );
+        }
+        holder?;
+        if let Some(hindrance) = netlink::links().ok().and_then(|links| devices::untested(&links)) {
+            return Err(hindrance);
+        }
+        check_peers(subject)?;
+        let (until, outcome) = self.slow.take().filter(|it| clock::now() < it.0).unwrap_or_else(|| {
+            let outcome = self.check_gate(subject).and_then(|()| check_flowtables());
+            (clock::now() + if outcome.is_ok() { PASSED_FOR } else { FAILED_FOR }, outcome)
+        });
+        self.slow = Some((until, outcome.clone()));
+        outcome?;
+        self.check_probe(subject)
+    }
+
+    fn check_holder(&mut self, subject: &Subject) -> Result<()> {
+        let needs_start = self.has_systemd && !subject.is_stopping && !Daemon::Holder.is_running(&self.paths);
+        if needs_start {
+            systemctl(&["start", "apelora-valve.service"], PATIENCE);
+        }
+        let answer = control::ask(&self.paths, &Request::Check);
+        self.silent = if answer.is_ok() { 0 } else { self.silent + 1 };
+        match answer {
+            Ok(answer) => answer,
+            Err(_) if subject.is_armed && self.silent < SILENT_CHECKS => Ok(()),
+            Err(_) => Err("its valve's process does not answer; see `systemctl status apelora-valve`".into()),
+        }
+    }
+
+    fn check_gate(&self, subject: &Subject) -> Result<()> {
+        if !self.has_systemd {
+            return Ok(());
+        }
+        let shown = systemctl(&["show", "--property=Id,ExecStartPre", "incus.service"], PATIENCE);
+        // A busy systemd is no reason for a release.
+        let shown = shown.filter(|shown| shown.contains("Id="));
+        if shown.map_or(subject.is_armed, |shown| shown.contains("apelora-lease wait")) {
+            return Ok(());
+        }
+        Err("its Incus would not wait for the lease after a boot; run Incus as incus.service, with the package's \
+             drop-in apelora-lease.conf"
+            .into())
+    }
+
+    fn check_probe(&mut self, subject: &Subject) -> Result<()> {
+        let generation = subject.roster.generation;
+        if self.paths.is_set(Flag::Probed(generation)) {
+            return Ok(());
+        }
+        if let Some((_, _, why)) = self.probed.as_ref().filter(|it| clock::now() < it.0 && it.1 == generation)
+        {
+            return Err(why.clone());
+        }
+        probe::run(&subject.roster, subject.seat).inspect_err(|why| {
+            let pause = if why.starts_with(probe::UNFINISHED) { Duration::ZERO } else { FAILED_FOR };
+            self.probed = Some((clock::now() + pause, generation, why.clone()));
+        })?;
+        self.paths
+            .set(Flag::Probed(generation), true)
+            .map_err(|_| "its /run is full; free some space there".into())
+    }
+}
+
+/// A router between members may learn its routes from protocols that a closed valve stops.
+fn check_peers(subject: &Subject) -> Result<()> {
+    for (_, peer) in subject.roster.seats().filter(|(seat, _)| *seat != subject.seat) {
+        let routes: Vec<_> = peer.addresses.iter().filter_map(|it| netlink::is_on_link(*it).ok()).collect();
+        // Routes vanish while a link is down.
+        let is_cut_off = routes.is_empty() && subject.is_armed;
+        if !routes.contains(&true) && !is_cut_off {
+            return Err(format!(
+                "{} is not on the same link; connect the members without a router",
+                peer.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn check_flowtables() -> Result<()> {
+    // An `nft` that does not work is the business of the probe and of the holder.
+    let listed = Nft::start().and_then(|mut nft| nft.run("list flowtables")).unwrap_or_default();
+    match listed.lines().find_map(|line| line.trim().strip_prefix("flowtable ")?.split(' ').next()) {
+        Some(name) => {
+            Err(format!("its firewall has the flowtable {name}, which may bypass the valve; remove it"))
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,172 @@
+//! Which network devices the valve covers, and which keep a member from arming.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::Result;
+use crate::netlink::{self, Link};
+
+const ARPHRD_ETHER: u16 = 1;
+const ARPHRD_INFINIBAND: u16 = 32;
+const ARPHRD_LOOPBACK: u16 = 772;
+
+/// The kinds of devices that the valve was tested with. Hardware has no kind.
+const TESTED: [&str; 9] = ["", "veth", "tun", "bridge", "bond", "vlan", "macvlan", "macvtap", "vxlan"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// Frames may leave the host through it. Whatever is not known to be something else is an uplink.
+    Uplink,
+    /// It sends only through other devices of this host.
+    Stacked,
+    /// It leads to an instance, or back to the host.
+    Inward,
+}
+
+fn role(link: &Link) -> Role {
+    let is_named_by_incus = |prefix| {
+        let rest = link.name.strip_prefix(prefix).unwrap_or_default();
+        rest.len() == 8 && rest.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    match link.kind.as_str() {
+        _ if link.medium == ARPHRD_LOOPBACK => Role::Inward,
+        "veth" if is_named_by_incus("veth") => Role::Inward,
+        "tun" if is_named_by_incus("tap") => Role::Inward,
+        "macvlan" | "macvtap" if link.lower.is_some() && is_named_by_incus("mac") => Role::Inward,
+        "bridge" | "bond" => Role::Stacked,
+        "vlan" | "macvlan" | "macvtap" if link.lower.is_some() => Role::Stacked,
+        _ => Role::Uplink,
+    }
+}
+
+/// Whether a rule of `nft` can have the name.
+fn is_plain(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\*".contains(&byte))
+}
+
+/// What the valve's rules need to know about the host's network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Network {
+    /// The devices to cover. One that is made again under its old name has a new index.
+    pub uplinks: BTreeSet<(u32, String)>,
+    pub macs: BTreeSet<[u8; 6]>,
+    pub addresses: BTreeSet<IpAddr>,
+}
+
+impl Network {
+    pub fn read() -> Result<Self> {
+        let unreadable = |error| format!("the network devices cannot be listed: {error}");
+        Self::of(&netlink::links().map_err(unreadable)?, &netlink::addresses().map_err(unreadable)?)
+    }
+
+    fn of(links: &[Link], addresses: &[(u32, IpAddr)]) -> Result<Self> {
+        let mut network = Self::default();
+        for link in links.iter().filter(|link| role(link) != Role::Inward) {
+            network.macs.extend(link.mac);
+            network.addresses.extend(addresses.iter().filter(|it| it.0 == link.index).map(|it| it.1));
+            if role(link) == Role::Uplink {
+                if is_plain(&link.name) {
+                    network.uplinks.insert((link.index, link.name.clone()));
+                } else if link.is_up {
+                    return Err(format!("nft cannot name the device {:?}; rename it", link.name));
+                }
+            }
+        }
+        Ok(network)
+    }
+}
+
+/// The first device that is in use and was not tested with the valve, as a hindrance.
+pub fn untested(links: &[Link]) -> Option<String> {
+    let find = |index: Option<u32>| links.iter().find(|link| Some(link.index) == index);
+    let is = |link: Option<&Link>, kind| link.is_some_and(|link| link.kind == kind);
+    links.iter().find_map(|link| {
+        let master = find(link.master);
+        let is_bridged = is(master, "bridge") || is(master.and_then(|bond| find(bond.master)), "bridge");
+        let what = match link.kind.as_str() {
+            // Its own devices are down while it forwards.
+            _ if is(master, "openvswitch") => "is a port of Open vSwitch".to_owned(),
+            _ if !link.is_up || role(link) == Role::Inward => return None,
+            _ if link.medium == ARPHRD_INFINIBAND => "is InfiniBand".to_owned(),
+            "" if link.medium != ARPHRD_ETHER => "is not Ethernet".to_owned(),
+            kind if !TESTED.contains(&kind) => format!("is of the type {kind}"),
+            "vlan" if is(find(link.lower), "vlan") => "is a VLAN within a VLAN".to_owned(),
+            _ if link.is_switch_port && is_bridged => "can bridge in hardware (switchdev)".to_owned(),
+            _ if link.has_xdp => "has an XDP program".to_owned(),
+            _ => return None,
+        };
+        let name = &link.name;
+        Some(format!(
+            "its device {name} {what}, which the valve was not tested with; do without it, or use a BMC"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link(index: u32, name: &str, kind: &str) -> Link {
+        Link {
+            index,
+            name: name.into(),
+            kind: kind.into(),
+            medium: ARPHRD_ETHER,
+            is_up: true,
+            ..Link::default()
+        }
+    }
+
+    #[test]
+    fn every_device_is_covered_unless_it_is_known_to_stay_on_the_host() {
+        let links = [
+            Link { medium: ARPHRD_LOOPBACK, ..link(1, "lo", "") },
+            Link { is_up: false, ..link(2, "eno1", "") },
+            link(3, "eth0", "veth"),
+            link(4, "veth0a1b2c3d", "veth"),
+            link(5, "veth-uplink1", "veth"),
+            link(6, "tap0a1b2c3d", "tun"),
+            link(7, "tailscale0", "tun"),
+            link(8, "br0", "bridge"),
+            Link { lower: Some(2), ..link(9, "eno1.7", "vlan") },
+            link(10, "from-outside", "macvlan"),
+            link(11, "novel0", "novel"),
+        ];
+        let uplinks = Network::of(&links, &[]).unwrap().uplinks;
+        assert_eq!(uplinks.iter().map(|it| it.0).collect::<Vec<_>>(), [2, 3, 5, 7, 10, 11]);
+    }
+
+    #[test]
+    fn a_name_that_would_break_out_of_a_rule_is_refused() {
+        let odd = link(2, "a\";b", "");
+        assert!(Network::of(std::slice::from_ref(&odd), &[]).unwrap_err().contains("rename it"));
+        assert_eq!(Network::of(&[Link { is_up: false, ..odd }], &[]), Ok(Network::default()));
+    }
+
+    #[test]
+    fn what_was_not_tested_is_named() {
+        let port = |master| Link { master: Some(master), ..link(1, "eno1", "") };
+        let switch_port = |master| Link { is_switch_port: true, ..port(master) };
+        let around = [
+            Link { is_up: false, ..link(2, "ovs-system", "openvswitch") },
+            link(3, "br0", "bridge"),
+            Link { master: Some(3), ..link(4, "bond0", "bond") },
+            Link { lower: Some(5), ..link(6, "bond1.7", "vlan") },
+            link(5, "bond1", "bond"),
+            Link { is_up: false, ..link(7, "sit0", "sit") },
+        ];
+        let with = |link| untested(&[&around[..], &[link]].concat());
+        assert_eq!((with(port(4)), with(switch_port(5))), (None, None));
+        for (link, words) in [
+            (port(2), "eno1 is a port of Open vSwitch"),
+            (switch_port(3), "switchdev"),
+            (switch_port(4), "switchdev"),
+            (Link { medium: ARPHRD_INFINIBAND, ..link(1, "ib0", "ipoib") }, "InfiniBand"),
+            (Link { has_xdp: true, ..port(3) }, "XDP"),
+            (Link { lower: Some(6), ..link(1, "inner", "vlan") }, "within a VLAN"),
+            (link(1, "team0", "team"), "of the type team"),
+        ] {
+            assert!(with(link).unwrap().contains(words), "{words}");
+        }
+    }
+}

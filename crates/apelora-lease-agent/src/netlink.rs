@@ -1,0 +1,225 @@
+//! Asks the kernel about devices, addresses and routes, and deletes tables without `nft`.
+//!
+//! The numbers are those of `linux/netlink.h`, `rtnetlink.h`, `if_link.h`, `if_addr.h` and `netfilter/nf_tables.h`.
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
+
+use rustix::io::{Errno, retry_on_intr};
+use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType};
+
+const HEADER_LEN: usize = 16;
+const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
+const NLM_F_REQUEST: u16 = 1;
+const NLM_F_ACK: u16 = 4;
+const NLM_F_DUMP_INTR: u16 = 0x10;
+const NLM_F_DUMP: u16 = 0x300;
+const NLA_TYPE_MASK: u16 = 0x3fff;
+
+const RTM_GETLINK: u16 = 18;
+const RTM_GETADDR: u16 = 22;
+const RTM_GETROUTE: u16 = 26;
+const RTMGRP_LINK_AND_ADDRESSES: u32 = 0x1 | 0x10 | 0x100;
+const IFLA_ADDRESS: u16 = 1;
+const IFLA_IFNAME: u16 = 3;
+const IFLA_LINK: u16 = 5;
+const IFLA_MASTER: u16 = 10;
+const IFLA_LINKINFO: u16 = 18;
+const IFLA_PHYS_SWITCH_ID: u16 = 36;
+const IFLA_LINK_NETNSID: u16 = 37;
+const IFLA_XDP: u16 = 43;
+const IFLA_INFO_KIND: u16 = 1;
+const IFLA_XDP_ATTACHED: u16 = 2;
+const IFA_ADDRESS: u16 = 1;
+const IFA_LOCAL: u16 = 2;
+const RTA_DST: u16 = 1;
+const RTA_GATEWAY: u16 = 5;
+const RTA_VIA: u16 = 18;
+
+const NFNL_MSG_BATCH_BEGIN: u16 = 16;
+const NFNL_MSG_BATCH_END: u16 = 17;
+const NFNL_SUBSYS_NFTABLES: u8 = 10;
+const NFT_MSG_DELTABLE: u8 = 2;
+const NFTA_TABLE_NAME: u16 = 1;
+
+/// A network device.
+#[derive(Clone, Debug, Default)]
+pub struct Link {
+    pub index: u32,
+    pub name: String,
+    /// What `ip link add` calls its type; empty for hardware.
+    pub kind: String,
+    /// Its `ARPHRD_` number.
+    pub medium: u16,
+    pub is_up: bool,
+    pub mac: Option<[u8; 6]>,
+    /// The bridge or bond that it is a port of.
+    pub master: Option<u32>,
+    /// The device that it sends through, if that is in this namespace.
+    pub lower: Option<u32>,
+    pub is_switch_port: bool,
+    pub has_xdp: bool,
+}
+
+pub fn links() -> io::Result<Vec<Link>> {
+    dump(RTM_GETLINK, &[0; 16], |body| {
+        let (head, rest) = body.split_at_checked(16)?;
+        let nested = |outer, inner| attribute(attribute(rest, outer)?, inner);
+        let index = |kind| number(attribute(rest, kind)?);
+        Some(Link {
+            index: number(&head[4..])?,
+            name: text(attribute(rest, IFLA_IFNAME)?),
+            kind: nested(IFLA_LINKINFO, IFLA_INFO_KIND).map(text).unwrap_or_default(),
+            medium: short(&head[2..])?,
+            is_up: number(&head[8..])? & 1 != 0,
+            mac: attribute(rest, IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()),
+            master: index(IFLA_MASTER),
+            lower: index(IFLA_LINK).filter(|_| index(IFLA_LINK_NETNSID).is_none()),
+            is_switch_port: attribute(rest, IFLA_PHYS_SWITCH_ID).is_some(),
+            has_xdp: nested(IFLA_XDP, IFLA_XDP_ATTACHED).is_some_and(|mode| mode != [0]),
+        })
+    })
+}
+
+/// The host's addresses, each with the index of its device.
+pub fn addresses() -> io::Result<Vec<(u32, IpAddr)>> {
+    dump(RTM_GETADDR, &[0; 8], |body| {
+        let (head, rest) = body.split_at_checked(8)?;
+        let bytes = attribute(rest, IFA_LOCAL).or_else(|| attribute(rest, IFA_ADDRESS))?;
+        let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+        Some((number(&head[4..])?, v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?))
+    })
+}
+
+/// Whether the route to `address` has no gateway. Fails if there is no route.
+pub fn is_on_link(address: IpAddr) -> io::Result<bool> {
+    let (family, bits, bytes) = match address {
+        IpAddr::V4(address) => (2, 32, address.octets().to_vec()),
+        IpAddr::V6(address) => (10, 128, address.octets().to_vec()),
+    };
+    let body = with_attribute(&[family, bits, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0], RTA_DST, &bytes);
+    let routes = exchange(None, &message(RTM_GETROUTE, NLM_F_ACK, &body), |body| {
+        let rest = body.get(12..)?;
+        Some(attribute(rest, RTA_GATEWAY).or_else(|| attribute(rest, RTA_VIA)).is_none())
+    })?;
+    Ok(routes == [true])
+}
+
+/// Deletes a table of the `NFPROTO_` family, unless it is missing. The kernel refuses if a process owns it.
+pub fn delete_table(family: u8, name: &str) -> io::Result<()> {
+    let batch = [0, 0, 0, NFNL_SUBSYS_NFTABLES];
+    let body = with_attribute(&[family, 0, 0, 0], NFTA_TABLE_NAME, format!("{name}\0").as_bytes());
+    let request = [
+        message(NFNL_MSG_BATCH_BEGIN, 0, &batch),
+        message(u16::from_be_bytes([NFNL_SUBSYS_NFTABLES, NFT_MSG_DELTABLE]), NLM_F_ACK, &body),
+        message(NFNL_MSG_BATCH_END, 0, &batch),
+    ];
+    let Err(error) = exchange(Some(NETFILTER), &request.concat(), |_| None::<()>) else { return Ok(()) };
+    match Errno::from_io_error(&error) {
+        // The last three are a kernel without nftables.
+        Some(Errno::NOENT | Errno::OPNOTSUPP | Errno::PROTONOSUPPORT | Errno::AFNOSUPPORT) => Ok(()),
+        _ => Err(error),
+    }
+}
+
+/// Becomes readable when a device or an address changes.
+pub struct Monitor(OwnedFd);
+
+impl Monitor {
+    pub fn new() -> io::Result<Self> {
+        let socket = open(None)?;
+        rustix::net::bind(&socket, &SocketAddrNetlink::new(0, RTMGRP_LINK_AND_ADDRESSES))?;
+        Ok(Self(socket))
+    }
+
+    /// Whether there was a change since the last call.
+    pub fn has_news(&self) -> bool {
+        let next = || rustix::net::recv(&self.0, &mut [0; 1], RecvFlags::DONTWAIT);
+        // An overflow is news too.
+        (0..4096).take_while(|_| matches!(next(), Ok(_) | Err(Errno::NOBUFS))).count() > 0
+    }
+}
+
+impl AsFd for Monitor {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+fn open(protocol: Option<Protocol>) -> io::Result<OwnedFd> {
+    Ok(rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?)
+}
+
+/// Reads a whole list. One that changes meanwhile may lack entries, so it is read again.
+fn dump<T>(kind: u16, body: &[u8], parse: impl Fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+    let read = || exchange(None, &message(kind, NLM_F_DUMP, body), &parse);
+    (0..20).map(|_| read()).find(Result::is_ok).unwrap_or_else(read)
+}
+
+fn exchange<T>(
+    protocol: Option<Protocol>,
+    request: &[u8],
+    parse: impl Fn(&[u8]) -> Option<T>,
+) -> io::Result<Vec<T>> {
+    let socket = open(protocol)?;
+    set_socket_timeout(&socket, Timeout::Recv, Some(Duration::from_secs(1)))?;
+    retry_on_intr(|| rustix::net::send(&socket, request, SendFlags::empty()))?;
+    let (mut buffer, mut found) = (vec![0; 64 << 10], Vec::new());
+    loop {
+        let (length, _) = retry_on_intr(|| rustix::net::recv(&socket, &mut buffer[..], RecvFlags::empty()))?;
+        let mut rest = &buffer[..length];
+        while !rest.is_empty() {
+            let length = number(rest).map_or(0, |length| length as usize);
+            let body = rest.get(HEADER_LEN..length).ok_or(io::ErrorKind::InvalidData)?;
+            if short(&rest[6..]).is_some_and(|flags| flags & NLM_F_DUMP_INTR != 0) {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            if matches!(short(&rest[4..]), Some(NLMSG_ERROR | NLMSG_DONE)) {
+                let code = number(body).unwrap_or(0).cast_signed();
+                return if code < 0 { Err(io::Error::from_raw_os_error(-code)) } else { Ok(found) };
+            }
+            found.extend(parse(body));
+            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+        }
+    }
+}
+
+fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
+    let length = (HEADER_LEN + body.len()) as u32;
+    [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &(flags | NLM_F_REQUEST).to_ne_bytes(), &[0; 8], body]
+        .concat()
+}
+
+fn with_attribute(head: &[u8], kind: u16, value: &[u8]) -> Vec<u8> {
+    let mut body = [head, &(4 + value.len() as u16).to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
+    body.resize(body.len().next_multiple_of(4), 0);
+    body
+}
+
+fn attribute(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    loop {
+        let length = usize::from(short(attributes)?);
+        let value = attributes.get(4..length)?;
+        if short(&attributes[2..])? & NLA_TYPE_MASK == kind {
+            return Some(value);
+        }
+        attributes = attributes.get(length.next_multiple_of(4)..)?;
+    }
+}
+
+fn short(bytes: &[u8]) -> Option<u16> {
+    bytes.first_chunk().copied().map(u16::from_ne_bytes)
+}
+
+fn number(bytes: &[u8]) -> Option<u32> {
+    bytes.first_chunk().copied().map(u32::from_ne_bytes)
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned()
+}

@@ -1,0 +1,75 @@
+//! What people are told: in the journal, on the console, and when they log in.
+
+use std::fs::{self, OpenOptions, Permissions};
+use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+
+use rustix::fs::OFlags;
+
+use crate::paths::{self, Paths};
+
+/// How to get out of a closed valve or gate.
+pub const WAY_OUT: &str =
+    "`apelora network-lease open-valve` overrides this, at the risk that instances run twice.";
+pub const CLOSED: &str = "This member's valve is closed: its network lease has ended, so neither it nor its instances \
+    send anything. It opens by itself when the agents of other members answer this one's.";
+pub const BARRED: &str = "This member's valve is closed for the rest of this boot: the other members have barred it, \
+    and may run its instances. It restarts by itself within three minutes.";
+pub const HOLDS_INCUS: &str = "Incus waits on this member: it was armed before this boot, so its instances may run \
+    elsewhere. Incus starts when the agents of other members answer this one's.";
+
+/// What a message at the login is about.
+#[derive(Clone, Copy, Debug)]
+pub enum Topic {
+    Valve,
+    Gate,
+}
+
+impl Topic {
+    /// `pam_motd` shows the files of this directory.
+    const fn file(self) -> &'static str {
+        match self {
+            Self::Valve => "/run/motd.d/apelora-valve",
+            Self::Gate => "/run/motd.d/apelora-incus-gate",
+        }
+    }
+}
+
+pub fn log(text: &str) {
+    let _ = std::io::stderr().write_all(format!("{text}\n").as_bytes());
+}
+
+/// Logs `text`, unless it is what `last` remembers.
+pub fn log_change(last: &mut Option<String>, text: Option<String>) {
+    if let Some(text) = text.as_ref().filter(|_| *last != text) {
+        log(text);
+    }
+    *last = text;
+}
+
+/// Writes to the journal, as critical, and to the console.
+pub fn announce(paths: &Paths, text: &str) {
+    log(&format!("<2>{text}"));
+    // A console that is stopped or slow must not hold up the caller.
+    let flags = (OFlags::NOCTTY | OFlags::NONBLOCK).bits().cast_signed();
+    if let Ok(mut console) =
+        OpenOptions::new().append(true).custom_flags(flags).open(paths.of("/dev/console"))
+    {
+        let _ = console.write_all(format!("\r\nApelora: {text}\r\n").as_bytes());
+    }
+}
+
+/// Announces `text`, and shows it at every login until it is taken down.
+pub fn post(paths: &Paths, topic: Topic, text: &str) {
+    announce(paths, text);
+    let (directory, file) = (paths.of("/run/motd.d"), paths.of(topic.file()));
+    if fs::create_dir(&directory).is_ok() {
+        let _ = fs::set_permissions(directory, Permissions::from_mode(0o755));
+    }
+    let _ = fs::write(&file, format!("\nApelora: {text}\n\n"));
+    let _ = fs::set_permissions(file, Permissions::from_mode(0o644));
+}
+
+pub fn take_down(paths: &Paths, topic: Topic) {
+    let _ = paths::remove(&paths.of(topic.file()));
+}

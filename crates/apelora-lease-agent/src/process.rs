@@ -1,0 +1,115 @@
+//! What the two long-running processes have in common, and how they run other programs.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _};
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::mm::{MlockAllFlags, mlockall};
+use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use crate::Result;
+use crate::paths::Paths;
+
+/// One of the two processes.
+#[derive(Clone, Copy, Debug)]
+pub enum Daemon {
+    Agent,
+    Holder,
+}
+
+/// What a running daemon keeps.
+pub struct Running {
+    _lock: File,
+    /// Set by a signal that asks it to end.
+    pub must_end: Arc<AtomicBool>,
+    /// Why its memory is not locked, as a hindrance.
+    pub unlocked: Option<String>,
+}
+
+impl Daemon {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Agent => "agent",
+            Self::Holder => "valve",
+        }
+    }
+
+    /// Makes this process the only one of its kind, and locks it in memory.
+    pub fn begin(self, paths: &Paths) -> Result<Running> {
+        paths.make_run_directory()?;
+        let path = paths.run(&format!("{}.lock", self.name()));
+        let lock = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
+        let lock =
+            lock.map_err(|error| format!("Cannot open {}: {error}. Run this as root.", path.display()))?;
+        fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive)
+            .map_err(|_| format!("`apelora-lease {}` is running already.", self.name()))?;
+        let must_end = Arc::default();
+        for (signal, flag) in [(SIGTERM, &must_end), (SIGINT, &must_end), (SIGHUP, &Arc::default())] {
+            signal_hook::flag::register(signal, Arc::clone(flag))
+                .map_err(|error| format!("Cannot handle signals: {error}."))?;
+        }
+        let unlocked = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE).err().map(|error| {
+            format!("its {} cannot be locked in memory ({error}); give the unit CAP_IPC_LOCK", self.name())
+        });
+        Ok(Running { _lock: lock, must_end, unlocked })
+    }
+
+    /// The lock that the daemon has while it runs. It must not ask this about itself, which would drop the lock.
+    fn lock(self, paths: &Paths) -> Option<Flock> {
+        let file = File::open(paths.run(&format!("{}.lock", self.name()))).ok()?;
+        fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok()?
+    }
+
+    pub fn is_running(self, paths: &Paths) -> bool {
+        self.lock(paths).is_some()
+    }
+
+    pub fn pid(self, paths: &Paths) -> Option<Pid> {
+        self.lock(paths)?.pid
+    }
+}
+
+/// Sleeps until one of `sources` can be read, a signal arrives, or `limit` has passed.
+pub fn wait_for<'a>(sources: impl IntoIterator<Item = BorrowedFd<'a>>, limit: Duration) {
+    let mut sources: Vec<_> =
+        sources.into_iter().map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
+    let _ = poll(&mut sources, Some(&limit.try_into().unwrap_or_default()));
+}
+
+/// Starts a program whose input and both outputs are the returned socket. Using that waits for at most `patience`.
+pub fn spawn(mut command: Command, patience: Duration) -> io::Result<(Child, UnixStream)> {
+    let (ours, theirs) = UnixStream::pair()?;
+    ours.set_read_timeout(Some(patience))?;
+    ours.set_write_timeout(Some(patience))?;
+    let theirs = OwnedFd::from(theirs);
+    command.env("LC_ALL", "C").env_remove("NOTIFY_SOCKET");
+    let child = command.stdin(theirs.try_clone()?).stdout(theirs.try_clone()?).stderr(theirs).spawn()?;
+    Ok((child, ours))
+}
+
+/// What `systemctl` prints; `None` if it cannot be run, or is silent for `patience`.
+pub fn systemctl(arguments: &[&str], patience: Duration) -> Option<String> {
+    let mut command = Command::new("systemctl");
+    command.args(["--no-pager", "--no-ask-password"]).args(arguments);
+    let (mut child, mut stream) = spawn(command, patience).ok()?;
+    let mut output = Vec::new();
+    let read = stream.read_to_end(&mut output);
+    let _ = (child.kill(), child.wait());
+    read.ok().map(|_| String::from_utf8_lossy(&output).into_owned())
+}
+
+/// Whether Incus' daemon runs on this host.
+pub fn is_incus_running() -> bool {
+    let is_incus =
+        |entry: fs::DirEntry| fs::read(entry.path().join("comm")).is_ok_and(|name| name == b"incusd\n");
+    fs::read_dir("/proc").is_ok_and(|entries| entries.flatten().any(is_incus))
+}

@@ -1,0 +1,37 @@
+//! The commands that only read files. The suite `valve` runs the others, in namespaces.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+fn run(root: &Path, command: &str) -> std::io::Result<(Option<i32>, String)> {
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_apelora-lease")).arg("--root").arg(root).arg(command).output()?;
+    Ok((output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()))
+}
+
+#[test]
+fn a_host_that_was_never_switched_on_is_left_alone() {
+    let root = tempfile::tempdir().unwrap();
+    assert_eq!(run(root.path(), "wait").unwrap(), (Some(0), String::new()));
+    assert_eq!(run(root.path(), "released").unwrap(), (Some(0), String::new()));
+    assert!(run(root.path(), "show").unwrap().1.contains("never switched on"));
+    assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_damaged_state_counts_as_armed() {
+    let root = tempfile::tempdir().unwrap();
+    fs::create_dir_all(root.path().join("var/lib/apelora-lease")).unwrap();
+    fs::write(root.path().join("var/lib/apelora-lease/state"), "rubbish").unwrap();
+    assert_eq!(run(root.path(), "released").unwrap().0, Some(1));
+    let shown = run(root.path(), "show").unwrap().1;
+    assert!(shown.contains("Incus waits") && shown.contains("lost its state"), "{shown}");
+}
+
+#[test]
+fn an_unknown_command_gets_the_usage() {
+    let (code, text) = run(Path::new("/nonexistent"), "close").unwrap();
+    assert_eq!(code, Some(2));
+    assert!(text.starts_with("Usage: apelora-lease"), "{text}");
+}
