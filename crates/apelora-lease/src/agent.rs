@@ -5,9 +5,12 @@ mod promises;
 
 use serde::{Deserialize, Serialize};
 
-use crate::message::{Ask, MAX_HINDRANCE, Order, Quote};
+use crate::message::{Answer, Ask, MAX_HINDRANCE, Order, Quote};
+use crate::roster::peers_for_proof;
 use crate::wire::LEADER;
-use crate::{ASK_INTERVAL, FAREWELL, Message, Phase, QUOTE_VALID, Report, Roster, Seat, Time, Valve};
+use crate::{
+    ASK_INTERVAL, FAREWELL, Message, Phase, QUOTE_VALID, Report, Roster, SILENCE, Seat, Time, Valve,
+};
 
 /// What an agent does to its host. Each call has taken effect when it returns, and the agent may die between any two.
 pub trait Host {
@@ -68,7 +71,8 @@ pub struct Granted {
 /// What an agent finds on its host when it starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Found {
-    /// The state on disk; `None` if it is missing or damaged.
+    /// The state on disk; `None` if it is missing or damaged. It must be synced, because an agent may have died
+    /// between writing and syncing it.
     pub stored: Option<Stored>,
     /// The kernel's id of this boot.
     pub kernel: String,
@@ -81,14 +85,14 @@ pub struct Found {
 }
 
 /// What an agent remembers of one peer until it ends.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Peer {
     /// When it was last promised something.
     promised_at: Time,
     /// When its boot was first granted.
     boot_known_at: Option<Time>,
-    /// Its newest request.
-    asked: Option<Ask>,
+    /// The reply to its newest request.
+    reply: Option<Answer>,
     /// The stamp of the newest request that it has answered.
     answered: Option<Time>,
     /// Whether that answer says that it could take part in a proof.
@@ -108,6 +112,8 @@ pub struct Agent {
     started_at: Time,
     /// The deadline of the valve, if there is one.
     valve: Option<Time>,
+    /// Whether a failed attempt to hold the valve may have left one.
+    may_have_valve: bool,
     may_incus_run: bool,
     is_opened_by_hand: bool,
     hindrance: Option<String>,
@@ -115,6 +121,8 @@ pub struct Agent {
     is_disk_broken: bool,
     /// Whether there is a newer roster that the agent cannot take yet.
     is_superseded: bool,
+    /// Whether a peer has barred this boot while the member was released. If it armed, it would have to reboot.
+    is_refused: bool,
     arm_from: Time,
     ask_at: Time,
     barred_at: Option<Time>,
@@ -147,12 +155,15 @@ impl Agent {
             },
             None => {
                 let (roster, seat) = offered?;
-                let is_new = matches!(roster.phase, Phase::Trial | Phase::Off) || seat.is_none();
-                let is_armed = valve.is_some() || !(is_new || may_incus_run);
+                let is_new = matches!(roster.phase, Phase::Trial | Phase::Off);
+                let is_armed = valve.is_some() || !(is_new || seat.is_none() || may_incus_run);
                 Stored { is_enrolled: is_new && !is_armed, is_armed, ..Stored::new(roster, seat, kernel, 1) }
             }
         };
         if before.as_ref() != Some(&stored) && !host.store(&stored) {
+            if !stored.is_armed {
+                host.let_incus_start();
+            }
             return None;
         }
         stored.peers.resize(stored.roster.members.len(), Granted::default());
@@ -163,11 +174,13 @@ impl Agent {
             stored,
             started_at: now,
             valve,
+            may_have_valve: false,
             may_incus_run,
             is_opened_by_hand,
             hindrance: None,
             is_disk_broken: false,
             is_superseded: false,
+            is_refused: false,
             arm_from: now,
             ask_at: now,
             stopping_since: None,
@@ -190,23 +203,31 @@ impl Agent {
     /// A missing or damaged file is no news: the agent goes on with the roster that it has.
     pub fn on_roster(&mut self, now: Time, roster: &Roster, seat: Option<Seat>, host: &mut impl Host) {
         let current = &self.stored.roster;
-        self.is_superseded = roster.generation > current.generation;
+        let is_same = roster.is_same_as(current);
+        // Nobody promises anything in these phases, so a lost state held nothing of this roster.
+        let may_enrol = !self.stored.is_enrolled && matches!(current.phase, Phase::Trial | Phase::Off);
+        self.is_superseded = roster.generation > current.generation || (is_same && may_enrol);
         if self.is_superseded {
             // The new peers know nothing of the old ones' bars, so no instance of a barred boot may be left.
-            let is_clean = !self.stored.is_armed || !self.may_incus_run;
+            // A person who opens the valve vouches for that.
+            let is_vouched_for = self.is_opened_by_hand && self.barred_at.is_none();
+            let is_clean = !self.stored.is_armed || !self.may_incus_run || is_vouched_for;
             let Stored { kernel, boot, is_wished_armed, .. } = self.stored.clone();
             let next = Stored { is_wished_armed, ..Stored::new(roster, seat, kernel, boot) };
             if is_clean && self.replace(next, host) {
                 self.peers = vec![Peer { promised_at: now, ..Peer::default() }; roster.members.len()];
                 (self.started_at, self.arm_from, self.ask_at) = (now, now, now);
-                (self.is_superseded, self.barred_at) = (false, None);
+                (self.is_superseded, self.is_refused, self.barred_at) = (false, false, None);
                 self.settle_valve(now, host);
             }
-        } else if roster.phase != current.phase
-            && matches!(roster.phase, Phase::On | Phase::Releasing)
-            && roster.is_same_as(current)
-        {
-            self.change(host, |stored| stored.roster.phase = roster.phase);
+        } else if is_same && current.phase != Phase::Off {
+            self.change(host, |stored| {
+                // The host may have had no address yet when it took the roster.
+                stored.seat = stored.seat.or(seat);
+                if matches!(roster.phase, Phase::On | Phase::Releasing) {
+                    stored.roster.phase = roster.phase;
+                }
+            });
         }
     }
 
@@ -227,8 +248,24 @@ impl Agent {
 
     /// Whether the process may end, because the member is released and nobody needs its answers.
     pub fn is_done(&self, now: Time) -> bool {
-        let has_said_farewell = self.stopping_since.is_some_and(|since| now >= since + FAREWELL);
+        let farewell = if self.is_needed(now) { SILENCE } else { FAREWELL };
+        let has_said_farewell = self.stopping_since.is_some_and(|since| now >= since + farewell);
         self.is_released() && (has_said_farewell || self.stored.seat.is_none())
+    }
+
+    /// Whether a peer still asks for timed promises, although it has too few witnesses without this agent.
+    fn is_needed(&self, now: Time) -> bool {
+        let is_armed = |peer: &Peer| {
+            peer.reply.is_some_and(|reply| !reply.ask.is_endless) && now < peer.promised_at + SILENCE
+        };
+        self.peers.iter().any(is_armed)
+            && self.heard(now, SILENCE, |peer| peer.is_witness) <= peers_for_proof(self.peers.len())
+    }
+
+    /// How many of the peers that `counts` selects have answered a request younger than `within`.
+    fn heard(&self, now: Time, within: Time, counts: fn(&Peer) -> bool) -> usize {
+        let is_heard = |peer: &Peer| peer.answered.is_some_and(|stamp| now < stamp + within);
+        self.peers.iter().filter(|peer| is_heard(peer) && counts(peer)).count()
     }
 
     fn is_released(&self) -> bool {
@@ -236,6 +273,8 @@ impl Agent {
     }
 
     /// Handles a message from the seat `from`, and returns the reply to the address that it came from.
+    ///
+    /// `now` must be read after the message has arrived, or a promise would count from before its request.
     pub fn on_message(
         &mut self,
         now: Time,
@@ -285,6 +324,10 @@ impl Agent {
         self.choose_turn(now, host);
         if now >= self.ask_at {
             self.ask(now, host);
+            if self.is_disk_broken {
+                // This also takes back a change that has landed although it was reported as failed.
+                self.store(Stored { is_barred: self.barred_at.is_some(), ..self.stored.clone() }, host);
+            }
         }
     }
 
@@ -310,9 +353,9 @@ impl Agent {
         match self.valve {
             _ if self.barred_at.is_some() => Valve::Barred,
             Some(deadline) if now >= deadline => Valve::Closed,
-            _ if !self.stored.is_enrolled => Valve::NotEnrolled,
             Some(_) if self.stored.is_timed => Valve::Open,
             Some(_) => Valve::Releasing,
+            None if !self.stored.is_enrolled && self.stored.seat.is_some() => Valve::NotEnrolled,
             None if !self.stored.is_armed => Valve::Released,
             None if self.may_incus_run => Valve::OpenedByHand,
             None => Valve::HoldsIncus,
@@ -321,13 +364,19 @@ impl Agent {
 
     /// What the agent tells the leader.
     pub fn report(&self, now: Time) -> Report {
-        let broken_disk = "its agent cannot write to its disk; free some space there, or repair the disk";
+        let hindrance = if self.is_disk_broken {
+            Some("its agent cannot write to its disk; free some space there, or repair the disk")
+        } else if self.is_refused {
+            Some("a peer has barred its current boot; reboot it")
+        } else {
+            self.hindrance.as_deref()
+        };
         Report {
             quote: Quote { boot: self.stored.boot, at: now },
             phase: self.stored.roster.phase,
             valve: self.valve(now),
             is_wished_armed: self.stored.is_wished_armed,
-            hindrance: self.is_disk_broken.then(|| broken_disk.to_owned()).or_else(|| self.hindrance.clone()),
+            hindrance: hindrance.map(str::to_owned),
             peers: (0..self.peers.len()).map(|seat| self.record(now, seat)).collect(),
         }
     }
@@ -340,14 +389,15 @@ impl Agent {
     }
 
     fn replace(&mut self, next: Stored, host: &mut impl Host) -> bool {
-        if next != self.stored {
-            self.is_disk_broken = !host.store(&next);
-            if self.is_disk_broken {
-                return false;
-            }
+        next == self.stored || self.store(next, host)
+    }
+
+    fn store(&mut self, next: Stored, host: &mut impl Host) -> bool {
+        self.is_disk_broken = !host.store(&next);
+        if !self.is_disk_broken {
             self.stored = next;
         }
-        true
+        !self.is_disk_broken
     }
 }
 

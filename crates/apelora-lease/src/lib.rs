@@ -16,6 +16,8 @@ pub mod agent;
 pub mod message;
 pub mod roster;
 pub mod round;
+#[cfg(test)]
+mod tests;
 pub mod wire;
 
 use std::time::Duration;
@@ -42,7 +44,8 @@ pub const QUOTE_VALID: Duration = Duration::from_secs(5);
 pub const BARRED_REBOOT: Duration = Duration::from_secs(180);
 /// How long a member must hear enough peers before it arms again.
 pub const STEADY_TIME: Duration = Duration::from_secs(60);
-/// How long an agent that stops still answers, so that its peers can release too.
+/// How long an agent that stops still answers, so that its peers can release too. While one of them has yet to, it
+/// answers for up to [`SILENCE`].
 pub const FAREWELL: Duration = Duration::from_secs(3);
 
 // Clocks may differ in rate by a tenth, and a packet may be under way for 5 s.

@@ -10,6 +10,10 @@ use crate::{Phase, Seat, Time};
 
 /// The longest [`Report::hindrance`], in bytes.
 pub const MAX_HINDRANCE: usize = 240;
+/// The highest boot that gets a promise. With [`MAX_AGE`], it keeps a report within one datagram.
+pub const MAX_BOOT: u64 = (1 << 21) - 1;
+/// The highest age that a [`Record`] tells.
+pub const MAX_AGE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The content of one datagram.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -48,7 +52,7 @@ pub struct Answer {
     pub ask: Ask,
     /// What the peer promises.
     pub grant: Grant,
-    /// Whether the peer could take part in a proof: its roster is on, and it is not about to stop.
+    /// Whether the peer could take part in a proof: its roster is on, its disk works, and it is not about to stop.
     pub is_witness: bool,
 }
 
@@ -103,7 +107,7 @@ pub enum Valve {
     HoldsIncus,
     /// A person has opened the valve, and the member is not released yet.
     OpenedByHand,
-    /// The agent has lost its state, and takes no part until there is a new roster.
+    /// The agent has lost its state, and takes no part until there is a new roster. There is no valve.
     NotEnrolled,
 }
 
@@ -127,7 +131,17 @@ pub struct Report {
 impl Report {
     /// Whether the member is released, and stays so until the leader or the roster changes that.
     pub fn stays_released(&self) -> bool {
-        self.valve == Valve::Released && !(self.is_wished_armed && self.phase == Phase::On)
+        let may_arm = self.is_wished_armed && self.phase == Phase::On;
+        self.valve == Valve::NotEnrolled || (self.valve == Valve::Released && !may_arm)
+    }
+
+    /// Whether the agent takes part in no proof any more, and will take a new roster as soon as it sees one.
+    pub fn allows_new_roster(&self) -> bool {
+        self.phase == Phase::Releasing
+            && matches!(
+                self.valve,
+                Valve::Released | Valve::NotEnrolled | Valve::HoldsIncus | Valve::OpenedByHand
+            )
     }
 }
 

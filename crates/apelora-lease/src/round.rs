@@ -110,7 +110,12 @@ impl Round {
 
     /// The records that can count towards a proof.
     fn timed(&self, member: &str) -> impl Iterator<Item = &Record> {
-        self.records(member).filter(|(phase, it)| *phase == Phase::On && it.is_timed).map(|(_, it)| it)
+        self.records(member).filter(|(phase, it)| Self::counts(*phase, it)).map(|(_, it)| it)
+    }
+
+    /// Once a roster is being replaced, a member may leave it without a word to its peers.
+    fn counts(phase: Phase, record: &Record) -> bool {
+        phase == Phase::On && record.is_timed
     }
 
     fn majority(&self) -> usize {

@@ -1,6 +1,6 @@
 //! How a member arms, renews its lease and releases.
 
-use super::{Agent, Host, Peer};
+use super::{Agent, Host};
 use crate::message::{Answer, Grant};
 use crate::roster::{peers_for_lease, peers_for_proof};
 use crate::{ASK_INTERVAL, BARRED_REBOOT, LEASE, Phase, SILENCE, STEADY_TIME, Time};
@@ -17,6 +17,7 @@ impl Agent {
             self.change(host, |stored| stored.is_barred = true);
             return self.settle_valve(now, host);
         }
+        self.is_refused |= grant == Grant::Barred;
         let peer = &mut self.peers[seat];
         if ask.turn != self.stored.turn || Some(ask.stamp) <= peer.granted || self.barred_at.is_some() {
             return;
@@ -30,6 +31,10 @@ impl Agent {
             peer.is_endless |= grant == Grant::Endless;
             self.use_promises(now, host);
         }
+        // A peer that stops may be gone by the next tick.
+        if !is_witness {
+            self.choose_turn(now, host);
+        }
     }
 
     /// Releases the member, or renews its lease, if enough peers have promised.
@@ -37,7 +42,7 @@ impl Agent {
         let needed = peers_for_lease(self.peers.len());
         let is_free = self.peers.iter().filter(|peer| peer.is_endless).count() >= needed;
         if is_free && !self.stored.is_timed && self.change(host, |stored| stored.is_armed = false) {
-            return self.settle_valve(now, host);
+            self.settle_valve(now, host);
         }
         let mut stamps: Vec<_> = self.peers.iter().filter_map(|peer| peer.granted).collect();
         stamps.sort_by(|a, b| b.cmp(a));
@@ -52,14 +57,16 @@ impl Agent {
         if is_held {
             (self.valve, self.is_opened_by_hand) = (Some(deadline), false);
         }
+        self.may_have_valve = !is_held;
         is_held
     }
 
     /// Makes the valve and Incus agree with the stored state, also after a crash between two steps.
     pub(super) fn settle_valve(&mut self, now: Time, host: &mut impl Host) {
         if !self.stored.is_armed {
-            if (self.valve.is_some() || self.is_opened_by_hand) && host.remove_valve() {
-                (self.valve, self.is_opened_by_hand) = (None, false);
+            let has_valve = self.valve.is_some() || self.may_have_valve || self.is_opened_by_hand;
+            if has_valve && host.remove_valve() {
+                (self.valve, self.may_have_valve, self.is_opened_by_hand) = (None, false, false);
             }
             if !self.may_incus_run {
                 self.may_incus_run = true;
@@ -84,22 +91,19 @@ impl Agent {
 
     /// Begins a new turn if the member should arm or release.
     pub(super) fn choose_turn(&mut self, now: Time, host: &mut impl Host) {
-        let heard = |within: Time, counts: fn(&Peer) -> bool| {
-            let is_heard = |peer: &&Peer| peer.answered.is_some_and(|stamp| now < stamp + within);
-            self.peers.iter().filter(is_heard).filter(|peer| counts(peer)).count()
-        };
         let members = self.peers.len();
-        let is_provable = heard(SILENCE, |peer| peer.is_witness) >= peers_for_proof(members);
+        let is_provable = self.heard(now, SILENCE, |peer| peer.is_witness) >= peers_for_proof(members);
         // A member that hears nobody keeps its timed turn. If its requests still arrive, endless promises would leave
         // it closed and without a proof.
-        let could_release = heard(2 * ASK_INTERVAL, |_| true) >= peers_for_lease(members);
-        let is_deserted =
-            heard(SILENCE, |peer| !peer.is_witness) > members.saturating_sub(1 + peers_for_proof(members));
+        let could_release = self.heard(now, 2 * ASK_INTERVAL, |_| true) >= peers_for_lease(members);
+        let is_deserted = self.heard(now, SILENCE, |peer| !peer.is_witness)
+            > members.saturating_sub(1 + peers_for_proof(members));
         let is_wanted = self.stored.is_wished_armed
             && self.stored.roster.phase == Phase::On
             && self.hindrance.is_none()
             && self.stopping_since.is_none()
-            && !self.is_superseded;
+            && !self.is_superseded
+            && !self.is_refused;
         let lacks_witnesses = !is_provable && (now >= self.started_at + SILENCE || is_deserted);
         if lacks_witnesses && (self.stored.is_timed || now < self.arm_from) {
             self.arm_from = now + STEADY_TIME;

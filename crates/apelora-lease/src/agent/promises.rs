@@ -1,7 +1,7 @@
 //! What an agent promises its peers, and when it stops doing so.
 
 use super::{Agent, Granted, Host};
-use crate::message::{Answer, Ask, Grant, Record};
+use crate::message::{Answer, Ask, Grant, MAX_AGE, MAX_BOOT, Record};
 use crate::{Phase, SILENCE, Time};
 
 impl Agent {
@@ -12,16 +12,22 @@ impl Agent {
         ask: Ask,
         host: &mut impl Host,
     ) -> Option<Answer> {
-        let is_overtaken = ask.turn < self.stored.peers[seat].turn;
-        if is_overtaken || Some(ask) <= self.peers[seat].asked {
+        // A member may lose its state during the trial and count its turns anew, so nothing is remembered.
+        if self.stored.roster.phase == Phase::Trial {
+            return Some(Answer { ask, grant: Grant::Nothing, is_witness: false });
+        }
+        // A request comes over each network, and the way back may work on only one of them.
+        if let Some(reply) = self.peers[seat].reply.filter(|reply| ask <= reply.ask) {
+            return (ask == reply.ask).then_some(reply);
+        }
+        if ask.turn < self.stored.peers[seat].turn || ask.boot > MAX_BOOT {
             return None;
         }
-        // A member may lose its state during the trial, and count its turns anew.
-        let is_trial = self.stored.roster.phase == Phase::Trial;
-        self.peers[seat].asked = Some(ask).filter(|_| !is_trial);
-        let grant = if is_trial { Grant::Nothing } else { self.grant(now, seat, ask, host) };
-        let is_witness = self.stored.roster.phase == Phase::On && self.stopping_since.is_none();
-        Some(Answer { ask, grant, is_witness })
+        let grant = self.grant(now, seat, ask, host);
+        let is_witness =
+            self.stored.roster.phase == Phase::On && self.stopping_since.is_none() && !self.is_disk_broken;
+        self.peers[seat].reply = Some(Answer { ask, grant, is_witness });
+        self.peers[seat].reply
     }
 
     fn grant(&mut self, now: Time, seat: usize, ask: Ask, host: &mut impl Host) -> Grant {
@@ -46,7 +52,7 @@ impl Agent {
 
     /// Stores a bar, unless it could not count towards a proof.
     pub(super) fn bar(&mut self, seat: usize, boot: u64, host: &mut impl Host) {
-        let is_timed = self.stored.peers.get(seat).is_some_and(|it| it.is_timed && it.boot <= boot);
+        let is_timed = self.stored.peers.get(seat).is_some_and(|it| it.is_timed && it.boot == boot);
         if is_timed && self.stored.roster.phase == Phase::On {
             self.change(host, |stored| stored.peers[seat].bar = stored.peers[seat].bar.max(boot));
         }
@@ -54,7 +60,7 @@ impl Agent {
 
     pub(super) fn record(&self, now: Time, seat: usize) -> Record {
         let (Granted { boot, is_timed, bar, .. }, peer) = (self.stored.peers[seat], self.peers[seat]);
-        let age = |at: Time| now.saturating_sub(at);
+        let age = |at: Time| now.saturating_sub(at).min(MAX_AGE);
         Record {
             boot,
             is_timed,

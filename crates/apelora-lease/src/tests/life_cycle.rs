@@ -1,0 +1,332 @@
+//! Boots, full disks, lost states, stray bars and changes of the roster.
+
+use super::cluster::{Cluster, Stage};
+use super::server::Trouble;
+use super::{roster, secs};
+use crate::message::{Ask, Grant, Order};
+use crate::wire::LEADER;
+use crate::{Message, Orders, Phase, Standing, Valve};
+
+fn released() -> Cluster {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.members.iter_mut().for_each(|member| member.is_wished_armed = false);
+    cluster.run(8);
+    assert!(cluster.seats().all(|seat| cluster.report(seat).stays_released()));
+    cluster
+}
+
+fn bar(cluster: &mut Cluster, at: usize, boot: u64) {
+    let order = Order { quote: cluster.report(at).quote, wish: None, bars: vec![(0, boot)] };
+    cluster.with_agent(at, |agent, now, host| {
+        agent.on_message(now, LEADER, &Message::Check(0, Some(order)), host)
+    });
+}
+
+fn lose_state(cluster: &mut Cluster, seat: usize) {
+    (cluster.members[seat].agent, cluster.members[seat].server.disk) = (None, None);
+}
+
+/// Changes the roster in two phases, and expects all members to be protected in the new one.
+fn change_roster(cluster: &mut Cluster) {
+    cluster.publish(1, Phase::Releasing);
+    cluster.run(5);
+    assert!(cluster.seats().all(|seat| cluster.report(seat).allows_new_roster()), "{:?}", cluster.valves());
+    cluster.publish(2, Phase::Trial);
+    cluster.run(5);
+    assert!(cluster.round(0, &Orders::default()).is_complete());
+    assert!(cluster.valves().iter().all(|valve| *valve == Valve::Released));
+    cluster.publish(2, Phase::On);
+    cluster.run(15);
+    cluster.assert_protected();
+}
+
+#[test]
+fn nobody_arms_during_the_trial() {
+    let mut cluster = Cluster::on_trial(3, 0);
+    cluster.run(120);
+    assert_eq!(cluster.valves(), [Valve::Released; 3]);
+    assert_eq!(cluster.round(0, &Orders::default()).standing("m1"), Standing::Released);
+}
+
+#[test]
+fn after_a_power_cut_incus_starts_once_half_of_the_members_are_back() {
+    let mut cluster = Cluster::armed(5, 0);
+    cluster.seats().for_each(|seat| cluster.power_off(seat, 100 * seat as u64));
+    cluster.run(199);
+    assert_eq!([cluster.report(0).valve, cluster.report(1).valve], [Valve::HoldsIncus; 2]);
+    assert!(cluster.members.iter().all(|member| !member.server.may_incus_run));
+    cluster.run(6);
+    assert!(cluster.members[..3].iter().all(|member| member.server.may_incus_run));
+    cluster.run(300);
+    cluster.assert_protected();
+}
+
+#[test]
+fn members_that_boot_at_once_release_each_other() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.seats().for_each(|seat| cluster.power_off(seat, 60));
+    cluster.run(65);
+    assert!(cluster.members.iter().all(|member| member.server.may_incus_run));
+}
+
+#[test]
+fn a_released_member_starts_incus_alone_and_with_a_full_disk() {
+    let mut cluster = released();
+    cluster.cut(|_, _| true);
+    cluster.members[0].server.trouble = Trouble::DiskFails;
+    cluster.power_off(0, 0);
+    cluster.run(2);
+    assert!(cluster.members[0].server.may_incus_run);
+}
+
+#[test]
+fn an_armed_member_that_cannot_store_its_boot_holds_incus() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.members[0].server.trouble = Trouble::DiskFails;
+    cluster.power_off(0, 0);
+    cluster.run(20);
+    assert!(!cluster.members[0].server.may_incus_run);
+    cluster.members[0].server.trouble = Trouble::None;
+    cluster.run(3);
+    assert!(cluster.members[0].server.may_incus_run);
+}
+
+#[test]
+fn full_disks_close_no_valve() {
+    for trouble in [Trouble::DiskFails, Trouble::DiskFailsLate] {
+        for full in 1..=3 {
+            let mut cluster = Cluster::armed(3, 0);
+            cluster.members.iter_mut().take(full).for_each(|member| member.server.trouble = trouble);
+            cluster.stop_agent(2);
+            cluster.run(120);
+            cluster.members[0].agent = None;
+            cluster.run(120);
+            assert_eq!(cluster.harm(), (0, 0), "{full} times {trouble:?}");
+        }
+    }
+}
+
+#[test]
+fn a_peer_that_cannot_store_a_bar_is_no_witness() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.members[1].server.trouble = Trouble::DiskFails;
+    bar(&mut cluster, 1, 1);
+    cluster.run(5);
+    assert_eq!(cluster.valves(), [Valve::Released, Valve::Open, Valve::Released]);
+}
+
+#[test]
+fn a_disk_that_works_again_is_noticed_and_corrected() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.members[1].server.trouble = Trouble::DiskFailsLate;
+    bar(&mut cluster, 1, 1);
+    assert!(cluster.report(1).hindrance.unwrap().contains("cannot write to its disk"));
+    cluster.members[1].server.trouble = Trouble::None;
+    cluster.cut(|_, _| true);
+    cluster.run(4);
+    assert_eq!(cluster.report(1).hindrance, None);
+    assert_eq!(cluster.members[1].server.disk.as_ref().unwrap().peers[0].bar, 0);
+}
+
+#[test]
+fn a_valve_that_was_reported_as_failed_is_removed() {
+    let mut cluster = Cluster::on_trial(3, 0);
+    cluster.members[0].server.trouble = Trouble::ValveFailsLate;
+    cluster.publish(1, Phase::On);
+    cluster.run(15);
+    assert_eq!((cluster.report(0).valve, cluster.members[0].server.valve), (Valve::Released, None));
+}
+
+#[test]
+fn a_valve_that_cannot_be_removed_is_renewed() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.members[0].server.trouble = Trouble::ValveStays;
+    cluster.members[0].is_wished_armed = false;
+    cluster.run(120);
+    assert_eq!((cluster.report(0).valve, cluster.harm()), (Valve::Releasing, (0, 0)));
+}
+
+#[test]
+fn a_request_is_answered_on_each_network_and_promised_once() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.cut(|_, _| true);
+    cluster.run(1);
+    let ask = Message::Ask(Ask { boot: 1, turn: 2, stamp: secs(999), is_endless: false });
+    let deliver =
+        |cluster: &mut Cluster| cluster.with_agent(1, |it, now, host| it.on_message(now, 0, &ask, host));
+    let first = deliver(&mut cluster);
+    assert!(matches!(first, Some(Some(Message::Answer(answer))) if answer.grant == Grant::Timed));
+    cluster.run(10);
+    assert_eq!(deliver(&mut cluster), first);
+    assert!(cluster.report(1).peers[0].promised() > secs(9));
+}
+
+#[test]
+fn a_member_releases_with_the_first_answer_of_a_peer_that_stops() {
+    let mut cluster = Cluster::armed(3, 0);
+    let valve = cluster.with_agent(0, |agent, now, host| {
+        let ask = Ask { boot: 1, turn: 2, stamp: now + secs(1), is_endless: false };
+        let answer = crate::message::Answer { ask, grant: Grant::Timed, is_witness: false };
+        agent.on_message(ask.stamp, 1, &Message::Answer(answer), host);
+        agent.valve(ask.stamp)
+    });
+    assert_eq!(valve, Some(Valve::Releasing));
+}
+
+#[test]
+fn an_agent_that_nobody_needs_stops_after_its_farewell() {
+    let mut cluster = Cluster::armed(5, 0);
+    cluster.stop_agent(0);
+    cluster.run(2);
+    assert!(cluster.members[0].agent.is_some());
+    cluster.run(3);
+    assert!(cluster.members[0].agent.is_none());
+    assert_eq!(cluster.report(1).valve, Valve::Open);
+}
+
+#[test]
+fn a_stray_bar_does_not_reboot_a_released_member() {
+    let mut cluster = Cluster::armed(5, 0);
+    cluster.cut(|a, b| (a, b) == (0, 4));
+    cluster.members[0].is_wished_armed = false;
+    cluster.run(10);
+    bar(&mut cluster, 4, 1);
+    cluster.heal();
+    cluster.run(5);
+    cluster.members[0].is_wished_armed = true;
+    cluster.run(600);
+    assert_eq!(cluster.harm(), (0, 0));
+    assert_eq!(cluster.report(0).hindrance.unwrap(), "a peer has barred its current boot; reboot it");
+    cluster.power_off(0, 0);
+    cluster.run(10);
+    cluster.assert_protected();
+}
+
+#[test]
+fn only_the_boot_with_a_timed_promise_can_be_barred() {
+    let mut cluster = Cluster::armed(3, 0);
+    [0, 2, u64::MAX].into_iter().for_each(|boot| bar(&mut cluster, 1, boot));
+    assert_eq!(cluster.report(1).peers[0].bar, 0);
+    let mut cluster = released();
+    bar(&mut cluster, 1, 1);
+    assert_eq!(cluster.report(1).peers[0].bar, 0);
+}
+
+#[test]
+fn a_member_that_learns_of_its_bar_closes_a_valve_that_was_opened_by_hand() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.has_database = false;
+    cluster.cut(|a, b| a == 0 || b == 0);
+    (1..3).for_each(|peer| bar(&mut cluster, peer, 1));
+    cluster.run(60);
+    cluster.open_by_hand(0);
+    cluster.run(60);
+    assert_eq!((cluster.report(0).valve, cluster.members[0].server.valve), (Valve::OpenedByHand, None));
+    cluster.heal();
+    cluster.run(4);
+    assert!(cluster.report(0).valve == Valve::Barred && cluster.members[0].server.valve.is_some());
+}
+
+#[test]
+fn a_change_of_the_roster_closes_no_valve() {
+    let mut cluster = Cluster::armed(4, 0);
+    assert!(!cluster.report(0).allows_new_roster());
+    change_roster(&mut cluster);
+    assert_eq!(cluster.harm(), (0, 0));
+}
+
+#[test]
+fn a_member_that_was_off_during_the_change_starts_incus_during_the_trial() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.power_off(2, 100);
+    cluster.publish(1, Phase::Releasing);
+    cluster.run(10);
+    cluster.publish(2, Phase::Trial);
+    cluster.run(92);
+    assert!(cluster.members[2].server.may_incus_run);
+}
+
+#[test]
+fn a_member_with_an_old_copy_takes_no_new_roster() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.cut(|a, b| a == 2 || b == 2);
+    cluster.run(90);
+    cluster.publish(1, Phase::Releasing);
+    cluster.run(10);
+    cluster.publish(2, Phase::Trial);
+    cluster.run(10);
+    cluster.heal();
+    cluster.run(600);
+    assert_eq!((cluster.members[2].stage, cluster.report(2).valve), (Stage::Started, Valve::Closed));
+    cluster.power_off(2, 0);
+    cluster.run(2);
+    assert!(cluster.round(0, &Orders::default()).is_complete() && cluster.members[2].server.may_incus_run);
+}
+
+#[test]
+fn a_lost_state_is_mended_by_a_new_roster() {
+    for is_armed in [false, true] {
+        let mut cluster = if is_armed { Cluster::armed(3, 0) } else { released() };
+        lose_state(&mut cluster, 2);
+        if is_armed {
+            cluster.power_off(2, 0);
+        }
+        cluster.run(20);
+        assert_eq!(cluster.report(2).valve, Valve::NotEnrolled);
+        assert_eq!(cluster.members[2].server.may_incus_run, !is_armed);
+        cluster.members.iter_mut().for_each(|member| member.is_wished_armed = true);
+        change_roster(&mut cluster);
+    }
+}
+
+#[test]
+fn the_last_member_can_be_opened_by_hand_and_switched_off() {
+    let mut cluster = Cluster::armed(3, 0);
+    (1..3).for_each(|seat| cluster.power_off(seat, 9999));
+    cluster.publish(1, Phase::Releasing);
+    cluster.run(60);
+    assert!(!cluster.report(0).allows_new_roster());
+    cluster.open_by_hand(0);
+    assert!(cluster.report(0).allows_new_roster());
+    cluster.publish(2, Phase::Off);
+    cluster.run(2);
+    assert_eq!(cluster.with_agent(0, |agent, now, _| agent.is_done(now)), Some(true));
+}
+
+#[test]
+fn a_state_that_is_lost_as_the_lease_is_switched_off_holds_incus_in_no_later_boot() {
+    let mut cluster = Cluster::armed(3, 0);
+    cluster.has_database = false;
+    cluster.members[0].file = roster(3, 2, Phase::Off);
+    lose_state(&mut cluster, 0);
+    cluster.run(60);
+    assert_eq!(cluster.report(0).valve, Valve::Closed);
+    cluster.power_off(0, 0);
+    cluster.run(2);
+    assert!(cluster.members[0].server.may_incus_run);
+}
+
+#[test]
+fn a_host_takes_its_seat_when_its_address_appears() {
+    let mut cluster = released();
+    cluster.members.iter_mut().for_each(|member| member.is_wished_armed = true);
+    cluster.members[2].seat = None;
+    cluster.publish(2, Phase::Trial);
+    cluster.run(5);
+    cluster.members[2].seat = Some(2);
+    cluster.publish(2, Phase::On);
+    cluster.run(15);
+    cluster.assert_protected();
+}
+
+#[test]
+fn a_late_seat_does_not_hide_a_lost_state() {
+    let mut cluster = released();
+    lose_state(&mut cluster, 2);
+    cluster.members[2].seat = None;
+    cluster.run(2);
+    assert_eq!(cluster.report(2).valve, Valve::Released);
+    cluster.members[2].seat = Some(2);
+    cluster.run(2);
+    assert_eq!(cluster.report(2).valve, Valve::NotEnrolled);
+}
