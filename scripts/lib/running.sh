@@ -169,6 +169,19 @@ ON_DEMAND=(
   "apelora-fencing exhaustive::long_form"
   "apelora-fencing::it night::nights_of_a_lifetime"
   "apelora-fencing::it night::one"
+  "apelora-fencing::it night::honest::nights_of_a_lifetime"
+  "apelora-fencing::it night::honest::one"
+  "apelora-fencing::it night::messages::nights_of_a_lifetime"
+  "apelora-fencing::it night::messages::one"
+  "apelora-fencing::it night::network_lease::random::honest_nights_of_a_lifetime"
+  "apelora-fencing::it night::network_lease::random::nights_of_a_lifetime_with_lies"
+  "apelora-fencing::it night::network_lease::random::one_honest"
+  "apelora-fencing::it night::network_lease::random::one_with_lies"
+  "apelora-fencing::it night::promises::one"
+  "apelora-fencing::it night::promises::one_with_the_network_lease"
+  "apelora-fencing::it night::promises::the_verdict_keeps_its_promises_for_long"
+  "apelora-fencing::it night::promises::the_verdict_keeps_its_promises_with_the_network_lease_for_long"
+  "apelora-lease tests::exhaustive::long_form"
 )
 
 # A test that is marked #[ignore] is run by the suite that starts what it needs, or it is run by nobody.

@@ -1,5 +1,8 @@
 //! The agent of one member. It keeps its own lease (`own_lease`), and makes promises to its peers (`promises`).
 
+#[cfg(test)]
+#[path = "tests/abstraction.rs"]
+mod abstraction;
 mod own_lease;
 mod promises;
 

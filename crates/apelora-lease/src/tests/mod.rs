@@ -3,9 +3,11 @@
 
 mod bad_input;
 mod cluster;
+mod exhaustive;
 mod faults;
 mod formats;
 mod life_cycle;
+mod nodes;
 mod server;
 
 use std::net::Ipv4Addr;
