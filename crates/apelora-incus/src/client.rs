@@ -247,9 +247,27 @@ impl Client {
     /// The error is [`RefusalKind::NotFound`] if the answering member has no such network, or hides it. Bridges
     /// belong to the project `default`, which a restricted client certificate may not be allowed to see.
     pub async fn is_managed_bridge(&self, name: &str, deadline: Instant) -> Result<bool, IncusError> {
-        match self.get_object::<RawNetwork>(ApiRequest::Network { name }, deadline).await {
-            Ok((network, _)) => Ok(network.is_managed_bridge()),
-            Err(error) if network::shows_unmanaged(&error.problem) => Ok(false),
+        let network = self.network(None, name, deadline).await?;
+        Ok(network.is_some_and(|network| network.is_managed_bridge()))
+    }
+
+    /// Reads whether a network of `project` is a Linux bridge or a macvlan network.
+    ///
+    /// Incus names a bridge's driver only if it manages the bridge, and only to a client that may edit it. Any other
+    /// bridge of Open vSwitch looks like a Linux bridge.
+    ///
+    /// # Errors
+    /// The error is [`RefusalKind::NotFound`] if the answering member has no such network, or hides it.
+    pub async fn network_uses_kernel(&self, project: &str, name: &str, deadline: Instant) -> Result<bool, IncusError> {
+        let network = self.network(Some(project), name, deadline).await?;
+        Ok(network.is_some_and(|network| network.uses_kernel()))
+    }
+
+    /// Returns `None` for an unmanaged interface whose type Incus cannot find out.
+    async fn network(&self, project: Option<&str>, name: &str, deadline: Instant) -> Result<Option<RawNetwork>, IncusError> {
+        match self.get_object::<RawNetwork>(ApiRequest::Network { project, name }, deadline).await {
+            Ok((network, _)) => Ok(Some(network)),
+            Err(error) if network::shows_unmanaged(&error.problem) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -23,12 +23,50 @@ pub struct Device {
     pub bridge: Option<String>,
     /// Whether the device has the setting `attached`. Among custom volumes, only ISO volumes may have it.
     pub ejectable: bool,
+    /// The `nictype` of a network interface. One that names a `network` needs none.
+    pub nic_type: Option<String>,
+    /// Whether a network interface has an `acceleration`, which hands its traffic to the hardware.
+    pub is_accelerated: bool,
+}
+
+/// The way by which a device sends or writes to the outside.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DevicePath<'a> {
+    /// There is none but the network stack of the host's kernel.
+    Kernel,
+    /// The driver of this storage pool.
+    Pool(&'a str),
+    /// This managed network, in the instance's project.
+    Network(&'a str),
+    /// This bridge of the host.
+    Bridge(&'a str),
+    /// It may bypass the network stack, as passed-through hardware or a path on the host can.
+    Unknown,
 }
 
 /// Disk sources that Incus generates itself, so they work on any server.
 const GENERATED_SOURCES: [&str; 4] = ["cloud-init:config", "agent:config", "tmpfs:", "tmpfs-overlay:"];
 
 impl Device {
+    /// The way by which the device sends or writes to the outside.
+    #[must_use]
+    pub fn outward_path(&self) -> DevicePath<'_> {
+        match self.kind.as_str() {
+            "none" | "tpm" | "proxy" => DevicePath::Kernel,
+            "disk" => match (self.pool.as_deref(), self.source.as_deref()) {
+                (Some(pool), _) => DevicePath::Pool(pool),
+                (None, Some(source)) if GENERATED_SOURCES.contains(&source) => DevicePath::Kernel,
+                (None, _) => DevicePath::Unknown,
+            },
+            "nic" if !self.is_accelerated => match (self.network.as_deref(), self.nic_type.as_deref()) {
+                (Some(network), _) => DevicePath::Network(network),
+                (None, Some("macvlan" | "ipvlan" | "routed" | "p2p")) => DevicePath::Kernel,
+                (None, _) => self.bridge.as_deref().map_or(DevicePath::Unknown, DevicePath::Bridge),
+            },
+            _ => DevicePath::Unknown,
+        }
+    }
+
     /// Whether Incus moves the device under `cluster.evacuate=auto`, provided that its pool is shared.
     ///
     /// Source: `tests/data/incus/README.md` section 3.
@@ -67,6 +105,7 @@ pub(crate) struct RawDevice {
     nictype: Option<String>,
     parent: Option<String>,
     attached: Option<String>,
+    acceleration: Option<String>,
 }
 
 impl RawDevice {
@@ -81,6 +120,8 @@ impl RawDevice {
             network: non_empty(self.network),
             bridge: non_empty(self.parent).filter(|_| self.nictype.as_deref() == Some("bridged")),
             ejectable: non_empty(self.attached).is_some(),
+            nic_type: non_empty(self.nictype),
+            is_accelerated: non_empty(self.acceleration).is_some_and(|mode| mode != "none"),
         }
     }
 }
@@ -88,6 +129,40 @@ impl RawDevice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_known_devices_have_a_known_way_out() {
+        use DevicePath::{Bridge, Kernel, Network, Pool, Unknown};
+        for (json, path) in [
+            (r#"{"type":"disk","path":"/","pool":"rbd"}"#, Pool("rbd")),
+            (r#"{"type":"disk","source":"cloud-init:config"}"#, Kernel),
+            (r#"{"type":"disk","path":"/data","source":"/srv/data"}"#, Unknown),
+            (r#"{"type":"disk","source":"ceph:pool/image"}"#, Unknown),
+            (r#"{"type":"nic","network":"lan"}"#, Network("lan")),
+            (r#"{"type":"nic","network":"lan","acceleration":"none"}"#, Network("lan")),
+            (r#"{"type":"nic","network":"lan","acceleration":"vdpa"}"#, Unknown),
+            (r#"{"type":"nic","nictype":"bridged","parent":"br0"}"#, Bridge("br0")),
+            (r#"{"type":"nic","nictype":"bridged"}"#, Unknown),
+            (r#"{"type":"nic","nictype":"macvlan","parent":"eth0"}"#, Kernel),
+            (r#"{"type":"nic","nictype":"ipvlan","parent":"eth0"}"#, Kernel),
+            (r#"{"type":"nic","nictype":"routed"}"#, Kernel),
+            (r#"{"type":"nic","nictype":"p2p"}"#, Kernel),
+            (r#"{"type":"nic","nictype":"physical","parent":"eth1"}"#, Unknown),
+            (r#"{"type":"nic","nictype":"sriov","parent":"eth1"}"#, Unknown),
+            (r#"{"type":"infiniband","nictype":"routed"}"#, Unknown),
+            (r#"{"type":"proxy"}"#, Kernel),
+            (r#"{"type":"tpm"}"#, Kernel),
+            (r#"{"type":"none"}"#, Kernel),
+            (r#"{"type":"pci"}"#, Unknown),
+            (r#"{"type":"gpu"}"#, Unknown),
+            (r#"{"type":"usb"}"#, Unknown),
+            (r#"{"type":"unix-block"}"#, Unknown),
+            (r#"{"type":"new"}"#, Unknown),
+        ] {
+            let device = serde_json::from_str::<RawDevice>(json).unwrap().into_device("d".to_owned());
+            assert_eq!(device.outward_path(), path, "{json}");
+        }
+    }
 
     #[test]
     fn what_ties_an_instance_to_its_server() {

@@ -45,6 +45,8 @@ pub struct InstanceConfig {
     pub last_power: Option<String>,
     /// `limits.memory` as reported by Incus. See [`memory_bytes`](Self::memory_bytes).
     pub memory: Option<String>,
+    /// Whether `raw.lxc` or one of the `raw.qemu` settings is set. They can add devices that Incus does not list.
+    pub has_raw_config: bool,
     /// The instance's devices, ordered by name.
     pub devices: Vec<Device>,
 }
@@ -234,6 +236,20 @@ struct Settings {
     hugepages: Option<String>,
     #[serde(rename = "migration.stateful")]
     migration_stateful: Option<String>,
+    #[serde(rename = "raw.lxc")]
+    raw_lxc: Option<String>,
+    #[serde(rename = "raw.qemu")]
+    raw_qemu: Option<String>,
+    #[serde(rename = "raw.qemu.conf")]
+    raw_qemu_conf: Option<String>,
+    #[serde(rename = "raw.qemu.qmp.early")]
+    raw_qmp_early: Option<String>,
+    #[serde(rename = "raw.qemu.qmp.pre-start")]
+    raw_qmp_pre_start: Option<String>,
+    #[serde(rename = "raw.qemu.qmp.post-start")]
+    raw_qmp_post_start: Option<String>,
+    #[serde(rename = "raw.qemu.scriptlet")]
+    raw_qemu_scriptlet: Option<String>,
     #[serde(rename = "security.protection.start")]
     start_protected: Option<String>,
     #[serde(rename = "volatile.cluster.group")]
@@ -256,6 +272,7 @@ impl RawConfig {
         let devices = self.expanded_devices.map_or_else(BTreeMap::new, |devices| devices.0);
         let non_empty = |value: Option<String>| value.filter(|text| !text.is_empty());
         let seconds = |value: Option<String>| Some(Duration::from_secs(value?.parse::<u32>().ok()?.into()));
+        let raw = [settings.raw_lxc, settings.raw_qemu, settings.raw_qemu_conf, settings.raw_qmp_early, settings.raw_qmp_pre_start, settings.raw_qmp_post_start, settings.raw_qemu_scriptlet];
         Ok(Some(InstanceConfig {
             architecture: self.architecture,
             ephemeral: self.ephemeral,
@@ -271,6 +288,7 @@ impl RawConfig {
             evacuate: non_empty(settings.evacuate),
             last_power: non_empty(settings.last_power),
             memory: non_empty(settings.memory),
+            has_raw_config: raw.iter().flatten().any(|text| !text.is_empty()),
             devices: devices.into_iter().map(|(name, JsonObject(device))| device.into_device(name)).collect(),
         }))
     }

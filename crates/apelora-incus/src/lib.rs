@@ -17,6 +17,7 @@
 //! | [`Client::pools`] | `GET /1.0/storage-pools?recursion=1&project={project}` | 8 MiB |
 //! | [`Client::is_iso_volume`] | `GET /1.0/storage-pools/{pool}/volumes/custom/{name}?project={project}` | 8 MiB |
 //! | [`Client::is_managed_bridge`] | `GET /1.0/networks/{name}` | 8 MiB |
+//! | [`Client::network_uses_kernel`] | `GET /1.0/networks/{name}?project={project}` | 8 MiB |
 //! | [`Client::subscribe`] | `GET /1.0/events?type=lifecycle&all-projects=true`, a WebSocket | 1 MiB an event |
 //! | [`Client::projects`] | `GET /1.0/projects?recursion=1` | 8 MiB |
 //! | [`Client::move_instance`], [`Client::live_migrate`] | `POST /1.0/instances/{name}?project={project}&target={member}` | 1 MiB |
@@ -80,7 +81,7 @@ mod strict_json;
 mod url;
 
 pub use client::Client;
-pub use device::Device;
+pub use device::{Device, DevicePath};
 pub use error::{IncusError, NameProblem, Problem, RefusalKind};
 pub use events::Subscription;
 pub use failure_cause::FailureCause;

@@ -30,7 +30,7 @@ pub(crate) enum ApiRequest<'a> {
     Instance { project: &'a str, name: &'a str },
     Pools { project: Option<&'a str> },
     CustomVolume { project: &'a str, pool: &'a str, name: &'a str },
-    Network { name: &'a str },
+    Network { project: Option<&'a str>, name: &'a str },
     Events,
     Projects,
     Move { project: &'a str, name: &'a str, target: &'a str, live: bool },
@@ -128,7 +128,10 @@ impl ApiRequest<'_> {
                 check_name("pool", pool)?;
                 check_name("volume", name)
             }
-            Self::Network { name } => check_name("network", name),
+            Self::Network { project, name } => {
+                project.map_or(Ok(()), |project| check_name("project", project))?;
+                check_name("network", name)
+            }
             Self::Instance { project, name }
             | Self::KeepWanted { project, name }
             | Self::Start { project, name, .. }
@@ -165,7 +168,10 @@ impl ApiRequest<'_> {
                 let (pool, name, project) = (encode(pool), encode(name), encode(project));
                 format!("/1.0/storage-pools/{pool}/volumes/custom/{name}?project={project}")
             }
-            Self::Network { name } => format!("/1.0/networks/{}", encode(name)),
+            Self::Network { project: None, name } => format!("/1.0/networks/{}", encode(name)),
+            Self::Network { project: Some(project), name } => {
+                format!("/1.0/networks/{}?project={}", encode(name), encode(project))
+            }
             Self::Events => "/1.0/events?type=lifecycle&all-projects=true".to_owned(),
             Self::Projects => "/1.0/projects?recursion=1".to_owned(),
             Self::Move { project, name, target, .. } => {

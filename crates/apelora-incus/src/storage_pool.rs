@@ -31,6 +31,12 @@ impl Pool {
             .map_or_else(|| SHARED_DRIVERS.contains(&self.driver.as_str()), |set| set.contains(&self.driver))
     }
 
+    /// Whether the pool's volumes are RBD images or folders of CephFS.
+    #[must_use]
+    pub fn is_ceph(&self) -> bool {
+        matches!(self.driver.as_str(), "ceph" | "cephfs")
+    }
+
     /// Whether all instances that use one custom filesystem volume must be on one member.
     ///
     /// Incus checks this at each start, and counts stopped instances too. Returns true for an unknown driver.

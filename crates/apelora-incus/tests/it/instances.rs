@@ -105,6 +105,18 @@ async fn the_settings_for_a_restart_are_read() {
 }
 
 #[tokio::test]
+async fn raw_settings_that_can_add_a_device_are_noticed() {
+    let qemu = ["", ".conf", ".qmp.early", ".qmp.pre-start", ".qmp.post-start", ".scriptlet"];
+    let adding = qemu.map(|end| format!("raw.qemu{end}")).into_iter().chain(["raw.lxc".to_owned()]);
+    let harmless = [("raw.idmap".to_owned(), "x", false), ("raw.lxc".to_owned(), "", false)];
+    for (key, value, expected) in adding.map(|key| (key, "x", true)).chain(harmless) {
+        let mut entry = instance("s1");
+        entry["expanded_config"] = json!({ &key: value });
+        assert_eq!(config(&entry).await.has_raw_config, expected, "{key}");
+    }
+}
+
+#[tokio::test]
 async fn custom_volumes_are_told_apart_by_their_device() {
     let mut entry = instance("s1");
     entry["expanded_devices"] = json!({

@@ -83,6 +83,22 @@ async fn projects_say_which_groups_and_volumes_they_use() {
 }
 
 #[tokio::test]
+async fn only_a_linux_bridge_or_macvlan_is_known_to_use_the_kernel() {
+    for (kind, config, expected) in [
+        ("bridge", json!({}), true),
+        ("bridge", json!({"bridge.driver": "native"}), true),
+        ("macvlan", json!(null), true),
+        ("bridge", json!({"bridge.driver": "openvswitch"}), false),
+        ("ovn", json!({}), false),
+        ("sriov", json!({}), false),
+        ("physical", json!({}), false),
+    ] {
+        let client = client(json!({"type": kind, "managed": true, "config": config}));
+        assert_eq!(client.network_uses_kernel("p", "n", far_deadline()).await.unwrap(), expected, "{kind} {config}");
+    }
+}
+
+#[tokio::test]
 async fn a_network_is_a_managed_bridge_or_not() {
     for (network, expected) in [
         (json!({"type": "bridge", "managed": true}), Some(true)),
