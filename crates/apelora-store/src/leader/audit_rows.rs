@@ -25,6 +25,9 @@ use crate::table::audit::NewAuditRow;
 /// The user name of the worker in the audit trail.
 pub(super) const WORKER_USER: &str = "system:worker";
 
+/// The action that ends the record of a bar. Readers of `cluster.member.power_off` rely on power-offs.
+const BAR_ACTION: &str = "cluster.member.bar";
+
 /// Maximum number of instances listed in an audit row.
 const INSTANCES_MAX: usize = 500;
 
@@ -46,6 +49,8 @@ pub(super) struct AuditDetails {
     pub(super) node: (Option<String>, Option<String>),
     /// The outcome to store if the [`AuditRow`] does not specify one.
     pub(super) outcome: Option<RecordOutcome>,
+    /// The action to store instead of the [`AuditRow`]'s.
+    pub(super) action: Option<&'static str>,
 }
 
 impl AuditDetails {
@@ -70,7 +75,8 @@ impl LeaderIdentity {
         details: AuditDetails,
     ) -> NewAuditRow {
         let details = AuditDetails { outcome: event.outcome.or(details.outcome), ..details };
-        let row = self.row_for_action(uuid, at, event.action.as_str(), &event.member, details);
+        let action = details.action.unwrap_or(event.action.as_str());
+        let row = self.row_for_action(uuid, at, action, &event.member, details);
         NewAuditRow { reason_code: event.reason.map(ReasonCode::as_str), ..row }
     }
 
@@ -169,6 +175,11 @@ pub(super) fn final_details(
     let row = &record.row;
     let sentence = event.reason.map_or("", ReasonCode::sentence);
     let summary = match event.outcome {
+        Some(RecordOutcome::Success) if row.is_bar() => format!("The bar of {} succeeded. {sentence}", row.member),
+        Some(RecordOutcome::Failed) if row.is_bar() => {
+            format!("The bar of {} was sent, and gave no proof. {sentence}", row.member)
+        }
+        _ if row.is_bar() => format!("{} was not barred. {sentence}", row.member),
         Some(RecordOutcome::Success) => format!("{} is proven off by its BMC. {sentence}", row.member),
         Some(RecordOutcome::Failed) => format!("The power-off of {} failed. {sentence}", row.member),
         _ => format!("{} was not switched off. {sentence}", row.member),
@@ -187,6 +198,7 @@ pub(super) fn final_details(
         .collect();
     AuditDetails {
         summary,
+        action: row.is_bar().then_some(BAR_ACTION),
         hardware_uuid: row.hardware_uuid.clone(),
         evidence: json!({
             "record": row.id.0.to_string(),
@@ -260,6 +272,7 @@ pub(super) fn source_json(source: &ProofSource) -> (Value, Option<String>) {
             };
             (power_off_json(proof), uuid)
         }
+        ProofSource::CutOff { boot } => (json!({ "boot": boot }), None),
         ProofSource::LeaseDead(proof) => {
             let lockspaces: Vec<Value> = proof
                 .evidence()
@@ -278,7 +291,12 @@ pub(super) fn source_json(source: &ProofSource) -> (Value, Option<String>) {
 
 /// Returns the audit summary for a member that has just been proven off.
 pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
-    format!("{member} is proven off: {}. Its instances may be restarted elsewhere.", kind.rules().evidence)
+    let rules = kind.rules();
+    if rules.stops_everything {
+        format!("{member} is proven off: {}. Its instances may be restarted elsewhere.", rules.evidence)
+    } else {
+        format!("{member} is cut off: {}. The instances that this stops may be restarted elsewhere.", rules.evidence)
+    }
 }
 
 /// Returns the default audit summary of `event`.
@@ -294,6 +312,12 @@ pub(super) fn summary(event: &AuditRow) -> String {
         (AuditAction::ProofWithdrawn, Some(ReasonCode::AnotherFellSilent)) => format!(
             "The proof that {member} is off does not count any more. {}",
             ReasonCode::AnotherFellSilent.sentence()
+        ),
+        (AuditAction::ProofWithdrawn, Some(ReasonCode::NewBoot)) => {
+            format!("{member} has booted since its proof, which does not count any more.")
+        }
+        (AuditAction::BarPermitted, _) => format!(
+            "{member} is proven off, so its boot may be barred: if it still runs, it will send nothing, and reboot."
         ),
         (AuditAction::ProofWithdrawn, _) => {
             format!("{member} reads On although it was proven off: it was switched on again.")

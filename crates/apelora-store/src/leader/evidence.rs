@@ -1,4 +1,4 @@
-//! Evidence of a power-off, table `apelora_fence_evidence`. Rows are never changed.
+//! Evidence of a power-off or a bar, table `apelora_fence_evidence`. Rows are never changed.
 
 use std::time::Duration;
 
@@ -58,13 +58,14 @@ impl NewEvidence {
         }
     }
 
-    /// Creates the evidence row for one observation of the BMC.
+    /// Creates the evidence row for one observation of the BMC, or one step of a bar.
     pub(super) fn new(item: &Evidence) -> Self {
         let (kind, outcome) = match item.kind {
             EvidenceKind::Opened => (EvidenceTopic::Identity, "opened".to_owned()),
             EvidenceKind::Power(power) => (EvidenceTopic::Power, power.as_str().to_owned()),
             EvidenceKind::Error(reason) => (error_kind(reason), reason.as_str().to_owned()),
             EvidenceKind::Sent(answer) => (EvidenceTopic::Send, answer_str(answer)),
+            EvidenceKind::Lease => (EvidenceTopic::Lease, "reported".to_owned()),
         };
         Self { offset: item.offset, kind, outcome, detail: truncate(&item.detail).to_owned() }
     }

@@ -7,7 +7,7 @@ use apelora_fencing::identity::SystemUuid;
 use apelora_fencing::ids::{Epoch, HolderId, Incarnation, MemberName, RecordId};
 use apelora_fencing::memory_store::RecordRow;
 use apelora_fencing::stored_rows::RecordStatus;
-use apelora_fencing::write::Intent;
+use apelora_fencing::write::{Intent, Means};
 use apelora_fencing::{OpenEnum, ReasonCode};
 use sea_query::{Cond, Expr, ExprTrait, Order, Query, SelectStatement, SimpleExpr};
 
@@ -195,17 +195,24 @@ pub(super) async fn read_open(conn: &mut Conn) -> Result<Option<StoredRecord>, D
     Ok(fetch(conn, &select().and_where(Expr::col("open_slot").eq(1)).take()).await?.pop())
 }
 
-/// Reads the fence records of power-offs that were or may have been sent after the time `after`, oldest
-/// first.
-pub(super) async fn sent_after(conn: &mut Conn, after: DbTime) -> Result<Vec<StoredRecord>, DbError> {
+/// Reads the records of power-offs and bars that were or may have been sent after the time `after`, oldest first.
+async fn sent_after(conn: &mut Conn, after: DbTime) -> Result<Vec<StoredRecord>, DbError> {
     let select = select().and_where(Expr::col("send_at").gt(after.0)).order_by("seq", Order::Asc).take();
     fetch(conn, &select).await
 }
 
+/// Reads the open record, and those that were or may have been sent within `period` before `now`.
+pub(super) async fn open_or_recent(conn: &mut Conn, now: DbTime, period: Duration) -> Result<Vec<RecordRow>, DbError> {
+    let sent = sent_after(conn, DbTime::from_duration(now.as_duration().saturating_sub(period))).await?;
+    let open = read_open(conn).await?;
+    let unsent = open.iter().filter(|open| sent.iter().all(|sent| sent.row.id != open.row.id));
+    Ok(sent.iter().chain(unsent).map(StoredRecord::to_model).collect())
+}
+
 /// Reads the record of the latest power-off that may have been sent to a server.
 ///
-/// A record matches if it has the name `member` or the hardware UUID `uuid`. Requests that the BMC refused
-/// are no power-offs.
+/// A record matches if it has the name `member` or the hardware UUID `uuid`. Bars, and requests that the BMC
+/// refused, are no power-offs.
 pub(super) async fn last_sent(
     conn: &mut Conn,
     member: &MemberName,
@@ -220,6 +227,7 @@ pub(super) async fn last_sent(
         .add(Expr::col("reason_code").is_not_in(refusals.map(|reason| reason.as_str())));
     let select = select()
         .and_where(Expr::col("send_at").is_not_null())
+        .and_where(Expr::col("provider").ne(Means::BAR))
         .cond_where(same_server)
         .cond_where(is_power_off)
         .order_by("send_at", Order::Desc)
@@ -265,7 +273,7 @@ fn has_id(id: RecordId) -> (&'static str, SimpleExpr) {
     ("id", id.0.to_string().into())
 }
 
-/// Inserts a new open record for an intended power-off.
+/// Inserts a new open record for an intended power-off or bar.
 pub(super) async fn insert(
     tx: &mut LeaderTx<'_>,
     intent: &Intent,
@@ -278,7 +286,7 @@ pub(super) async fn insert(
         member,
         incarnation,
         uuid,
-        provider,
+        means,
         target,
         map,
         guard_values: numbers,
@@ -293,7 +301,7 @@ pub(super) async fn insert(
         ("hardware_uuid", uuid.map(|uuid| uuid.to_string()).into()),
         ("incarnation", to_i64(incarnation.0).into()),
         ("status", RecordStatus::Intent.as_str().into()),
-        ("provider", provider.as_str().into()),
+        ("provider", means.as_str().into()),
         ("target", target.as_str().into()),
         ("mapping_sha256", map.to_string().into()),
         ("offline_ms", millis(numbers.offline_for).into()),

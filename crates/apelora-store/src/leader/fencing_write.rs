@@ -3,7 +3,7 @@
 //! Each function locks the rows that the write affects, applies the write to an in-memory copy of them, and
 //! saves the result. [`WriteSteps`] has the steps that they share.
 
-use apelora_fencing::ids::{ClusterId, MemberName, RecordId};
+use apelora_fencing::ids::{ClusterId, Incarnation, MemberName, RecordId};
 use apelora_fencing::proof::PermitRequest;
 use apelora_fencing::stored_rows::{DoubleRun, RecordStatus};
 use apelora_fencing::write::{
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::audit_rows::{self, AuditDetails, LeaderIdentity};
 use super::evidence::{self, NewEvidence};
-use super::fence_record::{self, RecordEnd, StoredRecord};
+use super::fence_record::{self, RecordEnd};
 use super::member::lease_json;
 use super::transaction::{IdGenerator, LeaderAbort, LeaderTx, LeaderWrite, LockLevel};
 use super::write_steps::{ProofBasis, WriteSteps};
@@ -55,6 +55,7 @@ impl LeaderWrite for FencingWrite<'_> {
             Write::ReadBack(record) => read_back(steps, *record).await,
             Write::Proof(new) => store_proof(steps, new).await,
             Write::Withdraw(withdrawal) => withdraw_proof(steps, withdrawal).await,
+            Write::Bar { member, incarnation, boot } => permit_bar(steps, member, *incarnation, *boot).await,
             Write::Checked(checks) => store_checks(steps, checks).await,
             Write::EndShutdownLock { member, .. } => end_shutdown_lock(steps, member).await,
             Write::RecoveryStarted { member, .. } | Write::SeenAlive { member, .. } => {
@@ -114,6 +115,20 @@ async fn audit_takeover(mut steps: WriteSteps<'_, '_>, takeover: &LockTakeover) 
     steps.finish_with(committed, |_, _| details.clone()).await
 }
 
+/// Audits the bar that follows another proof.
+async fn permit_bar(mut steps: WriteSteps<'_, '_>, member: &MemberName, incarnation: Incarnation, boot: u64) -> StoreResult {
+    steps.lock_members([member]).await?;
+    let committed = steps.apply(None).await?;
+    let proof = steps.members.get(member).and_then(|row| row.proof.as_ref());
+    let evidence = json!({
+        "boot": boot,
+        "incarnation": incarnation.0,
+        "proof": proof.map(|proof| proof.id.to_string()),
+        "kind": proof.map(|proof| proof.kind.as_str()),
+    });
+    steps.finish_with(committed, |_, event| AuditDetails::new(event, evidence.clone())).await
+}
+
 async fn end_shutdown_lock(mut steps: WriteSteps<'_, '_>, member: &MemberName) -> StoreResult {
     // A renewal locks the member's row too, so the lock's time cannot change after this.
     steps.lock_members([member]).await?;
@@ -137,15 +152,13 @@ async fn audit_refusals(mut steps: WriteSteps<'_, '_>, refusals: &[AuditedRefusa
     steps.finish_with(committed, |_, _| details()).await
 }
 
-/// Opens the fence record of a power-off.
+/// Opens the fence record of a power-off or a bar.
 async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreResult {
     steps.lock_members([&intent.member]).await?;
     // These rows can veto the intent. They need no locks, because only the holder of the lease writes records.
-    let open = fence_record::read_open(steps.tx.lock(LockLevel::Record)).await?;
+    let (now, loop_guard) = (steps.tx.now(), steps.config.limits.loop_guard);
+    steps.model.records = fence_record::open_or_recent(steps.tx.lock(LockLevel::Record), now, loop_guard).await?;
     let previous = fence_record::last_sent(steps.tx.conn(), &intent.member, intent.uuid).await?;
-    let closed =
-        previous.iter().filter(|previous| open.as_ref().is_none_or(|open| open.row.id != previous.row.id));
-    steps.model.records = closed.chain(&open).map(StoredRecord::to_model).collect();
     steps.model.history_gap_at = status_tables::history_gap(steps.tx.conn()).await?.map(DbTime::as_duration);
     steps.lock_node_guards(&intent.member).await?;
     let committed = steps.apply(None).await?;
@@ -155,9 +168,8 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
     let last_power_off = previous.and_then(|previous| previous.times.send);
     fence_record::insert(steps.tx, intent, steps.identity.author(), last_online, last_power_off).await?;
     record_world::insert(steps.tx, intent.record, &intent.world).await?;
-    let now = steps.tx.now();
     let cluster = [NewEvidence::from_intent(intent)];
-    evidence::insert(steps.tx, intent.record, intent.provider.as_str(), now, 0, &cluster).await?;
+    evidence::insert(steps.tx, intent.record, intent.means.as_str(), now, 0, &cluster).await?;
     steps.finish(committed).await
 }
 
@@ -234,7 +246,7 @@ async fn store_proof(mut steps: WriteSteps<'_, '_>, new: &NewProof) -> StoreResu
 async fn withdraw_proof(mut steps: WriteSteps<'_, '_>, withdrawal: &Withdrawal) -> StoreResult {
     let other = match &withdrawal.contradiction {
         Contradiction::FellSilent(other) => Some(other),
-        Contradiction::Reads(_) => None,
+        Contradiction::Reads(_) | Contradiction::NewBoot => None,
     };
     steps.lock_members([&withdrawal.member].into_iter().chain(other)).await?;
     let committed = steps.apply(None).await?;

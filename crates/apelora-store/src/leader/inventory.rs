@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apelora_fencing::ids::MemberName;
+use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::restart_plan::{Evacuate, Instance};
 use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
 use serde_json::{Value, json};
@@ -14,6 +15,8 @@ use crate::CellKind;
 use crate::engine::{Conn, DbError, DbTime};
 
 const INVENTORY: &str = "apelora_inventory";
+/// The `valve_gap` of an instance that has none. Older programs leave the key out.
+const NO_GAP: &str = "none";
 
 const fn evacuate_str(evacuate: Evacuate) -> &'static str {
     match evacuate {
@@ -34,6 +37,7 @@ fn instance_json(instance: &Instance) -> Value {
         "evacuate": evacuate_str(instance.evacuate),
         "shared_storage": instance.shared_storage,
         "local_device": instance.local_device,
+        "valve_gap": instance.valve_gap.map_or(NO_GAP, <&str>::from),
         "memory": instance.memory,
         "is_running": instance.is_running,
         "awaits_start": instance.awaits_start,
@@ -62,6 +66,11 @@ fn parse_instance(member: &MemberName, value: &Value) -> Option<Instance> {
         evacuate: Evacuate::from_setting(value["evacuate"].as_str()),
         shared_storage: value["shared_storage"].as_bool()?,
         local_device: value["local_device"].as_bool()?,
+        valve_gap: match value["valve_gap"].as_str() {
+            Some(NO_GAP) => None,
+            Some(gap) => Some(gap.parse().unwrap_or(ValveGap::Device)),
+            None => Some(ValveGap::Unread),
+        },
         memory: value["memory"].as_u64(),
         // Programs for schema 8 write none of the rest.
         is_running: value["is_running"].as_bool().unwrap_or(false),

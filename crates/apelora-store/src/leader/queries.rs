@@ -8,7 +8,6 @@ use apelora_fencing::stored_rows::StoredState;
 use apelora_maintenance::entry_types;
 use futures_util::future::BoxFuture;
 
-use super::fence_record::StoredRecord;
 use super::member::MemberMap;
 use super::{
     EvidenceRow, FenceRecord, LeaderConfig, LeaseState, MemberDetails, PastState, ProofDetails, ProofQuery,
@@ -34,11 +33,7 @@ impl Store {
                 let mut model = MemoryStore::new(&config.limits);
                 let members = read_members(&mut conn, &config.power_locking_types).await?;
                 model.members = members.into_iter().map(|(name, member)| (name, member.model)).collect();
-                let since = DbTime::from_duration(now.as_duration().saturating_sub(config.limits.loop_guard));
-                let sent = fence_record::sent_after(&mut conn, since).await?;
-                let open = fence_record::read_open(&mut conn).await?;
-                let unsent = open.iter().filter(|open| sent.iter().all(|sent| sent.row.id != open.row.id));
-                model.records = sent.iter().chain(unsent).map(StoredRecord::to_model).collect();
+                model.records = fence_record::open_or_recent(&mut conn, now, config.limits.loop_guard).await?;
                 model.history_gap_at = status_tables::history_gap(&mut conn).await?.map(DbTime::as_duration);
                 model.cluster = lease::cluster(&mut conn).await?;
                 model.enabled = lease::read(&mut conn, self.clock_offset()).await?.enabled;

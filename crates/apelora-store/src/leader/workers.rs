@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use apelora_fencing::ids::HolderId;
 use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
+use apelora_sharing::Role;
 use futures_util::future::BoxFuture;
 use sea_query::{Expr, ExprTrait, OnConflict, Order, Query};
 
@@ -75,6 +76,20 @@ impl Store {
             insert.on_conflict(OnConflict::column("holder").update_columns(["at", "report"]).to_owned());
             conn.execute(&insert).await?;
             Ok(())
+        })
+    }
+
+    /// Whether all workers and servers know the proof `cut-off`.
+    ///
+    /// Running workers say so themselves. A server does not, so the report of each host that runs one counts, however
+    /// old it is: the host that has just died is the one to be proven. Hosts that share no configuration are unknown.
+    pub fn is_cut_off_known(&self) -> BoxFuture<'_, Result<bool, StoreError>> {
+        Box::pin(async move {
+            let workers = self.worker_reports().await?;
+            let shared = self.shared_configuration().await?.unwrap_or_default();
+            let mut hosts = shared.head.hosts.iter().filter(|(_, host)| host.role == Role::Worker);
+            Ok(workers.iter().all(|(_, report)| report.knows_cut_off)
+                && hosts.all(|(name, _)| shared.reports.get(name).is_some_and(|it| it.report.knows_cut_off)))
         })
     }
 

@@ -63,11 +63,13 @@ impl ProofBasis {
         Self { kind, incarnation, record: None, hardware_uuid, evidence }
     }
 
-    /// Collects the data to store for a `power-off` proof. `now` is when the fence record is closed.
+    /// Collects the data to store for the proof of a fence record. `now` is when the fence record is closed.
     pub(super) fn from_record(record: &StoredRecord, final_record: &FinalRecord, now: DbTime) -> Self {
         let row = &record.row;
         let mut evidence = final_record.proof.as_ref().map_or(Value::Null, audit_rows::power_off_json);
-        if let Value::Object(evidence) = &mut evidence {
+        if row.is_bar() {
+            evidence = json!({ "provider": row.provider, "target": row.target, "sent": final_record.sent });
+        } else if let Value::Object(evidence) = &mut evidence {
             let off = audit_rows::off_times(record, final_record, now);
             evidence.insert("provider".to_owned(), row.provider.as_str().into());
             evidence.insert("target".to_owned(), row.target.as_str().into());
@@ -77,7 +79,7 @@ impl ProofBasis {
             evidence.insert("sent".to_owned(), final_record.sent.into());
         }
         Self {
-            kind: ProofKind::PowerOff,
+            kind: final_record.proof_kind().unwrap_or(ProofKind::PowerOff),
             incarnation: row.incarnation,
             record: Some(final_record.record),
             hardware_uuid: row.hardware_uuid.clone(),
@@ -343,7 +345,7 @@ impl<'a, 'b> WriteSteps<'a, 'b> {
         let (read, fell_silent) = match contradiction {
             Some(Contradiction::Reads(power)) => (Some(power.as_str()), None),
             Some(Contradiction::FellSilent(other)) => (None, Some(other.as_str())),
-            None => (None, None),
+            Some(Contradiction::NewBoot) | None => (None, None),
         };
         let evidence = json!({
             "proof": latest.map(|p| p.id.to_string()),

@@ -20,6 +20,8 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "cluster.bmc.trusted",
     "cluster.disabled",
     "cluster.enabled",
+    "cluster.member.bar",
+    "cluster.member.bar_permitted",
     "cluster.member.boot_ended",
     "cluster.member.confirmed_off",
     "cluster.member.double_run_dismissed",

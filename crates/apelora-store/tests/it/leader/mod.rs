@@ -1,5 +1,6 @@
 //! Tests the leader's database operations on every database engine.
 
+mod bars;
 mod binding;
 mod choice;
 mod double_runs;

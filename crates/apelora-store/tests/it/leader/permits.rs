@@ -14,12 +14,16 @@ use apelora_fencing::cluster_view::{
 use apelora_fencing::event::{EffectOutcome, Pass, ReadDone};
 use apelora_fencing::identity::RawIdentity;
 use apelora_fencing::ids::{Epoch, HolderId};
+use apelora_fencing::network_lease::{CutOffPlan, LeaseInput};
 use apelora_fencing::proof::{PermitRequest, PowerState, Reported};
 use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_fencing::stored_rows::{MemberRow, StoredState};
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Effect, Event, Incarnation, Limits, RecordId, Supervisor, Ticket};
+use apelora_lease::message::{Quote, Record};
+use apelora_lease::roster::{Key, Member};
+use apelora_lease::{Phase, Report, Roster, Round, Valve};
 use uuid::Uuid;
 
 const MEMBERS: [(&str, &str); 3] = [("s1", "Offline"), ("s2", "Online"), ("s3", "Online")];
@@ -38,6 +42,28 @@ pub fn map_sha(other: bool) -> MapSha {
 
 /// Returns a permit request for `record`. `other_map` selects which of the two test BMC maps it uses.
 pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
+    request_under(record, &MapState::Valid(Arc::new(map(other_map))))
+}
+
+/// Returns the permit request of a bar.
+pub fn bar_request(record: RecordId) -> PermitRequest {
+    request_under(record, &MapState::Absent)
+}
+
+/// Returns a round in which the other members hold timed promises to s1.
+fn armed_round() -> Round {
+    let members = MEMBERS.map(|(name, _)| Member { name: name.to_owned(), addresses: Vec::new() }).into();
+    let roster = Roster { generation: 1, phase: Phase::On, port: 1, key: Key([0; 32]), members, open_ports: Vec::new() };
+    let record = Record { boot: 4, is_timed: true, bar: 0, promised_ms: 0, boot_known_secs: None, answers: true };
+    let report = Report { quote: Quote::default(), phase: Phase::On, valve: Valve::Open, is_wished_armed: true, hindrance: None, peers: vec![record; MEMBERS.len()] };
+    let mut round = Round::new(&roster);
+    round.add(1, report.clone());
+    round.add(2, report);
+    round
+}
+
+/// Runs the state machine until it asks for a permit. Without a BMC map, it has the network lease.
+fn request_under(record: RecordId, map: &MapState) -> PermitRequest {
     let limits = Limits::PRODUCTION;
     let far = BootTime::new(Duration::from_secs(1_000_000));
     let me = Leadership { epoch: Epoch(1), holder: HolderId(Uuid::from_u128(1)), deadline: far };
@@ -52,7 +78,6 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
         dry_run_setting: false,
         leases: LeaseConfig::default(),
     };
-    let map = MapState::Valid(Arc::new(map(other_map)));
     let mut now = BootTime::default();
     let mut machine = Supervisor::elected(now, me, limits, settings);
     let mut effects = machine.handle_event(now, Event::Woke);
@@ -66,7 +91,7 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
                     return request;
                 }
                 Effect::StartPass(ticket) => {
-                    answers.push(Event::Pass(Box::new(pass(ticket, now, &map, record))));
+                    answers.push(Event::Pass(Box::new(pass(ticket, now, map, record))));
                 }
                 Effect::Commit(ticket, _) => {
                     answers.push(Event::Done(ticket, EffectOutcome::Committed(Ok(Committed::Done))));
@@ -82,6 +107,9 @@ pub fn request(record: RecordId, other_map: bool) -> PermitRequest {
                     };
                     let read = ReadDone { began: now, ended: now, result: Ok(reported) };
                     answers.push(Event::Done(ticket, EffectOutcome::Read(read)));
+                }
+                Effect::AskAgents(ticket, _) => {
+                    answers.push(Event::Done(ticket, EffectOutcome::Agents(Some(armed_round()))));
                 }
                 Effect::Wake(at) => wake = at,
                 Effect::Close(_) | Effect::Renew => {}
@@ -123,6 +151,7 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
         cluster: None,
         reports: BTreeMap::new(),
         leases: Vec::new(),
+        network_lease: (*map == MapState::Absent).then(|| LeaseInput { is_known_to_all: true, plans: [("s1".into(), CutOffPlan::Restarts)].into() }),
         stored: Some(StoredState { members: members.into(), ..StoredState::default() }),
         map: map.clone(),
         former_ids: Vec::new(),

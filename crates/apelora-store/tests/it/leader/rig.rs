@@ -17,7 +17,7 @@ use apelora_fencing::storage_lease::{
 };
 use apelora_fencing::time::{BootTime, Clock};
 use apelora_fencing::write::{
-    Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, NewProof, Observation, ObservedMember,
+    Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Means, NewProof, Observation, ObservedMember,
     OnlineDetails, ProofSource, RecordOutcome,
 };
 use apelora_fencing::{Limits, ReasonCode, Ticket, Write};
@@ -104,7 +104,7 @@ pub fn intent(member: &str, incarnation: u64, record: RecordId) -> Intent {
         member: member.into(),
         incarnation: Incarnation(incarnation),
         uuid: Some(uuid(7)),
-        provider: Provider::Redfish,
+        means: Means::Bmc(Provider::Redfish),
         target: "10.0.0.11:443/redfish/v1/Systems/1".into(),
         map: map_sha(false),
         guard_values: GuardValues {

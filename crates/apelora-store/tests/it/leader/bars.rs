@@ -1,0 +1,200 @@
+//! Tests what is stored about the network lease: bars, the proof `cut-off`, and who knows that proof.
+
+use std::time::Duration;
+
+use apelora_fencing::bmc_map::MapSha;
+use apelora_fencing::ids::{Incarnation, RecordId};
+use apelora_fencing::network_lease::ValveGap;
+use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::restart_plan::Instance;
+use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
+use apelora_fencing::worker_report::{REPORT_LIFETIME, WorkerReport};
+use apelora_fencing::write::{
+    CommitError, Committed, Contradiction, Evidence, EvidenceKind, FinalRecord, Intent, Means, NewProof,
+    ProofSource, RecordOutcome, Withdrawal,
+};
+use apelora_fencing::{OpenEnum, ReasonCode, Write};
+use apelora_sharing::{Head, HostReport, ListedHost, Role};
+use apelora_store::{AuditRecord, LeaderHandle, Store};
+use serde_json::Value;
+
+use super::permits::{bar_request, request};
+use super::rig::{commit, config, fail_member, holder, intent, lead, record_id, secs, unsuccessful, watched};
+use super::rows::{instance, trail};
+use crate::lab::{make_node, on_every_engine, stamp, system};
+
+fn bar_intent(record: RecordId, boot_age: Option<Duration>) -> Write {
+    let means = Means::Bar { boot: 4, boot_age };
+    Write::Intent(Intent { means, uuid: None, target: "boot 4".into(), map: MapSha::NONE, ..intent("a", 1, record) })
+}
+
+/// Opens and permits a bar of the member `a`.
+async fn send_bar(leader: &LeaderHandle, boot_age: Option<Duration>) -> RecordId {
+    let record = record_id();
+    commit(leader, bar_intent(record, boot_age)).await;
+    commit(leader, Write::Permit(bar_request(record))).await;
+    record
+}
+
+async fn proof_kind(store: &Store) -> Option<ProofKind> {
+    store.persisted(&config()).await.unwrap().members[&"a".into()].valid_proof().map(|proof| proof.kind)
+}
+
+fn evidence(row: &AuditRecord) -> Value {
+    serde_json::from_str(&row.evidence).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bar_gives_its_proof_until_a_new_boot_and_nothing_is_said_to_be_switched_off() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        make_node(&store, "a").await;
+        let leader = lead(&store).await;
+        fail_member(&leader, "a").await;
+        lab.bind_members().await;
+        let record = send_bar(&leader, None).await;
+        let step = Evidence { offset: secs(1), kind: EvidenceKind::Lease, detail: "barred".into() };
+        let end = FinalRecord {
+            outcome: RecordOutcome::Success,
+            evidence: vec![step],
+            ..unsuccessful(record, ReasonCode::CutOff, true)
+        };
+        let done = commit(&leader, Write::Final(end)).await;
+        assert_eq!((done.result, done.warnings), (Ok(Committed::Proof(true)), vec![]));
+        assert_eq!(proof_kind(&store).await, Some(ProofKind::CutOff));
+        let stored = store.persisted(&config()).await.unwrap();
+        assert_eq!((stored.sends.len(), stored.bars.len()), (0, 1));
+        let (row, steps) = store.fence_record(record).await.unwrap().unwrap();
+        assert!(row.is_bar() && row.status == RecordStatus::Fenced && row.first_off_at.is_none(), "{row:?}");
+        assert_eq!(steps.last().unwrap().kind, OpenEnum::Known(EvidenceTopic::Lease));
+
+        let (member, incarnation) = ("a".into(), Incarnation(1));
+        let withdrawal = Withdrawal { member, incarnation, contradiction: Contradiction::NewBoot };
+        commit(&leader, Write::Withdraw(withdrawal)).await;
+        assert_eq!(proof_kind(&store).await, None);
+
+        let mut rows = trail(&store, "a").await;
+        rows.retain(|row| row.action.starts_with("cluster.member."));
+        let actions: Vec<_> = rows.iter().map(|row| row.action.as_str()).collect();
+        assert_eq!(actions, ["proof_withdrawn", "fenced", "bar"].map(|it| format!("cluster.member.{it}")));
+        for (row, words) in rows.iter().zip(["a has booted", "a is cut off", "The bar of a succeeded"]) {
+            let is_untrue = ["switched", "BMC", "proven off"].iter().any(|it| row.summary.contains(it));
+            assert!(row.summary.starts_with(words) && !is_untrue, "{}", row.summary);
+        }
+        let fenced = evidence(&rows[1]);
+        assert_eq!((&fenced["kind"], &fenced["target"]), (&"cut-off".into(), &"boot 4".into()));
+        assert_eq!(rows[1].node_name.as_deref(), Some("a"), "its node has got the fault entry");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_bar_hides_neither_a_power_off_nor_an_earlier_boot_from_the_loop_guard() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        let recently = Err(CommitError::Refused(ReasonCode::PoweredOffRecently));
+        let fail = |record| Write::Final(unsuccessful(record, ReasonCode::BarUnconfirmed, true));
+        fail_member(&leader, "a").await;
+        store.shift_clock(secs(1));
+        commit(&leader, fail(send_bar(&leader, None).await)).await;
+        assert!(trail(&store, "a").await[0].summary.starts_with("The bar of a was sent, and gave no proof."));
+
+        // A bar is no reason to spare the BMC.
+        let power_off = record_id();
+        commit(&leader, Write::Intent(intent("a", 1, power_off))).await;
+        commit(&leader, Write::Permit(request(power_off, false))).await;
+        commit(&leader, Write::Final(unsuccessful(power_off, ReasonCode::NeverOff, true))).await;
+        assert_eq!(store.fence_record(power_off).await.unwrap().unwrap().0.last_power_off_at, None);
+
+        store.shift_clock(secs(10));
+        commit(&leader, fail(send_bar(&leader, Some(secs(3_600))).await)).await;
+        assert_eq!(leader.commit(Write::Intent(intent("a", 1, record_id()))).await.result, recently);
+        // This boot began after the power-off, and before the latest bar.
+        assert_eq!(leader.commit(bar_intent(record_id(), Some(secs(8)))).await.result, recently);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bar_after_another_proof_needs_that_proof_and_is_audited() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        let bar = |incarnation| Write::Bar { member: "a".into(), incarnation: Incarnation(incarnation), boot: 4 };
+        fail_member(&leader, "a").await;
+        assert!(leader.commit(bar(1)).await.result.is_err(), "no proof");
+        commit(&leader, watched("a", 1)).await;
+        assert!(leader.commit(bar(2)).await.result.is_err(), "another incarnation");
+        commit(&leader, bar(1)).await;
+        lab.sql("UPDATE apelora_leader_lease SET enabled = FALSE").await;
+        assert_eq!(leader.commit(bar(1)).await.result, Err(CommitError::Refused(ReasonCode::DryRun)));
+
+        let mut rows = trail(&store, "a").await;
+        rows.retain(|row| row.action == "cluster.member.bar_permitted");
+        let [row] = rows.as_slice() else { panic!("{rows:?}") };
+        assert_eq!((&evidence(row)["boot"], &evidence(row)["kind"]), (&4.into(), &"power-off".into()));
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bar_whose_record_is_closed_still_gives_its_proof() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        fail_member(&leader, "a").await;
+        let source = ProofSource::CutOff { boot: 4 };
+        commit(&leader, Write::Proof(NewProof { member: "a".into(), incarnation: Incarnation(1), source })).await;
+        assert_eq!(proof_kind(&store).await, Some(ProofKind::CutOff));
+        assert_eq!(evidence(&trail(&store, "a").await[0])["boot"], 4);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instance_that_another_version_has_stored_has_a_gap() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let leader = lead(&store).await;
+        let stored = async || store.inventory().await.unwrap()[0].instance.valve_gap;
+        for valve_gap in [Some(ValveGap::Unread), Some(ValveGap::Device), Some(ValveGap::Storage), None] {
+            let inventory = [("a".into(), vec![Instance { valve_gap, ..instance("db", "a") }])].into();
+            leader.store_inventory(&inventory).await.unwrap();
+            assert_eq!(stored().await, valve_gap);
+        }
+        for (from, to, gap) in [("none", "newer", ValveGap::Device), ("valve_gap", "other", ValveGap::Unread)] {
+            lab.sql(&format!("UPDATE apelora_inventory SET instances = REPLACE(instances, '{from}', '{to}')")).await;
+            assert_eq!(stored().await, Some(gap), "{to}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_proof_is_known_if_all_running_workers_and_all_hosts_with_a_server_have_said_so() {
+    on_every_engine(|lab| async move {
+        let store = lab.store().await;
+        let is_known = async || store.is_cut_off_known().await.unwrap();
+        let worker = |knows_cut_off| WorkerReport { knows_cut_off, ..WorkerReport::default() };
+        store.set_worker_report(holder(), Some(&worker(true))).await.unwrap();
+        assert!(is_known().await);
+        store.set_worker_report(holder(), Some(&worker(false))).await.unwrap();
+        assert!(!is_known().await, "an older worker runs");
+        store.shift_clock(REPORT_LIFETIME * 2);
+        assert!(is_known().await, "it has ended");
+
+        let hosts = [("a", Role::Worker), ("b", Role::Member)];
+        let hosts = hosts.map(|(name, role)| (name.to_owned(), ListedHost { role, is_member: true }));
+        let head = Head { number: 1, digest: "first".into(), hosts: hosts.into(), ..Head::default() };
+        assert!(store.swap_head(None, &head, &[], &system(), &stamp()).await.unwrap());
+        assert!(!is_known().await, "a has never reported");
+        for knows_cut_off in [false, true] {
+            store.set_host_report("a", &HostReport { knows_cut_off, ..HostReport::default() }).await.unwrap();
+            assert_eq!(is_known().await, knows_cut_off);
+            store.shift_clock(REPORT_LIFETIME * 2);
+            assert_eq!(is_known().await, knows_cut_off, "a has died");
+        }
+    })
+    .await;
+}
