@@ -16,6 +16,7 @@ use apelora_http::{ClientIdentity, Endpoint, Trust};
 use apelora_incus::Client;
 
 use crate::cluster_trust::ClusterTrust;
+use crate::network_lease::Agents;
 use crate::provider::ProviderSettings;
 
 /// Configuration of a worker.
@@ -49,6 +50,8 @@ pub struct WorkerConfig {
     pub sanlock_socket: PathBuf,
     /// Whether to tell sanlock that a switched-off member is dead (`APELORA_SANLOCK_TAKEOVER`).
     pub take_over_locks: bool,
+    /// The agents of the network lease (`APELORA_NETWORK_LEASE_ROSTER`). Without them, the lease counts as off.
+    pub agents: Option<Arc<dyn Agents>>,
     /// Whether to decide and audit without switching anything off (`--dry-run`).
     pub dry_run: bool,
     /// Whether to do the same until somebody has used `apelora enable` or `disable` (`APELORA_DRY_RUN`).
@@ -201,6 +204,7 @@ impl WorkerConfig {
             leases: LeaseConfig::default(),
             sanlock_socket: apelora_sanlock::DEFAULT_SOCKET.into(),
             take_over_locks: false,
+            agents: None,
             dry_run: false,
             dry_run_setting: false,
             effective_settings: Vec::new(),

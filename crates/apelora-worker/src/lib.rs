@@ -19,6 +19,7 @@ mod iso_volumes;
 mod leadership;
 mod metrics;
 pub mod move_back;
+pub mod network_lease;
 mod notice;
 mod provider;
 mod recovery;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use apelora_fencing::bmc_map::{MapState, Provider};
 use apelora_fencing::proof_kind::ProofKind;
+use apelora_fencing::status::MemberStatus;
 use apelora_fencing::storage_lease::LeaseReading;
 use apelora_fencing::write::{AuditAction, AuditRow, RecordOutcome};
 use apelora_fencing::{Epoch, MemberName, ReasonCode};
@@ -41,6 +42,8 @@ const RESTART_BUCKETS: [f64; 9] = [5.0, 10.0, 20.0, 40.0, 80.0, 160.0, 320.0, 64
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 /// A label whose value is the name of a member or a lockspace.
 type NameLabel = [(&'static str, String); 1];
+/// The labels `member` and `state`.
+type ValveLabels = [(&'static str, String); 2];
 
 /// All metrics of one worker.
 pub(crate) struct Metrics {
@@ -63,6 +66,9 @@ pub(crate) struct Metrics {
     renewals: Family<Labels<1>, Counter>,
     passes: Family<Labels<1>, Counter>,
     observer_age: Family<NameLabel, Gauge>,
+    bars: Family<Labels<1>, Counter>,
+    armed: Family<NameLabel, Gauge>,
+    valves: Family<ValveLabels, Gauge>,
     /// Labels that currently have a series.
     labels: Mutex<ActiveLabels>,
     recoveries: Family<Labels<1>, Counter>,
@@ -75,6 +81,7 @@ pub(crate) struct Metrics {
 struct ActiveLabels {
     members: BTreeSet<String>,
     lockspaces: BTreeSet<String>,
+    valves: BTreeSet<ValveLabels>,
 }
 
 /// Registers a new metric and returns a handle to it. All clones of the handle update the same value.
@@ -128,7 +135,7 @@ impl Metrics {
                 "fence_proofs_withdrawn",
                 "Withdrawn proofs that a member is off, by what contradicted them",
             ),
-            open_records: register(r, "fence_open_records", "Power-offs in progress"),
+            open_records: register(r, "fence_open_records", "Power-offs and bars in progress"),
             mapped: register(r, "fence_mapped_members", "Members that the BMC map names"),
             mapping_valid: register(
                 r,
@@ -162,6 +169,9 @@ impl Metrics {
                 "Time since the storage lease observer's own lease was last renewed",
                 Family::default(),
             ),
+            bars: register(r, "network_lease_bars", "Audited bars that took the place of a power-off, by outcome"),
+            armed: register(r, "network_lease_armed", "1 while the member's network lease is armed, else 0"),
+            valves: register(r, "network_lease_valve", "1 for the state of the member's valve"),
             recoveries: register(r, "recovery_instances", "Instances of fenced members by restart outcome"),
             may_run_twice: register(
                 r,
@@ -184,9 +194,10 @@ impl Metrics {
     /// Initialises to 0 every time series whose label values are known in advance.
     fn create_series(&self) {
         let outcomes = [RecordOutcome::Success, RecordOutcome::Failed, RecordOutcome::Refused];
-        let withdrawals = [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent];
+        let withdrawals = [ReasonCode::CameBackOn, ReasonCode::AnotherFellSilent, ReasonCode::NewBoot];
         let refusals: Vec<_> = ReasonCode::ALL.iter().map(|reason| reason.as_str()).collect();
         create_counters(&self.power_offs, "outcome", &outcomes.map(RecordOutcome::as_str));
+        create_counters(&self.bars, "outcome", &outcomes.map(RecordOutcome::as_str));
         create_counters(&self.refusals, "reason", &refusals);
         let proof_kinds: Vec<_> = ProofKind::ALL.iter().map(|kind| kind.as_str()).collect();
         create_counters(&self.proofs, "kind", &proof_kinds);
@@ -227,6 +238,34 @@ impl Metrics {
             }
             _ => {}
         }
+    }
+
+    /// Counts the audited end of a bar's record.
+    pub(crate) fn record_bar(&self, outcome: RecordOutcome) {
+        self.bars.get_or_create(&[("outcome", outcome.as_str())]).inc();
+    }
+
+    /// Sets the gauges of the members' network leases, and removes all others.
+    pub(crate) fn set_valves(&self, members: &[MemberStatus]) {
+        let mut valves = BTreeSet::new();
+        for status in members {
+            let Some(lease) = &status.network_lease else { continue };
+            let member = ("member", status.member.as_str().to_owned());
+            let state = lease.valve.as_ref().and_then(|valve| serde_json::to_value(valve).ok());
+            let state = state.as_ref().and_then(serde_json::Value::as_str).unwrap_or("unknown");
+            let labels = [member.clone(), ("state", state.to_owned())];
+            self.armed.get_or_create(&[member]).set(i64::from(lease.unarmed.is_none()));
+            self.valves.get_or_create(&labels).set(1);
+            valves.insert(labels);
+        }
+        let mut labels = lock(&self.labels);
+        for stale in labels.valves.difference(&valves) {
+            self.valves.remove(stale);
+            if valves.iter().all(|[member, _]| *member != stale[0]) {
+                self.armed.remove(&[stale[0].clone()]);
+            }
+        }
+        labels.valves = valves;
     }
 
     /// Counts a BMC request and its duration. `failure` is `None` if it succeeded.
@@ -314,6 +353,7 @@ impl Metrics {
                 self.set_open_records(0);
                 self.set_map(&MapState::Absent);
                 self.set_leases(&[]);
+                self.set_valves(&[]);
             }
         }
     }

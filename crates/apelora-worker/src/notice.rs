@@ -97,13 +97,27 @@ pub enum Notice {
         /// The reason for the outcome.
         reason: ReasonCode,
     },
+    /// The decision to bar a member's boot was stored.
+    BarIntentStored { member: MemberName, boot: u64, record: RecordId },
+    /// This leader has taken over a bar that an earlier leader left unfinished.
+    BarAdopted { member: MemberName, record: RecordId },
+    /// The permit for a bar was stored, in place of a power-off or after another proof.
+    BarPermitted { member: MemberName },
+    /// A bar that took the place of a power-off has ended.
+    BarEnded { member: MemberName, outcome: RecordOutcome, reason: ReasonCode },
+    /// The roster of the network lease is unreadable or invalid.
+    RosterUnusable { problem: String },
+    /// That problem has ended.
+    RosterUsable,
+    /// No request could be sent to the agents of the network lease.
+    AgentsUnreachable { problem: String },
     /// A member that was proven off is Online again.
     Returned { member: MemberName },
     /// A member no longer counts as proven off, because it may have run while no leader watched.
     ProofLapsed { member: MemberName },
     /// The leader withdrew the proof that a member is off.
     ///
-    /// Either the member's BMC reads On, or another member fell silent right after the power-off.
+    /// The member's BMC reads On, it has booted, or another member fell silent right after the power-off.
     ProofWithdrawn {
         member: MemberName,
         /// What contradicts the proof.
@@ -258,6 +272,14 @@ impl Notice {
             Self::Fenced { .. } => ("fenced", Level::WARN),
             Self::PowerOffEnded { outcome: RecordOutcome::Failed, .. } => ("ended", Level::ERROR),
             Self::PowerOffEnded { outcome, .. } => ("ended", warn_if(*outcome == RecordOutcome::Refused)),
+            Self::BarIntentStored { .. } => ("bar_intent", Level::WARN),
+            Self::BarAdopted { .. } => ("bar_adopted", Level::INFO),
+            Self::BarPermitted { .. } => ("bar_permitted", Level::WARN),
+            Self::BarEnded { outcome: RecordOutcome::Failed, .. } => ("bar_ended", Level::ERROR),
+            Self::BarEnded { outcome, .. } => ("bar_ended", warn_if(*outcome == RecordOutcome::Refused)),
+            Self::RosterUnusable { .. } => ("roster_unusable", Level::ERROR),
+            Self::RosterUsable => ("roster_usable", Level::INFO),
+            Self::AgentsUnreachable { .. } => ("agents_unreachable", Level::WARN),
             Self::Returned { .. } => ("returned", Level::INFO),
             Self::ProofLapsed { .. } => ("lapsed", Level::WARN),
             Self::ProofWithdrawn { .. } => ("withdrawn", Level::ERROR),

@@ -35,14 +35,14 @@ pub(crate) fn change_key(status: &StatusDocument) -> String {
     }
     let _ = write!(
         change_key,
-        "{};{:?};{:?};{:?};",
-        status.dry_run, status.settings, status.in_progress, status.map
+        "{};{:?};{:?};{:?};{:?};",
+        status.dry_run, status.settings, status.in_progress, status.map, status.roster_problem
     );
     for member in &status.members {
         let reasons: Vec<_> = member.guards.iter().map(|guard| &guard.reason).collect();
         let check = member.check.as_ref().map(|check| (&check.reason, &check.detail));
         let power = member.power.as_ref().map(|power| &power.state);
-        let _ = write!(change_key, "{:?} ", member.forecast);
+        let _ = write!(change_key, "{:?} {:?} ", member.forecast, member.network_lease);
         // During a failure, the condition's sentence counts seconds, so the key changes with every pass.
         let condition = member.condition.as_ref().map(|condition| &condition.sentence);
         let _ = write!(

@@ -1,16 +1,19 @@
 //! The cluster's pools, bridges and projects, which decide whether an instance can run on another member.
 
 mod reader;
+mod valve_gap;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use apelora_fencing::network_lease::ValveGap;
 use apelora_fencing::recovery::{InstanceId, InstanceState, ListedInstance, Listing};
 use apelora_fencing::restart_plan::{Evacuate, Instance};
 use apelora_incus::{InstanceConfig, InstanceList, Pool};
 use tokio::time::Instant;
 
 pub(super) use self::reader::SharedCatalog;
+use self::valve_gap::NetworkKey;
 use super::cluster::{ClusterSource as _, IncusCluster};
 use crate::iso_volumes::AttachedVolume;
 
@@ -20,6 +23,12 @@ const DEFAULT_VM_MEMORY: u64 = 1 << 30;
 const NO_ANSWER_YET: &str = "Incus has not answered yet";
 
 impl IncusCluster {
+    /// Says whether the cluster is a lab, whose instances get their witnesses through `raw.lxc` and `raw.qemu`.
+    pub(crate) fn in_lab(self, is_lab: bool) -> Self {
+        self.catalog.set_lab(is_lab);
+        self
+    }
+
     pub(super) async fn list_instances(&self, deadline: Instant) -> Result<Listing, String> {
         let Some(client) = self.client() else { return Err("there is no endpoint".into()) };
         let InstanceList { instances, unnamed } =
@@ -33,7 +42,8 @@ impl IncusCluster {
     pub(super) async fn describe_instance(&self, instance: &apelora_incus::Instance) -> ListedInstance {
         let attested = &self.config.shared_pools;
         let listed = self.catalog.current().describe(instance, attested);
-        let is_unknown = instance.config.is_some() && listed.settings.is_err();
+        let is_unread = |settings: &Arc<Instance>| settings.valve_gap == Some(ValveGap::Unread) && self.catalog.is_lease_on();
+        let is_unknown = instance.config.is_some() && listed.settings.as_ref().ok().is_none_or(is_unread);
         let Some(client) = self.client().filter(|_| is_unknown) else { return listed };
         self.catalog
             .refresh(&client, std::slice::from_ref(instance), attested)
@@ -49,6 +59,10 @@ struct Catalog {
     iso_volumes: BTreeSet<AttachedVolume>,
     /// Whether Incus manages a bridge, or why that could not be read.
     bridges: BTreeMap<String, Result<bool, String>>,
+    /// Whether a network is known to send through the host's kernel. It is missing until a request has ended.
+    networks: BTreeMap<NetworkKey, bool>,
+    /// Whether raw settings count as harmless.
+    is_lab: bool,
     /// The projects that use the custom volumes of the project `default`.
     default_volume_projects: BTreeSet<String>,
 }
@@ -141,6 +155,7 @@ impl Catalog {
             shared_storage,
             volumes: self.exclusive_volumes(&instance.project, config),
             local_device: config.has_local_device(&bridges),
+            valve_gap: self.valve_gap(&instance.project, config),
             memory: config.memory_bytes().or((is_vm && config.memory.is_none()).then_some(DEFAULT_VM_MEMORY)),
             hugepages: config.hugepages,
             awaits_start: false,

@@ -52,6 +52,8 @@ pub(crate) trait ClusterSource: Send + Sync {
     fn read<'a>(&'a self, clock: &'a Arc<dyn Clock>) -> BoxFuture<'a, ClusterReading>;
     /// Lists all instances with their configuration. The error text is human-readable.
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>>;
+    /// Says whether the network lease is on. Only then are the networks read that decide about a valve.
+    fn set_lease_on(&self, _is_on: bool) {}
     /// Converts an instance, using the pools and networks that were read with the latest list. Reads them if they
     /// are unknown, as they are to a new leader whose lists showed no settings.
     fn describe<'a>(&'a self, instance: &'a apelora_incus::Instance) -> BoxFuture<'a, ListedInstance>;
@@ -357,6 +359,10 @@ impl ClusterSource for IncusCluster {
         let address = host.parse().ok();
         let names = Vec::from_iter(address.is_none().then(|| host.to_owned()));
         cluster_view::own_host(None, &lock(&self.table).members, &names, |other| Some(other) == address)
+    }
+
+    fn set_lease_on(&self, is_on: bool) {
+        self.catalog.set_lease_on(is_on);
     }
 
     fn instances(&self, deadline: Instant) -> BoxFuture<'_, Result<Listing, String>> {

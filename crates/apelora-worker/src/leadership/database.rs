@@ -53,6 +53,8 @@ pub(crate) trait DatabaseReader: Send + Sync {
     ) -> ReadFuture<'a, BTreeSet<MemberName>>;
     /// Reads the switch that `apelora enable` and `disable` set.
     fn enabled(&self) -> ReadFuture<'_, Option<bool>>;
+    /// Reads whether all workers and servers know the proof `cut-off`.
+    fn is_cut_off_known(&self) -> ReadFuture<'_, bool>;
     /// Asks the database server where it runs.
     fn site(&self) -> ReadFuture<'_, DatabaseSite>;
     /// Replaces the worker's report about itself. `None` deletes it.
@@ -168,6 +170,10 @@ impl DatabaseReader for StoreDatabase {
 
     fn enabled(&self) -> ReadFuture<'_, Option<bool>> {
         async move { self.store.lease().await.map(|lease| lease.enabled).map_err(|e| e.to_string()) }.boxed()
+    }
+
+    fn is_cut_off_known(&self) -> ReadFuture<'_, bool> {
+        async move { self.store.is_cut_off_known().await.map_err(|e| e.to_string()) }.boxed()
     }
 
     fn site(&self) -> ReadFuture<'_, DatabaseSite> {

@@ -8,6 +8,7 @@ use apelora_fencing::proof::{Reading, SendAnswer, SendReport};
 use apelora_fencing::recovery::{RecoveryEffect, RecoveryReport};
 use apelora_fencing::write::Write;
 use apelora_fencing::{BootTime, ReasonCode, Ticket};
+use apelora_lease::Orders;
 
 use super::bmc_session::{SessionCommand, SessionHandle};
 use super::database::timed_commit;
@@ -50,6 +51,7 @@ impl LeaderLoop {
             Effect::SendOff(ticket, reading, deadline) => self.power_off(ticket, reading, deadline),
             // Dropping the handle ends the session's task.
             Effect::Close(ticket) => drop(self.sessions.remove(&ticket)),
+            Effect::AskAgents(ticket, orders) => self.ask_agents(ticket, orders),
             Effect::Renew => self.renew_now.notify_one(),
             Effect::Wake(at) => self.wake_at = Some(at),
             Effect::StepDown(reason) => self.step_down_reason = Some(StepDownReason::StateMachine(reason)),
@@ -79,6 +81,17 @@ impl LeaderLoop {
         self.tasks.spawn(async move {
             let (result, audit) = timed_commit(lease.commit(write.clone())).await;
             sender.send(LoopMessage::WriteEnded(ticket, Box::new(write), result, audit));
+        });
+    }
+
+    fn ask_agents(&mut self, ticket: Ticket, orders: Orders) {
+        let (agents, roster, sender) = (self.context.config.agents.clone(), self.roster.clone(), self.sender.clone());
+        self.tasks.spawn(async move {
+            let round = match agents.zip(roster) {
+                Some((agents, roster)) => agents.ask(&roster, &orders).await.map_err(|error| error.to_string()),
+                None => Err("there is no roster".to_owned()),
+            };
+            sender.send(LoopMessage::AgentsAsked(ticket, round));
         });
     }
 

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apelora_fencing::bmc_map::MapSha;
 use apelora_fencing::event::EffectOutcome;
+use apelora_fencing::network_lease::LeaseInput;
 use apelora_fencing::proof::{SendPermit, SendReport};
-use apelora_fencing::recovery::RecoveryEvent;
+use apelora_fencing::recovery::{Notification, RecoveryEvent};
 
 use apelora_fencing::supervisor::{Leadership, SupervisorSettings};
 use apelora_fencing::write::Committed;
 use apelora_fencing::{BootTime, Event, HolderId, MemberName, Recovery, Supervisor, Ticket};
+use apelora_lease::Roster;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -20,6 +23,7 @@ use tracing::{debug, error};
 use super::bmc_session::SessionHandle;
 use super::context::WorkerContext;
 use super::database::LeaderLease;
+use super::lease_reading::KnownToAll;
 use super::lease_renewal::{self, LoopProgress};
 use super::messages::{LoopMessage, LoopSender};
 use super::node_keeper::NodeKeeper;
@@ -69,6 +73,9 @@ pub(super) struct LeaderLoop {
     pub(super) permit: Option<SendPermit>,
     /// Whether a power-off request may be in flight.
     pub(super) is_sending: bool,
+    /// The roster of the latest pass; `None` while the network lease is off.
+    pub(super) roster: Option<Arc<Roster>>,
+    known_to_all: KnownToAll,
     pub(super) pass_task: Option<AbortHandle>,
     /// When the state machine wants to be woken.
     pub(super) wake_at: Option<BootTime>,
@@ -143,6 +150,8 @@ impl LeaderLoop {
             sessions: BTreeMap::new(),
             permit: None,
             is_sending: false,
+            roster: None,
+            known_to_all: KnownToAll::default(),
             pass_task: None,
             wake_at: None,
             renew_now,
@@ -253,7 +262,8 @@ impl LeaderLoop {
             LoopMessage::PermitEnded(ticket, result, audit) => {
                 self.reporter.on_permit_ended(&self.context, &self.supervisor, &audit, result.is_ok());
                 let result = result.map(|permit| {
-                    self.permit = Some(permit);
+                    // A bar is sent to the agents, and its permit must reach no BMC.
+                    self.permit = Some(permit).filter(|permit| permit.map() != MapSha::NONE);
                     Committed::Done
                 });
                 self.handle_event(Event::Done(ticket, EffectOutcome::Committed(result)));
@@ -283,6 +293,10 @@ impl LeaderLoop {
                 self.handle_power_off(ticket, report);
             }
             LoopMessage::PowerOffNotSent(ticket, report) => self.handle_power_off(ticket, report),
+            LoopMessage::AgentsAsked(ticket, round) => {
+                self.reporter.on_round(&self.context, round.as_ref().err());
+                self.handle_event(Event::Done(ticket, EffectOutcome::Agents(round.ok())));
+            }
             LoopMessage::LeaseRenewed(deadline) => {
                 self.deadline = self.deadline.max(deadline);
                 self.handle_event(Event::Renewed(deadline));
@@ -316,7 +330,16 @@ impl LeaderLoop {
         if let Ok(view) = &reading.pass.view {
             reading.pass.stranded = self.recovery.stranded_members(&self.supervisor, view);
         }
+        let roster = reading.network_lease.roster.ok().flatten().map(Arc::new);
+        let was_off = std::mem::replace(&mut self.roster, roster).is_none();
+        let is_switched_on = was_off && self.roster.is_some();
+        let is_known_to_all = self.known_to_all.update(self.context.clock.boot(), reading.network_lease.is_known_to_all);
+        reading.pass.network_lease = self.roster.is_some().then(|| LeaseInput { is_known_to_all, plans: self.recovery.cut_off_plans(&self.supervisor) });
         self.handle_event(Event::Pass(Box::new(reading.pass)));
+        if is_switched_on {
+            // The next list also reads the instances' networks.
+            self.handle_recovery_event(RecoveryEvent::Notified(Notification::Changed));
+        }
     }
 
     /// Closes all BMC sessions, stops all tasks, and releases the leader lease.

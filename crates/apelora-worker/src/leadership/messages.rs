@@ -6,6 +6,7 @@ use apelora_fencing::recovery::RecoveryEvent;
 use apelora_fencing::status::Health;
 use apelora_fencing::write::{AuditRow, CommitError, Committed, Write};
 use apelora_fencing::{BootTime, Ticket};
+use apelora_lease::Round;
 use tokio::sync::mpsc;
 
 use super::pass::PassReading;
@@ -28,6 +29,8 @@ pub(crate) enum LoopMessage {
     PowerOffEnded(Ticket, SendReport, SendPermit),
     /// No power-off was sent: there was no valid permit, or the session had ended.
     PowerOffNotSent(Ticket, SendReport),
+    /// A round with the agents of the network lease has ended, or could not be sent.
+    AgentsAsked(Ticket, Result<Round, String>),
     /// The leader lease was renewed. The value is its new deadline on the local clock.
     LeaseRenewed(BootTime),
     /// Another worker holds the leader lease.

@@ -1,4 +1,4 @@
-//! Reads the input of one pass: cluster, storage leases, database, and BMC map.
+//! Reads the input of one pass: cluster, storage leases, database, roster, and BMC map.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::cluster::read_cluster;
 use super::context::WorkerContext;
+use super::lease_reading::{LeaseReading, read_lease};
 use super::member_reports::ReportRequest;
 use super::messages::{LoopMessage, LoopSender};
 use crate::bmc_map::LoadedMap;
@@ -31,6 +32,7 @@ pub(crate) struct PassReading {
     /// Why the database could not be read.
     pub(crate) database_problem: Option<String>,
     pub(crate) notes: PassNotes,
+    pub(crate) network_lease: LeaseReading,
     /// The member that this worker runs on, if it runs on one.
     pub(crate) own_host: Option<MemberName>,
 }
@@ -53,7 +55,8 @@ pub(super) async fn read_pass(
     };
     let deadline = Instant::now() + LEASES_TIMEOUT;
     let leases = context.storage_leases.read(&*context.clock, deadline).await.readings;
-    let (stored, database_problem) = match timeout(DATABASE_TIMEOUT, context.database.persisted()).await {
+    let (stored, network_lease) = tokio::join!(timeout(DATABASE_TIMEOUT, context.database.persisted()), read_lease(&context));
+    let (stored, database_problem) = match stored {
         Ok(Ok(stored)) => (Some(stored), None),
         Ok(Err(problem)) => (None, Some(problem)),
         Err(_) => (None, Some(format!("it did not answer within {} s", DATABASE_TIMEOUT.as_secs()))),
@@ -78,6 +81,7 @@ pub(super) async fn read_pass(
         cluster,
         reports,
         leases,
+        network_lease: None,
         stored,
         map,
         former_ids,
@@ -86,6 +90,6 @@ pub(super) async fn read_pass(
         fresh_id,
     };
     let notes = PassNotes { map_problem, map_warnings, power_locks };
-    let reading = PassReading { pass, database_problem, notes, own_host };
+    let reading = PassReading { pass, database_problem, notes, network_lease, own_host };
     leader_loop.send(LoopMessage::PassRead(Box::new(reading)));
 }

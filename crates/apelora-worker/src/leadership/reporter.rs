@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apelora_fencing::bmc_map::{MapState, Provider};
+use apelora_fencing::bmc_map::{MapSha, MapState, Provider};
 use apelora_fencing::cluster_view::{ClusterView, ListedStatus};
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::decision_input::HardwareMatch;
@@ -12,9 +12,9 @@ use apelora_fencing::proof::{PowerState, Reported, SendReport};
 use apelora_fencing::status::{Health, JudgedReading, StatusBuilder, StatusDocument};
 use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
-    AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, RecordOutcome, Write,
+    AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, Intent, Means, RecordOutcome, Write,
 };
-use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, Recovery, Supervisor};
+use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, RecordId, Recovery, Supervisor};
 
 use super::context::WorkerContext;
 use super::pass::PassReading;
@@ -36,6 +36,12 @@ pub(super) struct Reporter {
     database_readable: Option<bool>,
     /// The status of the BMC map, or the reason why the map is invalid.
     map: Option<Result<MapState, Option<String>>>,
+    /// Why the roster of the network lease cannot be used.
+    roster_problem: Option<String>,
+    /// Whether the latest round with the agents could not be sent.
+    is_round_unsent: bool,
+    /// The record of the latest bar.
+    bar: Option<RecordId>,
     /// The latest BMC reading of the power-off in progress.
     power_off_reading: Option<(MemberName, Result<PowerState, ReasonCode>)>,
     /// When the latest power-off was sent.
@@ -57,6 +63,9 @@ impl Reporter {
             self.status.build((context.clock.boot(), (context.wall_clock)()), supervisor, recovery);
         (status.worker, status.settings) =
             (context.config.host.clone(), settings(&context.config, self.status.enabled()));
+        let notice = self.roster_problem.clone().map(|problem| Notice::RosterUnusable { problem });
+        status.roster_problem = notice.map(|notice| notice.to_string());
+        context.metrics.set_valves(&status.members);
         for member in &mut status.members {
             member.health = context.hardware_health.get(&member.member).map(OpenEnum::Known);
             // Until the restarts are loaded, a member that is off seems to have none.
@@ -98,6 +107,8 @@ impl Reporter {
         if let Some(stored) = &pass.stored {
             self.report_confirmations(context, stored);
             context.metrics.set_open_records(usize::from(stored.open.is_some()));
+            let open_bar = stored.open.as_ref().filter(|open| open.map == MapSha::NONE);
+            self.bar = open_bar.map(|open| open.id).or(self.bar);
         }
         context.metrics.set_map(&pass.map);
         context.metrics.set_leases(&pass.leases);
@@ -118,6 +129,7 @@ impl Reporter {
             context.notices.send(Notice::StoreUnreadable { problem: problem.clone() });
         }
         self.report_map(context, reading);
+        self.report_roster(context, reading.network_lease.roster.as_ref().err());
         self.status.record_pass(pass, reading.notes.clone());
     }
 
@@ -162,6 +174,26 @@ impl Reporter {
         });
     }
 
+    fn report_roster(&mut self, context: &WorkerContext, problem: Option<&String>) {
+        if self.roster_problem.as_ref() != problem {
+            self.roster_problem = problem.cloned();
+            let notice = |problem| Notice::RosterUnusable { problem };
+            context.notices.send(problem.cloned().map_or(Notice::RosterUsable, notice));
+        }
+    }
+
+    /// Reports the first of the rounds with the agents that could not be sent.
+    pub(super) fn on_round(&mut self, context: &WorkerContext, problem: Option<&String>) {
+        let was_unsent = std::mem::replace(&mut self.is_round_unsent, problem.is_some());
+        if let Some(problem) = problem.filter(|_| !was_unsent) {
+            context.notices.send(Notice::AgentsUnreachable { problem: problem.clone() });
+        }
+    }
+
+    fn is_bar(&self, record: RecordId) -> bool {
+        self.bar == Some(record)
+    }
+
     fn report_map(&mut self, context: &WorkerContext, reading: &PassReading) {
         let map = match &reading.pass.map {
             MapState::Invalid => Err(reading.notes.map_problem.clone()),
@@ -194,6 +226,14 @@ impl Reporter {
         audit: &[AuditRow],
     ) {
         match (write, result) {
+            // An intent whose answer was lost may still be stored.
+            (Write::Intent(intent @ Intent { means: Means::Bar { boot, .. }, .. }), _) => {
+                self.bar = Some(intent.record);
+                if result.is_ok() {
+                    let (member, record) = (intent.member.clone(), intent.record);
+                    context.notices.send(Notice::BarIntentStored { member, boot: *boot, record });
+                }
+            }
             (Write::Intent(intent), Ok(_)) => {
                 self.power_off_reading = None;
                 self.power_off_sent_at = None;
@@ -205,7 +245,7 @@ impl Reporter {
                 self.power_off_sent_at = None;
                 if let Some((member, _)) = supervisor.in_progress() {
                     let (member, record) = (member.clone(), *record);
-                    context.notices.send(Notice::PowerOffAdopted { member, record });
+                    context.notices.send(if self.is_bar(record) { Notice::BarAdopted { member, record } } else { Notice::PowerOffAdopted { member, record } });
                 }
             }
             (Write::Refused(refusals), Ok(_)) => {
@@ -227,16 +267,23 @@ impl Reporter {
         is_permitted: bool,
     ) {
         self.report_audit(context, audit);
-        if let Some((member, _)) = supervisor.in_progress().filter(|_| is_permitted) {
-            context.notices.send(Notice::PermitStored { member: member.clone() });
+        if let Some((member, record)) = supervisor.in_progress().filter(|_| is_permitted) {
+            let member = member.clone();
+            context.notices.send(if self.is_bar(record) { Notice::BarPermitted { member } } else { Notice::PermitStored { member } });
         }
     }
 
     fn report_audit(&mut self, context: &WorkerContext, audit: &[AuditRow]) {
         for row in audit {
-            context.metrics.record_audit_row(row);
             self.status.record_audit_row(context.clock.boot(), row);
-            self.report_audit_row(context, row);
+            let ends_bar = row.action == AuditAction::PowerOff && row.record.is_some_and(|it| self.is_bar(it));
+            if let Some((outcome, reason)) = row.outcome.zip(row.reason).filter(|_| ends_bar) {
+                context.metrics.record_bar(outcome);
+                context.notices.send(Notice::BarEnded { member: row.member.clone(), outcome, reason });
+            } else {
+                context.metrics.record_audit_row(row);
+                self.report_audit_row(context, row);
+            }
         }
     }
 
@@ -255,6 +302,7 @@ impl Reporter {
                 Notice::PowerOffEnded { member, outcome, reason }
             }
             AuditAction::Fenced => Notice::Fenced { member, kind: row.proof },
+            AuditAction::BarPermitted => Notice::BarPermitted { member },
             AuditAction::Returned => Notice::Returned { member },
             AuditAction::ProofLapsed => Notice::ProofLapsed { member },
             AuditAction::ProofWithdrawn => Notice::ProofWithdrawn { member, reason: row.reason },
@@ -300,7 +348,7 @@ impl Reporter {
         let member = target.member.clone();
 
         // Without a power-off in progress, the reading is a regular check.
-        let is_check = supervisor.in_progress().is_none_or(|(subject, _)| *subject != member);
+        let is_check = supervisor.in_progress().is_none_or(|(subject, record)| *subject != member || self.is_bar(record));
         let unverified = context.bmcs.unverified(target).into_iter();
         let notes: Vec<_> = unverified.map(|(subject, cause)| format!("; {subject}: {cause}")).collect();
         let (JudgedReading { power, reason, detail }, has_changed) =

@@ -8,6 +8,7 @@ use apelora_fencing::cluster_view::{Healing, NewConnection};
 use apelora_fencing::dry_run::OwnMode;
 use apelora_fencing::worker_report::{Host, REPORT_INTERVAL, WorkerReport};
 use apelora_fencing::{HolderId, MemberName};
+use apelora_lease::Orders;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
@@ -15,6 +16,7 @@ use tracing::{debug, info, warn};
 use super::cluster::{is_own_address, read_cluster};
 use super::context::WorkerContext;
 use super::database::timed_read;
+use super::lease_reading::active_roster;
 
 /// The value of `APELORA_DATABASE_RUNS_ON` for a database that no member's failure ends.
 const NO_HOST: &str = "none";
@@ -130,8 +132,17 @@ async fn report(
         database,
         database_copies: site.copies,
         is_database_attested: config.database_runs_on.is_some(),
+        knows_cut_off: true,
+        agents: answering_agents(context).await,
     };
     timed_read(DATABASE_TIMEOUT, context.database.report(holder, Some(&report))).await
+}
+
+/// Asks the agents of the network lease, without orders. Returns `None` if the worker has no roster that is in use.
+async fn answering_agents(context: &WorkerContext) -> Option<Vec<MemberName>> {
+    let (agents, roster) = (context.config.agents.as_ref()?, active_roster(context).await.ok()??);
+    let Ok(round) = agents.ask(&roster, &Orders::default()).await else { return Some(Vec::new()) };
+    Some(round.members().filter(|(_, report)| report.is_some()).map(|(name, _)| name.into()).collect())
 }
 
 /// Whether the worker gets the member lists and the setting that the guards ask for, and whether a new connection works.

@@ -104,6 +104,11 @@ impl fmt::Display for Notice {
                     health.redfish_name()
                 ),
             },
+            Self::Fenced { member, kind: Some(kind) } if !kind.rules().stops_everything => write!(
+                f,
+                "{member} is cut off by {}: the instances that this stops may start elsewhere.",
+                kind.rules().source
+            ),
             Self::Fenced { member, kind } => {
                 let source = kind.map(|kind| format!(" by {}", kind.rules().source)).unwrap_or_default();
                 write!(f, "{member} is proven off{source}: its instances may start elsewhere.")
@@ -118,6 +123,31 @@ impl fmt::Display for Notice {
                 reason.sentence(),
                 reason.remedy()
             ),
+            Self::BarIntentStored { member, boot, record: RecordId(record) } => write!(
+                f,
+                "No BMC switches {member} off, and all guards allow a bar: the decision to bar its boot {boot} is stored (record {record})."
+            ),
+            Self::BarAdopted { member, record: RecordId(record) } => write!(
+                f,
+                "Another leader began to bar {member}: the agents' reports show what became of it (record {record})."
+            ),
+            Self::BarPermitted { member } => {
+                write!(f, "The bar of {member} is permitted: its peers are told not to renew its network lease.")
+            }
+            Self::BarEnded { member, outcome: RecordOutcome::Success, reason } => {
+                write!(f, "The bar of {member} succeeded. {}", reason.sentence())
+            }
+            Self::BarEnded { member, outcome, reason } => {
+                write!(f, "The bar of {member} ended: {}. {} {}", outcome.as_str(), reason.sentence(), reason.remedy())
+            }
+            Self::RosterUnusable { problem } => {
+                write!(f, "The network lease proves nothing, and no member is armed or released anew: {problem}.")
+            }
+            Self::RosterUsable => f.write_str("The problem with the roster of the network lease has ended."),
+            Self::AgentsUnreachable { problem } => write!(
+                f,
+                "The agents of the network lease cannot be asked, so it proves nothing: {problem}. See that this worker may send UDP to the members."
+            ),
             Self::Returned { member } => write!(f, "{member} is back: it no longer counts as proven off."),
             Self::ProofLapsed { member } => write!(
                 f,
@@ -128,6 +158,10 @@ impl fmt::Display for Notice {
                 "DANGER: no instance of {member} is restarted. {} {}",
                 reason.sentence(),
                 reason.remedy()
+            ),
+            Self::ProofWithdrawn { member, reason: Some(ReasonCode::NewBoot) } => write!(
+                f,
+                "{member} has booted: its proof no longer counts, and instances that were not moved yet start there."
             ),
             Self::ProofWithdrawn { member, .. } => write!(
                 f,

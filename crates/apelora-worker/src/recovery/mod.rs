@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 
 pub(crate) use self::capacity::CapacityReads;
 pub(crate) use self::report::report;
-use crate::leadership::{LeaderTerm, LoopMessage, timed_commit, timed_read, timed_write};
+use crate::leadership::{LeaderTerm, LoopMessage, active_roster, timed_commit, timed_read, timed_write};
 
 /// Time limit for reading the stored restarts, and for reading the stored inventory.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,6 +30,10 @@ const LOG_INVENTORY: &str = "apelora_worker::leadership::inventory";
 pub(crate) async fn execute(term: LeaderTerm, reads: Arc<CapacityReads>, effect: RecoveryEffect) {
     let LeaderTerm { context, lease, leader_loop } = &term;
     let cluster = &*context.cluster;
+    if matches!(effect, RecoveryEffect::List(_)) {
+        // A new leader's first list may come before its first pass.
+        cluster.set_lease_on(active_roster(context).await != Ok(None));
+    }
     let event = match effect {
         RecoveryEffect::Report(report) => return self::report(context, report),
         RecoveryEffect::Load => {

@@ -286,6 +286,7 @@ impl<'a> PowerOffRun<'a> {
                     session.close().await;
                 }
             }
+            Effect::AskAgents(..) => unreachable!("the network lease is off"),
             Effect::Renew => {}
             Effect::Wake(instant) => self.wake_at = instant,
             Effect::StepDown(cause) => panic!("{cause:?}"),
@@ -371,6 +372,7 @@ impl<'a> PowerOffRun<'a> {
                 MemberReport { hardware: OwnUuid::Refused, ..MemberReport::default() },
             )]),
             leases: Vec::new(),
+            network_lease: None,
             stored: Some(self.store.read(now.since_boot())),
             map: if self.passes < mapped_from { MapState::Absent } else { map },
             former_ids: Vec::new(),

@@ -4,6 +4,7 @@
 mod bmc_checks;
 mod evacuation;
 mod harness;
+mod network_lease;
 mod person_confirms;
 mod power_off;
 mod standby;

@@ -7,6 +7,7 @@ use apelora_fencing::bmc_map::{MapState, SecretName};
 use apelora_fencing::storage_lease::LeaseConfig;
 use apelora_store::{Engine, Store, StoreConfig};
 use apelora_worker::bmc_map::MapFile;
+use apelora_worker::network_lease::UdpAgents;
 use apelora_worker::secret::{EnvironmentSecrets, Passwords, SecretSource};
 use apelora_worker::storage_leases::load_hosts;
 use apelora_worker::{Dependencies, Notice, ProviderSettings, Worker, WorkerConfig, WorkerError};
@@ -40,8 +41,12 @@ pub(super) fn run(args: WorkerArgs, environment: &EnvVars) -> Result<(), Command
             store.clone(),
             apelora_sharing::Gate::for_worker(),
         ));
+        let roster = settings.worker.network_lease_roster.clone();
+        let roster = roster
+            .unwrap_or_else(|| Installation::new(environment).file(crate::sharing::network_lease::FILE));
         let config = WorkerConfig {
             has_caught_up,
+            agents: Some(Arc::new(UdpAgents::new(roster))),
             ..worker_config(settings, providers, leases, args.dry_run, provenance)
         };
         let worker = bind(config, store.clone(), secrets, None).await?;
@@ -81,7 +86,7 @@ async fn log_warnings(settings: &WorkerOptions, provenance: &Provenance) {
     }
     if *bmc_allow_lab {
         tracing::warn!(
-            "APELORA_BMC_ALLOW_LAB is 1: the provider `lima` may stop virtual machines; never in production"
+            "APELORA_BMC_ALLOW_LAB is 1: the provider `lima` may stop virtual machines, and the network lease covers storage that is not Ceph; never in production"
         );
     }
     let loaded = MapFile::new(bmc_map.clone(), lab_san_vms.clone()).load().await;

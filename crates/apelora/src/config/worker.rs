@@ -36,6 +36,9 @@ settings! {
         /// If 1, a member is not switched off while its whole failure domain is Offline. Does not apply to
         /// domains with only one member
         failure_domain_rule: bool = Default("0"), "0|1", RawValues::flag;
+        /// Roster of the network lease, if it is not /etc/apelora/network-lease.json, which `apelora network-lease
+        /// enable` writes. For test labs. While the file does not exist, the network lease is off
+        network_lease_roster: Option<PathBuf> = Example("/etc/apelora/network-lease.json"), "FILE", optional_path;
         /// Seconds between two polls of the cluster (1 to 10). After a gap of more than two intervals, the
         /// grace period of an Offline member restarts from zero
         pass_interval_secs: u32 = Default("5"), "SECONDS", number(1..=10);
@@ -79,8 +82,8 @@ settings! {
         /// BMC map (JSON): which members may be switched off, and through which BMC. Without it, nothing is ever switched
         /// off
         bmc_map: Option<PathBuf> = Example("/etc/apelora/bmc.json"), "FILE", RawValues::readable_file;
-        /// Set to 1 to allow the power provider `lima`, which stops virtual machines on this host. For test
-        /// labs only
+        /// Set to 1 to allow the power provider `lima`, which stops virtual machines on this host, and to let
+        /// the network lease cover any shared pool, `raw.lxc` and `raw.qemu`. For test labs only
         bmc_allow_lab: bool = Default("0"), "0|1", RawValues::flag;
         /// Virtual machines that the provider `lima` never stops, separated by commas
         lab_san_vms: Vec<String> = Default("apelora-san"), "NAME,...", RawValues::list;
@@ -109,6 +112,10 @@ settings! {
 
 fn path(values: &RawValues, setting: &SettingSpec) -> Result<PathBuf, UsageError> {
     values.text(setting).map(PathBuf::from)
+}
+
+fn optional_path(values: &RawValues, setting: &SettingSpec) -> Result<Option<PathBuf>, UsageError> {
+    Ok(values.optional(setting)?.map(PathBuf::from))
 }
 
 /// The shortest `bmc_fence_after_secs`, in seconds.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use apelora_incus::{Client, IncusError, Instance, InstanceConfig, Pool, Project};
 use futures_util::future::{BoxFuture, join_all};
 
+use super::valve_gap::{NetworkKey, deciding_networks};
 use super::{Catalog, PoolCatalog};
 use crate::background_read::{BackgroundRead, ReadPauses, RequestQueue, slow_read_deadline};
 use crate::iso_volumes::{AttachedVolume, possible_isos};
@@ -43,9 +44,25 @@ struct CatalogReads {
     bridges: NamedReads<String>,
     /// Whether each volume is an ISO volume.
     volumes: NamedReads<AttachedVolume>,
+    /// Whether each network sends through the host's kernel.
+    networks: NamedReads<NetworkKey>,
+    is_lease_on: bool,
+    is_lab: bool,
 }
 
 impl SharedCatalog {
+    pub(in crate::leadership) fn set_lease_on(&self, is_on: bool) {
+        lock(&self.0).is_lease_on = is_on;
+    }
+
+    pub(super) fn is_lease_on(&self) -> bool {
+        lock(&self.0).is_lease_on
+    }
+
+    pub(super) fn set_lab(&self, is_lab: bool) {
+        lock(&self.0).is_lab = is_lab;
+    }
+
     /// Requests what `instances` need and is unknown or old. Returns the catalog without the slow answers.
     pub(super) async fn refresh(
         &self,
@@ -71,7 +88,12 @@ impl SharedCatalog {
             Some((name.clone(), read.value().map(Ok).or_else(|| read.problem().map(Err))?))
         };
         let isos = reads.volumes.reads.iter().filter(|(_, read)| read.value() == Some(true));
+        let network = |(key, read): (&NetworkKey, &BackgroundRead<bool>)| {
+            Some((key.clone(), read.value().or_else(|| read.problem().map(|_| false))?))
+        };
         Catalog {
+            networks: reads.networks.reads.iter().filter_map(network).collect(),
+            is_lab: reads.is_lab,
             storage: reads.pools.value().unwrap_or_default(),
             iso_volumes: isos.map(|(volume, _)| volume.clone()).collect(),
             bridges: reads.bridges.reads.iter().filter_map(bridge).collect(),
@@ -134,11 +156,16 @@ impl CatalogReads {
             let client = client.with_own_connection();
             async move { volume.is_iso(&client, slow_read_deadline()).await }
         }));
+        let networks = if self.is_lease_on { deciding_networks(instances) } else { BTreeSet::new() };
+        waits.extend(self.networks.refresh(networks, |(project, name)| {
+            let client = client.with_own_connection();
+            async move { or_hidden(client.network_uses_kernel(&project, &name, slow_read_deadline()).await) }
+        }));
         waits
     }
 }
 
-/// One answer for each of several bridges or volumes.
+/// One answer for each of several bridges, networks or volumes.
 struct NamedReads<K> {
     reads: BTreeMap<K, BackgroundRead<bool>>,
     queue: RequestQueue<CONCURRENT_REQUESTS>,

@@ -11,9 +11,7 @@ fn disk(pool: &str, source: Option<&str>, path: &str) -> Device {
         pool: Some(pool.into()),
         source: source.map(Into::into),
         path: Some(path.into()),
-        network: None,
-        bridge: None,
-        ejectable: false,
+        ..Device::default()
     }
 }
 
@@ -57,6 +55,7 @@ fn instance(change: impl FnOnce(&mut InstanceConfig)) -> apelora_incus::Instance
         evacuate: None,
         last_power: Some("RUNNING".into()),
         memory: None,
+        has_raw_config: false,
         devices: vec![disk("shared", None, "/")],
     };
     change(&mut config);
@@ -165,4 +164,34 @@ fn a_virtual_machine_without_a_limit_needs_what_incus_gives_it() {
     assert_eq!(memory("virtual-machine", None), Some(1 << 30));
     assert_eq!(memory("virtual-machine", Some("2GiB")), Some(2 << 30));
     assert_eq!(memory("container", None), None);
+}
+
+#[test]
+fn only_ceph_and_the_kernel_leave_no_gap_and_a_device_outranks_the_storage() {
+    use ValveGap::{Storage, Unread};
+    let on = |network: &str| Device { kind: "nic".into(), network: Some(network.into()), ..Device::default() };
+    let data = |pool| disk(pool, Some("data"), "/data");
+    let networks = [("team", "lan", true), ("team", "ovn", false), ("default", "br0", true)];
+    let networks = networks.map(|(project, name, is_good)| ((project.to_owned(), name.to_owned()), is_good));
+    let catalog = Catalog { networks: networks.into(), ..catalog() };
+    for (devices, gap) in [
+        (vec![data("fs"), on("lan"), nic("br0")], None),
+        (vec![data("odd")], Some(Storage)),
+        (vec![data("hidden")], Some(Storage)),
+        (vec![data("odd"), on("br0")], Some(Unread)),
+        (vec![data("odd"), on("new"), on("ovn")], Some(ValveGap::Device)),
+        (vec![Device { pool: None, ..data("") }], Some(ValveGap::Device)),
+    ] {
+        let listed = instance(|config| config.devices.extend(devices.clone()));
+        assert_eq!(catalog.describe(&listed, &[]).settings.unwrap().valve_gap, gap, "{devices:?}");
+    }
+    let without_root = instance(|config| config.devices.clear());
+    assert_eq!(catalog.describe(&without_root, &[]).settings.unwrap().valve_gap, Some(Storage));
+}
+
+#[test]
+fn raw_settings_are_a_gap_outside_of_labs() {
+    let listed = instance(|config| config.has_raw_config = true);
+    let gap = |is_lab| Catalog { is_lab, ..catalog() }.describe(&listed, &[]).settings.unwrap().valve_gap;
+    assert_eq!((gap(false), gap(true)), (Some(ValveGap::Device), None));
 }

@@ -10,6 +10,7 @@ mod incus_rules;
 mod leader_killed;
 mod memory;
 mod moved_and_not_started;
+mod network_lease;
 mod networks;
 mod normal_operation;
 mod odd_answers;
