@@ -44,6 +44,9 @@ pub struct StatusDocument<W = World> {
     /// Where storage leases would not do what they are configured for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lease_problems: Vec<String>,
+    /// Why the worker cannot use the roster of the network lease, as a sentence with the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roster_problem: Option<String>,
 }
 
 /// The latest pass.

@@ -173,6 +173,7 @@ impl StatusBuilder {
                 .collect(),
             settings: Vec::new(),
             lease_problems: supervisor.lease_problems(),
+            roster_problem: None,
         }
     }
 
