@@ -84,8 +84,10 @@ pub fn untested(links: &[Link]) -> Option<String> {
         let master = find(link.master);
         let is_bridged = is(master, "bridge") || is(master.and_then(|bond| find(bond.master)), "bridge");
         let what = match link.kind.as_str() {
-            // Its own devices are down while it forwards.
-            _ if is(master, "openvswitch") => "is a port of Open vSwitch".to_owned(),
+            // These are down while it forwards.
+            kind if kind == "openvswitch" || link.name == "ovs-netdev" => {
+                "belongs to Open vSwitch".to_owned()
+            }
             _ if !link.is_up || role(link) == Role::Inward => return None,
             _ if link.medium == ARPHRD_INFINIBAND => "is InfiniBand".to_owned(),
             "" if link.medium != ARPHRD_ETHER => "is not Ethernet".to_owned(),
@@ -148,7 +150,6 @@ mod tests {
         let port = |master| Link { master: Some(master), ..link(1, "eno1", "") };
         let switch_port = |master| Link { is_switch_port: true, ..port(master) };
         let around = [
-            Link { is_up: false, ..link(2, "ovs-system", "openvswitch") },
             link(3, "br0", "bridge"),
             Link { master: Some(3), ..link(4, "bond0", "bond") },
             Link { lower: Some(5), ..link(6, "bond1.7", "vlan") },
@@ -158,7 +159,8 @@ mod tests {
         let with = |link| untested(&[&around[..], &[link]].concat());
         assert_eq!((with(port(4)), with(switch_port(5))), (None, None));
         for (link, words) in [
-            (port(2), "eno1 is a port of Open vSwitch"),
+            (Link { is_up: false, ..link(2, "ovs-system", "openvswitch") }, "Open vSwitch"),
+            (Link { is_up: false, ..link(2, "ovs-netdev", "tun") }, "Open vSwitch"),
             (switch_port(3), "switchdev"),
             (switch_port(4), "switchdev"),
             (Link { medium: ARPHRD_INFINIBAND, ..link(1, "ib0", "ipoib") }, "InfiniBand"),
