@@ -63,7 +63,7 @@ pub fn announce(paths: &Paths, text: &str) {
 pub fn post(paths: &Paths, topic: Topic, text: &str) {
     announce(paths, text);
     let (directory, file) = (paths.of("/run/motd.d"), paths.of(topic.file()));
-    if fs::create_dir(&directory).is_ok() {
+    if !directory.exists() && fs::create_dir_all(&directory).is_ok() {
         let _ = fs::set_permissions(directory, Permissions::from_mode(0o755));
     }
     let _ = fs::write(&file, format!("\nApelora: {text}\n\n"));
