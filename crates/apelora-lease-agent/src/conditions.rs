@@ -25,6 +25,7 @@ const SILENT_CHECKS: u32 = 3;
 pub struct Subject {
     pub roster: Roster,
     pub seat: Seat,
+    /// Whether it has armed in this boot, and so has passed all checks once.
     pub is_armed: bool,
     pub is_stopping: bool,
 }
@@ -60,7 +61,7 @@ impl Conditions {
         let subject = shared.subject.as_ref()?;
         match &shared.outcome {
             Some((generation, outcome)) if *generation == subject.roster.generation => outcome.clone().err(),
-            // An armed member has passed the checks, so a restart of its agent does not release it.
+            // A restart of the agent does not release its member.
             _ => (!subject.is_armed).then(|| probe::UNFINISHED.to_owned()),
         }
     }
