@@ -11,6 +11,7 @@
 #   BOOT_BASE       a system that is never changed: ROOT is laid over it, and holds only what differs
 #   BOOT_NETWORK    the network namespace to use, by its name
 #   BOOT_INCUS      a folder that appears as /var/lib/incus
+#   BOOT_EARLY      if set, `start` does not wait for the services
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 verb=$1 root=$(realpath "$2")
@@ -61,7 +62,13 @@ start() {
       # A boot changes nothing that belongs to the whole host.
       mount --bind "$root/proc/sys" "$root/proc/sys"
       mount -o remount,bind,ro "$root/proc/sys"
-      mount -t sysfs -o ro sysfs "$root/sys"
+      [[ ! -e $root/proc/sysrq-trigger ]] || mount --bind -o ro "$root/proc/sysrq-trigger" "$root/proc/sysrq-trigger"
+      # Each boot has an id of its own, as with a kernel of its own.
+      cat /proc/sys/kernel/random/uuid >"$root.boot/id"
+      mount --bind -o ro "$root.boot/id" "$root/proc/sys/kernel/random/boot_id"
+      # Only this mount is read-only. All who use the network namespace share one sysfs.
+      mount -t sysfs sysfs "$root/sys"
+      mount -o remount,bind,ro "$root/sys"
       mount -t tmpfs -o mode=755 tmpfs "$root/run"
       # The systemd of Debian 13 starts only with the second version of control groups.
       if grep -qw cgroup2 /proc/mounts; then
@@ -83,6 +90,7 @@ start() {
       echo "$pid" >"$state/pid"
       case $( (inside systemctl is-system-running) 2>/dev/null) in
         running | degraded) return 0 ;;
+        starting) [[ -z ${BOOT_EARLY:-} ]] || return 0 ;;
       esac
     fi
     kill -0 "$unshare" 2>/dev/null || break
