@@ -5,7 +5,8 @@
 The scenarios run one after the other on one cluster, the page first. `page` is the default, and `whole-page` goes on
 after the repair. protect_setup.py has `flags`, `outside` and `database`, and protect_upgrade.py has `upgrade`.
 `year-servers` (protect_servers.py) and `year-changes` (protect_changes.py) go on with the installation that they find,
-or make one. They change the cluster's members, so no other scenario can follow them. JOB limits them to some jobs.
+or make one. They change the cluster's members, so no other scenario can follow them. `lease` (protect_lease.py) makes
+an installation without BMCs, and must be last too. JOB limits these three to some jobs.
 
     APELORA_TEST_NO_CUTS=1       skips the failure that follows each job
     APELORA_TEST_KEEP_LAB=1      keeps the lab afterwards, for trials by hand
@@ -24,6 +25,7 @@ from collections.abc import Callable
 
 import protect_changes
 import protect_console
+import protect_lease
 import protect_page as page
 import protect_servers
 from harness import ROOT, Skip, equal, report
@@ -179,7 +181,7 @@ ALL = {
     "upgrade": upgrade,
     **SCENARIOS,
 }
-YEARS = {"year-servers": protect_servers.YEAR, "year-changes": protect_changes.YEAR}
+YEARS = {"year-servers": protect_servers.YEAR, "year-changes": protect_changes.YEAR, "lease": protect_lease.YEAR}
 
 
 def parse(scenario: str) -> Callable[[Lab], Cases]:
@@ -217,10 +219,10 @@ def cases_of(lab: Lab, scenario: str) -> Cases:
 
 
 def main(package: str, debian: str, scenarios: list[str]) -> None:
-    logs = ROOT / f".work/protect-{debian}" / scenarios[0].partition(":")[0]
+    logs = ROOT / f".work/protect-{debian}" / scenarios[0].replace(":", "-")
     shutil.rmtree(logs, ignore_errors=True)
     keep = os.environ.get("APELORA_TEST_KEEP_LAB")
-    needs_spares = keep or any(scenario.startswith(tuple(YEARS)) for scenario in scenarios)
+    needs_spares = keep or any(scenario.startswith("year-") for scenario in scenarios)
     lab = Lab(debian, pathlib.Path(package), logs, SPARES if needs_spares else ())
     lab.end_at_signals()
 

@@ -89,8 +89,11 @@ class Host:
         self.boot()
         self.run("update-ca-certificates")
 
-    def boot(self) -> None:
+    def boot(self, is_awaited: bool = True) -> None:
+        """Returns when all its services have started, or else when it can run commands."""
         settings = {"BOOT_BASE": str(self.lab.base), "BOOT_NETWORK": self.namespace}
+        if not is_awaited:
+            settings["BOOT_EARLY"] = "1"
         if self.name != OUTSIDE:
             settings["BOOT_INCUS"] = str(self.lab.cluster.folder / self.name)
         subprocess.run([BOOT, "start", self.root], env=os.environ | settings, stdin=subprocess.DEVNULL, check=True)

@@ -23,6 +23,9 @@ class Year:
     jobs: dict[str, list[Step]]
     # The jobs after which there is no installation to search.
     final: dict[str, list[Step]] = dataclasses.field(default_factory=dict)
+    # What comes before the jobs, and the search.
+    first: tuple[Step, ...] = (a_protected_cluster,)
+    search: Step = passwords_stay_private
 
     def names(self) -> list[str]:
         return [*self.jobs, *self.final]
@@ -33,8 +36,8 @@ class Year:
             return [case for name in names for case in titled(lab, jobs[name], f"{name}: ")]
 
         return [
-            *titled(lab, [a_protected_cluster]),
+            *titled(lab, list(self.first)),
             *of(self.jobs),
-            *titled(lab, [passwords_stay_private]),
+            *titled(lab, [self.search]),
             *of(self.final),
         ]

@@ -2,15 +2,15 @@
 # Makes a Debian system in a folder of .work/, once, and prints that folder. Tests change only copies or overlays of it.
 #
 #   debian.sh 12|13         the smallest system
-#   debian.sh 12|13 host    what a server with Incus has besides: systemd, ssh, iproute2. Its apt has the packages of the
-#                           replicated database in its cache, and installs them without a network
+#   debian.sh 12|13 host    what a server with Incus has besides: systemd, ssh, iproute2, nftables. Its apt has the packages
+#                           of the replicated database in its cache, and installs them without a network
 #
 # Needs root and debootstrap. The packages come from the mirror that this machine's apt uses.
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 
 CACHE=$(cd "$(dirname "$0")/../.." && pwd)/.work
-HOST=(systemd systemd-sysv dbus iproute2 ca-certificates openssh-server openssh-client)
+HOST=(systemd systemd-sysv dbus iproute2 nftables ca-certificates openssh-server openssh-client)
 DATABASE=(mariadb-server mariadb-backup galera-4 socat)
 
 die() { echo "debian.sh: $*" >&2; exit 1; }
@@ -42,6 +42,7 @@ host() {
   apt_in "$1" install --no-install-recommends "${HOST[@]}"
   apt_in "$1" clean
   apt_in "$1" install --download-only "${DATABASE[@]}"
+  echo "${HOST[*]} ${DATABASE[*]}" >"$1/.packages"
 }
 
 # once FOLDER FUNCTION: the folder appears only when it is complete.
@@ -63,5 +64,8 @@ LOG=$CACHE/debian-$VERSION.log
 exec 9>"$CACHE/debian-$VERSION.lock"
 flock 9
 once "$CACHE/debian-$VERSION" smallest
-[[ -z ${2:-} ]] || once "$CACHE/debian-$VERSION-host" host
+if [[ -n ${2:-} ]]; then
+  [[ $(cat "$CACHE/debian-$VERSION-host/.packages" 2>/dev/null) = "${HOST[*]} ${DATABASE[*]}" ]] || rm -rf "$CACHE/debian-$VERSION-host"
+  once "$CACHE/debian-$VERSION-host" host
+fi
 echo "$CACHE/debian-$VERSION${2:+-host}"
