@@ -225,7 +225,10 @@ impl Cluster {
     }
 
     fn post(&mut self, packet: Packet) {
-        let luck = if self.noise == 0 { usize::MAX } else { self.below(100) / self.noise };
+        let luck = match self.noise {
+            0 => usize::MAX,
+            noise => self.below(100) / noise,
+        };
         if self.cut_for_agents[packet.from][packet.to] || luck == 0 {
             return;
         }
@@ -297,7 +300,7 @@ impl Cluster {
             None if member.is_stopped => {}
             None => member.agent = member.server.start_agent(now, &member.file, member.seat),
         }
-        self.with_agent(seat, |agent, now, server| agent.tick(now, server));
+        self.with_agent(seat, Agent::tick);
         if self.members[seat].server.is_told_to_reboot {
             self.members[seat].resets += 1;
             self.power_off(seat, BOOT_TIME.as_secs());

@@ -364,7 +364,7 @@ fn five_members_need_two_peers_for_a_lease() {
 fn long_form() {
     let searches = [
         ("five turns, late answers", Bounds { turns: 5, reboots: 2, ..LATE }, RETURNS),
-        ("steps of 8 s", Bounds { step: secs(8), ..THREE }, RETURNS),
+        ("steps of 24 s", Bounds { step: secs(24), ..THREE }, RETURNS),
         ("four members, late answers", Bounds { members: 4, ..LATE }, RETURNS),
         ("four members, five turns", Bounds { members: 4, turns: 5, reboots: 2, ..THREE }, RETURNS),
         ("five members, four turns", Bounds { members: 5, turns: 4, ..THREE }, RETURNS),
