@@ -2,6 +2,7 @@
 
 use apelora_fencing::bmc_map::Provider;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
+use apelora_fencing::write::Means;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -18,7 +19,7 @@ pub struct FenceRecords {
     pub next: Option<String>,
 }
 
-/// The record of one power-off attempt, from its start (the intent) to its outcome.
+/// The record of one attempt at a power-off or a bar, from its start (the intent) to its outcome.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct FenceRecord {
     /// The sequence number. It grows with every fence record.
@@ -30,21 +31,21 @@ pub struct FenceRecord {
     pub member: String,
     /// The member's incarnation when the record was created.
     pub incarnation: u64,
-    /// The hardware UUID in the BMC map. Null for the test provider `lima`.
+    /// The hardware UUID in the BMC map. Null for a bar, and for the test provider `lima`.
     pub hardware_uuid: Option<String>,
     /// The record's status: `intent`, `sent`, `fenced`, `failed`, `refused` or `superseded`.
     #[schema(value_type = String)]
     pub status: OpenEnum<RecordStatus>,
     /// Why the power-off ended with this status.
     pub reason: Option<Reason>,
-    /// Whether a power-off was sent, or may have been sent. Null while the fence record is open.
+    /// Whether the power-off or the bar was sent, or may have been sent. Null while the fence record is open.
     pub sent: Option<bool>,
-    /// The protocol: `redfish`, `ipmi`, `maas` or `lima`.
+    /// The protocol: `redfish`, `ipmi`, `maas` or `lima`. A bar has `network-lease`.
     #[schema(value_type = String)]
     pub provider: OpenEnum<Provider>,
-    /// The address of the BMC.
+    /// The address of the BMC, or the boot that is barred.
     pub target: String,
-    /// SHA-256 digest of the BMC map that was used, in hex.
+    /// SHA-256 digest of the BMC map that was used, in hex. All zeros for a bar.
     pub mapping_sha256: String,
     /// How long the member had been Offline when the record was created, in seconds.
     pub offline_for_secs: f64,
@@ -92,6 +93,13 @@ pub struct FenceRecord {
     pub world: Option<Value>,
 }
 
+impl FenceRecord {
+    /// Whether this is the record of a bar, which switches nothing off.
+    pub fn is_bar(&self) -> bool {
+        self.provider.as_str() == Means::BAR
+    }
+}
+
 /// The input of the decision that opened a fence record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RecordWorld {
@@ -116,7 +124,7 @@ pub struct Evidence {
     /// Seconds since the fence record was created. If a new leader took the record over, the count starts at
     /// the takeover.
     pub offset_secs: f64,
-    /// What the evidence is about: `incus`, `identity`, `power` or `send`.
+    /// What the evidence is about: `incus`, `identity`, `power`, `send` or `lease`.
     #[schema(value_type = String)]
     pub kind: OpenEnum<EvidenceTopic>,
     /// The result: a power state, a response or a reason code.

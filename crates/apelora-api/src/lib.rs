@@ -14,6 +14,7 @@ mod fence_record;
 mod maintenance;
 mod member;
 mod member_detail;
+mod network_lease;
 mod notify;
 mod service;
 mod settings;
@@ -30,6 +31,7 @@ pub use fence_record::*;
 pub use maintenance::*;
 pub use member::*;
 pub use member_detail::*;
+pub use network_lease::*;
 pub use notify::*;
 pub use service::*;
 pub use settings::*;
@@ -90,12 +92,19 @@ mod tests {
         );
         assert_round_trip([VoidReason::Withdrawn, VoidReason::Replaced], Into::into);
         assert_round_trip(
-            [EvidenceTopic::Incus, EvidenceTopic::Identity, EvidenceTopic::Power, EvidenceTopic::Send],
+            [
+                EvidenceTopic::Incus,
+                EvidenceTopic::Identity,
+                EvidenceTopic::Power,
+                EvidenceTopic::Send,
+                EvidenceTopic::Lease,
+            ],
             Into::into,
         );
         assert_round_trip([PlanKind::Restart, PlanKind::Move, PlanKind::Stay], Into::into);
         assert_round_trip(Scope::ALL, Scope::as_str);
-        assert_round_trip([Action::Intent, Action::Watch, Action::Refuse], Action::as_str);
+        assert_round_trip([Action::Intent, Action::Bar, Action::Watch, Action::Refuse], Action::as_str);
+        assert_round_trip([ValveGap::Unread, ValveGap::Device, ValveGap::Storage], Into::into);
         assert_round_trip([On, Off, PoweringOn, PoweringOff, Paused, Unknown], PowerState::as_str);
     }
 }

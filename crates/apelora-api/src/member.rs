@@ -12,7 +12,7 @@ use apelora_fencing::stored_rows::RecordStatus;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
+use crate::{NetworkLease, OpenEnum};
 
 /// All members of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -38,7 +38,7 @@ pub struct Member {
     pub status: Option<ListedStatus>,
     /// The leader's current decision about the member, or null if unknown.
     ///
-    /// One of `intent` (begin a power-off), `watch` (only read the BMC) and `refuse` (no power-off).
+    /// One of `intent` (begin a power-off), `bar` (begin a bar), `watch` (only read the BMC) and `refuse` (no power-off).
     #[schema(value_type = Option<String>)]
     pub action: Option<OpenEnum<Action>>,
     /// The latest decision about the member, whatever its age.
@@ -53,7 +53,7 @@ pub struct Member {
     pub fenced: bool,
     /// The latest proof that the member was off.
     pub proof: Option<Proof>,
-    /// The power-off of this member that is in progress.
+    /// The power-off or the bar of this member that is in progress.
     pub in_progress: Option<OpenFenceRecord>,
     /// The protocol that switches the member off: `redfish`, `ipmi`, `maas` or `lima`.
     ///
@@ -79,9 +79,22 @@ pub struct Member {
     pub node_uuid: Option<String>,
     /// How many instances would be restarted elsewhere, only moved, or left in place if the member failed.
     pub instances: InstanceCounts,
+    /// The proofs that protect it, as in the verdict: `power-off`, `cut-off` or `lease-dead`. Absent if it is not
+    /// protected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub protected_by: Vec<OpenEnum<ProofKind>>,
+    /// Its network lease. Absent while that is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_lease: Option<NetworkLease>,
 }
 
 impl Member {
+    /// Whether its proof is `cut-off`: it sends nothing, but may still have power.
+    pub fn is_cut_off(&self) -> bool {
+        self.proof.as_ref().is_some_and(|proof| proof.stands && proof.kind == ProofKind::CutOff)
+    }
+
     /// Returns the power locks that people hold, without the shutdown lock.
     pub fn work_locks(&self) -> impl Iterator<Item = &PowerLock> {
         self.power_locks.iter().filter(|lock| !lock.shutdown)
@@ -117,7 +130,7 @@ pub struct Condition {
     pub state: MemberState,
     /// Whether the condition lasts until an operator does something.
     pub needs_person: bool,
-    /// Whether Apelora will switch the member off automatically.
+    /// Whether Apelora will switch the member off, or cut it off, automatically.
     pub will_be_switched_off: bool,
     /// A code for the cause of the condition, such as what blocks the instance restarts.
     pub reason: Option<String>,
@@ -137,7 +150,7 @@ pub struct MemberVerdict {
     /// The member's status in the cluster when the decision was made.
     #[schema(value_type = Option<String>)]
     pub status: Option<ListedStatus>,
-    /// The decided action: `intent` (begin a power-off), `watch` (only read the BMC) or `refuse`.
+    /// The decided action: `intent` (begin a power-off), `bar` (begin a bar), `watch` (only read the BMC) or `refuse`.
     #[schema(value_type = String)]
     pub action: OpenEnum<Action>,
     /// The decision in one sentence.
@@ -150,7 +163,7 @@ pub struct MemberVerdict {
 /// A proof that a member was off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Proof {
-    /// `power-off`, `lease-dead` or `person`. Any other kind is from a newer version, and does not stand.
+    /// `power-off`, `cut-off`, `lease-dead` or `person`. Any other kind is from a newer version, and does not stand.
     #[schema(value_type = String)]
     pub kind: OpenEnum<ProofKind>,
     /// The incarnation of the member that the proof is for.

@@ -91,7 +91,7 @@ pub struct StoredProof {
     /// The UUID of the proof.
     #[schema(format = "uuid")]
     pub id: String,
-    /// `power-off`, `lease-dead` or `person`.
+    /// `power-off`, `cut-off`, `lease-dead` or `person`.
     #[schema(value_type = String)]
     pub kind: OpenEnum<ProofKind>,
     /// The incarnation of the member that the proof is for.

@@ -1,16 +1,21 @@
 //! The verdict on the cluster: `GET /apelora/v1/status`, and its instances: `GET /apelora/v1/instances`.
 
 use apelora_fencing::condition::MemberState;
+use apelora_fencing::proof_kind::ProofKind;
 pub use apelora_fencing::status::Activity;
 use apelora_fencing::status::Health;
 use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
 
-use crate::OpenEnum;
+use crate::{NetworkLease, OpenEnum};
 
 /// The code of the finding that a member may still run instances that were taken from it.
 pub const MAY_RUN_TWICE: &str = "may_run_twice";
+/// The code of the finding that a running member has no network lease, and so sends nothing.
+pub const VALVE_CLOSED: &str = "valve_closed";
+/// The code of the finding that a member has booted, and its Incus waits for the network lease.
+pub const INCUS_WAITS: &str = "incus_waits";
 
 /// How the cluster is doing. The variants are ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -97,6 +102,11 @@ pub struct ServerStatus {
     pub state: MemberState,
     /// Whether its movable instances would run again without a person if it alone failed now.
     pub protected: bool,
+    /// The proofs that protect it: `power-off` (its BMC), `cut-off` (its network lease) or `lease-dead` (its storage
+    /// lease). Only the first needs the BMC. Absent if it is not protected, or has no BMC and nothing to restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub protected_by: Vec<OpenEnum<ProofKind>>,
     /// Why it is not protected, in a few words. The findings that name the member say more.
     pub cause: Option<String>,
     /// Whether it is locked, evacuated or rebooting on purpose.
@@ -114,12 +124,33 @@ pub struct ServerStatus {
     /// The health that its BMC reports: `ok`, `warning` or `critical`. Null if the BMC reports none.
     #[schema(value_type = Option<String>)]
     pub health: Option<OpenEnum<Health>>,
+    /// Its network lease. Absent while that is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_lease: Option<NetworkLease>,
+    /// Its instances that the network lease cannot stop, so that only a power-off restarts them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub past_valve: Vec<String>,
+    /// Whether its proof is `cut-off`: it sends nothing, but may still have power. Absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cut_off: bool,
 }
 
 impl ServerStatus {
     /// The instances that its protection does not cover.
     pub fn exceptions(&self) -> Vec<&str> {
         self.immovable.iter().chain(&self.left_stopped).map(String::as_str).collect()
+    }
+
+    /// Names what protects it, such as "BMC and network lease". `None` while the network lease is off, or if nothing does.
+    pub fn protection(&self) -> Option<String> {
+        let name = |proof: &OpenEnum<ProofKind>| match proof.known() {
+            Some(ProofKind::PowerOff) => "BMC".to_owned(),
+            Some(ProofKind::CutOff) => "network lease".to_owned(),
+            Some(ProofKind::LeaseDead) => "storage lease".to_owned(),
+            Some(ProofKind::Person) | None => proof.to_string(),
+        };
+        let names: Vec<_> = self.protected_by.iter().map(name).collect();
+        (self.network_lease.is_some() && !names.is_empty()).then(|| names.join(" and "))
     }
 }
 

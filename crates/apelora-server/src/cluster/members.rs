@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use apelora_api::{
     BmcMapStatus, Check, Explanation, GuardOutcome, Instance, InstanceCounts, MapEntry, Member, MemberDetail,
     MemberVerdict, Members, OpenEnum, OpenFenceRecord, PowerLock, Proof, Reason, Recovery, ReportedPower,
-    StoredProof,
+    Status, StoredProof,
 };
 use apelora_fencing::ids::MemberName;
 use apelora_fencing::restart_plan::PlanKind;
@@ -34,10 +34,11 @@ const RECENT_LIMIT: u32 = 5;
 pub(super) async fn list(call: AllowedRequest) -> Result<Json<Members>, ApiError> {
     call.request.query().deny_unknown(&[])?;
     let snapshot = call.app.snapshot().await?;
+    let status = snapshot.status();
     Ok(Json(Members {
         leader: snapshot.leader(),
         map: snapshot.report().map(|report| BmcMapStatus::from(&report.map)),
-        members: snapshot.member_names().iter().map(|name| member(&snapshot, name)).collect(),
+        members: snapshot.member_names().iter().map(|name| member(&snapshot, &status, name)).collect(),
     }))
 }
 
@@ -53,6 +54,10 @@ impl App {
         let status = snapshot.status();
         status.headline.hash(&mut hasher);
         status.findings.iter().for_each(|finding| finding.sentence.hash(&mut hasher));
+        for lease in status.servers.iter().filter_map(|server| server.network_lease.as_ref()) {
+            (&lease.clause, lease.valve.as_ref().map(ToString::to_string), lease.is_released, &lease.unheard)
+                .hash(&mut hasher);
+        }
         for name in snapshot.member_names() {
             let condition = condition::for_member(&snapshot, &name);
             (condition.state.as_str(), condition.sentence, snapshot.cluster_status(&name)).hash(&mut hasher);
@@ -125,7 +130,7 @@ pub(super) fn similar_name<'a>(
     names.into_iter().find(|known| host(known) == host(typed))
 }
 
-fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
+fn member(snapshot: &ClusterSnapshot, status: &Status, name: &MemberName) -> Member {
     let (stored, verdict) = (snapshot.stored_member(name), snapshot.verdict(name));
     let row = stored.map(|stored| stored.row.clone()).unwrap_or_default();
     Member {
@@ -157,6 +162,8 @@ fn member(snapshot: &ClusterSnapshot, name: &MemberName) -> Member {
         power_locks: snapshot.power_locks(name).iter().map(|lock| power_lock(snapshot, lock)).collect(),
         node_uuid: node_uuid(snapshot, name),
         instances: counts(verdict),
+        protected_by: status.server(name.as_str()).map(|it| it.protected_by.clone()).unwrap_or_default(),
+        network_lease: snapshot.network_lease(name),
     }
 }
 
@@ -256,7 +263,7 @@ async fn member_detail(
     let former_node_uuid = own.former_node.map(|node| node.uuid);
     Ok(MemberDetail {
         leader: snapshot.leader(),
-        member: member(snapshot, name),
+        member: member(snapshot, &snapshot.status(), name),
         node_uuid: node_uuid(snapshot, name).or_else(|| former_node_uuid.clone()),
         former_node_uuid,
         hardware_uuid: snapshot.node(name).and_then(|node| node.hardware_uuid.clone()),

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Leader, LeaderState, OpenEnum};
+use apelora_api::{Leader, LeaderState, NetworkLease, OpenEnum, Unarmed};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::dry_run;
 use apelora_fencing::ids::{HolderId, MemberName};
+use apelora_fencing::proof_kind::ProofKind;
 use apelora_fencing::status::{MappedStatus, MemberStatus, PassStatus, StatusDocument, ValueSource};
 use apelora_fencing::time::format_duration;
 use apelora_fencing::worker_report::WorkerReport;
@@ -27,6 +28,8 @@ use crate::error::ApiError;
 ///
 /// The value equals the lifetime of the leader lease, after which another worker can take over.
 const PASS_AGE_MAX: Duration = Duration::from_secs(30);
+/// Maximum age of a report whose word on a release counts. A leader that works reports every 10 s, and at each change.
+const RELEASE_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// The leader's status document, with its world kept as untyped JSON.
 type Report = StatusDocument<Value>;
@@ -164,10 +167,36 @@ impl ClusterSnapshot {
 
     /// Returns the member's status in the cluster, as of the latest pass.
     pub(super) fn cluster_status(&self, member: &MemberName) -> Option<ListedStatus> {
-        let members = self.world()?["members"].as_array()?;
-        members.iter().find(|item| item["name"] == member.as_str())?["status"]
-            .as_str()
-            .map(ListedStatus::from_name)
+        self.member_facts(member)?["status"].as_str().map(ListedStatus::from_name)
+    }
+
+    fn member_facts(&self, member: &MemberName) -> Option<&Value> {
+        self.world()?["members"].as_array()?.iter().find(|item| item["name"] == member.as_str())
+    }
+
+    /// Returns the kind of the member's proof. One that has just ended counts while the report still relies on it.
+    pub(super) fn proof_kind(&self, member: &MemberName) -> Option<ProofKind> {
+        let stored = self.stored_member(member).and_then(|stored| stored.row.valid_proof());
+        let reported = || OpenEnum::<ProofKind>::from(self.member_facts(member)?["proof"].as_str()?).known();
+        stored.map(|proof| proof.kind).or_else(reported)
+    }
+
+    /// Returns the member's network lease; `None` while that is off.
+    ///
+    /// People pull cables after a release, so that counts only if nothing can have armed the member since the report.
+    pub(super) fn network_lease(&self, member: &MemberName) -> Option<NetworkLease> {
+        let lease = NetworkLease::from(self.verdict(member)?.network_lease.as_ref()?);
+        if !self.is_current() {
+            return Some(NetworkLease::outdated());
+        }
+        let is_fresh = |row: &StatusRow| row.epoch == self.lease.epoch && row.age <= RELEASE_AGE_MAX;
+        let was_locked = self.member_facts(member).is_some_and(|facts| facts["held"] == true);
+        let is_unlocked = was_locked && !self.stored_member(member).is_some_and(|it| it.row.is_locked());
+        let is_enabled_since = lease.unarmed == Some(OpenEnum::Known(Unarmed::DryRun))
+            && self.leading_worker().is_some_and(|leader| !leader.dry_run);
+        let holds =
+            self.has_leader() && self.row.as_ref().is_some_and(is_fresh) && !is_unlocked && !is_enabled_since;
+        Some(NetworkLease { is_released: lease.is_released && holds, ..lease })
     }
 
     /// Returns what the status document says about the member.

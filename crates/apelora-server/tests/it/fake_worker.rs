@@ -17,7 +17,7 @@ use apelora_fencing::status::{
 };
 use apelora_fencing::supervisor::Retries;
 use apelora_fencing::write::{
-    Check, CheckFinding, Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Observation,
+    Check, CheckFinding, Evidence, EvidenceKind, FinalRecord, GuardValues, Intent, Means, Observation,
     ObservedMember, OnlineDetails, RecordOutcome,
 };
 use apelora_fencing::{BootTime, Clock, Limits, MemberName, World, Write, decide};
@@ -116,7 +116,7 @@ impl FakeWorker {
             member: member.into(),
             incarnation: Incarnation(1),
             uuid: Some("5d1c0f6e-3b7a-4c02-9a41-0c4de99a1b27".parse().unwrap()),
-            provider: Provider::Redfish,
+            means: Means::Bmc(Provider::Redfish),
             target: "10.0.0.11".to_owned(),
             map: MapSha::from_bytes([7; 32]),
             guard_values: GuardValues {
@@ -199,6 +199,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
             location: None,
             activity: None,
             stays_because: None,
+            valve_gap: None,
             is_left_stopped: false,
         }];
         let situation = Situation {
@@ -231,6 +232,7 @@ pub(crate) fn report(members: &[(&str, &str)]) -> StatusDocument {
     };
     StatusDocument {
         lease_problems: Vec::new(),
+        roster_problem: None,
         worker: WORKER.to_owned(),
         dry_run: false,
         pass: Some(PassStatus {

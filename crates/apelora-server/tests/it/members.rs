@@ -69,6 +69,41 @@ async fn a_list_says_what_is_known_of_each_member() {
 }
 
 #[tokio::test]
+async fn a_release_counts_only_from_a_report_that_nothing_has_overtaken() {
+    for (engine, lab) in engines().await {
+        let worker = seed_cluster(&lab).await;
+        let lease = async || find_member(&lab.get(MEMBERS).await, "s1").get("network_lease").cloned();
+        assert_eq!(lease().await, None, "{engine}: the lease is off");
+
+        let released = json!({
+            "valve": "released", "is_released": true, "unarmed": "nothing_to_restart", "clause": "why", "unheard": ["s3"],
+        });
+        let mut document = report(&ONE_OFFLINE);
+        document.members[0].network_lease = serde_json::from_value(released.clone()).unwrap();
+        worker.publish(&document).await;
+        assert_eq!(lease().await, Some(released.clone()), "{engine}");
+        assert_eq!(lab.get(&format!("{MEMBERS}/s1")).await["member"]["network_lease"], released, "{engine}");
+
+        let mut lock_has_ended = document.clone();
+        lock_has_ended.pass.as_mut().unwrap().world.members[0].power_locked = true;
+        worker.publish(&lock_has_ended).await;
+        assert_eq!(lease().await.unwrap()["is_released"], false, "{engine}");
+
+        let mut outdated = document.clone();
+        outdated.pass.as_mut().unwrap().age_ms = 31_000;
+        worker.publish(&outdated).await;
+        let shown = lease().await.unwrap();
+        assert_eq!((&shown["is_released"], &shown["valve"]), (&json!(false), &Value::Null), "{engine}");
+
+        worker.publish(&document).await;
+        worker.resign().await;
+        assert_eq!(lease().await.unwrap()["is_released"], false, "{engine}: no leader");
+        let _next = FakeWorker::start(&lab.store).await;
+        assert_eq!(lease().await.unwrap()["is_released"], false, "{engine}: another leader");
+    }
+}
+
+#[tokio::test]
 async fn what_is_old_is_never_shown_as_current() {
     for (engine, lab) in engines().await {
         let list = lab.get(MEMBERS).await;

@@ -1,0 +1,58 @@
+//! A member's network lease.
+
+use apelora_fencing::network_lease::NetworkLeaseStatus;
+pub use apelora_fencing::network_lease::{Unarmed, ValveGap};
+pub use apelora_lease::Valve;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::OpenEnum;
+
+/// A member's network lease, as the leader last saw it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkLease {
+    /// What its agent reports: `released`, `open`, `releasing`, `closed`, `barred`, `holds_incus`, `opened_by_hand` or
+    /// `not_enrolled`. Null if the agent does not answer, or the leader's report is outdated.
+    #[schema(value_type = Option<String>)]
+    pub valve: Option<OpenEnum<Valve>>,
+    /// Whether it has no valve, and will get none as things are. Only then may its cables be pulled.
+    ///
+    /// False if the leader's report may be outdated.
+    pub is_released: bool,
+    /// Why a failure now would not be proven by its lease. Null if it is armed.
+    ///
+    /// One of `not_asked`, `not_in_roster`, `barred`, `agent_silent`, `closed`, `roster_changing`, `older_program`,
+    /// `dry_run`, `power_locked`, `nothing_to_restart`, `bypassed`, `hindered`, `too_few_peers` and `arming`.
+    #[schema(value_type = Option<String>)]
+    pub unarmed: Option<OpenEnum<Unarmed>>,
+    /// Its state as a clause, such as "it is armed", with the remedy if one is needed.
+    pub clause: String,
+    /// The running members that do not answer its agent.
+    #[serde(default)]
+    pub unheard: Vec<String>,
+}
+
+impl NetworkLease {
+    /// What is known if the leader's report is outdated.
+    pub fn outdated() -> Self {
+        Self {
+            valve: None,
+            is_released: false,
+            unarmed: Some(OpenEnum::Known(Unarmed::NotAsked)),
+            clause: "the agents have not been asked lately".to_owned(),
+            unheard: Vec::new(),
+        }
+    }
+}
+
+impl From<&NetworkLeaseStatus> for NetworkLease {
+    fn from(status: &NetworkLeaseStatus) -> Self {
+        Self {
+            valve: status.valve.clone(),
+            is_released: status.is_released,
+            unarmed: status.unarmed.clone(),
+            clause: status.clause.clone(),
+            unheard: status.unheard.iter().map(ToString::to_string).collect(),
+        }
+    }
+}
