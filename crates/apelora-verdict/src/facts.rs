@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apelora_api::Level;
+use apelora_api::{Level, NetworkLease};
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
 use apelora_fencing::restart_plan::PlanKind;
@@ -10,7 +10,7 @@ use apelora_fencing::status::{InstanceStatus, MapStatus, MemberStatus};
 use apelora_fencing::stored_rows::DoubleRun;
 use apelora_fencing::wait::Wait;
 use apelora_fencing::worker_report::WorkerReport;
-use apelora_fencing::{MemberName, ReasonCode};
+use apelora_fencing::{MemberName, ProofKind, ReasonCode};
 
 use crate::instances::is_restarting;
 
@@ -59,6 +59,8 @@ pub struct CurrentPass<'a> {
     pub map: &'a MapStatus,
     /// Where storage leases would not do what they are configured for.
     pub lease_problems: &'a [String],
+    /// Why the leader cannot use the roster of the network lease, with the remedy.
+    pub roster_problem: Option<&'a str>,
 }
 
 /// What is known about one member.
@@ -72,6 +74,10 @@ pub struct Server<'a> {
     pub condition: Condition,
     /// What the leader reports about it.
     pub status: Option<&'a MemberStatus>,
+    /// Its network lease; `None` while that is off.
+    pub network_lease: Option<NetworkLease>,
+    /// The kind of the proof that stands for it.
+    pub proof: Option<ProofKind>,
     /// Whether it has a power lock, be it a person's or that of a clean shutdown.
     pub is_locked: bool,
     /// The stored finding that it may still run instances that were taken from it.
@@ -166,6 +172,17 @@ impl<'a> Server<'a> {
     /// Whether the member is proven off.
     pub(crate) fn is_off(&self) -> bool {
         matches!(self.condition.state, MemberState::ProvenOff | MemberState::RestartingElsewhere)
+    }
+
+    /// Whether it counts as off only because it sends nothing.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.is_off() && self.proof == Some(ProofKind::CutOff)
+    }
+
+    /// Whether the leader's BMC map lacks it.
+    pub(crate) fn lacks_bmc(&self) -> bool {
+        let mut guards = self.status.into_iter().flat_map(|status| &status.guards);
+        guards.any(|guard| guard.reason.as_ref().is_some_and(|reason| *reason == ReasonCode::NotMapped))
     }
 
     /// Whether the member is off, and a restart cannot go on without a person.

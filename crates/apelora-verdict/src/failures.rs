@@ -49,6 +49,9 @@ fn about_server(server: &Server<'_>, down: &Names) -> Option<Draft> {
             let needs_person = condition.needs_person || !has_down;
             let advice = if condition.reason.as_deref() == Some(ReasonCode::DryRun.as_str()) {
                 " To restart them, end the dry run: `apelora enable`."
+            } else if needs_person && !is_recovering && server.is_cut_off() {
+                " Nothing was switched off. If it has power, it reboots itself once it reaches the others; otherwise repair \
+                 it and switch it on."
             } else if needs_person && !is_recovering {
                 " Repair it and switch it on: Apelora never does."
             } else {
@@ -108,6 +111,7 @@ fn planned_work(server: &Server<'_>, down: &Names) -> Draft {
         return finding("locked_and_silent", Level::Down, sentence).needing_person();
     }
     let state = match server.condition.state {
+        _ if server.is_cut_off() => "is cut off",
         _ if server.is_off() => "is off",
         MemberState::Evacuated => "is evacuated",
         _ if server.runs() => "has a power lock, so it would not be switched off",

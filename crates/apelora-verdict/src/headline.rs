@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use apelora_api::{Activity, Finding, Level, Status};
-use apelora_fencing::ReasonCode;
+use apelora_api::{
+    Activity, Finding, INCUS_WAITS, Level, NetworkLease, ServerStatus, Status, Unarmed, VALVE_CLOSED,
+};
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::recovery::RestartStep;
 use apelora_fencing::restart_plan::PlanKind;
+use apelora_fencing::{ProofKind, ReasonCode};
 
 use crate::facts::{Facts, Server};
 use crate::instances::{Placed, has_activity, is_restarting, label, step};
@@ -27,13 +29,25 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     sentences.extend(
         (!flapping.is_empty()).then(|| format!("{flapping} {} failing.", flapping.pick("keeps", "keep"))),
     );
-    sentences.extend(outcome.describe());
+    // Nothing was switched off there, so it may come back without being switched on.
+    let has_cut_off = failed.iter().any(|server| server.is_cut_off());
+    sentences.extend(outcome.describe(has_cut_off));
+    for finding in &status.findings {
+        let names = Names::from_iter(&finding.members);
+        match finding.code.as_str() {
+            VALVE_CLOSED => {
+                sentences.push(format!("{names} {} no network lease.", names.pick("has", "have")));
+            }
+            INCUS_WAITS => sentences.push(format!("Incus waits on {names}.")),
+            _ => {}
+        }
+    }
     let is_settled =
         off.0.len() == failed.len() && !has_code("other_failure") && outcome.restarting.is_empty();
     match (off.is_empty(), status.protected) {
         _ if !is_settled && !sentences.is_empty() => {}
         (false, 0) if outcome.awaited.len() < off.0.len() => {
-            sentences.push(format!("Until you switch {off} on, a second failure needs you."));
+            sentences.push(format!("Until {}, a second failure needs you.", comeback(&off, has_cut_off)));
         }
         (false, 0) => sentences.push("Until then, a second failure needs you.".to_owned()),
         (true, _) if status.level() == Level::Unknown => {
@@ -44,6 +58,9 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
             let servers = if total == 1 { "server" } else { "servers" };
             let is = if protected == 1 || total == 1 { "is" } else { "are" };
             sentences.push(format!("{protected} of {total} {servers} {is} protected."));
+            let names: Names = status.servers.iter().filter(|it| needs_bmc(it)).map(|it| &it.name).collect();
+            let depend = names.pick("depends on its BMC", "depend on their BMCs");
+            sentences.extend((!names.is_empty()).then(|| format!("{names} {depend}.")));
         }
     }
     let planned: Names =
@@ -66,6 +83,8 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     }
     for (codes, sentence) in [
         (&["not_joined"][..], "Not every server has joined."),
+        (&["lease_agent_silent", "peers_unheard", "roster_unusable"], "The network lease has a fault."),
+        (&["roster_changing"], "The roster is being changed."),
         (&["no_shutdown_lock"], "A clean reboot would be switched off."),
         (
             &["configuration_unavailable", "host_behind", "host_edited", "agent_silent"],
@@ -81,13 +100,30 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     let mut urgent =
         status.findings.iter().filter(|finding| finding.needs_person && finding.level == Level::Down);
     // "Until you switch it on" asks for a person already.
-    let is_said = !outcome.waiting.is_empty() && outcome.stuck.is_empty() && outcome.left_on.is_empty();
+    let is_said =
+        !has_cut_off && !outcome.waiting.is_empty() && outcome.stuck.is_empty() && outcome.left_on.is_empty();
     if urgent.any(|finding| !is_said || finding.members.iter().any(|member| !off.0.contains(member))) {
         sentences.push("You are needed.".to_owned());
     } else if status.level() == Level::Protected {
         sentences.push("Nothing is needed from you.".to_owned());
     }
     sentences.join(" ")
+}
+
+/// Whether the network lease is on, and a restart of the server's instances still needs its BMC.
+fn needs_bmc(server: &ServerStatus) -> bool {
+    let has = |proof: ProofKind| server.protected_by.iter().any(|own| *own == proof);
+    let has_restarts =
+        |lease: &NetworkLease| lease.unarmed.as_ref().is_none_or(|why| *why != Unarmed::NothingToRestart);
+    server.network_lease.as_ref().is_some_and(has_restarts)
+        && has(ProofKind::PowerOff)
+        && !has(ProofKind::LeaseDead)
+        && !(has(ProofKind::CutOff) && server.past_valve.is_empty())
+}
+
+/// What ends the absence of the servers `off`, as a clause.
+fn comeback(off: &Names, has_cut_off: bool) -> String {
+    if has_cut_off { format!("{off} {} back", off.is()) } else { format!("you switch {off} on") }
 }
 
 /// Says what has happened to the failed servers. Those in the same state share a sentence.
@@ -116,12 +152,17 @@ fn is_left_on(server: &Server<'_>) -> bool {
 fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
     let condition = &server.condition;
     let is_distrusted = condition.reason.as_deref() == Some(ReasonCode::Distrusted.as_str());
+    let has_lease = server.network_lease.is_some();
     match condition.state {
+        _ if server.is_cut_off() => ("is cut off", "are cut off"),
         _ if server.is_off() => ("is off", "are off"),
         _ if is_left_on(server) => (
             "is Offline and is left on, since nothing would restart",
             "are Offline and are left on, since nothing would restart",
         ),
+        MemberState::NotProvenOff if server.is_barred() || (has_lease && server.lacks_bmc()) => {
+            ("is silent and not proven cut off", "are silent and not proven cut off")
+        }
         MemberState::NotProvenOff => match server.status.and_then(|status| status.was_sent_power_off) {
             // Another server's power-off may have hit one whose BMC is distrusted.
             Some(false) if !is_distrusted => {
@@ -137,6 +178,9 @@ fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
             ),
             Some(false) | None => ("is silent and not proven off", "are silent and not proven off"),
         },
+        MemberState::BeingSwitchedOff if server.is_barred() => {
+            ("failed and is being cut off", "failed and are being cut off")
+        }
         MemberState::BeingSwitchedOff => {
             ("failed and is being switched off", "failed and are being switched off")
         }
@@ -149,10 +193,21 @@ fn predicate(server: &Server<'_>) -> (&'static str, &'static str) {
         _ if condition.reason.as_deref() == Some(ReasonCode::StillRuns.as_str()) => {
             ("is Offline in the cluster, but still runs", "are Offline in the cluster, but still run")
         }
+        _ if condition.will_be_switched_off && server.lacks_bmc() => (
+            "is silent, and will be cut off unless it comes back",
+            "are silent, and will be cut off unless they come back",
+        ),
+        _ if condition.will_be_switched_off && has_lease => (
+            "is silent, and will be switched off or cut off unless it comes back",
+            "are silent, and will be switched off or cut off unless they come back",
+        ),
         _ if condition.will_be_switched_off => (
             "is silent, and will be switched off unless it comes back",
             "are silent, and will be switched off unless they come back",
         ),
+        _ if has_lease && server.lacks_bmc() => {
+            ("is silent and cannot be cut off", "are silent and cannot be cut off")
+        }
         _ => ("is silent and cannot be switched off", "are silent and cannot be switched off"),
     }
 }
@@ -208,16 +263,16 @@ impl Outcome {
         outcome
     }
 
-    fn describe(&self) -> Vec<String> {
+    fn describe(&self, has_cut_off: bool) -> Vec<String> {
         let Self { restarted, restarting, left_stopped, waiting, awaited, left_on, stuck } = self;
-        let off = Names::from_iter(awaited);
+        let comeback = comeback(&Names::from_iter(awaited), has_cut_off);
         let sentences = [
             (restarted, format!("{restarted} {} again.", restarted.pick("runs", "run"))),
             (restarting, format!("{restarting} {} being restarted.", restarting.is())),
             (left_stopped, format!("{left_stopped} {} left stopped.", left_stopped.is())),
             (stuck, format!("{stuck} {} down.", stuck.is())),
             (left_on, format!("{left_on} may be down.")),
-            (waiting, format!("{waiting} {} down until you switch {off} on.", waiting.is())),
+            (waiting, format!("{waiting} {} down until {comeback}.", waiting.is())),
         ];
         sentences.into_iter().filter(|(names, _)| !names.is_empty()).map(|(_, sentence)| sentence).collect()
     }

@@ -17,32 +17,43 @@ mod notes;
 mod protection;
 mod succession;
 mod text;
+mod valves;
+mod ways;
 
 use apelora_api::{Activity, Instances, Level, OpenEnum, PlacedInstance, ServerStatus, Status};
+use apelora_fencing::ProofKind;
 
 pub use facts::{CurrentPass, Facts, LeaderView, Server};
 
 use crate::findings::finding;
 use crate::instances::Placed;
-use crate::protection::Cause;
+use crate::protection::{Cause, Protection};
 
 /// Returns the verdict on the cluster.
 pub fn verdict(facts: &Facts<'_>) -> Status {
     let placed = instances::place(&facts.servers);
     let mut findings = double_runs::findings(facts);
+    let closed =
+        if matches!(facts.watch, LeaderView::Current(_)) { valves::closed(facts) } else { Vec::new() };
+    let is_called = closed.iter().any(|finding| finding.needs_person);
+    findings.extend(closed);
     let (causes, headline) = match facts.watch.usable() {
         Ok(leading) => {
             let causes = protection::causes(facts, leading, &placed);
             findings.extend(failures::findings(facts, &placed));
             findings.extend(protection::findings(facts, leading, &causes));
+            findings.extend(valves::warnings(facts, leading));
             findings.extend(bmc_maps::findings(facts, leading));
             findings.extend(hosts::about_members(facts));
             findings.extend(notes::about_cluster(facts, leading, &placed));
             (Some(causes), None)
         }
         Err(missing) => {
-            let call =
-                if missing.needs_person && missing.level == Level::Down { " You are needed." } else { "" };
+            let call = if is_called || (missing.needs_person && missing.level == Level::Down) {
+                " You are needed."
+            } else {
+                ""
+            };
             findings.push(
                 finding(missing.code, missing.level, missing.sentence)
                     .needing_person_if(missing.needs_person)
@@ -58,7 +69,7 @@ pub fn verdict(facts: &Facts<'_>) -> Status {
         .members()
         .map(|server| {
             let causes = causes.as_ref().and_then(|causes| causes.get(server.name));
-            server_status(server, causes.map(Vec::as_slice), &placed)
+            server_status(server, causes, &placed)
         })
         .collect();
     let level = findings.iter().filter_map(|finding| finding.level.known()).max().unwrap_or(Level::Protected);
@@ -86,9 +97,18 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
     let causes = facts.watch.usable().ok().map(|leading| protection::causes(facts, leading, &placed));
     let describe = |instance: &Placed<'_>| {
         // Another instance's lack of room does not keep this one from moving.
-        let causes = causes.as_ref().and_then(|causes| causes.get(instance.member));
-        let is_recovered =
-            causes.is_some_and(|causes| causes.iter().all(|cause| matches!(cause, Cause::Stays(..))));
+        let protection = causes.as_ref().and_then(|causes| causes.get(instance.member));
+        let causes = protection.map(|protection| &protection.causes);
+        let is_barrable = protection.is_some_and(|it| it.proofs.contains(&ProofKind::CutOff));
+        let spares = |cause: &Cause| match cause {
+            Cause::Stays(..) => true,
+            // Nor does an instance that only the BMC could help.
+            _ => {
+                let is_others = matches!(cause, Cause::PastValve(..)) || cause.is_about_bmc();
+                is_others && is_barrable && instance.status.valve_gap.is_none()
+            }
+        };
+        let is_recovered = causes.is_some_and(|causes| causes.iter().all(spares));
         let activity = instance.status.activity.clone().filter(|_| current);
         PlacedInstance {
             project: instance.status.project.clone(),
@@ -120,13 +140,23 @@ pub fn instances(facts: &Facts<'_>) -> Instances {
     Instances { current, instances: placed.iter().map(describe).collect() }
 }
 
-/// `causes` is `None` if nobody watches the server.
-fn server_status(server: &Server<'_>, causes: Option<&[Cause]>, placed: &[Placed<'_>]) -> ServerStatus {
+/// `protection` is `None` if nobody watches the server.
+fn server_status(
+    server: &Server<'_>,
+    protection: Option<&Protection>,
+    placed: &[Placed<'_>],
+) -> ServerStatus {
+    let causes = protection.map(|protection| protection.causes.as_slice());
+    let proofs = protection.filter(|it| it.causes.is_empty()).into_iter().flat_map(|it| &it.proofs);
     let own = || placed.iter().filter(|instance| instance.member == server.name);
     ServerStatus {
         name: server.name.to_string(),
         state: server.condition.state,
         protected: causes.is_some_and(<[Cause]>::is_empty),
+        protected_by: proofs.copied().map(OpenEnum::Known).collect(),
+        network_lease: server.network_lease.clone(),
+        past_valve: own().filter(|instance| ways::is_past_valve(instance)).map(Placed::label).collect(),
+        cut_off: server.is_cut_off(),
         cause: causes
             .map_or(Some("it is not watched".to_owned()), |causes| causes.first().map(Cause::summary)),
         planned_work: server.is_in_planned_work(),

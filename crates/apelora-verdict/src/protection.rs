@@ -2,23 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use apelora_api::{Finding, Level};
+use apelora_api::{Finding, Level, OpenEnum, Unarmed, ValveGap};
 use apelora_fencing::condition::{MemberState, persistent_reason_text};
 use apelora_fencing::forecast::Doubt;
 use apelora_fencing::reason::ReasonKind;
 use apelora_fencing::restart_plan::StayReason;
 use apelora_fencing::status::MapCondition;
-use apelora_fencing::{MemberName, ReasonCode};
+use apelora_fencing::{MemberName, ProofKind, ReasonCode};
+use apelora_lease::roster::peers_for_proof;
 
 use crate::bmc_maps::{ALIGN, ALIGN_COMMAND};
 use crate::facts::{CurrentPass, Facts, Server};
 use crate::findings::finding;
-use crate::hosts;
 use crate::instances::Placed;
-use crate::succession::{self, LocatedWorker};
+use crate::succession::{self, LocatedWorker, Way};
 use crate::text::Names;
+use crate::{hosts, valves, ways};
 
 const JUST_BACK: &str = "A server has only just come back, so that may pass.";
+const WHEN_BACK: &str = "That may pass when all servers are back in service.";
+const OR_BMC: &str = "Or add its BMC with `apelora bmc add`.";
+const OR_LEASE: &str = "On Ceph, `apelora network-lease enable` protects servers without a BMC.";
 
 /// Why a member is not protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,43 +53,79 @@ pub(crate) enum Cause {
     SuccessorLacksCertificate(String),
     /// The named instances would find no target.
     Stays(StayReason, Names),
+    /// Its network lease is not armed. The clause is the leader's, and has the remedy after a semicolon.
+    Unarmed { why: Unarmed, clause: String, has_bmc: bool },
+    /// It is armed, but was barred or switched off too recently.
+    BarPaused,
+    /// A closed valve may not stop the named instances. A gap that this version does not know is `None`.
+    PastValve(Option<ValveGap>, Names),
+    /// The named worker could lead next, and too few agents answer it.
+    SuccessorLacksAgents(String),
 }
 
-/// The causes of each member, the most important first. A protected member has none.
-pub(crate) type Causes<'a> = BTreeMap<&'a MemberName, Vec<Cause>>;
+/// Whether and how a member is protected.
+#[derive(Debug, Default)]
+pub(crate) struct Protection {
+    /// Why it is not protected, the most important first.
+    pub(crate) causes: Vec<Cause>,
+    /// The proofs that protect it, unless there are `causes`.
+    pub(crate) proofs: Vec<ProofKind>,
+    /// Why its BMC or its network lease would fail, although that is not why it is unprotected.
+    pub(crate) spare: Vec<Cause>,
+}
+
+impl From<Cause> for Protection {
+    fn from(cause: Cause) -> Self {
+        Self { causes: vec![cause], ..Self::default() }
+    }
+}
+
+/// The protection of each member.
+pub(crate) type Causes<'a> = BTreeMap<&'a MemberName, Protection>;
 
 pub(crate) fn causes<'a>(facts: &Facts<'a>, leading: &CurrentPass<'_>, placed: &[Placed<'_>]) -> Causes<'a> {
     let leader = leading.worker.map(|leader| LocatedWorker::new(leader, placed));
     let workers: Vec<_> = facts.workers.iter().map(|worker| LocatedWorker::new(worker, placed)).collect();
+    // A member that the roster does not name has no agent that answers.
+    let is_seated = |server: &&Server<'_>| {
+        let lease = server.network_lease.as_ref();
+        lease
+            .is_some_and(|it| it.valve.is_some() || it.unarmed != Some(OpenEnum::Known(Unarmed::NotInRoster)))
+    };
+    let witnesses = peers_for_proof(facts.members().filter(is_seated).count());
     let of_server = |server: &Server<'_>| match server.condition.state {
-        _ if server.is_in_planned_work() => vec![Cause::Away("it is in planned work")],
-        _ if server.is_off() => vec![Cause::Away("it is off")],
-        MemberState::Unknown if server.runs() => vec![Cause::OtherVersion],
-        MemberState::Unknown => vec![Cause::Away("its state is not known")],
-        MemberState::Booting => vec![Cause::Away("it may be booting")],
-        _ if !server.runs() => vec![Cause::Away("it is silent")],
-        _ => of_running_server(server, leader.as_ref(), &workers, placed),
+        _ if server.is_in_planned_work() => Cause::Away("it is in planned work").into(),
+        _ if server.is_cut_off() => Cause::Away("it is cut off").into(),
+        _ if server.is_off() => Cause::Away("it is off").into(),
+        MemberState::Unknown if server.runs() => Cause::OtherVersion.into(),
+        MemberState::Unknown => Cause::Away("its state is not known").into(),
+        MemberState::Booting => Cause::Away("it may be booting").into(),
+        _ if !server.runs() => Cause::Away("it is silent").into(),
+        _ => of_running_server(server, leader.as_ref(), &workers, placed, witnesses),
     };
     facts.members().map(|server| (server.name, of_server(server))).collect()
 }
 
+/// `witnesses` is the number of agents that must confirm a bar.
 fn of_running_server(
     server: &Server<'_>,
     leader: Option<&LocatedWorker<'_>>,
     workers: &[LocatedWorker<'_>],
     placed: &[Placed<'_>],
-) -> Vec<Cause> {
+    witnesses: usize,
+) -> Protection {
     let Some(forecast) = server.status.and_then(|status| status.forecast.as_ref()) else {
         let is_older = leader.is_none();
-        return vec![if is_older { Cause::OtherVersion } else { Cause::Doubt(Doubt::NotListedYet) }];
+        return if is_older { Cause::OtherVersion } else { Cause::Doubt(Doubt::NotListedYet) }.into();
     };
     let refusals =
         forecast.refusals.iter().map(|reason| reason.known().map_or(Cause::OtherVersion, Cause::Refused));
     let mut causes: Vec<_> = refusals.collect();
-    causes.extend(match leader {
-        Some(leader) => succession::obstacle(server.name, leader, workers),
+    let successor = |way| match leader {
+        Some(leader) => succession::obstacle(server.name, leader, workers, way),
         None => Some(Cause::LeaderChanges),
-    });
+    };
+    causes.extend(successor(Way::Bmc));
     let mut stays: BTreeMap<StayReason, Names> = BTreeMap::new();
     for instance in
         placed.iter().filter(|instance| instance.member == server.name && !instance.is_immovable())
@@ -107,20 +147,29 @@ fn of_running_server(
         // The other workers get the same lists.
         causes.retain(|cause| !matches!(cause, Cause::SuccessorLacksCluster(_)));
     }
-    causes
+    let proofs = forecast.proofs.iter().filter_map(OpenEnum::known).collect();
+    let by_bmc = Protection { causes, proofs, spare: Vec::new() };
+    let Some(lease) = &server.network_lease else { return by_bmc };
+    let own = placed.iter().filter(|instance| instance.member == server.name);
+    ways::weigh(by_bmc, (forecast, lease), successor(Way::Agents(witnesses)), own)
 }
 
-/// Returns one finding for each cause, with all the members that have it.
-pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Causes<'_>) -> Vec<Finding> {
+/// Groups the members by the causes that `select` picks.
+fn group<'a>(causes: &'a Causes<'_>, select: fn(&Protection) -> &[Cause]) -> Vec<(&'a Cause, Names)> {
     let mut groups: Vec<(&Cause, Names)> = Vec::new();
     for (member, cause) in
-        causes.iter().flat_map(|(member, all)| all.iter().map(move |cause| (member, cause)))
+        causes.iter().flat_map(|(member, all)| select(all).iter().map(move |cause| (member, cause)))
     {
         match groups.iter_mut().find(|(other, _)| *other == cause) {
             Some((_, members)) => members.0.push(member.to_string()),
             None => groups.push((cause, Names::from_iter([member]))),
         }
     }
+    groups
+}
+
+/// Returns one finding for each cause, with all the members that have it.
+pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Causes<'_>) -> Vec<Finding> {
     let away: Names = facts.members().filter(|server| !server.runs()).map(|server| server.name).collect();
     let has_planned_work = facts.members().any(Server::is_in_planned_work);
     let has_return =
@@ -130,10 +179,21 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Ca
     // Hosts that have joined by a file run workers, and are no hosts of the shared configuration.
     let all_share = facts.workers.iter().all(|worker| hosts::shares(facts, worker));
     let awaited = awaited.filter(|_| all_share || facts.workers.len() == 1).collect();
-    let context =
-        RemedyContext { leading, away, has_planned_work, has_return, is_replicated, all_share, awaited };
+    let has_silent_agent = !valves::unarmed(facts, Unarmed::AgentSilent).is_empty();
+    let context = RemedyContext {
+        leading,
+        away,
+        has_planned_work,
+        has_return,
+        has_silent_agent,
+        is_replicated,
+        all_share,
+        awaited,
+    };
+    let (groups, spare) = (group(causes, |it| &it.causes), group(causes, |it| &it.spare));
     let mut findings: Vec<_> =
         groups.iter().filter_map(|(cause, members)| cause.finding(members, &context)).collect();
+    findings.extend(spare.iter().filter_map(|(cause, members)| cause.note(members, &context)));
     if causes.is_empty() {
         let sentence = "The worker has not listed any member yet.".to_owned();
         findings.push(finding("not_listed_yet", Level::AtRisk, sentence).into());
@@ -149,12 +209,21 @@ struct RemedyContext<'a> {
     has_planned_work: bool,
     /// Whether a member has just come back.
     has_return: bool,
+    /// Whether the lease agent of a running member does not answer. That has its own finding.
+    has_silent_agent: bool,
     /// Whether the database is known to be replicated.
     is_replicated: bool,
     /// Whether every worker gets its map from the shared configuration.
     all_share: bool,
     /// The addresses of the replicated database that have not joined yet.
     awaited: Names,
+}
+
+impl RemedyContext<'_> {
+    /// Whether the agent of some member may be missing.
+    const fn is_unsettled(&self) -> bool {
+        self.has_planned_work || self.has_return || self.has_silent_agent || !self.away.is_empty()
+    }
 }
 
 /// The remedy of a cause.
@@ -214,6 +283,15 @@ impl Cause {
                 return format!("no other server has room for {instances}");
             }
             Self::Stays(_, instances) => return format!("no other server can take {instances}"),
+            Self::Unarmed { clause, has_bmc, .. } => {
+                let cause = clause.split_once("; ").map_or(clause.as_str(), |(cause, _)| cause);
+                return if *has_bmc { cause.to_owned() } else { format!("it has no BMC, and {cause}") };
+            }
+            Self::BarPaused => "a bar or a power-off of it was tried a moment ago",
+            Self::PastValve(_, instances) => return format!("a closed valve may not stop {instances}"),
+            Self::SuccessorLacksAgents(worker) => {
+                return format!("worker {worker} could lead, and too few lease agents answer it");
+            }
         };
         text.to_owned()
     }
@@ -232,6 +310,10 @@ impl Cause {
             Self::SuccessorLacksCluster(_) | Self::SuccessorLacksCertificate(_) => "successor_lacks_cluster",
             Self::Stays(StayReason::NoRoom, _) => "no_room",
             Self::Stays(..) => "no_restart_target",
+            Self::Unarmed { why: Unarmed::Arming | Unarmed::NotAsked, .. } => "arming",
+            Self::Unarmed { .. } | Self::BarPaused => "not_armed",
+            Self::PastValve(..) => "bypasses_valve",
+            Self::SuccessorLacksAgents(_) => "successor_lacks_agents",
         }
     }
 
@@ -247,6 +329,20 @@ impl Cause {
         Some(draft.needing_person_if(needs_person).with_command(command).into())
     }
 
+    /// Says that one of the two ways to a proof would fail, if that lasts until a person acts.
+    fn note(&self, members: &Names, context: &RemedyContext<'_>) -> Option<Finding> {
+        let Remedy::Person(text, command) = self.remedy(members.first(), context)? else { return None };
+        let (code, way) = match self {
+            Self::Refused(_) | Self::Doubt(_) | Self::SuccessorLacksBmc(_) => ("bmc_unusable", "a BMC"),
+            _ => ("needs_bmc", "the network lease"),
+        };
+        let (is, because) = (members.is(), members.pick(":", ". For each,"));
+        let fully = if matches!(self, Self::PastValve(..)) { " fully" } else { "" };
+        let sentence =
+            format!("{members} {is} not{fully} protected by {way}{because} {}. {text}", self.summary());
+        Some(finding(code, Level::Protected, sentence).about(members).with_command(command).into())
+    }
+
     /// `member` is one of the members that have this cause. Returns `None` if another finding has the remedy.
     fn remedy(&self, member: &str, context: &RemedyContext<'_>) -> Option<Remedy> {
         let passes = || Remedy::None("That passes by itself.".to_owned());
@@ -256,6 +352,29 @@ impl Cause {
             Self::OtherVersion => {
                 person("Run the same version of server and worker.", Some("apelora version".into()))
             }
+            Self::Unarmed { why, clause, has_bmc } => unarmed_remedy(*why, clause, *has_bmc, context),
+            Self::PastValve(Some(ValveGap::Unread), _) | Self::BarPaused => passes(),
+            Self::PastValve(gap, instances) => {
+                let each = instances.pick("It", "Each");
+                let (cause, advice) = match gap {
+                    Some(ValveGap::Storage) => ("has a volume that is not on Ceph", "move that to Ceph"),
+                    _ => ("has a device that can send past the valve", "replace that device"),
+                };
+                Remedy::Person(
+                    format!(
+                        "{each} {cause}, and restarts only after a power-off. Give the server a BMC that works, or \
+                         {advice}. If an instance need not move, set its cluster.evacuate to stop."
+                    ),
+                    Some(format!("apelora member show {member}")),
+                )
+            }
+            Self::SuccessorLacksAgents(_) if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
+            Self::SuccessorLacksAgents(worker) => Remedy::Person(
+                format!(
+                    "On {worker}, see that the worker can read the roster, and reaches the agents' UDP port."
+                ),
+                Some(valves::SHOW.to_owned()),
+            ),
             Self::LeaderChanges
             | Self::Doubt(Doubt::NotCheckedYet | Doubt::NotListedYet | Doubt::UuidNotReadYet) => passes(),
             Self::Doubt(Doubt::OtherFailure) => Remedy::None("A second failure now may need you.".to_owned()),
@@ -291,7 +410,7 @@ impl Cause {
             | Self::Stays(StayReason::NoRoom | StayReason::NoTarget, _)
                 if context.has_planned_work || !context.away.is_empty() =>
             {
-                Remedy::None("That may pass when all servers are back in service.".to_owned())
+                Remedy::None(WHEN_BACK.to_owned())
             }
             Self::OnlyWorker | Self::Database if !context.awaited.is_empty() => Remedy::Person(
                 format!(
@@ -349,6 +468,24 @@ impl Cause {
     }
 }
 
+fn unarmed_remedy(why: Unarmed, clause: &str, has_bmc: bool, context: &RemedyContext<'_>) -> Remedy {
+    let advice = clause.split_once("; ").map(|(_, advice)| {
+        let (first, rest) = advice.split_at(advice.ceil_char_boundary(1));
+        format!("{}{}.", first.to_uppercase(), rest.trim_end_matches('.'))
+    });
+    let advice = advice.unwrap_or_else(|| "Correct that.".to_owned());
+    let text = if has_bmc { advice } else { format!("{advice} {OR_BMC}") };
+    match why {
+        Unarmed::Arming | Unarmed::NotAsked | Unarmed::Barred | Unarmed::DryRun | Unarmed::PowerLocked => {
+            Remedy::None("That passes by itself.".to_owned())
+        }
+        Unarmed::TooFewPeers if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
+        // A finding about the valves calls the person.
+        Unarmed::AgentSilent | Unarmed::Closed | Unarmed::RosterChanging => Remedy::None(text),
+        _ => Remedy::Person(text, Some(valves::SHOW.to_owned())),
+    }
+}
+
 /// Returns `None` if the refusal passes by itself.
 fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>) -> Option<Remedy> {
     use ReasonCode as R;
@@ -381,12 +518,15 @@ fn refusal_remedy(reason: ReasonCode, member: &str, context: &RemedyContext<'_>)
             None,
         ),
         R::NotMapped if map.condition == MapCondition::None => Remedy::Person(
-            "There is no BMC map. `apelora setup` makes one, and `apelora bmc add` fills it.".into(),
+            format!(
+                "There is no BMC map. `apelora setup` makes one, and `apelora bmc add` fills it. {OR_LEASE}"
+            ),
             Some("apelora setup".into()),
         ),
-        R::NotMapped => {
-            Remedy::Person("Add its BMC on the worker's host.".into(), Some("apelora bmc add".into()))
-        }
+        R::NotMapped => Remedy::Person(
+            format!("Add its BMC on the worker's host. {OR_LEASE}"),
+            Some("apelora bmc add".into()),
+        ),
         R::SecretMissing => {
             Remedy::Person("Store the password on the worker's host.".into(), Some("apelora bmc add".into()))
         }

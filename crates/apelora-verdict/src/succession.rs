@@ -29,13 +29,23 @@ impl<'a> LocatedWorker<'a> {
     }
 }
 
+/// What the next leader needs for a proof.
+#[derive(Clone, Copy)]
+pub(crate) enum Way {
+    /// The member's BMC, if the present leader has it.
+    Bmc,
+    /// Answers from this many of the other members' agents.
+    Agents(usize),
+}
+
 /// Returns why no able worker would lead if `member` failed now; `None` if one would.
 ///
-/// Any surviving worker can win the leader lease, so all of them must be able to switch the member off.
+/// Any surviving worker can win the leader lease, so all of them must be able to go the `way`.
 pub(crate) fn obstacle(
     member: &MemberName,
     leader: &LocatedWorker<'_>,
     workers: &[LocatedWorker<'_>],
+    way: Way,
 ) -> Option<Cause> {
     // Workers that reach one database by different ways may disagree. One that finds it on the member is enough.
     let is_database_lost = workers.iter().any(|worker| worker.database_hosts.contains(member));
@@ -52,10 +62,14 @@ pub(crate) fn obstacle(
         () if report.dry_run => dry_run(report),
         () if report.refuses_certificate => Some(Cause::SuccessorLacksCertificate(report.host.name.clone())),
         () if !report.reads_cluster => Some(Cause::SuccessorLacksCluster(report.host.name.clone())),
-        () if leader.report.bmcs.contains(member) && !report.bmcs.contains(member) => {
-            Some(Cause::SuccessorLacksBmc(report.host.name.clone()))
-        }
-        () => None,
+        () => match way {
+            Way::Bmc => (leader.report.bmcs.contains(member) && !report.bmcs.contains(member))
+                .then(|| Cause::SuccessorLacksBmc(report.host.name.clone())),
+            Way::Agents(needed) => {
+                let peers = report.agents.iter().flatten().filter(|peer| *peer != member);
+                (peers.count() < needed).then(|| Cause::SuccessorLacksAgents(report.host.name.clone()))
+            }
+        },
     };
     match () {
         () if elsewhere().next().is_none() => Some(Cause::OnlyWorker),

@@ -1,6 +1,7 @@
 //! Tests the verdict on small, written-out clusters. The simulation of `apelora-fencing` tests its promises.
 
 mod hosts;
+mod network_lease;
 
 use apelora_fencing::cluster_view::ListedStatus;
 use apelora_fencing::condition::{Condition, MemberState};
@@ -14,6 +15,7 @@ use super::*;
 struct Member {
     status: MemberStatus,
     listed: Option<&'static str>,
+    proof: Option<ProofKind>,
     is_locked: bool,
     has_node: bool,
     former_node: Option<&'static str>,
@@ -27,6 +29,7 @@ struct Cluster {
     failing_targets: Vec<String>,
     shared: Option<apelora_sharing::Shared>,
     lease_problems: Vec<String>,
+    roster_problem: Option<&'static str>,
 }
 
 const NAMES: [&str; 4] = ["s1", "s2", "s3", "s4"];
@@ -78,10 +81,12 @@ fn member(name: &str) -> Member {
         was_sent_power_off: Some(false),
         instances: Vec::new(),
         forecast: Some(Forecast::default()),
+        network_lease: None,
     };
     Member {
         status,
         listed: Some("Online"),
+        proof: None,
         is_locked: false,
         has_node: true,
         former_node: None,
@@ -102,6 +107,7 @@ fn instance(name: &str, location: &str) -> InstanceStatus {
         location: Some(location.into()),
         activity: Some("running".into()),
         stays_because: None,
+        valve_gap: None,
         is_left_stopped: false,
     }
 }
@@ -123,6 +129,7 @@ impl Cluster {
             failing_targets: Vec::new(),
             shared: None,
             lease_problems: Vec::new(),
+            roster_problem: None,
         }
     }
 
@@ -166,6 +173,8 @@ impl Cluster {
             listed: member.listed.map(ListedStatus::from_name),
             condition: member.status.condition.clone().unwrap(),
             status: Some(&member.status),
+            network_lease: member.status.network_lease.as_ref().map(Into::into),
+            proof: member.proof,
             is_locked: member.is_locked,
             double_run: member.double_run.as_ref(),
             is_overdue: false,
@@ -181,6 +190,7 @@ impl Cluster {
                 problem: None,
                 map: &map,
                 lease_problems: &self.lease_problems,
+                roster_problem: self.roster_problem,
             })),
             servers: servers.collect(),
             workers: self.workers.iter().collect(),
@@ -448,6 +458,7 @@ fn a_short_gap_in_the_leader_s_view_wakes_nobody() {
             responders: [None; 2],
             map: &map,
             lease_problems: &[],
+            roster_problem: None,
         })
     };
     for (watch, needs_person) in

@@ -1,0 +1,280 @@
+//! The verdict on clusters with the network lease.
+
+use apelora_api::Unarmed;
+use apelora_fencing::network_lease::NetworkLeaseStatus;
+
+use super::*;
+
+const ALL_WELL: &str = "4 of 4 servers are protected. Nothing is needed from you.";
+
+impl Cluster {
+    /// All members are armed. Only those in `with_bmc` have a BMC.
+    fn armed(with_bmc: &[&str]) -> Self {
+        let mut cluster = Self::new();
+        for name in NAMES {
+            let status = &mut cluster.member(name).status;
+            let forecast = status.forecast.as_mut().unwrap();
+            match with_bmc.contains(&name) {
+                true => forecast.proofs.push("power-off".into()),
+                false => forecast.refusals.push("not_mapped".into()),
+            }
+            forecast.proofs.push("cut-off".into());
+            status.network_lease = Some(NetworkLeaseStatus {
+                valve: Some("open".into()),
+                is_released: false,
+                unarmed: None,
+                clause: "it is armed".to_owned(),
+                unheard: Vec::new(),
+            });
+        }
+        cluster.workers[0].bmcs = with_bmc.iter().map(|name| (*name).into()).collect();
+        cluster
+    }
+
+    fn lease(&mut self, name: &str) -> &mut NetworkLeaseStatus {
+        self.member(name).status.network_lease.as_mut().unwrap()
+    }
+
+    fn disarm(&mut self, name: &str, why: Unarmed, valve: Option<&str>) {
+        if let Some(forecast) = &mut self.member(name).status.forecast {
+            forecast.proofs.retain(|proof| *proof != ProofKind::CutOff);
+        }
+        let lease = self.lease(name);
+        (lease.valve, lease.unarmed) = (valve.map(Into::into), Some(OpenEnum::Known(why)));
+        lease.clause = why.clause().to_owned();
+    }
+
+    fn break_bmc(&mut self, name: &str) {
+        self.member(name).status.forecast.as_mut().unwrap().proofs.retain(|it| *it != ProofKind::PowerOff);
+        self.refuse(&[name], "bmc_unreachable");
+    }
+
+    fn protection(&self, name: &str) -> Option<String> {
+        self.verdict().server(name).unwrap().protection()
+    }
+
+    fn sentence(&self, code: &str) -> String {
+        self.verdict().findings.into_iter().find(|finding| finding.code == code).expect(code).sentence
+    }
+}
+
+#[test]
+fn an_armed_member_is_protected_without_a_bmc() {
+    let cluster = Cluster::armed(&["s1"]);
+    cluster.assert(0, false, ALL_WELL);
+    assert_eq!(cluster.findings(), [""; 0]);
+    assert_eq!(cluster.protection("s1").unwrap(), "BMC and network lease");
+    assert_eq!(cluster.protection("s2").unwrap(), "network lease");
+}
+
+#[test]
+fn nothing_new_is_said_while_the_lease_is_off() {
+    let mut cluster = Cluster::new();
+    cluster.member("s1").status.forecast.as_mut().unwrap().proofs.push("power-off".into());
+    cluster.assert(0, false, ALL_WELL);
+    assert_eq!((cluster.findings().len(), cluster.protection("s1")), (0, None));
+    assert_eq!(cluster.verdict().servers[0].protected_by, [ProofKind::PowerOff]);
+}
+
+#[test]
+fn one_way_is_enough_and_the_other_gets_a_note() {
+    let mut cluster = Cluster::armed(&NAMES);
+    cluster.break_bmc("s1");
+    cluster.disarm("s2", Unarmed::Hindered, Some("released"));
+    cluster.lease("s2").clause = "its probe has failed; load nft_meta".to_owned();
+    cluster.assert(
+        0,
+        false,
+        "4 of 4 servers are protected. s2 depends on its BMC. Nothing is needed from you.",
+    );
+    assert_eq!(cluster.findings(), ["bmc_unusable s1", "needs_bmc s2"]);
+    assert_eq!(
+        cluster.sentence("needs_bmc"),
+        "s2 is not protected by the network lease: its probe has failed. Load nft_meta."
+    );
+    assert_eq!(cluster.protection("s1").unwrap(), "network lease");
+
+    cluster.break_bmc("s2");
+    cluster.assert(1, true, "3 of 4 servers are protected.");
+    assert_eq!(cluster.findings(), ["bmc_unreachable s2", "bmc_unusable s1", "needs_bmc s2"]);
+    assert_eq!(cluster.protection("s2"), None);
+}
+
+#[test]
+fn without_a_bmc_the_remedy_names_both_ways() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.disarm("s2", Unarmed::NotInRoster, None);
+    cluster.assert(1, true, "3 of 4 servers are protected.");
+    assert_eq!(
+        cluster.sentence("not_armed"),
+        "s2 is not protected: it has no BMC, and it takes no part in the network lease. Run `apelora network-lease \
+         enable` again. Or add its BMC with `apelora bmc add`."
+    );
+    let mut cluster = Cluster::new();
+    cluster.refuse(&["s2"], "not_mapped");
+    assert!(cluster.sentence("not_mapped").contains("`apelora network-lease enable`"));
+}
+
+#[test]
+fn a_member_with_nothing_to_restart_is_no_fault() {
+    let mut cluster = Cluster::armed(&["s1"]);
+    for name in ["s1", "s2"] {
+        cluster.disarm(name, Unarmed::NothingToRestart, Some("released"));
+    }
+    cluster.assert(0, false, ALL_WELL);
+    assert_eq!(cluster.findings(), [""; 0]);
+
+    // It is a fault if nothing would restart for lack of room.
+    cluster.member("s2").status.instances = vec![staying("db", "s2", "no_room")];
+    assert_eq!(cluster.findings(), ["no_room s2"]);
+}
+
+#[test]
+fn a_guard_that_refuses_the_bar_is_named_and_the_missing_bmc_is_not() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.member("s1").status.forecast.as_mut().unwrap().proofs.clear();
+    assert_eq!(
+        (cluster.findings(), cluster.verdict().needs_person),
+        (vec!["not_armed s1".to_owned()], false)
+    );
+    cluster.refuse(&["s1"], "incus_healing_on");
+    assert_eq!(cluster.findings(), ["incus_healing_on s1"]);
+}
+
+#[test]
+fn a_dry_run_is_the_only_cause_of_its_releases() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.workers[0].dry_run = true;
+    for name in NAMES {
+        cluster.disarm(name, Unarmed::DryRun, Some("released"));
+    }
+    assert_eq!(cluster.findings(), ["dry_run s1,s2,s3,s4"]);
+}
+
+#[test]
+fn an_instance_past_the_valve_needs_a_bmc() {
+    let mut cluster = Cluster::armed(&["s2"]);
+    for name in ["s2", "s3"] {
+        let past =
+            InstanceStatus { valve_gap: Some("storage".into()), ..instance(&format!("db-{name}"), name) };
+        cluster.member(name).status.instances = vec![past, instance(&format!("web-{name}"), name)];
+    }
+    cluster.assert(1, true, "3 of 4 servers are protected. s2 depends on its BMC.");
+    assert_eq!(cluster.findings(), ["bypasses_valve s3", "needs_bmc s2"]);
+    assert_eq!(cluster.verdict().servers[1].past_valve, ["db-s2"]);
+    let unprotected = |cluster: &Cluster| {
+        let all = cluster.judge(None, instances).instances.into_iter();
+        all.filter(|it| !it.protected).map(|it| it.name).collect::<Vec<_>>()
+    };
+    assert_eq!(unprotected(&cluster), ["db-s3"]);
+    cluster.break_bmc("s2");
+    assert_eq!(unprotected(&cluster), ["db-s2", "db-s3"]);
+}
+
+#[test]
+fn a_successor_needs_the_bmc_or_a_majority_of_the_agents() {
+    let mut cluster = Cluster::armed(&["s1"]);
+    let agents = |names: &[&str]| Some(names.iter().map(|name| (*name).into()).collect());
+    let on = |name| WorkerReport { bmcs: Vec::new(), agents: agents(&NAMES), ..worker(name, "db", 1) };
+    cluster.workers = vec![WorkerReport { bmcs: vec!["s1".into()], ..on("s1") }, on("s2")];
+    let note = "no_shutdown_lock s3,s4";
+    assert_eq!(cluster.findings(), ["bmc_unusable s1", note]);
+    assert_eq!(cluster.protection("s1").unwrap(), "network lease");
+    for answering in [None, agents(&["s1", "s2", "s3"])] {
+        cluster.workers[1].agents = answering;
+        assert_eq!(cluster.findings(), ["successor_lacks_bmc s1", "successor_lacks_agents s1", note]);
+    }
+    cluster.workers[1].bmcs = vec!["s1".into()];
+    assert_eq!(cluster.findings(), ["needs_bmc s1", note]);
+    assert_eq!(cluster.protection("s1").unwrap(), "BMC");
+}
+
+#[test]
+fn arming_and_the_absence_of_another_member_need_no_person() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.disarm("s1", Unarmed::Arming, Some("released"));
+    cluster.assert(1, false, "3 of 4 servers are protected.");
+    cluster.disarm("s1", Unarmed::TooFewPeers, Some("released"));
+    cluster.assert(1, true, "3 of 4 servers are protected.");
+    cluster.member("s2").status.has_just_returned = true;
+    cluster.assert(1, false, "3 of 4 servers are protected.");
+    cluster.member("s2").status.has_just_returned = false;
+    cluster.fail("s2", MemberState::Silent, false);
+    cluster.disarm("s2", Unarmed::AgentSilent, None);
+    assert!(!cluster.verdict().needs_person, "{:?}", cluster.findings());
+}
+
+#[test]
+fn what_could_close_all_valves_is_a_risk_even_with_bmcs() {
+    let fault = "4 of 4 servers are protected. The network lease has a fault.";
+    let mut cluster = Cluster::armed(&NAMES);
+    cluster.lease("s1").unheard = vec!["s2".into(), "s3".into()];
+    cluster.assert(1, true, fault);
+    assert!(cluster.sentence("peers_unheard").contains("s1 does not hear s2 and s3."));
+
+    // Nobody hears a silent agent, and that is said once.
+    cluster.lease("s1").unheard = vec!["s2".into()];
+    cluster.disarm("s2", Unarmed::AgentSilent, None);
+    cluster.disarm("s3", Unarmed::TooFewPeers, Some("released"));
+    assert_eq!(cluster.findings(), ["lease_agent_silent s2"]);
+    assert_eq!(cluster.verdict().level(), Level::AtRisk);
+
+    let mut cluster = Cluster::armed(&NAMES);
+    cluster.roster_problem = Some("The roster cannot be read.");
+    cluster.assert(1, true, fault);
+    cluster.roster_problem = None;
+    cluster.disarm("s4", Unarmed::RosterChanging, Some("released"));
+    cluster.assert(
+        1,
+        true,
+        "4 of 4 servers are protected. s4 depends on its BMC. The roster is being changed.",
+    );
+}
+
+#[test]
+fn a_closed_valve_calls_a_person_at_once() {
+    let mut cluster = Cluster::armed(&NAMES);
+    cluster.disarm("s1", Unarmed::Closed, Some("closed"));
+    cluster.fail("s2", MemberState::Booting, false);
+    cluster.disarm("s2", Unarmed::Closed, Some("holds_incus"));
+    cluster.assert(2, true, "s2 may be booting. s1 has no network lease. Incus waits on s2. You are needed.");
+
+    // Closed valves also silence the cluster.
+    let map = MapStatus {
+        condition: MapCondition::None,
+        sha256: None,
+        problem: None,
+        warnings: Vec::new(),
+        members: Vec::new(),
+    };
+    let blind = LeaderView::Current(CurrentPass {
+        worker: None,
+        problem: Some(("no answer", std::time::Duration::ZERO)),
+        responders: [None; 2],
+        refuses_certificate: false,
+        map: &map,
+        lease_problems: &[],
+        roster_problem: None,
+    });
+    let status = cluster.judge(Some(blind), verdict);
+    let codes: Vec<_> = status.findings.iter().map(|finding| finding.code.as_str()).collect();
+    assert_eq!(codes, ["valve_closed", "incus_waits", "cluster_unreadable"]);
+    assert!(status.headline.ends_with("You are needed."), "{}", status.headline);
+}
+
+#[test]
+fn a_bar_switches_nothing_off() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.fail("s3", MemberState::BeingSwitchedOff, false);
+    cluster.disarm("s3", Unarmed::Barred, Some("closed"));
+    for name in ["s1", "s2", "s4"] {
+        cluster.disarm(name, Unarmed::TooFewPeers, Some("released"));
+    }
+    cluster.assert(2, false, "s3 failed and is being cut off.");
+
+    let s3 = cluster.member("s3");
+    (s3.status.condition, s3.proof) = (condition(MemberState::ProvenOff, false), Some(ProofKind::CutOff));
+    cluster.assert(1, true, "s3 is cut off. Until s3 is back, a second failure needs you.");
+    assert!(cluster.sentence("proven_off").contains("Nothing was switched off."));
+    assert!(cluster.verdict().servers[2].cut_off);
+}

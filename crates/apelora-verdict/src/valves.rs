@@ -1,0 +1,137 @@
+//! Reports closed valves, and warns of what would close them. These findings do not depend on a member's BMC.
+
+use std::collections::BTreeSet;
+
+use apelora_api::{Finding, INCUS_WAITS, Level, OpenEnum, Unarmed, VALVE_CLOSED, Valve};
+use apelora_fencing::foreign_text::quotable;
+
+use crate::facts::{CurrentPass, Facts, Server};
+use crate::findings::{Draft, finding};
+use crate::text::Names;
+
+pub(crate) const SHOW: &str = "apelora network-lease show";
+
+/// Calls a person to each closed valve that is not part of a recovery.
+///
+/// This needs only the agents' reports, because closed valves also make the member list unreadable.
+pub(crate) fn closed(facts: &Facts<'_>) -> Vec<Finding> {
+    let with = |valve: Valve| -> Names {
+        let is_meant =
+            |server: &&Server<'_>| server.valve() == Some(valve) && !server.is_barred() && !server.is_off();
+        facts.members().filter(is_meant).map(|server| server.name).collect()
+    };
+    let (closed, waiting) = (with(Valve::Closed), with(Valve::HoldsIncus));
+    let barred: Names = facts.members().filter(|it| it.runs() && it.is_barred()).map(|it| it.name).collect();
+    let remedy = "Start the other members' agents, and let them reach each other at their UDP port. Only if none of its \
+                  instances was restarted elsewhere, `apelora network-lease open-valve` on the member overrides this.";
+    let sentences = [
+        (
+            VALVE_CLOSED,
+            format!(
+                "{closed} {} no network lease, so {} instances run and are cut off. {remedy}",
+                closed.pick("has", "have"),
+                closed.pick("its", "their")
+            ),
+            &closed,
+        ),
+        (
+            INCUS_WAITS,
+            format!(
+                "Incus does not start on {waiting}, because too few members answer the agent there. {remedy}"
+            ),
+            &waiting,
+        ),
+    ];
+    let calls = sentences.into_iter().filter(|(.., names)| !names.is_empty());
+    let calls =
+        calls.map(|(code, text, names)| finding(code, Level::Down, text).about(names).needing_person());
+    let barred = (!barred.is_empty()).then(|| {
+        let text =
+            format!("The boot of {barred} is barred. A barred server sends nothing, and reboots itself.");
+        finding("barred", Level::Down, text).about(&barred)
+    });
+    calls.chain(barred).map(|draft| draft.with_command(SHOW.to_owned()).into()).collect()
+}
+
+/// Warns of the faults that close all valves when they spread.
+pub(crate) fn warnings(facts: &Facts<'_>, leading: &CurrentPass<'_>) -> Vec<Finding> {
+    let roster =
+        leading.roster_problem.map(|problem| finding("roster_unusable", Level::AtRisk, problem.to_owned()));
+    let drafts = [roster, silent_agents(facts), unheard_peers(facts), roster_change(facts)];
+    drafts
+        .into_iter()
+        .flatten()
+        .map(|draft| draft.needing_person().with_command(SHOW.to_owned()).into())
+        .collect()
+}
+
+/// The members that run without a lock, and are not armed for this reason.
+pub(crate) fn unarmed(facts: &Facts<'_>, why: Unarmed) -> Names {
+    let is_meant = |server: &&Server<'_>| server.runs() && server.unarmed() == Some(why);
+    facts.members().filter(is_meant).filter(|server| !server.is_locked).map(|server| server.name).collect()
+}
+
+fn silent_agents(facts: &Facts<'_>) -> Option<Draft> {
+    let names = unarmed(facts, Unarmed::AgentSilent);
+    (!names.is_empty()).then(|| {
+        let sentence = format!(
+            "The lease agent does not answer the worker on {names}. An armed member whose agent has stopped is cut off. \
+             See `systemctl status apelora-lease` there, and open the agents' UDP port."
+        );
+        finding("lease_agent_silent", Level::AtRisk, sentence).about(&names)
+    })
+}
+
+/// Names the agents that answer the worker, but not each other.
+fn unheard_peers(facts: &Facts<'_>) -> Option<Draft> {
+    let takes_part = |server: &&Server<'_>| {
+        let is_apart = matches!(server.unarmed(), Some(Unarmed::NotInRoster | Unarmed::Barred));
+        server.runs() && !server.is_locked && server.valve().is_some() && !is_apart
+    };
+    let (mut parts, mut members) = (Names::default(), BTreeSet::new());
+    for server in facts.members().filter(takes_part) {
+        let unheard = server.network_lease.as_ref().map_or(&[][..], |lease| &lease.unheard);
+        let peers = facts.members().filter(takes_part).map(|peer| peer.name);
+        let peers: Names = peers.filter(|peer| unheard.iter().any(|name| name == peer.as_str())).collect();
+        if !peers.is_empty() {
+            parts.0.push(format!("{} does not hear {peers}", server.name));
+            members.insert(server.name);
+        }
+    }
+    let (shown, more) = parts.0.split_at(parts.0.len().min(3));
+    (!shown.is_empty()).then(|| {
+        let more = if more.is_empty() { String::new() } else { format!("; and {} more", more.len()) };
+        let sentence = format!(
+            "The lease agents do not all hear each other: {}{more}. A member that hears too few is cut off. Open the \
+             agents' UDP port between all members.",
+            quotable(&shown.join("; "))
+        );
+        finding("peers_unheard", Level::AtRisk, sentence).about(&Names::from_iter(members))
+    })
+}
+
+fn roster_change(facts: &Facts<'_>) -> Option<Draft> {
+    let names = unarmed(facts, Unarmed::RosterChanging);
+    (!names.is_empty()).then(|| {
+        let sentence = format!(
+            "The roster of the network lease is being changed, so the lease does not protect {names}. If that was \
+             interrupted, run `apelora network-lease enable` or `apelora network-lease disable` again."
+        );
+        finding("roster_changing", Level::AtRisk, sentence).about(&names)
+    })
+}
+
+impl Server<'_> {
+    fn valve(&self) -> Option<Valve> {
+        self.network_lease.as_ref()?.valve.as_ref().and_then(OpenEnum::known)
+    }
+
+    fn unarmed(&self) -> Option<Unarmed> {
+        self.network_lease.as_ref()?.unarmed.as_ref().and_then(OpenEnum::known)
+    }
+
+    /// Whether its boot is barred, by the word of its peers or its own agent.
+    pub(crate) fn is_barred(&self) -> bool {
+        self.unarmed() == Some(Unarmed::Barred)
+    }
+}

@@ -1,0 +1,110 @@
+//! Weighs the two ways to a proof against each other: a member's BMC and its network lease. One is enough.
+
+use apelora_api::{NetworkLease, OpenEnum, Unarmed, ValveGap};
+use apelora_fencing::forecast::{Doubt, Forecast};
+use apelora_fencing::restart_plan::PlanKind;
+use apelora_fencing::{ProofKind, ReasonCode};
+
+use crate::instances::Placed;
+use crate::protection::{Cause, Protection};
+use crate::text::Names;
+
+const NO_BMC: Cause = Cause::Refused(ReasonCode::NotMapped);
+
+impl Cause {
+    /// Whether this cause of a member that could be barred concerns only its BMC. All guards of a bar hold for it.
+    pub(crate) const fn is_about_bmc(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(_)
+                | Self::SuccessorLacksBmc(_)
+                | Self::Doubt(Doubt::NotCheckedYet | Doubt::UuidNotReadYet | Doubt::CheckOverdue)
+        )
+    }
+}
+
+/// Whether the network lease cannot stop an instance that would restart elsewhere.
+pub(crate) fn is_past_valve(instance: &Placed<'_>) -> bool {
+    instance.status.valve_gap.is_some() && instance.status.plan == PlanKind::Restart
+}
+
+/// Adds a running member's network lease to what its BMC alone would give.
+///
+/// `successor` says why the next leader could not bar the member, and `own` are the member's instances.
+pub(crate) fn weigh<'a>(
+    by_bmc: Protection,
+    (forecast, lease): (&Forecast, &NetworkLease),
+    successor: Option<Cause>,
+    own: impl Iterator<Item = &'a Placed<'a>>,
+) -> Protection {
+    let mut gaps = past_valve(own);
+    if !by_bmc.proofs.contains(&ProofKind::CutOff) {
+        return without_lease(by_bmc, lease, gaps);
+    }
+    let is_about_bmc = |cause: &Cause| match cause {
+        // A BMC that works is tried first, and then the restarts wait.
+        Cause::Doubt(Doubt::MayBeSwapped) => !forecast.refusals.is_empty(),
+        _ => cause.is_about_bmc(),
+    };
+    let Protection { causes, mut proofs, .. } = by_bmc;
+    let (mut of_bmc, mut causes): (Vec<_>, Vec<_>) = causes.into_iter().partition(is_about_bmc);
+    let mut of_lease: Vec<_> = successor.filter(|cause| !causes.contains(cause)).into_iter().collect();
+    proofs.retain(|proof| match proof {
+        ProofKind::PowerOff => of_bmc.is_empty(),
+        ProofKind::CutOff => of_lease.is_empty(),
+        ProofKind::LeaseDead | ProofKind::Person => true,
+    });
+    of_lease.append(&mut gaps);
+    let has_way = of_bmc.is_empty() || of_lease.is_empty();
+    // Having no BMC is a choice.
+    of_bmc.retain(|cause| *cause != NO_BMC);
+    let mut spare = [of_bmc, of_lease].concat();
+    if !has_way {
+        causes.append(&mut spare);
+    }
+    Protection { causes, proofs, spare }
+}
+
+/// The member could not be barred now.
+fn without_lease(mut protection: Protection, lease: &NetworkLease, gaps: Vec<Cause>) -> Protection {
+    let causes = &mut protection.causes;
+    let position = causes.iter().position(|cause| *cause == NO_BMC);
+    let why = lease.unarmed.as_ref().map(OpenEnum::known);
+    let unarmed = |why| Cause::Unarmed { why, clause: lease.clause.clone(), has_bmc: position.is_none() };
+    let mut of_lease = match why {
+        Some(None) => vec![Cause::OtherVersion],
+        Some(Some(Unarmed::NothingToRestart)) => Vec::new(),
+        Some(Some(Unarmed::Bypassed)) if !gaps.is_empty() => gaps,
+        // Another cause says the same.
+        None | Some(Some(Unarmed::DryRun | Unarmed::PowerLocked))
+            if causes.iter().any(|it| *it != NO_BMC) =>
+        {
+            Vec::new()
+        }
+        Some(Some(Unarmed::TooFewPeers | Unarmed::Arming))
+            if causes.contains(&Cause::Refused(ReasonCode::NotMinority)) =>
+        {
+            Vec::new()
+        }
+        Some(Some(why)) => vec![unarmed(why)],
+        None => vec![Cause::BarPaused],
+    };
+    match position {
+        Some(position) => drop(causes.splice(position..=position, of_lease)),
+        None => protection.spare.append(&mut of_lease),
+    }
+    protection
+}
+
+/// Returns one cause for each kind of gap.
+fn past_valve<'a>(own: impl Iterator<Item = &'a Placed<'a>>) -> Vec<Cause> {
+    let mut groups: Vec<(Option<ValveGap>, Names)> = Vec::new();
+    for instance in own.filter(|instance| is_past_valve(instance)) {
+        let gap = instance.status.valve_gap.as_ref().and_then(OpenEnum::known);
+        match groups.iter_mut().find(|(other, _)| *other == gap) {
+            Some((_, names)) => names.0.push(instance.label()),
+            None => groups.push((gap, Names::from_iter([instance.label()]))),
+        }
+    }
+    groups.into_iter().map(|(gap, names)| Cause::PastValve(gap, names)).collect()
+}
