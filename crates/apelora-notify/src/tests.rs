@@ -1,6 +1,7 @@
 //! Plays courses of verdicts and holds, one round a second, and checks the messages.
 
 mod holds_and_health;
+mod network_lease;
 
 use std::time::Duration;
 
@@ -41,6 +42,10 @@ fn status(s3: MemberState, findings: &[Finding], down: &[&str]) -> Status {
         left_stopped: Vec::new(),
         stalled: false,
         health: None,
+        protected_by: Vec::new(),
+        network_lease: None,
+        past_valve: Vec::new(),
+        cut_off: false,
     };
     Status {
         level: OpenEnum::Known(

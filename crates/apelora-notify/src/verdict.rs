@@ -9,7 +9,7 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use apelora_api::{Finding, Level, MAY_RUN_TWICE, Status};
+use apelora_api::{Finding, INCUS_WAITS, Level, MAY_RUN_TWICE, Status, VALVE_CLOSED};
 use apelora_fencing::time::format_duration;
 use serde::{Deserialize, Serialize};
 
@@ -30,22 +30,32 @@ const URGENT_WAIT: Duration = Duration::from_secs(20);
 /// How long a finding must last that a change of leader, a returning host or a failure's first seconds also cause.
 const PASSING_TIME: Duration = Duration::from_secs(60);
 /// The codes of those findings.
-const OFTEN_PASSING: [&str; 14] = [
+const OFTEN_PASSING: [&str; 20] = [
     "agent_silent",
+    "arming",
     "configuration_unavailable",
     "host_behind",
     "host_edited",
     "not_joined",
     "cluster_unreadable",
     "leader_changes",
+    "lease_agent_silent",
+    "not_armed",
     "not_checked_yet",
     "not_listed_yet",
     "only_database",
     "only_worker",
+    "peers_unheard",
+    "roster_unusable",
+    "successor_lacks_agents",
     "successor_lacks_cluster",
     "uuid_not_read_yet",
     "view_disagrees",
 ];
+/// How long a closed valve must last. After a boot or a network failure, an agent needs one request to open it.
+const VALVE_TIME: Duration = Duration::from_secs(6);
+/// How long a change of the roster may take before it counts as interrupted.
+const ROSTER_TIME: Duration = Duration::from_secs(300);
 /// The time between two reminders.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3_600);
 
@@ -68,7 +78,7 @@ pub(crate) struct VerdictMemory {
     called_at: Option<Duration>,
     /// What got better recently, by [`Concern::subject`].
     flapping: BTreeMap<String, Flapping>,
-    /// Since when each of [`OFTEN_PASSING`] has been in the verdict.
+    /// Since when each code with a [`passing_time`] has been in the verdict.
     appeared: BTreeMap<String, Duration>,
 }
 
@@ -133,9 +143,12 @@ impl VerdictMemory {
     /// Returns the message that is due.
     pub(crate) fn update(&mut self, status: &Status, now: Duration) -> Option<Update> {
         let lasting = self.without_young_findings(status, now);
-        if lasting.as_ref().is_some_and(|lasting| shows_members(lasting) && !shows_members(status))
-            && !status.findings.iter().any(|finding| finding.code == MAY_RUN_TWICE)
-        {
+        let needs_no_view =
+            |finding: &Finding| [MAY_RUN_TWICE, VALVE_CLOSED, INCUS_WAITS].contains(&finding.code.as_str());
+        let has_only_lost_view = |lasting: &Status| {
+            shows_members(lasting) && !shows_members(status) && !lasting.findings.iter().any(needs_no_view)
+        };
+        if lasting.as_ref().is_some_and(has_only_lost_view) {
             // Nothing is known about the members for a moment, so everything stays as it was.
             return None;
         }
@@ -183,13 +196,14 @@ impl VerdictMemory {
     fn without_young_findings(&mut self, status: &Status, now: Duration) -> Option<Status> {
         let codes = || status.findings.iter().map(|finding| &finding.code);
         self.appeared.retain(|code, _| codes().any(|other| other == code));
-        for code in codes().filter(|code| OFTEN_PASSING.contains(&code.as_str())) {
+        for code in codes().filter(|code| passing_time(code).is_some()) {
             self.appeared.entry(code.clone()).or_insert(now);
         }
         let is_young = |finding: &Finding| {
-            Urgency::of(finding) != Some(Urgency::Urgent)
+            let time = passing_time(&finding.code).unwrap_or_default();
+            (Urgency::of(finding) != Some(Urgency::Urgent) || time == VALVE_TIME)
                 && !self.announced.has_call(&finding.code)
-                && self.appeared.get(&finding.code).is_some_and(|since| now.abs_diff(*since) < PASSING_TIME)
+                && self.appeared.get(&finding.code).is_some_and(|since| now.abs_diff(*since) < time)
         };
         status.findings.iter().any(is_young).then(|| {
             let findings: Vec<_> =
@@ -314,6 +328,15 @@ impl VerdictMemory {
             most = most.max(entry.relapses);
         }
         most
+    }
+}
+
+/// How long a finding with `code` must last before it is announced; `None` if it need not.
+fn passing_time(code: &str) -> Option<Duration> {
+    match code {
+        VALVE_CLOSED | INCUS_WAITS => Some(VALVE_TIME),
+        "roster_changing" => Some(ROSTER_TIME),
+        _ => OFTEN_PASSING.contains(&code).then_some(PASSING_TIME),
     }
 }
 
