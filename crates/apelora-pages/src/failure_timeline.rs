@@ -9,9 +9,9 @@ use apelora_fencing::restart_plan::PlanKind;
 use apelora_fencing::stored_rows::{EvidenceTopic, RecordStatus};
 use maud::{Markup, html};
 
-use crate::documents;
 use crate::text::{count, prose, sentence, server_url, url_encode};
 use crate::time_format::{PageTime, format_secs};
+use crate::{documents, network_lease};
 
 const REPAIR_RUNBOOK: &str = "runbooks/night#bring-a-failed-server-back";
 
@@ -106,6 +106,13 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
                 }
                 steps.push(step(Done, "Its BMC reads Off", proven_at));
             }
+            Some(ProofKind::CutOff) => {
+                let bar = record.filter(|record| record.is_bar());
+                if let Some(barred_at) = bar.and_then(|record| record.permit_at.as_deref()) {
+                    steps.push(step(Done, "Its boot was barred", Some(clock.time_of_day(barred_at))));
+                }
+                steps.push(step(Done, "Its network lease ended", proven_at));
+            }
             Some(ProofKind::Person) => steps.push(step(Done, "Confirmed off by a person", proven_at)),
             Some(ProofKind::LeaseDead) => steps.push(step(Done, "Its storage lease ended", proven_at)),
             None => steps.push(step(Done, "Proven off", proven_at)),
@@ -113,11 +120,19 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
         steps.push(restart_step(detail));
     } else {
         let condition = &detail.member.condition;
+        let is_open = |record: &&FenceRecord| record.final_at.is_none();
+        let is_barring = record.filter(is_open).is_some_and(FenceRecord::is_bar)
+            || (condition.state == MemberState::BeingSwitchedOff && network_lease::is_barred(&detail.member));
+        let has_lease = detail.member.network_lease.is_some();
         steps.push(match (condition.state, record.and_then(|record| record.status.known())) {
+            _ if is_barring => step(InProgress, "Being cut off: its network lease runs out", None),
             (_, Some(RecordStatus::Intent | RecordStatus::Sent)) | (MemberState::BeingSwitchedOff, _) => {
                 step(InProgress, "Being switched off", None)
             }
             (MemberState::Booting, _) => step(InProgress, "Booting, or hanging", None),
+            _ if condition.will_be_switched_off && has_lease => {
+                step(InProgress, "Is switched off or cut off unless it comes back", None)
+            }
             _ if condition.will_be_switched_off => {
                 step(InProgress, "Is switched off unless it comes back", None)
             }
@@ -127,7 +142,11 @@ fn steps(clock: PageTime, detail: &MemberDetail) -> Vec<FailureStep> {
     }
     let progress = if detail.member.fenced { NeedsPerson } else { Pending };
     let runbook = html! { a href=(documents::url(REPAIR_RUNBOOK)) { "How to bring it back" } };
-    steps.push(step(progress, "You repair it and switch it on", Some(runbook)));
+    let repair = match detail.member.is_cut_off() {
+        true => "You repair it; if it has power, it reboots itself",
+        false => "You repair it and switch it on",
+    };
+    steps.push(step(progress, repair, Some(runbook)));
     steps
 }
 
@@ -218,6 +237,12 @@ fn evidence(clock: PageTime, detail: &MemberDetail) -> Option<Markup> {
         let remedy = reason.remedy.as_deref().unwrap_or_default();
         return Some(html! { (prose(sentence)) " " (prose(remedy)) });
     }
+    if record.is_bar() && record.status == RecordStatus::Fenced {
+        return Some(html! {
+            "Evidence: a majority of the servers has barred its " (record.target) ", and their promises to it have run out. "
+            "Nothing was switched off."
+        });
+    }
     let first = record.first_off_at.as_deref()?;
     Some(html! {
         "Evidence: its " (protocol) " BMC answered "
@@ -267,7 +292,7 @@ pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
                         }
                     }
                 }
-                p.quiet { "Record " code { (record.id) } ", BMC " code { (record.target) } }
+                p.quiet { "Record " code { (record.id) } @if record.is_bar() { ", " } @else { ", BMC " } code { (record.target) } }
             }
         }
     }
@@ -275,6 +300,11 @@ pub(crate) fn records(clock: PageTime, records: &[FenceRecord]) -> Markup {
 
 fn outcome_label(record: &FenceRecord) -> &'static str {
     match record.status.known() {
+        Some(RecordStatus::Intent) if record.is_bar() => "a bar is being prepared",
+        Some(RecordStatus::Sent) if record.is_bar() => "the bar was sent",
+        Some(RecordStatus::Fenced) if record.is_bar() => "proven cut off",
+        Some(RecordStatus::Failed) if record.is_bar() => "the bar gave no proof",
+        Some(RecordStatus::Refused) if record.is_bar() => "not barred",
         Some(RecordStatus::Intent) => "a power-off is being prepared",
         Some(RecordStatus::Sent) => "the power-off was sent",
         Some(RecordStatus::Fenced) => "proven off",
@@ -291,6 +321,7 @@ fn observation_label(kind: &OpenEnum<EvidenceTopic>) -> &str {
         OpenEnum::Known(EvidenceTopic::Identity) => "BMC's identity",
         OpenEnum::Known(EvidenceTopic::Power) => "Power",
         OpenEnum::Known(EvidenceTopic::Send) => "Power-off sent",
+        OpenEnum::Known(EvidenceTopic::Lease) => "Network lease",
         OpenEnum::Other(name) => name,
     }
 }

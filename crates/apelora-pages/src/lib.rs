@@ -22,6 +22,7 @@ mod login;
 mod member_state;
 mod message;
 mod moved_documents;
+mod network_lease;
 mod node;
 mod nodes;
 mod pager;

@@ -7,7 +7,7 @@ use apelora_fencing::condition::MemberState;
 use maud::{Markup, html};
 
 use crate::text::sentence;
-use crate::verdict;
+use crate::{network_lease, verdict};
 
 /// The severity of a status, which determines its colour and shape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,11 @@ pub(crate) fn badge(tone: Tone, label: &str) -> Markup {
 pub(crate) fn tone_and_label(status: &Status, member: &Member) -> (Tone, &'static str) {
     let (tone, label) = match member.condition.state {
         MemberState::NotProvenOff => (Tone::Wrong, "Not proven off"),
+        MemberState::ProvenOff | MemberState::RestartingElsewhere if member.is_cut_off() => {
+            (Tone::Off, "Cut off")
+        }
         MemberState::ProvenOff | MemberState::RestartingElsewhere => (Tone::Off, "Off"),
+        MemberState::BeingSwitchedOff if network_lease::is_barred(member) => (Tone::Wait, "Being cut off"),
         MemberState::BeingSwitchedOff => (Tone::Wait, "Being switched off"),
         MemberState::Silent if still_runs(member) => (Tone::Wait, "Silent, still runs"),
         MemberState::Silent if is_in_evacuation(member) => (Tone::Wait, "Silent, evacuated"),

@@ -1,8 +1,8 @@
 //! The page of one server.
 
 use apelora_api::{
-    Finding, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail, PastState, PowerLock,
-    Status,
+    FenceRecord, Finding, Instances, Level, MAY_RUN_TWICE, MaintenanceEntry, Member, MemberDetail, PastState,
+    PowerLock, Status,
 };
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::guard::Guard;
@@ -18,7 +18,7 @@ use crate::member_state::{self, Tone, badge, has_failed, is_alive, is_only_shutt
 use crate::state_timeline::{self, TimelineSpan};
 use crate::text::{count, node_url, prose, url_encode, user_name, user_text};
 use crate::time_format::PageTime;
-use crate::{guards, instances, server_summary, verdict};
+use crate::{guards, instances, network_lease, server_summary, verdict};
 
 /// The durations that the form offers for planned work, in hours.
 const WORK_HOURS: [u8; 5] = [1, 2, 4, 8, 24];
@@ -95,11 +95,12 @@ pub fn server(viewer: &Viewer, page: &ServerPage<'_>, permissions: &ServerPermis
             (decision_card(clock, detail))
             (bmc_card(viewer, detail, permissions.trust))
         }
+        (network_lease::card(member, server))
         (state_timeline::card(&detail.leader, page.past_states, page.span))
         @if !member.has_work_lock() { (planned_work_card(viewer, member, &permissions.holds)) }
         @if !detail.records.is_empty() {
             section #records.card {
-                h2 { "Earlier and current power-offs" }
+                h2 { "Earlier and current power-offs" @if detail.records.iter().any(FenceRecord::is_bar) { " and bars" } }
                 (failure_timeline::records(clock, &detail.records))
             }
         }
@@ -145,7 +146,9 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
         MemberState::Locked | MemberState::Silent if member.held => "is silent during planned work",
         MemberState::Locked | MemberState::Silent => "is silent",
         MemberState::NotProvenOff => "is silent and was not switched off",
+        MemberState::ProvenOff | MemberState::RestartingElsewhere if member.is_cut_off() => "is cut off",
         MemberState::ProvenOff | MemberState::RestartingElsewhere => "is off",
+        MemberState::BeingSwitchedOff if network_lease::is_barred(member) => "failed and is being cut off",
         MemberState::BeingSwitchedOff => "failed and is being switched off",
         MemberState::Booting => "may be booting",
         MemberState::Evacuated => "is evacuated",
@@ -160,12 +163,27 @@ fn headline(status: &Status, detail: &MemberDetail) -> Headline {
 fn decision_card(clock: PageTime, detail: &MemberDetail) -> Markup {
     let member = &detail.member;
     // Do not list obvious reasons as problems, such as that the server is healthy or already off.
-    let (title, note, hidden_guards): (_, _, &[Guard]) = if member.fenced {
+    let (title, note, hidden_guards): (_, _, &[Guard]) = if member.is_cut_off() {
+        (
+            "Power-off",
+            "It was not switched off. Its network lease has ended, so it sends nothing, but it may still have power.",
+            &[Guard::Proof, Guard::Loop, Guard::Offline, Guard::Single, Guard::Mapping],
+        )
+    } else if member.fenced {
         (
             "Power-off",
             "It is proven off, so it is not switched off again.",
             &[Guard::Proof, Guard::Loop, Guard::Offline, Guard::Single],
         )
+    } else if network_lease::is_barred(member) && member.condition.state == MemberState::BeingSwitchedOff {
+        (
+            "Power-off",
+            "It is not switched off. Its boot is barred, and its network lease is running out.",
+            &[Guard::Single, Guard::Mapping],
+        )
+    } else if is_alive(member) && !member.protected_by.is_empty() {
+        // Without a BMC, the network lease protects it.
+        ("Power-off", "It runs, so it is not switched off.", &[Guard::Offline, Guard::Mapping])
     } else if is_alive(member) {
         ("Power-off", "It runs, so it is not switched off.", &[Guard::Offline])
     } else if member.condition.state == MemberState::BeingSwitchedOff {
@@ -353,6 +371,7 @@ fn planned_work_card(viewer: &Viewer, member: &Member, permissions: &HoldPermiss
                 }
                 @if member.has_work_lock() {
                     p #locked.quiet { "It is not switched off while it has a power lock, even if it fails." }
+                    (network_lease::work_advice(member))
                 }
                 @if may_begin { (start_work_form(viewer, member)) }
             }
@@ -370,6 +389,9 @@ fn start_work_form(viewer: &Viewer, member: &Member) -> Markup {
                 p { "You get a lock of your own, which stays when the others end their work. Agree with them before you switch it." }
             } @else {
                 p { "Restart it, switch it off, unplug it: Apelora does not switch it off before you end the work." }
+            }
+            @if member.network_lease.is_some() {
+                p { "Before you unplug it, wait until this page says that its network lease is released." }
             }
             p.quiet {
                 "Its instances stop with the server. This command moves them away first: "

@@ -7,7 +7,6 @@ use apelora_api::{
 };
 use maud::{Markup, html};
 
-use crate::failure_timeline;
 use crate::layout::{Section, Viewer};
 use crate::member_state::{self, Tone, badge};
 use crate::recent_events;
@@ -15,7 +14,7 @@ use crate::server_summary::{bad_health, immovable};
 use crate::simulation::{self, SimulatedServer};
 use crate::state_timeline::{self, TimelineSpan};
 use crate::text::{count, prose, server_url};
-use crate::verdict;
+use crate::{failure_timeline, network_lease, verdict};
 
 /// Maximum number of failure timelines shown. Further failures appear only on their server's page.
 const MAX_TIMELINES: usize = 3;
@@ -129,6 +128,7 @@ fn cell(status: &Status, server: &ServerStatus, member: &Member) -> Markup {
                 (count(server.instances, "instance"))
                 @if !server.immovable.is_empty() { "; " (immovable(server)) }
             }
+            @if let Some(lease) = &member.network_lease { span.line { "Valve: " (network_lease::valve(lease)) } }
             @if let Some((tone, health)) = bad_health(server) { span.line { "Hardware health: " (badge(tone, health)) } }
         }
     }

@@ -6,11 +6,13 @@ use crate::form::FormAction;
 use crate::layout::Viewer;
 
 /// The failures that the user can simulate, each with the value that identifies it in the form.
-pub const FAILURES: [(&str, &str); 4] = [
+pub const FAILURES: [(&str, &str); 6] = [
     ("break", "It crashes"),
     ("lose_power", "It loses its power"),
+    ("lose_power_with_bmc", "It and its BMC lose their power"),
     ("hang", "It freezes"),
     ("cut", "Its network cable is pulled"),
+    ("cut_with_bmc", "It and its BMC lose their networks"),
 ];
 
 /// A server of a simulated cluster.

@@ -46,6 +46,23 @@ const RUNBOOKS: &[(&[&str], &str, &str)] = &[
     (&["dry_run"], "Guide: protect a cluster", "protect"),
     (&["only_worker", "only_database"], "Guide: set up more hosts", "setup"),
     (&["no_room", "no_restart_target"], "Where instances go", "recovery#where-instances-go"),
+    (
+        &[
+            "valve_closed",
+            "incus_waits",
+            "barred",
+            "lease_agent_silent",
+            "peers_unheard",
+            "roster_changing",
+            "roster_unusable",
+            "not_armed",
+            "needs_bmc",
+            "bypasses_valve",
+            "successor_lacks_agents",
+        ],
+        "Guide: the network lease",
+        "network-lease",
+    ),
     (&["storage_leases"], "Storage leases", "storage-leases"),
     (&["immovable"], "What restarts", "recovery#what-restarts"),
 ];
@@ -79,6 +96,7 @@ pub(crate) fn protection(server: &ServerStatus) -> Markup {
     html! {
         @if server.protected {
             "Protected"
+            @if let Some(ways) = server.protection() { " by its " (ways) }
             @match server.exceptions().as_slice() {
                 [] => {}
                 few @ ([_] | [_, _] | [_, _, _]) => { ", except " (few.join(", ")) }

@@ -10,6 +10,7 @@ mod audit;
 mod escaping;
 mod holds;
 mod instances;
+mod network_lease;
 mod node;
 mod release;
 mod samples;

@@ -1,0 +1,72 @@
+//! The card "Network lease" of a server's page.
+
+use apelora_api::{Member, NetworkLease, OpenEnum, ServerStatus, Unarmed, Valve};
+use maud::{Markup, html};
+
+use crate::documents;
+use crate::member_state::{Tone, badge, is_alive};
+use crate::text::{join, prose, sentence};
+
+const MANUAL: &str = "network-lease";
+
+/// Whether the member's boot is barred.
+pub(crate) fn is_barred(member: &Member) -> bool {
+    member.network_lease.as_ref().is_some_and(|lease| lease.unarmed == Some(OpenEnum::Known(Unarmed::Barred)))
+}
+
+/// Renders the state of the valve.
+pub(crate) fn valve(lease: &NetworkLease) -> Markup {
+    let (tone, label) = match (&lease.valve, lease.unarmed.as_ref().and_then(OpenEnum::known)) {
+        (Some(OpenEnum::Known(Valve::Barred)), _) | (_, Some(Unarmed::Barred)) => (Tone::Off, "Barred"),
+        (Some(OpenEnum::Known(Valve::Open)), _) => (Tone::Fine, "Open"),
+        (Some(OpenEnum::Known(Valve::Released)), _) => (Tone::Off, "Released"),
+        (Some(OpenEnum::Known(Valve::Releasing)), _) => (Tone::Wait, "Releasing"),
+        (Some(OpenEnum::Known(Valve::Closed)), _) => (Tone::Wrong, "Closed"),
+        (Some(OpenEnum::Known(Valve::HoldsIncus)), _) => (Tone::Wrong, "Holds Incus back"),
+        (Some(OpenEnum::Known(Valve::OpenedByHand)), _) => (Tone::Wait, "Opened by hand"),
+        (Some(OpenEnum::Known(Valve::NotEnrolled)), _) => (Tone::Wait, "Not enrolled"),
+        (Some(OpenEnum::Other(name)), _) => (Tone::Wait, name.as_str()),
+        (None, _) => (Tone::Wait, "Not known"),
+    };
+    badge(tone, label)
+}
+
+/// Tells a person who works on a running server whether its cables may be pulled.
+pub(crate) fn work_advice(member: &Member) -> Markup {
+    html! {
+        @match member.network_lease.as_ref().filter(|_| is_alive(member)) {
+            Some(lease) if lease.is_released => p { "Its network lease is released, so you may pull its cables." },
+            Some(lease) => p {
+                b { "Do not pull its cables yet." } " Wait here until its network lease is released. Valve: " (valve(lease))
+            },
+            None => {}
+        }
+    }
+}
+
+/// Renders nothing while the network lease is off.
+pub(crate) fn card(member: &Member, server: Option<&ServerStatus>) -> Markup {
+    let Some(lease) = &member.network_lease else { return html! {} };
+    let list = |names: &[String]| join(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let past_valve = server.map_or(&[][..], |server| &server.past_valve);
+    html! {
+        section #network-lease.card {
+            h2 { "Network lease" }
+            dl.facts {
+                dt { "Valve" } dd { (valve(lease)) }
+                dt { "State" } dd { (prose(&sentence(&lease.clause))) }
+                @if !lease.unheard.is_empty() { dt { "Does not hear" } dd { (list(&lease.unheard)) } }
+                @if !past_valve.is_empty() { dt { "Need a power-off" } dd { (list(past_valve)) } }
+            }
+            p { a href=(documents::url(MANUAL)) { "How the network lease works" } }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_exists() {
+        assert!(crate::documents::exists(super::MANUAL));
+    }
+}
