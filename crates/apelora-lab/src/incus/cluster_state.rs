@@ -252,7 +252,8 @@ impl ClusterState {
     fn finish_boot(&mut self, at: UnixNanos, index: usize) {
         let Some(machine) = self.machines.get_mut(index) else { return };
         machine.os = Os::Up;
-        machine.daemon = Daemon::Running;
+        machine.is_incus_held = machine.has_gate;
+        machine.daemon = if machine.has_gate { Daemon::Dead } else { Daemon::Running };
         machine.has_heartbeat = false;
         machine.boots += 1;
         machine.autostart_at = Some(at + AUTOSTART_DELAY);
@@ -268,7 +269,7 @@ impl ClusterState {
 
     pub(super) fn set_daemon(&mut self, at: UnixNanos, index: usize, daemon: Daemon) {
         let Some(machine) = self.machines.get_mut(index) else { return };
-        if machine.daemon == daemon {
+        if machine.daemon == daemon || machine.is_incus_held {
             return;
         }
         machine.daemon = daemon;
@@ -305,6 +306,35 @@ impl ClusterState {
     /// Disconnects a machine from the cluster's network, or connects it again.
     pub(super) fn set_cut(&mut self, at: UnixNanos, index: usize, cut: bool) {
         let Some(machine) = self.machines.get_mut(index) else { return };
+        machine.is_unplugged = cut;
+        self.update_connection(at, index);
+    }
+
+    /// Closes or opens a machine's valve. The instances behind it act again when it opens.
+    pub(super) fn set_valve_closed(&mut self, at: UnixNanos, index: usize, is_closed: bool) {
+        let Some(machine) = self.machines.get_mut(index).filter(|it| it.is_valve_closed != is_closed) else {
+            return;
+        };
+        machine.is_valve_closed = is_closed;
+        self.update_connection(at, index);
+        for position in (0..self.instances.len()).filter(|_| !is_closed) {
+            self.record_double_run(at, position);
+        }
+    }
+
+    /// Records that an instance runs on several machines. A copy behind a closed valve does not count.
+    pub(super) fn record_double_run(&mut self, at: UnixNanos, position: usize) {
+        let Some(instance) = self.instances.get(position) else { return };
+        let machines = instance.runs_on.iter().filter_map(|index| self.machines.get(*index));
+        let hosts: Vec<_> = machines.filter(|it| !it.is_valve_closed).map(|it| it.name.clone()).collect();
+        if hosts.len() > 1 {
+            self.record_event(at, EventKind::RanTwice { instance: instance.name(), hosts });
+        }
+    }
+
+    fn update_connection(&mut self, at: UnixNanos, index: usize) {
+        let Some(machine) = self.machines.get_mut(index) else { return };
+        let cut = machine.is_unplugged || machine.is_valve_closed;
         if machine.cut_since.is_some() == cut {
             return;
         }

@@ -62,6 +62,35 @@ impl Cluster {
         })
     }
 
+    /// Closes or opens the valve of the machine's network lease. A closed one cuts it off from everybody.
+    pub fn set_valve_closed(&self, member: &str, is_closed: bool) -> Result<(), ClusterError> {
+        self.with_state(member, |state, index, now| state.set_valve_closed(now, index, is_closed))
+    }
+
+    /// Makes the member's Incus wait for [`let_incus_start`](Self::let_incus_start) after each later boot.
+    pub fn gate_incus(&self, member: &str) -> Result<(), ClusterError> {
+        self.with_machine(member, |machine| machine.has_gate = true)
+    }
+
+    /// Starts the member's Incus, if it waits.
+    pub fn let_incus_start(&self, member: &str) -> Result<(), ClusterError> {
+        self.with_state(member, |state, index, now| {
+            if state.machines.get_mut(index).is_some_and(|it| std::mem::take(&mut it.is_incus_held)) {
+                state.set_daemon(now, index, Daemon::Running);
+            }
+        })
+    }
+
+    /// Restarts the machine without a shutdown. Does nothing if it is off.
+    pub fn reboot(&self, member: &str) -> Result<(), ClusterError> {
+        self.with_state(member, |state, index, now| {
+            state.crash(now, index);
+            if state.machines.get(index).is_some_and(|machine| machine.os == Os::Crashed) {
+                state.reset(now, index);
+            }
+        })
+    }
+
     /// Cuts the mains power of the machine.
     pub fn lose_power(&self, member: &str) -> Result<(), ClusterError> {
         self.switch(member)?.set_mains(Instant::now(), false);
@@ -230,6 +259,11 @@ impl Cluster {
     /// Whether a machine is connected to the cluster's network.
     pub fn is_connected(&self, member: &str) -> Result<bool, ClusterError> {
         self.with_machine(member, |machine| machine.cut_since.is_none())
+    }
+
+    /// Whether a machine's network works, whatever its valve does.
+    pub fn is_plugged_in(&self, member: &str) -> Result<bool, ClusterError> {
+        self.with_machine(member, |machine| !machine.is_unplugged)
     }
 
     /// The number of boots of a machine, including the first one.

@@ -96,7 +96,7 @@ impl MemberEndpoint {
     fn availability(&self, boots: Option<u32>) -> (Availability, u32) {
         let (state, _) = self.shared.lock_current();
         let Some(machine) = state.machines.get(self.member) else { return (Availability::Closed, 0) };
-        let unreachable = !self.local && !machine.reachable;
+        let unreachable = !self.local && (!machine.reachable || machine.is_valve_closed);
         let availability = if machine.os != Os::Up || unreachable {
             Availability::Silent
         } else if machine.daemon == Daemon::Dead || boots.is_some_and(|boots| boots != machine.boots) {

@@ -84,6 +84,14 @@ pub(super) struct Machine {
     pub(super) daemon: Daemon,
     /// When the machine was disconnected from the cluster's network.
     pub(super) cut_since: Option<UnixNanos>,
+    /// Whether a failure of the network is a cause of that.
+    pub(super) is_unplugged: bool,
+    /// Whether the valve of its network lease is closed, so that it sends nothing.
+    pub(super) is_valve_closed: bool,
+    /// Whether its Incus waits for permission after each boot.
+    pub(super) has_gate: bool,
+    /// Whether its Incus is waiting for that.
+    pub(super) is_incus_held: bool,
     /// Whether its API is reachable from outside.
     pub(super) reachable: bool,
     /// How far the machine's wall clock is ahead of the correct time, in nanoseconds.
@@ -139,6 +147,10 @@ impl Machine {
             off_since: None,
             daemon: Daemon::Running,
             cut_since: None,
+            is_unplugged: false,
+            is_valve_closed: false,
+            has_gate: false,
+            is_incus_held: false,
             reachable: true,
             skew: 0,
             boots: 1,

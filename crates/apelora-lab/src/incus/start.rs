@@ -34,16 +34,12 @@ impl ClusterState {
         instance.was_running = true;
         instance.last_used = at;
         instance.runs_on.insert(host);
-        let all = instance.runs_on.clone();
         if std::mem::take(&mut instance.saved_state) && !stateful {
             self.record_event(at, EventKind::StateDiscarded(name.clone()));
         }
         self.announce("instance-started", &name);
-        self.record_event(at, EventKind::Started { instance: name.clone(), host: self.member_name(host) });
-        if all.len() > 1 {
-            let hosts = all.iter().map(|machine| self.member_name(*machine)).collect();
-            self.record_event(at, EventKind::RanTwice { instance: name, hosts });
-        }
+        self.record_event(at, EventKind::Started { instance: name, host: self.member_name(host) });
+        self.record_double_run(at, position);
         Ok(())
     }
 

@@ -7,12 +7,15 @@
 //!   map, the trusted certificates, and the worker's own certificate.
 //! * A BMC switches the power of its machine. Without power, everything on the machine stops.
 //! * [`Site::cluster`] and [`Site::bmc`] simulate failures of single parts, and count the received requests.
+//! * [`LeaseAgents`] gives the machines the network lease.
 
+mod agents;
 mod bmc;
 mod files;
 mod plan;
 mod runner;
 
+pub use agents::{AgentEvent, LeaseAgents};
 pub use bmc::{BmcFault, MemberBmc};
 pub use plan::{BmcKind, MemberPlan, SitePlan};
 pub use runner::{Site, SiteError};

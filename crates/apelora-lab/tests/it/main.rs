@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests")]
 
+mod agents;
 #[expect(clippy::disallowed_methods, reason = "real clients switch simulated machines")]
 mod bmcs;
 mod breaking;

@@ -13,6 +13,9 @@ pub(crate) struct DemoArgs {
     /// Loopback address of the API [default: 127.0.0.1:6385, or a free port if that one is taken]
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse_loopback)]
     pub(crate) listen: Option<SocketAddr>,
+    /// Give the simulated servers Ceph and the network lease, so that they are also protected without their BMCs
+    #[arg(long)]
+    pub(crate) network_lease: bool,
 }
 
 /// Subcommands that break or repair a server of the running demo.
@@ -28,9 +31,12 @@ pub(crate) enum DemoCommand {
     Hang(DemoMemberArgs),
     /// Disconnect a server of the running demo from the cluster's network.
     ///
-    /// Its instances still run and write. Restarting them elsewhere before it is off would destroy data.
-    Cut(DemoMemberArgs),
+    /// Its instances still run and write. Restarting them elsewhere before it is off would destroy data. With `all`
+    /// in place of a name, the whole network fails.
+    Cut(DemoCutArgs),
     /// Repair a server of the running demo.
+    ///
+    /// With `all` in place of a name, everything is repaired.
     Heal(DemoMemberArgs),
 }
 
@@ -52,6 +58,19 @@ pub(crate) struct DemoBreakArgs {
     /// Also cut the server's power. Its BMC still answers, and reads Off
     #[arg(long)]
     pub(crate) lose_power: bool,
+    /// Its BMC loses its power too
+    #[arg(long, requires = "lose_power")]
+    pub(crate) with_bmc: bool,
+}
+
+/// Options of `demo cut`.
+#[derive(Debug, Args)]
+pub(crate) struct DemoCutArgs {
+    #[command(flatten)]
+    pub(crate) target: DemoMemberArgs,
+    /// Cut all its networks, also that of its BMC
+    #[arg(long)]
+    pub(crate) with_bmc: bool,
 }
 
 fn parse_loopback(text: &str) -> Result<SocketAddr, String> {

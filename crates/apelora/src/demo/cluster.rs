@@ -9,21 +9,28 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use apelora_lab::site::{BmcKind, MemberPlan, Site, SiteError, SitePlan};
+use apelora_lab::incus::PoolPlan;
+use apelora_lab::site::{BmcFault, BmcKind, LeaseAgents, MemberPlan, Site, SiteError, SitePlan};
 use apelora_server::{SimulatedServer, Simulation};
+use apelora_worker::network_lease::Agents;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::control::{ControlRequest, ControlResponse, DemoEvent};
+use super::network_lease::DemoAgents;
 use super::nodes::MEMBERS;
 use crate::config::EnvVars;
 
 /// The member whose BMC still has its factory certificate. The BMC map pins that certificate.
 const WITH_FACTORY_CERTIFICATE: &str = "s3";
+/// Stands for the whole network, in place of a member's name.
+const ALL: &str = "all";
 
 /// The simulated cluster and its current failures. Clones share the same cluster.
 #[derive(Clone)]
 pub(crate) struct DemoCluster {
     site: Arc<Site>,
+    /// The agents of the network lease, if that is on.
+    agents: Option<Arc<DemoAgents>>,
     /// The current simulated failure of each broken member.
     broken: Arc<Mutex<BTreeMap<String, DemoEvent>>>,
     /// The channel on which each simulated failure and repair is announced to the user.
@@ -32,7 +39,7 @@ pub(crate) struct DemoCluster {
 
 impl DemoCluster {
     /// Starts the simulated cluster and writes its files to `folder`. Ids and passwords are derived from
-    /// `seed`.
+    /// `seed`. With `has_network_lease`, its shared pool is Ceph, and its members run agents.
     ///
     /// # Errors
     /// Fails if it cannot listen on loopback or write its files.
@@ -40,6 +47,7 @@ impl DemoCluster {
         folder: &Path,
         seed: u64,
         unix_time: std::time::Duration,
+        has_network_lease: bool,
         events: UnboundedSender<String>,
     ) -> Result<Self, SiteError> {
         let mut plan = SitePlan::demo(folder);
@@ -53,8 +61,19 @@ impl DemoCluster {
                 ..MemberPlan::new(name, bmc)
             })
             .collect();
+        for pool in plan.cluster.pools.iter_mut().filter(|pool| has_network_lease && pool.name == "shared") {
+            *pool = PoolPlan::new("shared", "ceph");
+        }
         let site = Arc::new(Site::start(plan).await?);
-        Ok(Self { site, broken: Arc::default(), events })
+        let agents =
+            has_network_lease.then(|| LeaseAgents::start(Arc::clone(&site), &MEMBERS)).transpose()?;
+        let agents = agents.map(|agents| DemoAgents::run(agents, events.clone()));
+        Ok(Self { site, agents, broken: Arc::default(), events })
+    }
+
+    /// Returns what the worker asks in place of real agents; `None` if the network lease is off.
+    pub(crate) fn agents(&self) -> Option<Arc<dyn Agents>> {
+        Some(self.agents.clone()?)
     }
 
     /// Writes the worker's environment variables to a file in `folder`, and returns the file's path.
@@ -113,6 +132,9 @@ impl DemoCluster {
     /// Handles a request from the control socket to break or repair a member.
     pub(crate) fn handle(&self, request: &ControlRequest) -> ControlResponse {
         let member = request.member.as_str();
+        if member == ALL {
+            return self.handle_network(request.event);
+        }
         if !MEMBERS.contains(&member) {
             return ControlResponse::Refused(format!(
                 "the demo's cluster has no server `{member}`: its servers are {}",
@@ -128,6 +150,10 @@ impl DemoCluster {
             (DemoEvent::LosePower, None | Some(DemoEvent::Break | DemoEvent::Hang | DemoEvent::Cut)) => {
                 self.site.lose_power(member)
             }
+            (
+                DemoEvent::LosePowerWithBmc,
+                None | Some(DemoEvent::Break | DemoEvent::Hang | DemoEvent::Cut | DemoEvent::CutWithBmc),
+            ) => self.silence_bmc(member).and_then(|()| self.site.lose_power(member)),
             (_, Some(current)) => {
                 return ControlResponse::Refused(format!(
                     "{member} {} already; `apelora demo heal {member}` brings it back",
@@ -137,6 +163,9 @@ impl DemoCluster {
             (DemoEvent::Break, None) => self.site.cluster().crash(member).map_err(SiteError::from),
             (DemoEvent::Hang, None) => self.site.cluster().hang(member).map_err(SiteError::from),
             (DemoEvent::Cut, None) => self.site.cluster().cut(member).map_err(SiteError::from),
+            (DemoEvent::CutWithBmc, None) => {
+                self.silence_bmc(member).and_then(|()| Ok(self.site.cluster().cut_off(member)?))
+            }
         };
         if let Err(error) = result {
             return ControlResponse::Refused(error.to_string());
@@ -145,7 +174,48 @@ impl DemoCluster {
             DemoEvent::Heal => broken.remove(member),
             event => broken.insert(member.to_owned(), event),
         };
-        let sentence = describe(request.event, member);
+        self.announce(&describe(request.event, member))
+    }
+
+    /// Breaks or repairs the whole network. The BMCs are on it too.
+    fn handle_network(&self, event: DemoEvent) -> ControlResponse {
+        let mut broken = self.broken.lock().unwrap_or_else(PoisonError::into_inner);
+        let (result, sentence) = match (event, broken.first_key_value()) {
+            (DemoEvent::Heal, None) => return ControlResponse::Refused("no server is broken".to_owned()),
+            (DemoEvent::Heal, Some(_)) => {
+                let result =
+                    std::mem::take(&mut *broken).keys().try_for_each(|member| self.site.heal(member));
+                (result, "All servers and their network are repaired.")
+            }
+            (DemoEvent::Cut | DemoEvent::CutWithBmc, Some((member, _))) => {
+                return ControlResponse::Refused(format!(
+                    "{member} is broken; `apelora demo heal {ALL}` repairs everything first"
+                ));
+            }
+            (DemoEvent::Cut | DemoEvent::CutWithBmc, None) => {
+                broken.extend(MEMBERS.map(|member| (member.to_owned(), DemoEvent::CutWithBmc)));
+                let cut = |member| {
+                    self.silence_bmc(member).and_then(|()| Ok(self.site.cluster().cut_off(member)?))
+                };
+                (
+                    MEMBERS.into_iter().try_for_each(cut),
+                    "The whole network has failed. All servers still run.",
+                )
+            }
+            _ => {
+                return ControlResponse::Refused(format!(
+                    "only `cut` and `heal` take `{ALL}`; name one server"
+                ));
+            }
+        };
+        result.map_or_else(|error| ControlResponse::Refused(error.to_string()), |()| self.announce(sentence))
+    }
+
+    fn silence_bmc(&self, member: &str) -> Result<(), SiteError> {
+        self.site.bmc(member).map(|bmc| bmc.set_fault(Some(&BmcFault::Unreachable)))
+    }
+
+    fn announce(&self, sentence: &str) -> ControlResponse {
         // The receiver may already be gone.
         let _ = self.events.send(format!("Your command: {sentence}"));
         ControlResponse::Done(format!("{sentence} The demo's terminal shows what happens next."))
@@ -180,9 +250,9 @@ impl Simulation for DemoCluster {
 const fn describe_state(event: DemoEvent) -> &'static str {
     match event {
         DemoEvent::Break => "has crashed",
-        DemoEvent::LosePower => "has lost its power",
+        DemoEvent::LosePower | DemoEvent::LosePowerWithBmc => "has lost its power",
         DemoEvent::Hang => "is frozen",
-        DemoEvent::Cut => "is cut off",
+        DemoEvent::Cut | DemoEvent::CutWithBmc => "is cut off",
         DemoEvent::Heal => "is back",
     }
 }
@@ -191,6 +261,8 @@ fn describe(event: DemoEvent, member: &str) -> String {
     let rest = match event {
         DemoEvent::Break => ", and its power is still on.",
         DemoEvent::LosePower => "; its BMC still has power and reads Off.",
+        DemoEvent::LosePowerWithBmc => ", and so has its BMC.",
+        DemoEvent::CutWithBmc => " from all networks, and so is its BMC. It still runs, with its instances.",
         DemoEvent::Hang => ": it does not answer, but could continue at any moment.",
         DemoEvent::Cut => " from the cluster's network, but still runs, with its instances.",
         DemoEvent::Heal => "; if it was off or had crashed, it boots first.",
@@ -215,10 +287,15 @@ mod tests {
     async fn a_server_is_broken_once_and_healed_once() {
         let folder = tempfile::tempdir().unwrap();
         let (events, mut sentences) = unbounded_channel();
-        let cluster =
-            DemoCluster::start(folder.path(), 7, std::time::Duration::from_secs(1_800_000_000), events)
-                .await
-                .unwrap();
+        let cluster = DemoCluster::start(
+            folder.path(),
+            7,
+            std::time::Duration::from_secs(1_800_000_000),
+            false,
+            events,
+        )
+        .await
+        .unwrap();
         let request =
             |event, member: &str| text(cluster.handle(&ControlRequest { event, member: member.to_owned() }));
 
@@ -261,14 +338,42 @@ mod tests {
 
         let first = sentences.recv().await.unwrap();
         assert!(first.starts_with("Your command: s3 has crashed"), "{first}");
-        assert_eq!(sentences.len(), 14, "only what was done is told");
+        assert_eq!(sentences.len(), 18, "only what was done is told");
+    }
+
+    #[tokio::test]
+    async fn the_whole_network_fails_and_is_repaired() {
+        let folder = tempfile::tempdir().unwrap();
+        let (events, _sentences) = unbounded_channel();
+        let cluster =
+            DemoCluster::start(folder.path(), 7, std::time::Duration::ZERO, true, events).await.unwrap();
+        let request =
+            |event, member: &str| text(cluster.handle(&ControlRequest { event, member: member.to_owned() }));
+        let agents = cluster.agents().unwrap();
+        let roster = agents.roster().await.unwrap().unwrap();
+        let answers = async || {
+            let round = agents.ask(&roster, &apelora_lease::Orders::default()).await.unwrap();
+            round.members().filter(|(_, report)| report.is_some()).count()
+        };
+
+        assert_eq!(request(DemoEvent::Heal, ALL).unwrap_err(), "no server is broken");
+        assert!(request(DemoEvent::Break, ALL).unwrap_err().ends_with("name one server"));
+        request(DemoEvent::Hang, "s2").unwrap();
+        assert_eq!(answers().await, 3);
+        assert!(request(DemoEvent::Cut, ALL).unwrap_err().starts_with("s2 is broken"));
+        request(DemoEvent::Heal, ALL).unwrap();
+        request(DemoEvent::Cut, ALL).unwrap();
+        assert!(answers().await == 0 && cluster.servers().iter().all(|server| server.is_broken));
+        request(DemoEvent::Heal, ALL).unwrap();
+        assert!(answers().await == 4 && cluster.servers().iter().all(|server| !server.is_broken));
     }
 
     #[tokio::test]
     async fn a_worker_can_be_configured_for_it_and_sees_no_password() {
         let folder = tempfile::tempdir().unwrap();
         let (events, _sentences) = unbounded_channel();
-        let cluster = DemoCluster::start(folder.path(), 7, std::time::Duration::ZERO, events).await.unwrap();
+        let cluster =
+            DemoCluster::start(folder.path(), 7, std::time::Duration::ZERO, false, events).await.unwrap();
         let environment = cluster.environment();
         assert_eq!(cluster.secrets().len(), MEMBERS.len());
         for (name, password) in cluster.secrets() {

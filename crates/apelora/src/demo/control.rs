@@ -32,10 +32,14 @@ pub(crate) enum DemoEvent {
     Break,
     /// The server loses its power.
     LosePower,
+    /// The server loses its power, and its BMC with it.
+    LosePowerWithBmc,
     /// The machine freezes. It stops answering, but keeps its storage locks and memory.
     Hang,
     /// The server loses the cluster network, but keeps running.
     Cut,
+    /// The server and its BMC lose all networks, and the server keeps running.
+    CutWithBmc,
     /// The server recovers.
     Heal,
 }
@@ -45,7 +49,7 @@ pub(crate) enum DemoEvent {
 pub(crate) struct ControlRequest {
     /// The failure or repair to simulate.
     pub(crate) event: DemoEvent,
-    /// The name of the affected member.
+    /// The name of the affected member, or `all` for the whole network.
     pub(crate) member: String,
 }
 

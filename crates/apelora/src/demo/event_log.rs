@@ -21,8 +21,10 @@ const BATCH_SIZE: u32 = 100;
 const BMC_CHECK_ACTION: &str = AuditAction::BmcChecked.as_str();
 /// Audit actions whose summaries are not printed, because the worker's messages already report the same
 /// events.
-const ACTIONS_WITH_NOTICE: [&str; 7] = [
+const ACTIONS_WITH_NOTICE: [&str; 9] = [
     AuditAction::PowerOff.as_str(),
+    "cluster.member.bar",
+    AuditAction::BarPermitted.as_str(),
     AuditAction::Fenced.as_str(),
     "cluster.member.recovered",
     AuditAction::Returned.as_str(),

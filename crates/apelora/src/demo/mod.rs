@@ -3,6 +3,7 @@
 mod cluster;
 pub(crate) mod control;
 pub(crate) mod event_log;
+mod network_lease;
 mod nodes;
 mod populate;
 

@@ -3,7 +3,8 @@
 //! A `<!-- run … -->` comment marks the code block that follows it. The comment's lines are shell commands
 //! for setup. After them, the block's commands (lines starting with `$ `) run in order. A block without
 //! commands shows the output of the last setup command. Each document gets its own demo;
-//! `<!-- run in a new demo … -->` starts an additional demo that runs concurrently.
+//! `<!-- run in a new demo … -->` starts an additional demo that runs concurrently. `--network-lease` may follow on
+//! that line.
 //!
 //! JSON from `curl` is pretty-printed and shortened. A list keeps only its first element. An object becomes
 //! `{…}` if the document has already shown an object with the same fields.
@@ -28,6 +29,7 @@ use crate::running::{Running, address, until};
 
 const MARK: &str = "<!-- run";
 const NEW_DEMO: &str = " in a new demo";
+const WITH_LEASE: &str = " --network-lease";
 /// The address that documents show instead of the demo's actual, randomly assigned one.
 const USUAL_ADDRESS: &str = "http://127.0.0.1:6385";
 
@@ -55,10 +57,12 @@ struct Shell {
 }
 
 impl Shell {
-    fn start() -> Self {
+    fn start(flags: &str) -> Self {
         let folder = folder();
-        let demo =
-            Running::start(&mut command(folder.path(), "exec apelora demo --listen 127.0.0.1:0 >events"));
+        let demo = Running::start(&mut command(
+            folder.path(),
+            &format!("exec apelora demo{flags} --listen 127.0.0.1:0 >events"),
+        ));
         let events = || fs::read_to_string(folder.path().join("events")).unwrap_or_default();
         until(|| events().contains("This worker leads"));
         let address = address(&events());
@@ -113,7 +117,8 @@ fn part_with_present_output(text: &str) -> String {
     if !text.contains(MARK) {
         return text.to_owned();
     }
-    let shell = Shell::start();
+    let has_lease = text.starts_with(&format!("{MARK}{NEW_DEMO}{WITH_LEASE}"));
+    let shell = Shell::start(if has_lease { WITH_LEASE } else { "" });
     let mut parts = text.split(MARK);
     let mut written = parts.next().unwrap().to_owned();
     let mut known = HashSet::new();
@@ -123,7 +128,7 @@ fn part_with_present_output(text: &str) -> String {
         let (block, after) = rest.split_once("\n```").expect("the end of the code block");
         let (kind, block) = block.split_once('\n').unwrap_or((block, ""));
         let commands: Vec<_> = block.lines().filter(|line| line.starts_with("$ ")).collect();
-        let script = before.trim_start_matches(NEW_DEMO).trim_end();
+        let script = before.trim_start_matches(NEW_DEMO).trim_start_matches(WITH_LEASE).trim_end();
         let (preparation, last) =
             if commands.is_empty() { script.rsplit_once('\n').unwrap_or_default() } else { (script, "") };
         shell.prepare(preparation);

@@ -10,11 +10,14 @@ use crate::printable::printable;
 
 pub(super) fn run(command: DemoCommand, environment: &[(OsString, OsString)]) -> Result<(), CommandError> {
     let (event, DemoMemberArgs { member, demo }) = match command {
+        DemoCommand::Break(args) if args.with_bmc => (DemoEvent::LosePowerWithBmc, args.target),
         DemoCommand::Break(args) => {
             (if args.lose_power { DemoEvent::LosePower } else { DemoEvent::Break }, args.target)
         }
         DemoCommand::Hang(target) => (DemoEvent::Hang, target),
-        DemoCommand::Cut(target) => (DemoEvent::Cut, target),
+        DemoCommand::Cut(args) => {
+            (if args.with_bmc { DemoEvent::CutWithBmc } else { DemoEvent::Cut }, args.target)
+        }
         DemoCommand::Heal(target) => (DemoEvent::Heal, target),
     };
     let folder = socket_folder(environment, &std::env::temp_dir());

@@ -15,9 +15,10 @@ pub(super) fn print(
     needs_endpoint: bool,
     env_file: &Path,
     bmc_map: &Path,
+    has_network_lease: bool,
 ) -> Result<(), CommandError> {
     let program = program(std::env::args_os().next().as_deref());
-    print_raw(&render(url, needs_endpoint, &program, env_file, bmc_map))
+    print_raw(&render(url, needs_endpoint, &program, env_file, bmc_map, has_network_lease))
 }
 
 /// Returns the program name for example commands: `argv[0]` if it includes a directory, otherwise `apelora`.
@@ -28,9 +29,29 @@ fn program(argv0: Option<&OsStr>) -> String {
     }
 }
 
-fn render(url: &str, needs_endpoint: bool, apelora: &str, env_file: &Path, bmc_map: &Path) -> String {
+fn render(
+    url: &str,
+    needs_endpoint: bool,
+    apelora: &str,
+    env_file: &Path,
+    bmc_map: &Path,
+    has_network_lease: bool,
+) -> String {
     let (env_file, bmc_map) = (env_file.display(), bmc_map.display());
     let endpoint_flag = if needs_endpoint { format!(" --endpoint {url}") } else { String::new() };
+    let without_bmc = if has_network_lease {
+        format!(
+            "# A server loses its power, and its BMC too. The network lease proves that it sends nothing.\n\
+             {apelora} demo break s3 --lose-power --with-bmc\n\
+             {apelora} demo heal s3\n\
+             \n\
+             # The whole network fails. After 40 s all valves close. When it is back they open, and nothing was reset.\n\
+             {apelora} demo cut all\n\
+             {apelora} demo heal all"
+        )
+    } else {
+        "# To see a server recovered without its BMC, start the demo with --network-lease.".to_owned()
+    };
     format!(
         "Open {url}/ui/ in a browser, break a server there, and watch. The Bare Metal API is at {url}\n\
          \n\
@@ -52,6 +73,8 @@ fn render(url: &str, needs_endpoint: bool, apelora: &str, env_file: &Path, bmc_m
          \n\
          # Repair it. Other failures: hang, cut, break --lose-power.\n\
          {apelora} demo heal s3\n\
+         \n\
+         {without_bmc}\n\
          \n\
          # Two of four servers at once: nothing is switched off. A person who has pulled the cables confirms that one is off,\n\
          # although its BMC read On before that.\n\
@@ -99,7 +122,9 @@ mod tests {
             "apelora",
             Path::new("/tmp/demo/worker.env"),
             Path::new("/tmp/demo/map.json"),
+            false,
         );
+        assert!(usual.contains("--network-lease") && !usual.contains("--with-bmc"), "{usual}");
         assert!(
             usual.contains("\napelora member list\n") && usual.contains("\napelora demo break s3\n"),
             "{usual}"
@@ -110,7 +135,9 @@ mod tests {
             "apelora",
             Path::new("/tmp/demo/worker.env"),
             Path::new("/tmp/demo/map.json"),
+            true,
         );
+        assert!(named.contains("\napelora demo cut all\n"), "{named}");
         assert!(named.contains("\napelora audit list --endpoint http://127.0.0.1:1\n"), "{named}");
     }
 }

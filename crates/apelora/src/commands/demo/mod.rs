@@ -45,7 +45,7 @@ pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Resul
     let socket_dir = socket_folder(environment, &std::env::temp_dir());
     let runtime = tokio::runtime::Runtime::new()?;
     let has_login = SavedLogin::path(environment).is_some_and(|path| path.exists());
-    let result = runtime.block_on(serve(folder.path(), args.listen, &socket_dir, has_login));
+    let result = runtime.block_on(serve(folder.path(), &args, &socket_dir, has_login));
     // A line that nobody reads must not prevent the exit.
     runtime.shutdown_timeout(Duration::from_secs(5));
     folder.close()?;
@@ -54,7 +54,7 @@ pub(super) fn run(args: DemoArgs, environment: &[(OsString, OsString)]) -> Resul
 
 async fn serve(
     folder: &Path,
-    listen: Option<SocketAddr>,
+    args: &DemoArgs,
     socket_dir: &Path,
     has_login: bool,
 ) -> Result<(), CommandError> {
@@ -64,12 +64,18 @@ async fn serve(
     let store = Store::connect(&StoreConfig::new(database)).await?;
     let (failure_sender, failures) = unbounded_channel();
     let seed = u64::from_be_bytes(system::new_id().into_bytes()[..8].try_into().unwrap_or_default());
-    let cluster = DemoCluster::start(&folder.join("cluster"), seed, system::unix_time(), failure_sender)
-        .await
-        .map_err(|e| CommandError::from_error(&e))?;
+    let cluster = DemoCluster::start(
+        &folder.join("cluster"),
+        seed,
+        system::unix_time(),
+        args.network_lease,
+        failure_sender,
+    )
+    .await
+    .map_err(|e| CommandError::from_error(&e))?;
     let hardware = |name: &str| cluster.hardware_uuid(name);
     populate(&store, &stamp_hours_ago, &hardware).await.map_err(|e| CommandError::from_error(&e))?;
-    let server = bind(&store, &url, listen, &cluster).await?;
+    let server = bind(&store, &url, args.listen, &cluster).await?;
     let (notice_sender, notices) = unbounded_channel();
     let secrets = Arc::new(EnvironmentSecrets::new(cluster.secrets().clone()));
     let worker =
@@ -80,7 +86,13 @@ async fn serve(
     let control = ControlSocket::open(socket_dir, port).map_err(|e| CommandError::from_error(&e))?;
     let env_file = cluster.write_environment(folder)?;
     // After `apelora login`, a command without an endpoint goes to a real cluster.
-    introduction::print(&url, has_login || port != DEFAULT_PORT, &env_file, &cluster.bmc_map())?;
+    introduction::print(
+        &url,
+        has_login || port != DEFAULT_PORT,
+        &env_file,
+        &cluster.bmc_map(),
+        args.network_lease,
+    )?;
     let trail = event_log::AuditReader::from_now(store.clone()).await;
     let printer = tokio::spawn(event_log::print_events(notices, failures, trail, system::now));
 
@@ -116,7 +128,7 @@ fn worker_config(cluster: &DemoCluster, url: &str) -> Result<WorkerConfig, Comma
     let providers = ProviderSettings::default();
     let config = worker::worker_config(settings, providers, LeaseConfig::default(), false, provenance);
     // Never treat the worker's host as a cluster member, even if its name matches a simulated server.
-    Ok(WorkerConfig { node_name: None, ..config })
+    Ok(WorkerConfig { node_name: None, agents: cluster.agents(), ..config })
 }
 
 /// Loads the settings of the demo's server or worker from `environment`, with `url` as the database.
