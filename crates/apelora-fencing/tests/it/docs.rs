@@ -1,7 +1,7 @@
 //! Compares `docs/fencing.md` with the code.
 
 use apelora_fencing::guard::Finding;
-use apelora_fencing::proof_kind::{ProofKind, ProofRules, Recheck};
+use apelora_fencing::proof_kind::{LeaseRule, ProofKind, ProofRules, Recheck};
 use apelora_fencing::reason::ReasonCode;
 use apelora_fencing::{Limits, decide};
 
@@ -27,13 +27,21 @@ fn the_table_of_proofs_is_that_of_the_rules() {
     fn yes(holds: bool) -> &'static str {
         if holds { "yes" } else { "no" }
     }
-    let rows: [(&str, Cell); 9] = [
+    let rows: [(&str, Cell); 11] = [
         ("holds because", |rules| rules.evidence),
         ("given by", |rules| if rules.is_persons_word { "a person" } else { "the leader" }),
-        (
-            "ends when the BMC reads On",
-            |rules| if rules.includes_off_reading { "always" } else { "after an Off" },
-        ),
+        ("ends when the BMC reads On", |rules| match rules {
+            ProofRules { outlasts_power_on: true, .. } => "never",
+            ProofRules { includes_off_reading: true, .. } => "always",
+            _ => "after an Off",
+        }),
+        ("an [armed](network-lease.md) member", |rules| match rules.network_lease {
+            LeaseRule::Ignores => "is not barred",
+            LeaseRule::Bars => "is barred; restarts do not wait",
+            LeaseRule::BarsAndWaits => "is barred; restarts wait for the end of its lease",
+            LeaseRule::IsBar => "is barred; a majority confirms that for each start",
+        }),
+        ("restarts instances that a closed valve may not stop", |rules| yes(rules.stops_everything)),
         ("shows that the server had no power", |rules| yes(rules.shows_no_power)),
         ("the BMC is read again before a restart", |rules| match rules.recheck {
             Recheck::Always => "always",

@@ -18,7 +18,7 @@ use super::stories::random_story;
 use super::workers::Night;
 use super::{Tally, chosen_seeds, excuses, night, tell, variations};
 
-fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>) {
+pub(super) fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>) {
     let mut rng = Rng::new(seed);
     let members = rng.range(3..9) as usize;
     let mut site = Site::new(members, &mut rng, false);
@@ -49,15 +49,15 @@ fn prepare(seed: u64, verbose: bool) -> (Night, Vec<(u64, ScriptEvent)>) {
     (night, script)
 }
 
-fn run(seeds: Range<u64>) -> Tally {
-    let tally = super::run(|seed| night(prepare, seed, false), seeds.clone());
+/// Prints the result of a run in one line. `what` names its incidents.
+pub(super) fn summarize(tally: &Tally, seeds: &Range<u64>, what: &str) {
     let broken =
         |rule: &str| tally.violations.iter().filter(|(_, violation)| violation.starts_with(rule)).count();
     let count = |situation: &str| tally.counts.get(situation).copied().unwrap_or(0);
     let proofs: Vec<_> =
         ProofKind::ALL.iter().map(|kind| format!("{} {}", count(kind.as_str()), kind.as_str())).collect();
     println!(
-        "{} honest incidents, {} restarts: {} double starts, {} down in silence, {} taken for stopped; proofs: {}",
+        "{} {what}, {} restarts: {} double starts, {} down in silence, {} taken for stopped; proofs: {}",
         seeds.end - seeds.start,
         count("restarted"),
         broken("TWICE:"),
@@ -65,6 +65,11 @@ fn run(seeds: Range<u64>) -> Tally {
         LOOKS_STOPPED.map(count).iter().sum::<u64>(),
         proofs.join(", ")
     );
+}
+
+fn run(seeds: Range<u64>) -> Tally {
+    let tally = super::run(|seed| night(prepare, seed, false), seeds.clone());
+    summarize(&tally, &seeds, "honest incidents");
     tally.check(&["a lease was dead during a boot", "locks were taken over", "a proven-off member answered"]);
     tally
 }

@@ -131,8 +131,8 @@ impl Night {
             self.invariants.restarted.entry(key.member.clone()).or_insert(now);
         }
         let guest = &self.guests.all[g];
-        let copies: Vec<_> =
-            guest.runs_on.iter().copied().filter(|n| !is_start || *n != guest.location).collect();
+        let copies = guest.runs_on.iter().copied().filter(|n| !is_start || *n != guest.location);
+        let copies: Vec<_> = copies.filter(|n| !self.lease_rules.superseded.contains_key(&(g, *n))).collect();
         let excuses: Vec<_> = copies.into_iter().map(|n| self.excuse(w, n, g)).collect();
         excuses.iter().copied().min().flatten()
     }
@@ -149,7 +149,7 @@ impl Night {
             return None;
         }
         let answers = self.rules.answers_since[n].is_some_and(|since| self.now > since + TIME_TO_PROBE);
-        if answers && proof.kind != ProofKind::Person {
+        if (answers && proof.kind != ProofKind::Person) || self.has_second_witness(n, g) {
             return None;
         }
         self.invariants.excuse(self.now, n, &self.site, &self.store)
@@ -264,6 +264,7 @@ impl Night {
         }
         let started = self.guests.follow_servers(&self.site, self.now);
         self.rules.judged.retain(|(g, n)| self.guests.all[*g].runs_on.contains(n));
+        self.lease_rules.superseded.retain(|(g, n), _| self.guests.all[*g].runs_on.contains(n));
         for g in started {
             self.check_copies(g, self.rules.left_running.get(&g).copied().flatten());
         }
@@ -272,11 +273,26 @@ impl Night {
     /// Checks that an instance that has just started runs only once. Every start comes through here.
     pub(super) fn check_copies(&mut self, g: usize, excuse: Excuse) {
         let guest = &self.guests.all[g];
-        let others = guest.runs_on.iter().filter(|n| **n != guest.location);
-        let is_known = others.filter(|n| self.rules.judged.insert((g, **n))).count() == 0;
-        let now = self.now;
-        match excuse.filter(|_| !self.is_honest) {
-            _ if is_known => {}
+        let others = guest.runs_on.iter().copied().filter(|n| *n != guest.location);
+        let (acting, shut): (Vec<_>, Vec<_>) = others.partition(|n| self.acts(g, *n));
+        for n in shut {
+            self.invariants.count("started while a copy was behind a closed valve");
+            if self.has_second_witness(n, g) {
+                self.invariants.count("a closed valve made a false Off harmless");
+            }
+            self.lease_rules.superseded.entry((g, n)).or_insert(excuse);
+        }
+        let new: Vec<_> = acting.into_iter().filter(|n| self.rules.judged.insert((g, *n))).collect();
+        if let Some(n) = new.first() {
+            self.judge_copy(g, *n, excuse);
+        }
+    }
+
+    /// Reports that instance `g` acts on server `n` although it was started elsewhere.
+    pub(super) fn judge_copy(&mut self, g: usize, n: usize, excuse: Excuse) {
+        self.rules.judged.insert((g, n));
+        let (guest, now) = (&self.guests.all[g], self.now);
+        match excuse.or_else(|| self.hand_excuse(n)).filter(|_| !self.is_honest) {
             Some(limit) => self.invariants.count(limit),
             None => self
                 .invariants
@@ -311,7 +327,9 @@ impl Night {
 
     /// Checks that the status asks for nobody because of a member that is down.
     pub(super) fn check_nobody_is_asked(&mut self, w: usize) {
-        for n in (0..self.site.servers.len()).filter(|n| !self.site.is_connected(*n)) {
+        // A barred server that has rebooted and still lacks its network does need a person.
+        let is_first_boot = self.lease_rules.reboots.is_empty();
+        for n in (0..self.site.servers.len()).filter(|n| is_first_boot && !self.site.is_connected(*n)) {
             let condition =
                 self.status(w, n).map(|(condition, _)| condition).filter(|condition| condition.needs_person);
             let now = self.now;
@@ -319,9 +337,10 @@ impl Night {
         }
     }
 
-    /// Returns the instances that should run and do not. Those on a hung server do no work, so they count.
+    /// Returns the instances that should run and do not. Those on a hung server or behind a closed valve do no
+    /// work, so they count.
     pub(super) fn instances_down(&self) -> Vec<usize> {
-        let works = |n: &usize| !self.site.servers[*n].hung;
+        let works = |n: &usize| !self.site.servers[*n].hung && !self.site.servers[*n].is_shut(self.now);
         let is_down =
             |guest: &Guest| guest.is_wanted && (guest.is_in_error || !guest.runs_on.iter().any(works));
         (0..self.guests.all.len()).filter(|g| is_down(&self.guests.all[*g])).collect()

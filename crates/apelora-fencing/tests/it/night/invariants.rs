@@ -160,6 +160,25 @@ impl Invariants {
         }
     }
 
+    /// Whether any list of the last 5 s shows the member as Offline, and most others not.
+    ///
+    /// The worker that sends has the most recent list.
+    pub(super) fn was_offline_in_minority(&self, now: u64, member: &MemberName) -> bool {
+        self.last_views.values().any(|l| {
+            now <= l.requested_at + 5_000 && l.offline.contains(member) && 2 * l.offline.len() < l.total
+        })
+    }
+
+    /// When the latest power-off was permitted that the member's BMC has not refused.
+    pub(super) fn last_power_off(&self, member: &MemberName) -> Option<u64> {
+        self.permits.get(member).filter(|sent| sent.is_refused != Some(true)).map(|sent| sent.at)
+    }
+
+    /// When member `n` was last listed as Online.
+    pub(super) fn last_online(&self, n: usize) -> u64 {
+        self.online.get(&n).copied().unwrap_or(0)
+    }
+
     /// Checks the invariants when a power-off request is sent for member `n`.
     ///
     /// Most of them are explained in `src/tests/exhaustive/invariants.rs`. Only the simulation checks these:
@@ -182,11 +201,7 @@ impl Invariants {
         self.count("sent");
         let member = &site.servers[n].name;
         self.sent.insert(member.clone(), now);
-        // The worker that sends has the most recent list. Any list of the last 5 s that shows the member as
-        // Offline counts.
-        let justified = self.last_views.values().any(|l| {
-            now <= l.requested_at + 5_000 && l.offline.contains(member) && 2 * l.offline.len() < l.total
-        });
+        let justified = self.was_offline_in_minority(now, member);
         self.check("SEND-GUARDED", justified, || format!("{member} at {now}"));
         let record = store.records.iter().find(|r| r.member == *member && r.status == RecordStatus::Sent);
         self.check("SEND-INTENT-FIRST", record.is_some(), || format!("{member} at {now}"));
@@ -267,6 +282,7 @@ impl Invariants {
         let member_of = |id: RecordId| {
             store.records.iter().find(|r| r.id == id).map(|r| r.member.clone()).expect("a stored record")
         };
+        let is_bar = |id: RecordId| store.records.iter().any(|r| r.id == id && r.is_bar());
         match write {
             Write::Intent(intent) => drop(self.opened_at.insert(intent.record, now)),
             // For the invariants, a power-off counts as sent once its permit is committed.
@@ -283,10 +299,12 @@ impl Invariants {
                     !row.power_locked && !is_rebooting && !row.disable_power_off,
                     || format!("{member} at {now}"),
                 );
-                if let Some(before) = self.permits.insert(member.clone(), sent) {
+                if !is_bar(request.record())
+                    && let Some(before) = self.permits.insert(member.clone(), sent)
+                {
                     let n = site.index(&member);
                     let heartbeat = site.servers[n].heartbeat;
-                    let was_back = heartbeat.max(self.online.get(&n).copied().unwrap_or(0)) > before.at;
+                    let was_back = heartbeat.max(self.last_online(n)) > before.at;
                     self.check(
                         "SEND-LOOP",
                         was_back || before.is_refused == Some(true) || db_now - before.db_at >= 600_000,
@@ -300,7 +318,7 @@ impl Invariants {
                 if let Some(proof) = proof.as_ref().filter(|_| is_proven) {
                     self.check_proof(now, &member, proof, site);
                 }
-                if !sent {
+                if !sent && !is_bar(*record) {
                     // It was permitted, but nothing was sent.
                     self.permits.remove(&member);
                 }

@@ -14,6 +14,7 @@ mod instances;
 mod invariants;
 mod leases;
 mod messages;
+mod network_lease;
 mod power_rules;
 mod promises;
 mod recovery_effects;
@@ -110,7 +111,9 @@ fn night(generator: Generator, seed: u64, verbose: bool) -> Night {
     play(&mut night, script);
     let store = night.store.clone();
     night.invariants.check_at_end(&store);
-    if night.is_single_fault {
+    if night.is_single_fault && night.network_lease.is_some() {
+        check_liveness_with_lease(&mut night);
+    } else if night.is_single_fault {
         check_liveness(&mut night);
     }
     let quiet_since = night.now.saturating_sub(LONGEST_RECORD);
@@ -141,6 +144,7 @@ fn play_until(night: &mut Night, end: u64) {
 fn perform(night: &mut Night, action: Action) {
     match action {
         Action::Operation(operation) => night.finish_operation(*operation),
+        Action::Agents => night.tick_agents(),
         Action::Script(event) => {
             night.log(|| format!("*** {event:?}"));
             for (at, follow_up) in apply_event(night, event) {
@@ -234,6 +238,32 @@ fn check_liveness(night: &mut Night) {
     }
 }
 
+/// Checks LIVE-POSSIBLE for a site with the network lease, whose members may have no BMC.
+///
+/// A member that renews until it is barred is proven at most 70 s after the grace period, and restarted 15 s later.
+fn check_liveness_with_lease(night: &mut Night) {
+    let proven_in = night.limits.fence_after.as_millis() as u64 + 70_000;
+    for (name, offline_at) in night.invariants.first_offline.clone() {
+        let invariants = &mut night.invariants;
+        let Some(&proven_at) = invariants.proven.get(&name) else { continue };
+        let restarted_at = invariants.restarted.get(&name).copied();
+        let is_in_time = proven_at <= offline_at + proven_in
+            && (night.guests.workload != Workload::Plain
+                || restarted_at.is_some_and(|at| at <= offline_at + proven_in + 15_000));
+        invariants.check("LIVE-POSSIBLE", is_in_time, || {
+            format!("{name}: shown {offline_at}, proven {proven_at}, restarted {restarted_at:?}")
+        });
+        invariants.count("cut off and restarted in time");
+    }
+    let is_proven = night.invariants.proven.len() == 1;
+    night.invariants.check("LIVE-POSSIBLE", is_proven, || "not one member was proven off".to_owned());
+}
+
+/// The kinds of proof that a site without the network lease can give.
+fn proofs_without_lease() -> impl Iterator<Item = ProofKind> {
+    ProofKind::ALL.iter().copied().filter(|kind| *kind != ProofKind::CutOff)
+}
+
 #[derive(Default)]
 struct Tally {
     counts: BTreeMap<&'static str, u64>,
@@ -288,9 +318,9 @@ fn run(play: fn(u64) -> Night, seeds: Range<u64>) -> Tally {
 }
 
 impl Tally {
-    /// Like [`check_rules`](Self::check_rules), and every kind of proof is a goal.
+    /// Like [`check_rules`](Self::check_rules), and every proof that needs no network lease is a goal.
     fn check(&self, goals: &[&str]) {
-        let proofs = ProofKind::ALL.iter().map(|kind| kind.as_str());
+        let proofs = proofs_without_lease().map(|kind| kind.as_str());
         self.check_rules(&proofs.chain(goals.iter().copied()).collect::<Vec<_>>());
     }
 

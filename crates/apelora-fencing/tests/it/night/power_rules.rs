@@ -18,6 +18,7 @@ use super::{END, play_until};
 
 mod double_run;
 mod early_off;
+mod network_lease;
 mod no_restart;
 mod rare_chains;
 mod takeover;

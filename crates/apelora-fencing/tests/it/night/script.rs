@@ -4,6 +4,7 @@ use apelora_fencing::Incarnation;
 use apelora_fencing::bmc_map::MapState;
 use apelora_fencing::cluster_view::{EvacuationStatus, NewConnection};
 
+use super::network_lease::{self, LeaseFault};
 use super::rng::Rng;
 use super::server::{Daemon, Partition};
 use super::stories::{self, InstanceFault};
@@ -74,6 +75,7 @@ pub(crate) enum Fault {
     /// The server hangs. After the given delay, a person wrongly confirms that it is off.
     WrongPerson(u64),
     Instances(InstanceFault),
+    Lease(LeaseFault),
 }
 
 impl Fault {
@@ -215,6 +217,7 @@ fn inject_fault(night: &mut Night, fault: Fault, target: usize) -> Vec<(u64, Scr
             cut_power(night, target);
         }
         Fault::Instances(fault) => follow_ups = stories::inject(night, fault, target),
+        Fault::Lease(fault) => follow_ups = network_lease::inject(night, fault, target),
         Fault::Hang => server.hung = true,
         Fault::Reconnect if server.partition.is_some() => {
             (server.partition, server.reconnected_at) = (None, now);
@@ -327,7 +330,7 @@ fn cut_power(night: &mut Night, target: usize) {
 }
 
 /// Stops any worker that runs on the failed server `target`. The worker starts again when that server does.
-fn stop_workers_on(night: &mut Night, target: usize) {
+pub(super) fn stop_workers_on(night: &mut Night, target: usize) {
     let server = &night.site.servers[target];
     let back = server.back_at.map_or(NEVER, |back| back + server.boot_duration);
     for w in 0..2 {

@@ -155,6 +155,12 @@ pub(crate) struct Server {
     pub(crate) off_at: Option<u64>,
     /// When the server's power will come back.
     pub(crate) back_at: Option<u64>,
+    /// When the valve of the network lease closes, if the server has one.
+    pub(crate) valve_closes_at: Option<u64>,
+    /// Whether Incus waits for the network lease after a boot.
+    pub(crate) has_gate: bool,
+    /// Whether it is waiting now.
+    pub(crate) is_incus_held: bool,
 }
 
 impl Server {
@@ -204,6 +210,9 @@ impl Server {
             switches_on_after: None,
             off_at: None,
             back_at: None,
+            valve_closes_at: None,
+            has_gate: false,
+            is_incus_held: false,
         }
     }
 
@@ -225,6 +234,12 @@ impl Server {
         self.started = false;
         self.hung = false;
         self.daemon = Daemon::Up;
+        (self.valve_closes_at, self.is_incus_held) = (None, self.has_gate);
+    }
+
+    /// Whether the server's valve is closed, so that it sends nothing.
+    pub(crate) fn is_shut(&self, now: u64) -> bool {
+        self.valve_closes_at.is_some_and(|at| now >= at)
     }
 
     pub(crate) fn set_daemon(&mut self, daemon: Daemon, now: u64) {
@@ -263,18 +278,23 @@ impl Server {
 
     /// Whether the server answers requests that a worker sends directly to its address.
     pub(crate) fn answers(&self, now: u64) -> bool {
-        self.is_up(now) && !self.hung && matches!(self.partition, None | Some(Partition::Cluster))
+        self.is_up(now) && self.is_reached(now)
+    }
+
+    fn is_reached(&self, now: u64) -> bool {
+        !self.hung && !self.is_shut(now) && matches!(self.partition, None | Some(Partition::Cluster))
     }
 
     /// Whether the server answers, or is about to start Incus and refuses the connection.
     pub(crate) fn answers_probe(&self, now: u64) -> bool {
-        self.answers(now + self.kernel_lead)
+        self.is_up(now + self.kernel_lead) && self.is_reached(now)
     }
 
     /// What a probe shows of a server that the cluster does not list as alive.
     pub(crate) fn sign_of_life(&self, now: u64) -> Option<SignOfLife> {
         match self.daemon {
             _ if !self.answers(now) => None,
+            _ if self.is_incus_held => Some(SignOfLife::DaemonAway),
             Daemon::Away => Some(SignOfLife::DaemonAway),
             Daemon::Up | Daemon::Stopping => self.partition.is_none().then_some(SignOfLife::ReachesDatabase),
         }
@@ -300,7 +320,7 @@ impl Server {
             self.times_switched_off += 1;
             self.power_off(off);
         }
-        let works = self.is_up(now) && !self.hung;
+        let works = self.is_up(now) && !self.hung && !self.is_shut(now) && !self.is_incus_held;
         self.renew_lease(now);
         let beats = works && self.partition.is_none() && self.daemon == Daemon::Up;
         self.started |= beats;
@@ -312,7 +332,7 @@ impl Server {
     }
 
     fn reaches_storage(&self, now: u64) -> bool {
-        self.is_up(now) && !self.hung && self.partition != Some(Partition::Everything)
+        self.is_up(now) && !self.hung && !self.is_shut(now) && self.partition != Some(Partition::Everything)
     }
 
     /// Whether the server took its lease in its current boot.

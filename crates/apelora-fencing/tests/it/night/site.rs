@@ -63,6 +63,8 @@ pub(crate) struct Site {
     pub(crate) has_second_providers: bool,
     /// A member whose BMC is reached through MAAS.
     pub(crate) through_maas: Option<usize>,
+    /// The members that the BMC map does not name.
+    pub(crate) without_bmc: Vec<usize>,
     /// Each of these members has the map entry of the next one, and the last has that of the first.
     pub(crate) rotated: Vec<usize>,
     /// For the BMC of a server, the other server that it reads and switches. It then has that one's faults.
@@ -146,6 +148,7 @@ impl Site {
             takeover_limit: None,
             has_second_providers: false,
             through_maas: None,
+            without_bmc: Vec::new(),
             rotated,
             wired_to: BTreeMap::new(),
             fast_clock: None,
@@ -206,9 +209,15 @@ impl Site {
             }
             format!(r#""{}": {{{access}, "uuid": "{}"}}"#, server.name, self.servers[owner].hardware)
         };
-        let entries: Vec<_> = self.servers.iter().enumerate().map(entry).collect();
+        let entries: Vec<_> = self
+            .servers
+            .iter()
+            .enumerate()
+            .filter(|(n, _)| !self.without_bmc.contains(n))
+            .map(entry)
+            .collect();
         self.edits += 1;
-        self.map = bmc_map(&entries, self.edits);
+        self.map = if entries.is_empty() { MapState::Absent } else { bmc_map(&entries, self.edits) };
     }
 
     pub(crate) fn advance_to(&mut self, now: u64) {

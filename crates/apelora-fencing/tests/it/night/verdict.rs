@@ -16,6 +16,8 @@ impl Night {
         if !self.db_is_up() {
             return None;
         }
+        let with_bmc = (0..self.site.servers.len()).filter(|n| !self.site.without_bmc.contains(n));
+        let mapped: Vec<_> = with_bmc.map(|n| self.site.servers[n].name.clone()).collect();
         let report = |w: usize| {
             let worker = &self.workers[w];
             let is_connected =
@@ -24,8 +26,11 @@ impl Night {
                 host: Host { name: format!("w{w}"), member: worker.host.clone() },
                 competes: !worker.barred && is_connected,
                 reads_cluster: true,
-                bmcs: self.site.servers.iter().map(|server| server.name.clone()).collect(),
+                bmcs: mapped.clone(),
                 database_copies: 1,
+                dry_run: self.is_dry_run || self.store.enabled == Some(false),
+                knows_cut_off: true,
+                agents: self.answering_agents(w),
                 ..WorkerReport::default()
             })
         };
@@ -48,6 +53,8 @@ impl Night {
                 listed: facts.status.clone(),
                 condition: status.condition.clone().expect("the leader describes every member"),
                 status: Some(status),
+                network_lease: status.network_lease.as_ref().map(Into::into),
+                proof: stored.members.get(&status.member).and_then(|row| Some(row.valid_proof()?.kind)),
                 is_locked: stored.members.get(&status.member).is_some_and(MemberColumns::is_locked),
                 double_run: stored.members.get(&status.member).and_then(|row| row.double_run.as_ref()),
                 is_overdue: false,
@@ -60,6 +67,7 @@ impl Night {
                 refuses_certificate: pass.refuses_certificate,
                 responders: [pass.responder.as_ref(), pass.second.as_ref()],
                 lease_problems: &document.lease_problems,
+                roster_problem: None,
                 worker: workers[w].as_ref(),
                 problem: pass.problem.as_deref().map(|problem| (problem, ms(pass.list_age_ms))),
                 map: &document.map,

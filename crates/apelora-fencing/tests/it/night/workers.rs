@@ -14,12 +14,14 @@ use apelora_fencing::write::{CommitError, Write};
 use apelora_fencing::{
     BootTime, Epoch, HolderId, Limits, MemberName, ReasonCode, RecordId, Recovery, Supervisor, Ticket,
 };
+use apelora_lease::Round;
 use uuid::Uuid;
 
 use super::NEVER;
 use super::instance_rules::InstanceRules;
 use super::instances::{Guests, Workload};
 use super::invariants::Invariants;
+use super::network_lease::{LeaseRules, NetworkLease};
 use super::recovery_effects::{Operation, RecoveryTables};
 use super::rng::Rng;
 use super::script::ScriptEvent;
@@ -43,6 +45,8 @@ pub(crate) enum Action {
     Script(ScriptEvent),
     /// A move or a start takes effect.
     Operation(Box<Operation>),
+    /// The agents of the network lease do what is due.
+    Agents,
 }
 
 /// A pending answer to a worker. Its content is computed at the time of delivery.
@@ -56,6 +60,8 @@ pub(crate) enum Answer {
     Read(Ticket, BootTime, bool),
     Sent(Ticket, SendReport),
     Renew,
+    /// A round, with the simulated time at which it began.
+    Agents(Ticket, u64, Option<Round>),
     /// An event for the recovery machine. Its content was computed at the time of the request.
     Recovery(Box<RecoveryEvent>),
 }
@@ -105,10 +111,15 @@ pub(crate) struct Night {
     pub(super) guests: Guests,
     pub(super) tables: RecoveryTables,
     pub(super) rules: InstanceRules,
+    /// `None` unless it was ever switched on.
+    pub(super) network_lease: Option<Box<NetworkLease>>,
+    pub(super) lease_rules: LeaseRules,
     /// Whether only one server fails, so that nobody may be asked for help.
     pub(super) is_single_fault: bool,
     /// Whether nothing lies, so that nothing excuses a double start.
     pub(super) is_honest: bool,
+    /// Whether the workers are started with `--dry-run`.
+    pub(super) is_dry_run: bool,
     pub(crate) event_log: Option<Vec<String>>,
     /// Whether random delays and lost answers are disabled.
     pub(crate) calm: bool,
@@ -161,8 +172,11 @@ impl Night {
             guests: Guests::new(&site, workload, &mut rng),
             tables: RecoveryTables::default(),
             rules: InstanceRules::default(),
+            network_lease: None,
+            lease_rules: LeaseRules::default(),
             is_single_fault: calm,
             is_honest: false,
+            is_dry_run: false,
             event_log: verbose.then(Vec::new),
             calm,
             rng,
@@ -285,6 +299,7 @@ impl Night {
                 own_host: self.workers[w].host.clone(),
                 leases: self.site.lease_config(),
                 take_over_locks: self.site.takes_over_locks,
+                dry_run: self.is_dry_run,
                 ..SupervisorSettings::default()
             };
             let worker = &mut self.workers[w];
@@ -388,7 +403,7 @@ impl Night {
             Effect::Close(ticket) => {
                 self.workers[w].sessions.remove(&ticket);
             }
-            Effect::AskAgents(..) => panic!("the site has no network lease"),
+            Effect::AskAgents(ticket, orders) => self.ask_agents(w, ticket, &orders),
             Effect::Renew => {
                 let after = self.rng.range(self.delays.database.clone());
                 self.schedule_answer(w, after, Answer::Renew);
@@ -474,7 +489,7 @@ impl Night {
                     cluster: None,
                     reports: self.site.reports(self.now, probes),
                     leases: self.site.lease_readings(boot, self.now),
-                    network_lease: None,
+                    network_lease: self.lease_input(w),
                     shutdown_timeout: self.site.shutdown_timeout,
                     stored: self.db_is_readable().then(|| self.store.read(self.db_now())),
                     map: self.site.map.clone(),
@@ -523,6 +538,10 @@ impl Night {
                 }
             }
             Answer::Renew => self.renew(w),
+            Answer::Agents(ticket, began, round) => {
+                self.on_round(w, began, round.as_ref());
+                self.deliver(w, Event::Done(ticket, EffectOutcome::Agents(round)));
+            }
             Answer::Sent(ticket, report) => {
                 let Worker { supervisor, status, .. } = &mut self.workers[w];
                 status.record_send(supervisor.as_ref().expect("a leader"), &report);
@@ -546,6 +565,9 @@ impl Night {
         if is_applied {
             let (answer, rows) = self.store.commit(self.db_now(), (epoch, holder), write);
             self.invariants.check_commit(self.clocks(), write, &answer, &rows, &self.site, &self.store);
+            if answer.is_ok() {
+                self.check_lease_commit(epoch, write, &rows);
+            }
             let now = self.boot(w);
             for row in &rows {
                 if !lost {
@@ -566,7 +588,8 @@ impl Night {
             self.invariants.check("DRY-RUN", is_enabled, || format!("a permit at {now}"));
             #[expect(clippy::disallowed_methods, reason = "this is the leader of the simulation")]
             let permit = request.clone().committed();
-            self.workers[w].permit = Some(permit);
+            let is_bar = self.store.records.iter().any(|it| it.id == request.record() && it.is_bar());
+            self.workers[w].permit = (!is_bar).then_some(permit);
         }
         if matches!(write, Write::Final(_)) {
             self.workers[w].permit = None;

@@ -155,7 +155,7 @@ fn a_renamed_member_does_not_escape_the_loop_guard() {
             uuid,
             means: apelora_fencing::write::Means::Bmc(Provider::Redfish),
             target: String::new(),
-            map: MapSha::from_bytes([0; 32]),
+            map: MapSha::from_bytes([1; 32]),
             guard_values: GuardValues::default(),
             witnesses: ("m001".into(), None),
             cloned_uuid: None,

@@ -4,6 +4,7 @@ use apelora_fencing::ProofKind;
 
 use super::{END, FENCED_IN, Fault, Incident, Partition, Site, VICTIM, play};
 use crate::night::leases::DEAD_TIME;
+use crate::night::proofs_without_lease;
 use crate::night::server::Watchdog;
 use crate::night::stories::InstanceFault;
 
@@ -41,7 +42,7 @@ impl Incident {
 
 #[test]
 fn a_server_that_ran_while_nobody_watched_keeps_its_instances() {
-    for kind in ProofKind::ALL.iter().copied() {
+    for kind in proofs_without_lease() {
         play(site_for(kind), |it| {
             it.prove_and_wait(kind);
             it.fault(Fault::NoWorker(60_000));
@@ -77,7 +78,7 @@ fn the_next_leader_knows_that_the_server_has_answered_since_its_proof() {
 
 #[test]
 fn a_proof_that_was_watched_all_the_time_needs_no_bmc() {
-    for kind in ProofKind::ALL.iter().copied() {
+    for kind in proofs_without_lease() {
         play(site_for(kind), |it| {
             it.prove_and_wait(kind);
             it.fault(Fault::Disable(100_000));
@@ -99,7 +100,7 @@ fn a_confirmation_is_watched_before_its_restarts_can_begin() {
 
 #[test]
 fn after_a_gap_the_bmc_the_lease_or_a_person_confirms_the_proof() {
-    for kind in ProofKind::ALL.iter().copied() {
+    for kind in proofs_without_lease() {
         play(site_for(kind), |it| {
             it.prove_and_wait(kind);
             it.fault(Fault::NoWorker(60_000));

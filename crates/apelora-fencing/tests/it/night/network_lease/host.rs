@@ -1,0 +1,160 @@
+//! What an agent finds on its server and does to it: the clock, the disk, the valve and the gate before Incus.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use apelora_lease::agent::{Found, Stored};
+use apelora_lease::{Agent, Message, Roster, Seat, Time};
+
+use super::roster_change::{seat_of, server_at};
+
+/// The rates of the clocks in thousandths. The fastest gains a tenth on the slowest.
+pub(super) const RATES: [u64; 2] = [953, 1_048];
+/// What the clock reads when the agent first starts.
+const FIRST_READING: Duration = Duration::from_secs(5);
+
+/// A datagram on its way.
+#[derive(Clone, Debug)]
+pub(super) struct Datagram {
+    /// The generation of the roster whose key has sealed it.
+    pub(super) generation: u64,
+    /// The server that has sent it, and its seat; `None` for the leader.
+    pub(super) from: Option<(usize, Seat)>,
+    pub(super) to: usize,
+    pub(super) message: Message,
+}
+
+/// One server's side of the network lease. Times are simulated milliseconds.
+#[derive(Clone, Debug)]
+pub(crate) struct Machine {
+    pub(crate) agent: Option<Agent>,
+    pub(crate) host: Host,
+    /// The roster's file.
+    pub(super) file: Arc<Roster>,
+    /// The start of the server's boot that the kernel belongs to.
+    pub(super) on_at: u64,
+    pub(super) dead_until: u64,
+    pub(super) frozen_until: u64,
+    /// How long the agent stays away once it has ended by itself.
+    pub(super) stops_for: Option<u64>,
+    pub(super) disk_full_until: u64,
+    pub(super) hindered_until: u64,
+    /// The time until which no datagram of the lease reaches or leaves the server.
+    pub(super) blocked_until: u64,
+    /// The same, but only for what its peers send to it.
+    pub(super) deaf_until: u64,
+    /// The same, but only for workers and commands.
+    pub(super) hidden_until: u64,
+}
+
+/// Everything but the agent's process.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Host {
+    server: usize,
+    pub(crate) rate: u64,
+    kernel_at: u64,
+    pub(crate) disk: Option<Stored>,
+    pub(super) is_disk_full: bool,
+    pub(super) valve: Option<Time>,
+    pub(super) may_incus_run: bool,
+    pub(super) is_opened_by_hand: bool,
+    pub(super) sent: Vec<Datagram>,
+    pub(super) must_reboot: bool,
+}
+
+impl Machine {
+    pub(super) fn new(server: usize, rate: u64, file: Arc<Roster>) -> Self {
+        Self {
+            agent: None,
+            host: Host { server, rate, may_incus_run: true, ..Host::default() },
+            file,
+            on_at: 0,
+            dead_until: 0,
+            frozen_until: 0,
+            stops_for: None,
+            disk_full_until: 0,
+            hindered_until: 0,
+            blocked_until: 0,
+            deaf_until: 0,
+            hidden_until: 0,
+        }
+    }
+
+    /// Starts the kernel of the boot that began at `on_at`. Only the disk is left of the one before.
+    pub(super) fn start_kernel(&mut self, now: u64, on_at: u64) {
+        let Host { server, rate, disk, .. } = std::mem::take(&mut self.host);
+        let may_incus_run = !disk.as_ref().is_some_and(|stored| stored.is_armed);
+        self.host = Host { server, rate, kernel_at: now, disk, may_incus_run, ..Host::default() };
+        (self.agent, self.on_at, self.frozen_until, self.stops_for) = (None, on_at, 0, None);
+    }
+
+    /// Does what the agent's program and systemd do in one turn of their loops.
+    pub(super) fn tick(&mut self, now: u64) {
+        let (time, seat) = (self.host.time(now), seat_of(&self.file, self.host.server));
+        self.host.is_disk_full = now < self.disk_full_until;
+        if self.agent.is_none() && now >= self.dead_until {
+            let found = Found {
+                stored: self.host.disk.clone(),
+                kernel: self.on_at.to_string(),
+                valve: self.host.valve,
+                may_incus_run: self.host.may_incus_run,
+                is_opened_by_hand: self.host.is_opened_by_hand,
+            };
+            self.agent = Agent::start(time, found, Some((&self.file, seat)), &mut self.host);
+        }
+        let Some(agent) = self.agent.as_mut().filter(|_| now >= self.frozen_until) else { return };
+        agent.set_hindrance((now < self.hindered_until).then_some("a device is not covered; remove it"));
+        if agent.stored().roster != *self.file {
+            agent.on_roster(time, &self.file, seat, &mut self.host);
+        }
+        agent.tick(time, &mut self.host);
+        if let Some(pause) = self.stops_for.take_if(|_| agent.is_done(time)) {
+            (self.agent, self.dead_until) = (None, now + pause);
+        }
+    }
+}
+
+impl Host {
+    pub(super) fn time(&self, now: u64) -> Time {
+        FIRST_READING + Duration::from_micros((now - self.kernel_at) * self.rate)
+    }
+
+    /// The simulated time at which the valve closes, if there is one.
+    pub(super) fn closes_at(&self) -> Option<u64> {
+        let since_start = self.valve?.saturating_sub(FIRST_READING);
+        Some(self.kernel_at + (since_start.as_micros() as u64).div_ceil(self.rate))
+    }
+}
+
+impl apelora_lease::Host for Host {
+    fn store(&mut self, stored: &Stored) -> bool {
+        if !self.is_disk_full {
+            self.disk = Some(stored.clone());
+        }
+        !self.is_disk_full
+    }
+
+    fn send(&mut self, roster: &Roster, to: Seat, message: Message) {
+        let from = seat_of(roster, self.server).map(|seat| (self.server, seat));
+        assert!(from.is_some(), "only a member sends");
+        self.sent.push(Datagram { generation: roster.generation, from, to: server_at(roster, to), message });
+    }
+
+    fn hold_valve(&mut self, _: &Roster, deadline: Time) -> bool {
+        (self.valve, self.is_opened_by_hand) = (Some(deadline), false);
+        true
+    }
+
+    fn remove_valve(&mut self) -> bool {
+        (self.valve, self.is_opened_by_hand) = (None, false);
+        true
+    }
+
+    fn let_incus_start(&mut self) {
+        self.may_incus_run = true;
+    }
+
+    fn reboot(&mut self) {
+        self.must_reboot = true;
+    }
+}

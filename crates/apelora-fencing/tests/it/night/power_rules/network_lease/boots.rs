@@ -1,0 +1,170 @@
+//! A server that boots during or after its bar.
+
+use apelora_fencing::condition::MemberState;
+use apelora_fencing::memory_store::MemoryStore;
+use apelora_fencing::{Limits, ProofKind};
+
+use super::{END, Fault, Incident, RESTARTED_IN, Site, VICTIM, no_bmc, play, play_armed};
+use crate::night::instances::Guest;
+use crate::night::server::{BmcBehaviour, Daemon, Partition};
+
+const DARK: Fault = Fault::PowerLoss { with_bmc: true };
+
+/// No probe shows a boot either.
+fn blind(site: &mut Site) {
+    no_bmc(site);
+    site.capabilities.probes_members = false;
+}
+
+impl Incident {
+    fn first_instance(&self) -> usize {
+        self.0.guests.all.iter().position(|guest| guest.location == VICTIM).unwrap()
+    }
+
+    /// Boots the victim so quickly that it runs its instances within a second, and then cuts it off.
+    fn boot_unlisted(&mut self, g: usize) {
+        self.victim_mut().kernel_lead = 0;
+        self.boot_victim(1);
+        self.step_until(2, |it| it.0.guests.all[g].runs_on.contains(&VICTIM));
+        self.victim_mut().partition = Some(Partition::ClusterAndWorkers);
+    }
+
+    /// Lets the victim boot, arm and never come Online.
+    fn boot_without_incus(&mut self) {
+        self.boot_victim(60_000);
+        self.victim_mut().daemon = Daemon::Away;
+        self.within(80, |it| it.victim().valve_closes_at.is_some());
+    }
+}
+
+#[test]
+fn a_boot_between_the_proof_and_the_move_ends_the_proof() {
+    play_armed(blind, |it| {
+        let g = it.first_instance();
+        it.fault(DARK);
+        it.step_until(RESTARTED_IN, |it| it.bars() == 1);
+        it.fault(Fault::Disable(60_000));
+        it.within(30, |it| it.valid_proof() == Some(ProofKind::CutOff));
+        it.boot_unlisted(g);
+        it.within(15, |it| it.valid_proof().is_none());
+        it.during(200, |it| it.nothing_moved() && it.bars() == 1);
+    });
+}
+
+#[test]
+fn a_start_waits_for_a_round_that_began_after_the_move() {
+    for fault in [DARK, Fault::PowerLoss { with_bmc: false }] {
+        play(
+            |site| {
+                site.capabilities.probes_members = false;
+                site.servers[VICTIM].bmc = BmcBehaviour::Good(1_000);
+            },
+            |it| {
+                // The instance is the only one to restart, so that its start follows its move at once.
+                let g = it.first_instance();
+                it.0.guests.all.iter_mut().skip(g + 1).take(2).for_each(Guest::stop);
+                it.arm();
+                it.0.delays = super::Delays { operation: 10_000..10_001, ..super::Delays::LAB };
+                it.fault(fault);
+                it.step_until(RESTARTED_IN, |it| it.0.rules.is_awaited(g));
+                it.fault(Fault::BmcAway(END));
+                it.wait(8);
+                // The rounds slow down, so the latest one is from before the boot when the move has ended.
+                it.0.network_lease.as_mut().unwrap().round_time = Some(4_900);
+                it.wait(1);
+                it.boot_unlisted(g);
+                it.within(2, |it| it.0.guests.all[g].location != VICTIM);
+                it.during(100, |it| it.0.guests.all[g].runs_on == [VICTIM]);
+                assert_eq!(it.valid_proof(), None);
+            },
+        );
+    }
+}
+
+#[test]
+fn a_start_needs_a_majority_that_still_confirms_the_bar() {
+    play_armed(no_bmc, |it| {
+        let g = it.first_instance();
+        it.0.delays.operation = 10_000..10_001;
+        it.fault(DARK);
+        it.step_until(RESTARTED_IN, |it| it.0.rules.is_awaited(g));
+        for peer in [0, 4] {
+            it.fault_of(peer, Fault::Lease(super::LeaseFault::Frozen(30_000)));
+        }
+        it.during(29, Incident::nothing_started);
+        it.within(RESTARTED_IN + 60, Incident::is_recovered);
+    });
+}
+
+#[test]
+fn a_boot_between_the_move_and_the_start_lets_the_instance_start() {
+    play_armed(no_bmc, |it| {
+        let g = it.first_instance();
+        // The others wait for its delay.
+        (it.0.guests.all[g].edit().priority, it.0.guests.all[g].edit().delay) = (100, super::ms(100_000));
+        it.wait(70);
+        it.fault(DARK);
+        it.within(RESTARTED_IN, |it| !it.nothing_started());
+        it.wait(20);
+        assert!(it.0.guests.all.iter().all(|guest| guest.location != VICTIM));
+        it.boot_victim(40_000);
+        it.within(45, |it| it.valid_proof().is_none());
+        it.within(120, Incident::is_recovered);
+        it.within(30, |it| it.condition().state == MemberState::Healthy);
+    });
+}
+
+#[test]
+fn a_boot_that_hears_no_peer_starts_nothing_and_the_proof_stands() {
+    play_armed(blind, |it| {
+        it.fault(DARK);
+        it.wait(5);
+        it.boot_victim(10_000);
+        it.victim_mut().partition = Some(Partition::Everything);
+        it.within(RESTARTED_IN, Incident::is_recovered);
+        it.during(100, |it| it.victim().is_incus_held && it.valid_proof() == Some(ProofKind::CutOff));
+    });
+}
+
+#[test]
+fn a_bmc_that_reads_off_and_on_does_not_end_the_proof() {
+    play_armed(
+        |site| site.servers[VICTIM].boot_duration = END,
+        |it| {
+            it.fault(DARK);
+            it.step_until(RESTARTED_IN, |it| it.valid_proof() == Some(ProofKind::CutOff));
+            it.victim_mut().bmc_away_until = 0;
+            it.wait(40);
+            it.fault(Fault::Return);
+            it.during(100, |it| it.valid_proof() == Some(ProofKind::CutOff));
+        },
+    );
+}
+
+#[test]
+fn a_new_boot_that_never_comes_online_is_not_barred_again() {
+    for first in [DARK, Fault::PowerLoss { with_bmc: false }] {
+        play_armed(
+            |site| site.capabilities.probes_members = false,
+            |it| {
+                // The shortest boot time ends before the guard `loop` does.
+                it.0.limits = Limits::configured(30, 5, 120).unwrap();
+                it.0.store = MemoryStore::new(&it.0.limits);
+                it.fault(Fault::NoWorker(1_000));
+                it.wait(60);
+                it.fault(first);
+                it.step_until(RESTARTED_IN, |it| it.bars() == 1);
+                let barred_at = it.0.now;
+                // Its instances stay, so that another bar would have something to restart.
+                it.0.guests.placement.closed = (0..5).collect();
+                it.within(20, |it| it.valid_proof().is_some());
+                it.fault(Fault::BmcAway(9 * END));
+                it.boot_without_incus();
+                it.wait(300);
+                assert!(it.needs_person(), "{:?}", it.condition());
+                it.during((barred_at + 585_000 - it.0.now) / 1_000, |it| it.bars() == 1);
+                it.within(60, |it| it.bars() == 2);
+            },
+        );
+    }
+}
