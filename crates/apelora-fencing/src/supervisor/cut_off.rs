@@ -142,6 +142,7 @@ impl Supervisor {
     /// Withdraws each proof whose member has booted since, and prepares the bars that other proofs call for.
     pub(super) fn follow_proofs(&mut self, now: BootTime) {
         self.writes.pending.bars.clear();
+        self.forget_ended_proofs();
         for (member, proof) in self.current_proofs(now) {
             let Some((began, round)) = self.agents.round(now) else { return };
             let (standing, boot) = (round.standing(member.as_str()), round.newest_boot(member.as_str()));
@@ -161,6 +162,16 @@ impl Supervisor {
                     self.writes.pending.bars.insert(member.clone(), Write::Bar { member, incarnation, boot });
                 }
                 Standing::Armed(_) | Standing::Released | Standing::Unknown => {}
+            }
+        }
+    }
+
+    /// Forgets what belongs to proofs that have ended, because a later proof may be about another boot.
+    fn forget_ended_proofs(&mut self) {
+        let Some(latest) = &self.latest else { return };
+        for (member, tracked) in &mut self.tracker.members {
+            if !latest.stored.members.get(member).is_some_and(|row| row.is_proven_off()) {
+                tracked.bar = None;
             }
         }
     }

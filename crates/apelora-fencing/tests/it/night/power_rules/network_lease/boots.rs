@@ -168,3 +168,23 @@ fn a_new_boot_that_never_comes_online_is_not_barred_again() {
         );
     }
 }
+
+#[test]
+fn the_bar_of_an_earlier_boot_does_not_end_a_later_proof() {
+    play_armed(
+        |site| site.capabilities.probes_members = false,
+        |it| {
+            it.fault(Fault::Hang);
+            it.step_until(RESTARTED_IN, |it| it.bars() == 1);
+            it.0.guests.placement.closed = (0..5).collect();
+            // Its BMC shows the boot before its agent does.
+            it.boot_victim(60_000);
+            it.victim_mut().daemon = Daemon::Away;
+            it.within(40, |it| it.valid_proof().is_none());
+            it.wait(90);
+            it.fault(Fault::Person(10_000));
+            it.wait(11);
+            it.during(60, |it| it.valid_proof().is_some());
+        },
+    );
+}
