@@ -3,6 +3,7 @@
 //! A status series is an unbroken run of passes in which a member had the same status.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::bmc_watch::Watch;
 use crate::cluster_view::{ClusterView, ListedStatus, is_minority};
@@ -42,6 +43,8 @@ pub(crate) struct TrackedMember {
     pub(crate) bar_paused_until: Option<BootTime>,
     /// The bar that belongs to the member's proof.
     pub(crate) bar: Option<BarOfProof>,
+    /// For how long this leader has been able to send that bar, and when it last counted.
+    pub(crate) witness_wait: Option<(Duration, BootTime)>,
     /// The reasons and time of the last refused power-off that was written to the audit trail.
     pub(crate) last_audited: Option<(BTreeSet<ReasonCode>, BootTime)>,
     /// The watch that reads the member's BMC.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_lease::{Standing, WAIT};
+use apelora_lease::{QUOTE_VALID, Standing, WAIT};
 
 use crate::cluster_view::{ClusterView, ListedStatus};
 use crate::decision_input::World;
@@ -144,7 +144,8 @@ impl Supervisor {
         self.writes.pending.bars.clear();
         self.forget_ended_proofs();
         for (member, proof) in self.current_proofs(now) {
-            let Some((began, round)) = self.agents.round(now) else { return };
+            self.count_witness_wait(now, &member);
+            let Some((began, round)) = self.agents.round(now) else { continue };
             let (standing, boot) = (round.standing(member.as_str()), round.newest_boot(member.as_str()));
             let (rule, incarnation) = (proof.kind.rules().network_lease, proof.incarnation);
             let bar = self.bar_of(&member, &proof);
@@ -166,12 +167,22 @@ impl Supervisor {
         }
     }
 
+    /// Adds to the time for which the peers could have confirmed the bar of a member whose proof is current.
+    ///
+    /// While this leader cannot send a bar, the peers' silence says nothing, so a pause counts as one round at most.
+    fn count_witness_wait(&mut self, now: BootTime, member: &MemberName) {
+        if self.agents.input.is_some() && now >= self.active_from && !self.is_dry_run() {
+            let (waited, at) = self.tracker.member_mut(member).witness_wait.get_or_insert((Duration::ZERO, now));
+            *waited += now.since(std::mem::replace(at, now)).min(QUOTE_VALID);
+        }
+    }
+
     /// Forgets what belongs to proofs that have ended, because a later proof may be about another boot.
     fn forget_ended_proofs(&mut self) {
         let Some(latest) = &self.latest else { return };
         for (member, tracked) in &mut self.tracker.members {
             if !latest.stored.members.get(member).is_some_and(|row| row.is_proven_off()) {
-                tracked.bar = None;
+                (tracked.bar, tracked.witness_wait) = (None, None);
             }
         }
     }
@@ -208,12 +219,12 @@ impl Supervisor {
             .collect()
     }
 
-    /// Whether the restarts after `proof`, which was read at `read_at`, must wait for the member's network lease.
+    /// Whether the restarts after `proof` must wait for the member's network lease.
     pub(super) fn awaits_network_lease(
         &self,
         now: BootTime,
         member: &MemberName,
-        (proof, read_at): (&ProofRow, BootTime),
+        proof: &ProofRow,
     ) -> bool {
         match (proof.kind.rules().network_lease, self.standing(now, member)) {
             (LeaseRule::Ignores | LeaseRule::Bars, _) | (_, Standing::CutOff) => false,
@@ -225,7 +236,10 @@ impl Supervisor {
                 // A confirmed bar holds although the peers have stopped reporting.
                 match self.bar_of(member, proof).and_then(|bar| bar.confirmed_at) {
                     Some(confirmed_at) => now < confirmed_at + SECOND_WITNESS_TIME,
-                    None => now < read_at.earlier(proof.age).max(self.active_from) + SECOND_WITNESS_TIME,
+                    None => {
+                        let wait = self.tracker.members.get(member).and_then(|tracked| tracked.witness_wait);
+                        wait.is_none_or(|(waited, _)| waited < SECOND_WITNESS_TIME)
+                    }
                 }
             }
         }

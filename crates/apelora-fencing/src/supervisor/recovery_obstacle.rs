@@ -259,11 +259,11 @@ fn swap(case: &Case<'_>) -> Option<Obstacle> {
 }
 
 /// The member's network lease has ended, if the proof relies on that or can have it as a second witness.
-fn network_lease(Case { supervisor, now, latest, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
+fn network_lease(Case { supervisor, now, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
     let is_bar = proof.kind.rules().network_lease == LeaseRule::IsBar;
     let is_ending = matches!(supervisor.standing(*now, &listed.name), Standing::Barred(_));
     supervisor
-        .awaits_network_lease(*now, &listed.name, (proof, latest.decided_at))
+        .awaits_network_lease(*now, &listed.name, proof)
         .then_some(if is_bar && !is_ending { Obstacle::BarUnconfirmed } else { Obstacle::NetworkLease })
 }
 

@@ -164,6 +164,7 @@ impl Supervisor {
                 history: _,
                 bar_paused_until: _,
                 bar: _,
+                witness_wait: _,
             } = tracked;
             let life = life.map(|(sign, at)| (sign, now.age(at, limits.fence_after)));
             // A reading of a running server matters only for a proof that is not yet stored, or not yet read.

@@ -80,6 +80,28 @@ fn a_bmc_that_ignores_the_power_off_is_followed_by_a_bar() {
 }
 
 #[test]
+fn the_time_in_which_the_leader_cannot_bar_does_not_count_against_the_peers() {
+    let faults = [Fault::MuteCluster(90_000), Fault::NoWorker(90_000), Fault::Database(90_000)];
+    for (fault, after) in faults.into_iter().flat_map(|fault| [(fault, 0), (fault, 3)]) {
+        play_armed(lying_bmc, |it| {
+            it.set_second_network(true);
+            it.0.site.capabilities.probes_members = false;
+            it.fault(Fault::Partition(Partition::Cluster));
+            it.step_until(RESTARTED_IN, |it| !it.0.store.records.is_empty());
+            // Two peers miss the rounds until the fault has begun.
+            for peer in [0, 4] {
+                it.fault_of(peer, Fault::Lease(LeaseFault::HiddenFromLeader(40_000)));
+            }
+            it.step_until(20, |it| it.valid_proof() == Some(ProofKind::PowerOff));
+            it.wait(after);
+            it.fault(fault);
+            it.during(85, |it| it.bars() == 0);
+            it.check_bar_comes_first(60);
+        });
+    }
+}
+
+#[test]
 fn without_a_majority_the_bmc_counts_alone_after_60_s() {
     play_armed(
         |_| {},
