@@ -104,6 +104,9 @@ impl Supervisor {
                 EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
             power_off.on_round(&mut cx, began, round.as_ref());
         }
+        if let Some(round) = &round {
+            self.remember_ended_leases(began, round);
+        }
         self.agents.latest = Some((began, round.map(Arc::new)));
         self.follow_proofs(now);
     }

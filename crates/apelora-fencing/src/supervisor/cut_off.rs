@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use apelora_lease::{QUOTE_VALID, Standing, WAIT};
+use apelora_lease::{QUOTE_VALID, Round, Standing, Valve, WAIT};
 
 use crate::cluster_view::{ClusterView, ListedStatus};
 use crate::decision_input::World;
@@ -76,13 +76,25 @@ impl Supervisor {
     ///
     /// It has no valve then: somebody has opened it by hand, or has reinstalled the server.
     fn has_outlived_lease(&self, now: BootTime, view: &ClusterView, member: &MemberName) -> bool {
-        let Some((began, round)) = self.agents.round(now) else { return false };
-        let Some(promised) = round.last_promise(member.as_str()) else { return false };
+        let ended_at = self.tracker.members.get(member).and_then(|tracked| tracked.lease_ended_at);
         let heartbeat = view.listed(member).and_then(|listed| listed.heartbeat);
         let heard_at = heartbeat.map(|heartbeat| view.requested_at().earlier(heartbeat.age));
         let heard_at = heard_at.or_else(|| self.tracker.members.get(member)?.alive_at);
-        round.standing(member.as_str()) != Standing::Released
-            && heard_at.is_some_and(|at| at > began.earlier(promised) + WAIT)
+        self.standing(now, member) != Standing::Released && ended_at.is_some() && heard_at > ended_at
+    }
+
+    /// Notes when each member's lease has ended, until its own agent reports that it has a valve or needs none.
+    ///
+    /// The peers do not keep that time: an agent that restarts reports a new promise.
+    pub(super) fn remember_ended_leases(&mut self, began: BootTime, round: &Round) {
+        for (name, report) in round.members() {
+            let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) else { continue };
+            if report.is_some_and(|report| report.valve != Valve::OpenedByHand) {
+                tracked.lease_ended_at = None;
+            }
+            let ended_at = round.last_promise(name).and_then(|age| Some(began.earlier(age.checked_sub(WAIT)?)));
+            tracked.lease_ended_at = tracked.lease_ended_at.or(ended_at);
+        }
     }
 
     /// Whether the member's BMC was asked since the member fell silent, and has given no reading.

@@ -163,6 +163,7 @@ impl Supervisor {
                 swap_suspect,
                 history: _,
                 bar_paused_until: _,
+                lease_ended_at: _,
                 bar: _,
                 witness_wait: _,
             } = tracked;

@@ -186,6 +186,25 @@ fn an_instance_that_gets_past_the_valve_after_its_move_is_not_started() {
 }
 
 #[test]
+fn a_server_that_was_opened_by_hand_is_not_called_cut_off() {
+    for restarts_peer in [false, true] {
+        play_armed(no_bmc, |it| {
+            it.lease_fault(LeaseFault::Killed(NEVER));
+            it.wait(45);
+            it.lease_fault(LeaseFault::OpenedByHand);
+            it.wait(1);
+            it.during(100, |it| it.0.site.is_connected(VICTIM));
+            it.fault(Fault::Partition(Partition::Everything));
+            if restarts_peer {
+                it.fault_of(0, Fault::Lease(LeaseFault::Killed(1_000)));
+            }
+            it.during(200, |it| it.bars() == 0 && it.nothing_moved());
+            assert!(it.needs_person() && it.has_reason(ReasonCode::OutlivedLease), "{:?}", it.condition());
+        });
+    }
+}
+
+#[test]
 fn a_server_that_was_opened_by_hand_is_protected_again_once_its_agent_is_back() {
     play_armed(no_bmc, |it| {
         it.lease_fault(LeaseFault::Killed(150_000));
