@@ -80,6 +80,15 @@ pub struct BarFacts {
 }
 
 impl BarFacts {
+    /// Why a bar that has been sent gives no proof, although the promises have run out.
+    pub(crate) const fn objection_to_proof(&self) -> Option<ReasonCode> {
+        match self {
+            Self { is_known_to_all: false, .. } => Some(ReasonCode::OlderProgram),
+            Self { has_outlived_lease: true, .. } => Some(ReasonCode::OutlivedLease),
+            _ => None,
+        }
+    }
+
     /// Why the network lease cannot prove the member cut off, whatever the guards say.
     pub fn refusal(&self, loop_guard: Duration) -> Option<ReasonCode> {
         let conditions = [

@@ -118,7 +118,14 @@ impl PowerOff {
     }
 
     /// Handles the end of a round that began at `began`. `round` is `None` if the agents could not be asked.
-    pub(crate) fn on_round(&mut self, cx: &mut EventContext<'_>, began: BootTime, round: Option<&Round>) {
+    ///
+    /// `objection` says why the end of the lease is no proof now.
+    pub(crate) fn on_round(
+        &mut self,
+        cx: &mut EventContext<'_>,
+        (began, round): (BootTime, Option<&Round>),
+        objection: Option<ReasonCode>,
+    ) {
         let Phase::Barring(boot, step) = self.phase else { return };
         let name = self.member.as_str();
         let standing = round.map_or(Standing::Unknown, |round| round.standing(name));
@@ -130,7 +137,7 @@ impl PowerOff {
             (_, Standing::CutOff) => {
                 let detail = "a majority has barred the boot, and their promises have run out";
                 self.add_evidence(cx.now, EvidenceKind::Lease, detail);
-                self.close_record(cx, ReasonCode::CutOff, None);
+                self.close_record(cx, objection.unwrap_or(ReasonCode::CutOff), None);
             }
             (BarStep::Sending { .. }, Standing::Barred(left)) => {
                 let detail =

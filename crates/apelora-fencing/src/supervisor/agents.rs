@@ -100,9 +100,12 @@ impl Supervisor {
     ) {
         let Some((_, began)) = self.agents.awaited.take_if(|(awaited, _)| *awaited == ticket) else { return };
         if let Some(power_off) = &mut self.power_off {
+            let mut members = self.latest.iter().flat_map(|latest| &latest.world.members);
+            let facts = members.find(|facts| facts.name == power_off.member).and_then(|it| it.network_lease);
+            let objection = facts.and_then(|facts| facts.objection_to_proof());
             let mut cx =
                 EventContext::new(now, &self.limits, &mut self.last_ticket, &mut self.writes, effects);
-            power_off.on_round(&mut cx, began, round.as_ref());
+            power_off.on_round(&mut cx, (began, round.as_ref()), objection);
         }
         if let Some(round) = &round {
             self.remember_ended_leases(began, round);

@@ -111,7 +111,7 @@ impl Supervisor {
         for facts in world.members.iter().filter(|facts| facts.status == Some(ListedStatus::Offline)) {
             let name = &facts.name;
             let is_usable =
-                facts.network_lease.is_some_and(|it| it.is_known_to_all && !it.has_outlived_lease);
+                facts.network_lease.is_some_and(|it| it.objection_to_proof().is_none());
             let is_open = |row: &&MemberRow| {
                 let is_booting = row.boot != Boot::Awaited && facts.boot_left.is_some();
                 facts.ever_online

@@ -95,6 +95,18 @@ fn nothing_is_barred_while_an_older_program_runs() {
 }
 
 #[test]
+fn a_bar_gives_no_proof_while_an_older_program_runs() {
+    play_armed(no_bmc, |it| {
+        it.set_second_network(true);
+        it.fault(Fault::Partition(Partition::Cluster));
+        it.step_until(RESTARTED_IN, |it| it.bars() == 1);
+        it.lease_fault(LeaseFault::OlderProgram(100_000));
+        it.during(100, |it| it.valid_proof().is_none());
+        it.within(60, Incident::acts_elsewhere);
+    });
+}
+
+#[test]
 fn a_new_roster_closes_no_valve_and_protects_as_the_old_one_did() {
     play_armed(no_bmc, |it| {
         it.lease_fault(LeaseFault::NewRoster);
