@@ -26,6 +26,8 @@ const AGE_TOLERANCE: Duration = Duration::from_secs(3);
 pub(crate) struct BarOfProof {
     incarnation: Incarnation,
     boot: u64,
+    /// Whether the database has allowed this leader to send it. A bar that a round shows may be an earlier leader's.
+    is_permitted: bool,
     /// When a round first showed that a majority has it.
     confirmed_at: Option<BootTime>,
 }
@@ -92,7 +94,8 @@ impl Supervisor {
             if report.is_some_and(|report| report.valve != Valve::OpenedByHand) {
                 tracked.lease_ended_at = None;
             }
-            let ended_at = round.last_promise(name).and_then(|age| Some(began.earlier(age.checked_sub(WAIT)?)));
+            let ended_at =
+                round.last_promise(name).and_then(|age| Some(began.earlier(age.checked_sub(WAIT)?)));
             tracked.lease_ended_at = tracked.lease_ended_at.or(ended_at);
         }
     }
@@ -110,8 +113,7 @@ impl Supervisor {
         let Some((_, round)) = self.agents.round(now) else { return };
         for facts in world.members.iter().filter(|facts| facts.status == Some(ListedStatus::Offline)) {
             let name = &facts.name;
-            let is_usable =
-                facts.network_lease.is_some_and(|it| it.objection_to_proof().is_none());
+            let is_usable = facts.network_lease.is_some_and(|it| it.objection_to_proof().is_none());
             let is_open = |row: &&MemberRow| {
                 let is_booting = row.boot != Boot::Awaited && facts.boot_left.is_some();
                 facts.ever_online
@@ -163,15 +165,18 @@ impl Supervisor {
             let bar = self.bar_of(&member, &proof);
             let has_booted = bar.is_some_and(|bar| bar.boot < boot)
                 || self.boot_age(now, &member).is_some_and(|age| age < proof.age);
+            let is_permitted = bar.is_some_and(|bar| bar.is_permitted);
+            // The proof `cut-off` begins no bar. It completes its own if peers that have missed it are needed.
+            let may_bar = |boot: u64| bar.map_or(rule != LeaseRule::IsBar, |bar| bar.boot == boot);
             match standing {
                 _ if rule == LeaseRule::Ignores => {}
                 _ if has_booted => self.withdraw_after_boot(member, incarnation),
                 Standing::Barred(_) | Standing::CutOff => {
                     let confirmed_at = bar.and_then(|bar| bar.confirmed_at).or(Some(began));
                     self.tracker.member_mut(&member).bar =
-                        Some(BarOfProof { incarnation, boot, confirmed_at });
+                        Some(BarOfProof { incarnation, boot, is_permitted, confirmed_at });
                 }
-                Standing::Armed(boot) if bar.is_none() && rule != LeaseRule::IsBar && !self.is_dry_run() => {
+                Standing::Armed(boot) if !is_permitted && may_bar(boot) && !self.is_dry_run() => {
                     self.writes.pending.bars.insert(member.clone(), Write::Bar { member, incarnation, boot });
                 }
                 Standing::Armed(_) | Standing::Released | Standing::Unknown => {}
@@ -184,7 +189,8 @@ impl Supervisor {
     /// While this leader cannot send a bar, the peers' silence says nothing, so a pause counts as one round at most.
     fn count_witness_wait(&mut self, now: BootTime, member: &MemberName) {
         if self.agents.input.is_some() && now >= self.active_from && !self.is_dry_run() {
-            let (waited, at) = self.tracker.member_mut(member).witness_wait.get_or_insert((Duration::ZERO, now));
+            let (waited, at) =
+                self.tracker.member_mut(member).witness_wait.get_or_insert((Duration::ZERO, now));
             *waited += now.since(std::mem::replace(at, now)).min(QUOTE_VALID);
         }
     }
@@ -219,25 +225,25 @@ impl Supervisor {
     pub(super) fn on_bar_permitted(&mut self, now: BootTime, member: &MemberName, of: (Incarnation, u64)) {
         let (incarnation, boot) = of;
         self.writes.pending.bars.remove(member);
-        self.tracker.member_mut(member).bar = Some(BarOfProof { incarnation, boot, confirmed_at: None });
+        let bar = &mut self.tracker.member_mut(member).bar;
+        let confirmed_at =
+            bar.filter(|bar| (bar.incarnation, bar.boot) == of).and_then(|bar| bar.confirmed_at);
+        *bar = Some(BarOfProof { incarnation, boot, is_permitted: true, confirmed_at });
         self.agents.hurry(now);
     }
 
     /// The permitted bars of members whose proofs still stand.
     pub(super) fn bars_after_proofs(&self, now: BootTime) -> Vec<(MemberName, u64)> {
         let proofs = self.current_proofs(now).into_iter().filter(|_| !self.is_dry_run());
-        proofs
-            .filter_map(|(member, proof)| Some((member.clone(), self.bar_of(&member, &proof)?.boot)))
-            .collect()
+        let permitted = |(member, proof): (MemberName, ProofRow)| {
+            let bar = self.bar_of(&member, &proof).filter(|bar| bar.is_permitted)?;
+            Some((member, bar.boot))
+        };
+        proofs.filter_map(permitted).collect()
     }
 
     /// Whether the restarts after `proof` must wait for the member's network lease.
-    pub(super) fn awaits_network_lease(
-        &self,
-        now: BootTime,
-        member: &MemberName,
-        proof: &ProofRow,
-    ) -> bool {
+    pub(super) fn awaits_network_lease(&self, now: BootTime, member: &MemberName, proof: &ProofRow) -> bool {
         match (proof.kind.rules().network_lease, self.standing(now, member)) {
             (LeaseRule::Ignores | LeaseRule::Bars, _) | (_, Standing::CutOff) => false,
             (LeaseRule::IsBar, _) => true,

@@ -262,9 +262,11 @@ fn swap(case: &Case<'_>) -> Option<Obstacle> {
 fn network_lease(Case { supervisor, now, listed, proof, .. }: &Case<'_>) -> Option<Obstacle> {
     let is_bar = proof.kind.rules().network_lease == LeaseRule::IsBar;
     let is_ending = matches!(supervisor.standing(*now, &listed.name), Standing::Barred(_));
-    supervisor
-        .awaits_network_lease(*now, &listed.name, proof)
-        .then_some(if is_bar && !is_ending { Obstacle::BarUnconfirmed } else { Obstacle::NetworkLease })
+    supervisor.awaits_network_lease(*now, &listed.name, proof).then_some(if is_bar && !is_ending {
+        Obstacle::BarUnconfirmed
+    } else {
+        Obstacle::NetworkLease
+    })
 }
 
 /// The member's storage lease is released or dead, or should be by now according to sanlock's timeouts.

@@ -94,3 +94,17 @@ fn a_bar_that_no_peer_stores_is_sent_only_while_its_permit_lasts() {
         );
     });
 }
+
+#[test]
+fn a_peer_that_has_missed_the_bar_gets_it_with_a_new_permit() {
+    play_armed(no_bmc, |it| {
+        it.fault(Fault::PowerLoss { with_bmc: true });
+        it.wait(38);
+        it.fault_of(0, Fault::Lease(LeaseFault::Frozen(25_000)));
+        it.wait(30);
+        assert_eq!(it.valid_proof(), Some(ProofKind::CutOff));
+        it.fault_of(4, Fault::Lease(LeaseFault::Frozen(25_000)));
+        it.within(10, |it| it.0.invariants.counts.contains_key("a bar followed another proof"));
+        it.wait(10);
+    });
+}
