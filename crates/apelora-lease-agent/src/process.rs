@@ -109,7 +109,27 @@ pub fn systemctl(arguments: &[&str], patience: Duration) -> Option<String> {
 
 /// Whether Incus' daemon runs on this host.
 pub fn is_incus_running() -> bool {
-    let is_incus =
-        |entry: fs::DirEntry| fs::read(entry.path().join("comm")).is_ok_and(|name| name == b"incusd\n");
+    let is_incus = |entry: fs::DirEntry| {
+        let read = |file| fs::read(entry.path().join(file)).unwrap_or_default();
+        read("comm") == b"incusd\n" && !is_client_of_incus(&read("cmdline"))
+    };
     fs::read_dir("/proc").is_ok_and(|entries| entries.flatten().any(is_incus))
+}
+
+/// Whether an `incusd` with this command line only talks to the daemon. At a boot, one waits for it behind the gate.
+fn is_client_of_incus(command_line: &[u8]) -> bool {
+    let mut arguments = command_line.split(|byte| *byte == 0).skip(1);
+    arguments.any(|argument| matches!(argument, b"activateifneeded" | b"waitready" | b"shutdown"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_waits_for_incus_is_not_its_daemon() {
+        assert!(is_client_of_incus(b"/usr/libexec/incus/incusd\0activateifneeded\0"));
+        assert!(is_client_of_incus(b"incusd\0waitready\0--timeout=600\0"));
+        assert!(!is_client_of_incus(b"incusd\0--group\0incus-admin\0--logfile=/var/log/incus/incus.log\0"));
+    }
 }
