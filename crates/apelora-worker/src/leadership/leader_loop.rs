@@ -73,7 +73,7 @@ pub(super) struct LeaderLoop {
     pub(super) permit: Option<SendPermit>,
     /// Whether a power-off request may be in flight.
     pub(super) is_sending: bool,
-    /// The roster of the latest pass; `None` while the network lease is off.
+    /// The latest roster that could be read; `None` while the network lease is off.
     pub(super) roster: Option<Arc<Roster>>,
     known_to_all: KnownToAll,
     pub(super) pass_task: Option<AbortHandle>,
@@ -330,11 +330,16 @@ impl LeaderLoop {
         if let Ok(view) = &reading.pass.view {
             reading.pass.stranded = self.recovery.stranded_members(&self.supervisor, view);
         }
-        let roster = reading.network_lease.roster.ok().flatten().map(Arc::new);
-        let was_off = std::mem::replace(&mut self.roster, roster).is_none();
+        // Members may be armed although the roster cannot be read, so that never counts as off.
+        let (was_off, is_unreadable) = (self.roster.is_none(), reading.network_lease.roster.is_err());
+        if let Ok(roster) = reading.network_lease.roster {
+            self.roster = roster.map(Arc::new);
+        }
         let is_switched_on = was_off && self.roster.is_some();
-        let is_known_to_all = self.known_to_all.update(self.context.clock.boot(), reading.network_lease.is_known_to_all);
-        reading.pass.network_lease = self.roster.is_some().then(|| LeaseInput { is_known_to_all, plans: self.recovery.cut_off_plans(&self.supervisor) });
+        let is_known_to_all =
+            self.known_to_all.update(self.context.clock.boot(), reading.network_lease.is_known_to_all);
+        reading.pass.network_lease = (self.roster.is_some() || is_unreadable)
+            .then(|| LeaseInput { is_known_to_all, plans: self.recovery.cut_off_plans(&self.supervisor) });
         self.handle_event(Event::Pass(Box::new(reading.pass)));
         if is_switched_on {
             // The next list also reads the instances' networks.

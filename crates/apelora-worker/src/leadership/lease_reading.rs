@@ -31,7 +31,7 @@ pub(crate) async fn active_roster(context: &WorkerContext) -> Result<Option<Rost
 pub(super) async fn read_lease(context: &WorkerContext) -> LeaseReading {
     let roster = active_roster(context).await;
     let mut is_known_to_all = None;
-    if matches!(roster, Ok(Some(_))) {
+    if roster != Ok(None) {
         let read = timed_read(REPORTS_TIMEOUT, context.database.is_cut_off_known()).await;
         let log = |problem: &String| warn!(problem, "the reports of the workers and hosts could not be read");
         is_known_to_all = read.inspect_err(log).ok();

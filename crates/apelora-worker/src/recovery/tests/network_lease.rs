@@ -168,9 +168,27 @@ async fn a_power_off_gets_the_lease_as_its_second_witness() {
     let failed_at = Instant::now();
     it.lab.cluster.cut_off("s3").unwrap();
     it.assert_restart_after_lease(failed_at).await;
-    assert_eq!((it.proof(), it.lab.harness.audit_count(RecordOutcome::Success)), (Some(ProofKind::PowerOff), 1));
-    assert_eq!(kinds_of(&mut worker, &STEPS), ["intent", "permitted", "sent", "ended", "fenced", "bar_permitted"]);
+    assert_eq!(
+        (it.proof(), it.lab.harness.audit_count(RecordOutcome::Success)),
+        (Some(ProofKind::PowerOff), 1)
+    );
+    assert_eq!(
+        kinds_of(&mut worker, &STEPS),
+        ["intent", "permitted", "sent", "ended", "fenced", "bar_permitted"]
+    );
     worker.assert_metrics_match(&it.lab.harness);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_roster_that_cannot_be_read_any_more_keeps_the_second_witness() {
+    let it = LeaseLab::new(&[container("web")], true).await;
+    let _worker = it.start_and_arm().await;
+    *it.lab.harness.bmcs.power_off_hook.lock().unwrap() = None;
+    *it.agents.file.lock().unwrap() = Err("it is torn".into());
+    wait_secs(60).await;
+    let failed_at = Instant::now();
+    it.lab.cluster.cut_off("s3").unwrap();
+    it.assert_restart_after_lease(failed_at).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -209,7 +227,8 @@ async fn a_broken_roster_is_reported_once_and_one_that_is_off_counts_as_none() {
     *it.agents.file.lock().unwrap() = Err("it is torn".into());
     wait_secs(30).await;
     assert!(it.lab.harness.status().roster_problem.unwrap().ends_with("it is torn."));
-    *it.agents.file.lock().unwrap() = Ok(Some(Roster { phase: Phase::Off, ..it.agents.agents.roster().clone() }));
+    *it.agents.file.lock().unwrap() =
+        Ok(Some(Roster { phase: Phase::Off, ..it.agents.agents.roster().clone() }));
     wait_secs(15).await;
     let status = it.lab.harness.status();
     assert!(status.roster_problem.is_none() && status.members.iter().all(|it| it.network_lease.is_none()));
