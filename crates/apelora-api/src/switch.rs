@@ -20,6 +20,9 @@ pub struct Switch {
     pub changed: bool,
     /// The running workers that do the opposite of what the switch says.
     pub not_following: Vec<ContraryWorker>,
+    /// Whether a worker reports that the network lease is on. Its members are released a few seconds after `disable`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_network_lease: bool,
 }
 
 /// A worker that does not follow the switch.

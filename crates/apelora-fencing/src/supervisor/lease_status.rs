@@ -20,7 +20,7 @@ impl Supervisor {
             (Some(Unarmed::Hindered), Some(hindrance)) => crate::foreign_text::quotable(hindrance),
             (Some(unarmed), _) => unarmed.clause().to_owned(),
         };
-        let has_no_valve = report.is_some_and(|it| it.stays_released() || it.valve == Valve::NotEnrolled);
+        let has_no_valve = report.is_some_and(apelora_lease::Report::stays_released);
         let unheard = round.into_iter().flat_map(|round| round.unheard_by(name)).map(MemberName::from);
         Some(NetworkLeaseStatus {
             valve: report.map(|report| OpenEnum::Known(report.valve)),

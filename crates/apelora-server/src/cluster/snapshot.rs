@@ -185,7 +185,16 @@ impl ClusterSnapshot {
     ///
     /// People pull cables after a release, so that counts only if nothing can have armed the member since the report.
     pub(super) fn network_lease(&self, member: &MemberName) -> Option<NetworkLease> {
-        let lease = NetworkLease::from(self.verdict(member)?.network_lease.as_ref()?);
+        let Some(lease) =
+            self.verdict(member).and_then(|it| it.network_lease.as_ref()).map(NetworkLease::from)
+        else {
+            // The leader may lack the roster, or be too old for it.
+            return self
+                .workers
+                .iter()
+                .any(|(_, report)| report.agents.is_some())
+                .then(NetworkLease::outdated);
+        };
         if !self.is_current() {
             return Some(NetworkLease::outdated());
         }

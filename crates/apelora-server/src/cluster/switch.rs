@@ -52,7 +52,8 @@ async fn set(call: &AllowedRequest, enabled: bool) -> Result<Switch, ApiError> {
     let not_following = contrary.map(|(holder, report)| describe(report, leader == Some(*holder), enabled));
     let has_no_report = leader.is_some_and(|leader| workers.iter().all(|(holder, _)| *holder != leader));
     let unknown = (has_no_report && !enabled).then(|| describe_unknown_leader(lease.host));
-    Ok(Switch { enabled, changed, not_following: not_following.chain(unknown).collect() })
+    let has_network_lease = workers.iter().any(|(_, report)| report.agents.is_some());
+    Ok(Switch { enabled, changed, not_following: not_following.chain(unknown).collect(), has_network_lease })
 }
 
 /// Only a worker's report shows that it follows `disable`.

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::status::{GuardStatus, MapCondition, StatusDocument};
+use apelora_fencing::worker_report::WorkerReport;
 use apelora_fencing::write::{ObservedMember, OnlineDetails};
-use apelora_fencing::{Limits, ReasonCode, World, decide};
+use apelora_fencing::{HolderId, Limits, ReasonCode, World, decide};
 use serde_json::{Value, json};
 
 use crate::client;
@@ -101,6 +102,15 @@ async fn a_release_counts_only_from_a_report_that_nothing_has_overtaken() {
         let _next = FakeWorker::start(&lab.store).await;
         assert_eq!(lease().await.unwrap()["is_released"], false, "{engine}: another leader");
     }
+}
+
+#[tokio::test]
+async fn a_leader_without_the_roster_does_not_make_the_lease_look_off() {
+    let lab = Lab::sqlite().await;
+    let _leader = seed_cluster(&lab).await;
+    let other = WorkerReport { agents: Some(Vec::new()), ..WorkerReport::default() };
+    lab.store.set_worker_report(HolderId(uuid::Uuid::from_u128(7)), Some(&other)).await.unwrap();
+    assert_eq!(find_member(&lab.get(MEMBERS).await, "s1")["network_lease"]["is_released"], false);
 }
 
 #[tokio::test]

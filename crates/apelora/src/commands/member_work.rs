@@ -135,7 +135,7 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
     let unconfirmed = match now.network_lease {
         None => None,
         Some(_) => system::single_thread_runtime()?
-            .block_on(release::confirmed(&client, Some(&member)))
+            .block_on(release::confirmed(&client, Some(&member), true))
             .map_err(|problem| CommandError::escaped(format_args!("{member} is locked, but {problem}")))?,
     };
     // The lock records only that an evacuation was requested. The status shows whether it succeeded.

@@ -68,7 +68,7 @@ pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), Comm
     let (client, format) = api_client::create(args.common, environment)?;
     let (switch, released, status) = api_client::block_on(async {
         let switch = client.set_enabled(false, args.reason.as_deref()).await?;
-        let released = release::confirmed(&client, None).await;
+        let released = release::confirmed(&client, None, switch.has_network_lease).await;
         Ok((switch, released, client.status().await))
     })?;
     let is_followed = switch.not_following.is_empty();
@@ -106,17 +106,18 @@ async fn await_leader(client: &Client, switch: Switch) -> Result<Enabled, Client
         sleep(POLL_INTERVAL).await;
     }
     let mut status = client.status().await?;
-    while leader_follows && awaits_new_bmcs(&status) && Instant::now() < deadline {
+    while leader_follows && is_settling(&status) && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
         status = client.status().await?;
     }
     Ok(Enabled { switch, leader_follows, status })
 }
 
-/// Whether nothing is wrong, but the workers have not checked the BMCs that were just added.
-fn awaits_new_bmcs(status: &Status) -> bool {
+/// Whether nothing is wrong, but the workers have not checked the BMCs that were just added, or members are arming.
+fn is_settling(status: &Status) -> bool {
     let passes = |code: &str| {
-        ["not_checked_yet", "successor_lacks_bmc", "not_listed_yet", "uuid_not_read_yet"].contains(&code)
+        ["not_checked_yet", "successor_lacks_bmc", "not_listed_yet", "uuid_not_read_yet", "arming"]
+            .contains(&code)
     };
     !status.needs_person && status.findings.iter().any(|finding| passes(&finding.code))
 }

@@ -14,6 +14,8 @@ const PASS_MARGIN: Duration = Duration::from_secs(2);
 
 /// Waits for `only`, or else for all members. Call it once the wish is stored. It returns at once while the lease is off.
 ///
+/// Unless the lease `is_known_on`, members that cannot be listed are no error.
+///
 /// Returns a warning about members that have failed, and so cannot confirm anything.
 ///
 /// # Errors
@@ -21,6 +23,7 @@ const PASS_MARGIN: Duration = Duration::from_secs(2);
 pub(in crate::commands) async fn confirmed(
     client: &Client,
     only: Option<&str>,
+    is_known_on: bool,
 ) -> Result<Option<String>, String> {
     let start = Instant::now();
     loop {
@@ -38,6 +41,7 @@ pub(in crate::commands) async fn confirmed(
             Ok((_, running)) => {
                 format!("the release of {} from the network lease is not confirmed", names(&running))
             }
+            Err(_) if !is_known_on && waited < POLL_INTERVAL => return Ok(None),
             Err(error) => format!("the release from the network lease cannot be checked ({error})"),
         };
         if waited >= WAIT {
