@@ -5,15 +5,13 @@ Everything here runs inside `network.isolated`.
 """
 
 import pathlib
-import shutil
 import subprocess
-import tempfile
 import time
 
 from . import formation, incus, network
 from .guest import KERNEL_OPTIONS, Folders, Guest, hardware
 from .host import RARELY, SOURCES, cached, in_parallel, run, say, wait_until
-from .image import program, system_image
+from .image import create_overlay, system_image, write_initrd
 from .setups import Setup
 from .witness import Witness
 
@@ -85,7 +83,7 @@ def saved_cluster(setup: Setup, uuids: dict[str, str]) -> pathlib.Path:
 
 def form_and_save(setup: Setup, uuids: dict[str, str], image: pathlib.Path, folder: pathlib.Path) -> None:
     say(f"forming the cluster {setup.name}; the guests' consoles are in {folder}")
-    write_initrd(image, folder / "initrd")
+    write_initrd(image, INITRD_SCRIPT, SOURCES / "boot.sh", folder / "initrd")
     run("truncate", "--size=2G", folder / "shared.raw")
     for member in network.MEMBERS:
         create_overlay(image, image / "root.raw", folder / f"{member}.qcow2")
@@ -119,21 +117,3 @@ def restore(setup: Setup, uuids: dict[str, str], logs: pathlib.Path) -> Cluster:
         in_parallel(Guest.set_clock, guests)
     cluster.settle(SETTLE_RESTORED)
     return cluster
-
-
-def create_overlay(image: pathlib.Path, base: pathlib.Path, overlay: pathlib.Path) -> None:
-    run(*program(image, "bin/qemu-img"), "create", "-f", "qcow2", "-b", base, "-F", base.suffix[1:], overlay)
-
-
-def write_initrd(image: pathlib.Path, path: pathlib.Path) -> None:
-    busybox = image / "tree/usr/bin/busybox"
-    with tempfile.TemporaryDirectory() as name, path.open("wb") as archive:
-        folder = pathlib.Path(name)
-        shutil.copy(busybox, folder)
-        shutil.copy(SOURCES / "boot.sh", folder)
-        shutil.copytree(image / "modules", folder / "modules")
-        (folder / "init").write_text(INITRD_SCRIPT)
-        (folder / "init").chmod(0o755)
-        names = "".join(f"{entry.relative_to(folder)}\n" for entry in sorted(folder.rglob("*")))
-        command = [str(busybox), "cpio", "-o", "-H", "newc"]
-        subprocess.run(command, input=names.encode(), cwd=folder, stdout=archive, stderr=subprocess.PIPE, check=True)

@@ -3,6 +3,8 @@
 import pathlib
 import re
 import shutil
+import subprocess
+import tempfile
 
 from .host import LabError, cached, run, say
 from .setups import Setup
@@ -69,11 +71,16 @@ def build(packages: tuple[str, ...], folder: pathlib.Path) -> None:
     extract_packages(packages, tree)
     for name, text in ETC.items():
         (tree / "etc" / name).write_text(text)
-    release = kernel_release(tree)
     run("chroot", tree, "/usr/sbin/ldconfig")
-    run("chroot", tree, "/usr/sbin/depmod", release)
+    run("chroot", tree, "/usr/sbin/depmod", kernel_release(tree))
+    make_bootable(folder)
+
+
+def make_bootable(folder: pathlib.Path) -> None:
+    """Adds `vmlinuz`, `modules` and `root.raw` to a folder with a `tree`."""
+    tree = folder / "tree"
     shutil.copy(next(path for path in tree.rglob("vmlinuz*") if path.is_file()), folder / "vmlinuz")
-    copy_boot_modules(tree, release, folder / "modules")
+    copy_boot_modules(tree, kernel_release(tree), folder / "modules")
     run("mke2fs", "-q", "-t", "ext4", "-d", tree, folder / "root.raw", "4G")
 
 
@@ -113,3 +120,20 @@ def copy_boot_modules(tree: pathlib.Path, release: str, folder: pathlib.Path) ->
         shutil.copy(tree / path.lstrip("/"), copy)
         if copy.suffix == ".xz":
             run("xz", "--decompress", copy)
+
+
+def create_overlay(image: pathlib.Path, base: pathlib.Path, overlay: pathlib.Path) -> None:
+    run(*program(image, "bin/qemu-img"), "create", "-f", "qcow2", "-b", base, "-F", base.suffix[1:], overlay)
+
+
+def write_initrd(image: pathlib.Path, script: str, payload: pathlib.Path, path: pathlib.Path) -> None:
+    """The `script` finds /busybox, /modules, and the file or folder `payload` under its name."""
+    busybox = image / "tree/usr/bin/busybox"
+    with tempfile.TemporaryDirectory() as name, path.open("wb") as archive:
+        folder = pathlib.Path(name)
+        run("cp", "-a", busybox, payload, image / "modules", folder)
+        (folder / "init").write_text(script)
+        (folder / "init").chmod(0o755)
+        names = "".join(f"{entry.relative_to(folder)}\n" for entry in sorted(folder.rglob("*")))
+        command = [str(busybox), "cpio", "-o", "-H", "newc"]
+        subprocess.run(command, input=names.encode(), cwd=folder, stdout=archive, stderr=subprocess.PIPE, check=True)
