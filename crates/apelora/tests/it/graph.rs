@@ -64,11 +64,18 @@ fn check(crates: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     for name in crates.keys() {
         must_not(name, &["apelora-nights"]);
     }
-    for pure in
-        ["apelora-fencing", "apelora-maintenance", "apelora-nights", "apelora-policy", "apelora-sharing"]
-    {
+    for pure in [
+        "apelora-fencing",
+        "apelora-lease",
+        "apelora-maintenance",
+        "apelora-nights",
+        "apelora-policy",
+        "apelora-sharing",
+    ] {
         // The text reader uses no other crate, or that one would show here.
-        let uses = transitive_dependencies(crates, pure).into_iter().filter(|used| used != "apelora-text");
+        let is_allowed =
+            |used: &str| used == "apelora-text" || (pure, used) == ("apelora-fencing", "apelora-lease");
+        let uses = transitive_dependencies(crates, pure).into_iter().filter(|used| !is_allowed(used));
         violations.extend(uses.map(|used| format!("{pure} is built from {used}")));
     }
     violations
