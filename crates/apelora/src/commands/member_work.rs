@@ -174,7 +174,8 @@ fn start(args: WorkStartArgs, environment: EnvVars) -> Result<(), CommandError> 
             "WAIT: a power-off was sent before {member} was locked. It may go off at any moment."
         ));
     }
-    lines.extend(unconfirmed.clone());
+    let released = now.network_lease.as_ref().map(|_| "Its network lease is released.".to_owned());
+    lines.extend(unconfirmed.clone().or(released));
     let json = json!({
         "member": member, "node": node, "entry": entry.uuid, "since": entry.asserted_at, "until": lock.until,
         "evacuated": is_evacuated, "power_off_was_sent": was_sent, "other_locks": others,
@@ -350,6 +351,10 @@ fn stop(args: WorkStopArgs, environment: EnvVars) -> Result<(), CommandError> {
             ));
         } else if after.is_offline() && !after.fenced && !released.is_empty() {
             text.push_str(" It is not Online, so it is switched off now, unless none of its running instances could restart elsewhere.");
+        } else if after.network_lease.is_some() {
+            text.push_str(
+                " From now on Apelora acts again if it fails. `apelora status` says when it is protected.",
+            );
         } else {
             text.push_str(" From now on it is switched off again if it fails.");
         }

@@ -322,6 +322,11 @@ fn work_start_and_disable_succeed_only_once_the_release_is_confirmed() {
     };
     publish(false);
     let server = &fixture.server;
+    for name in ["s1", "s2", "s4"] {
+        let uuid = format!("0b9f5b0e-5d0e-4b7a-9c1e-2f6a1d2c3b4{}", &name[1..]);
+        sql(server, &format!("UPDATE apelora_member SET hardware_uuid = '{uuid}' WHERE member = '{name}'"));
+        server.ok(&["node", "create", "--driver", "fake-hardware", "--name", name, "--uuid", &uuid]);
+    }
     let list = server.ok(&["member", "list"]).out;
     assert!(list.contains("Valves:\n  s1, s4: armed, open.\n  s2: no answer.\n  s5: released."), "{list}");
     assert!(line(&server.ok(&["member", "show", "s4"]).out, "valve ").ends_with("armed, open"));
@@ -342,7 +347,7 @@ fn work_start_and_disable_succeed_only_once_the_release_is_confirmed() {
         }
         runs.map(|run| run.join().unwrap())
     });
-    assert!(s1.code == 0 && s1.out.contains("Safe: ") && !s1.out.contains("NOT confirmed"), "{s1:?}");
+    assert!(s1.code == 0 && s1.out.ends_with("Its network lease is released.\n"), "{s1:?}");
     assert!(s2.code == 0 && s2.out.contains("NOT confirmed: the release of s2 "), "{s2:?}");
     for refused in [&s4, &all] {
         let words = ["the release of s4 from", "DO NOT PULL CABLES YET", "Your wish is stored"];
