@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from harness import equal, report
-from valve_lab import LEASE, PORT, Site, isolate, network, until
+from valve_lab import LEASE, OPEN_PORT, PORT, TUNNEL_END, Site, isolate, network, until
 from valve_sender import EXEMPT, GUARDED
 
 SCENARIOS: list[tuple[str, Callable[[], None]]] = []
@@ -207,12 +207,19 @@ def a_closed_valve_survives_its_nft_and_covers_new_devices() -> None:
             until(lambda: len(now := s1.tables()) == 4 and now != before, 20, "a new nft owns the tables")  # noqa: B023
         is_closed_since(site, end)
         site.ip("switch", f"link add p1c up type veth peer eth2 netns {s1.netns}")
-        site.ip("s1", "link add vx0 type vxlan id 1 remote 192.0.2.99 dstport 179 dev br0")
+        # The tunnel's own port passes a closed valve.
+        site.ip(
+            "s1",
+            f"""addr add 198.51.100.11/24 dev eth1; neigh add {TUNNEL_END} lladdr 02:00:00:00:00:98 dev eth1
+            link add vx0 type vxlan id 1 remote {TUNNEL_END} dstport {OPEN_PORT} dev eth1""",
+        )
         until(lambda: s1.sh("nft list ruleset netdev").count('"vx0"') == 2, 10, "the new devices are covered")
         site.ip("s1", "link set eth2 master br0 up; link set vx0 master br0 up")
-        is_closed_since(site, end)
-        site.ip("s1", "link del eth2; link del vx0")
+        time.sleep(3)
+        equal({kind.removeprefix("tunnelled-") for kind in site.since(end)}, EXEMPT)
         site.heal()
+        until(lambda: "tunnelled-bridged" in site.since(end), 30, "the open valve lets the tunnel carry a guest")
+        site.ip("s1", "link del eth2; link del vx0")
         flows(site)
 
 

@@ -31,6 +31,7 @@ from harness import TARGET, eventually
 PROGRAM = pathlib.Path(os.environ.get("APELORA_LEASE_PROGRAM", TARGET / "debug/apelora-lease"))
 PORT, OPEN_PORT, LEADER, LEASE = 7386, 179, 255, 40
 MESSENGER, RESOLVER = 901, 902
+TUNNEL_END = "198.51.100.99"
 VALVES = ["released", "open", "releasing", "closed", "barred", "holds_incus", "opened_by_hand", "not_enrolled"]
 SO_TIMESTAMPNS, CLONE_NEWNET, ETH_P_ALL = 35, 0x40000000, 3
 LIBC = ctypes.CDLL(None)
@@ -316,7 +317,8 @@ class Site:
             frame, [(_, _, stamp)], _, (device, _, kind, *_) = sniffer.recvmsg(200, 64)
             if device.startswith("p1") and kind != socket.PACKET_OUTGOING and (tag := re.search(rb"<<(.+?)>>", frame)):
                 seconds, nanoseconds = struct.unpack("qq", stamp)
-                self.arrivals.setdefault(tag[1].decode(), []).append(seconds + nanoseconds / 1e9)
+                way = "tunnelled-" if frame[30:34] == socket.inet_aton(TUNNEL_END) else ""
+                self.arrivals.setdefault(way + tag[1].decode(), []).append(seconds + nanoseconds / 1e9)
 
     def since(self, moment: float) -> set[str]:
         """The kinds of frames that have arrived since then."""

@@ -93,7 +93,7 @@ impl Nft {
         match table.family {
             Family::Inet => wanted.extend([("hook", "output"), ("hook", "forward")]),
             Family::Netdev => {
-                wanted.extend(rules.network.uplinks.iter().map(|it| ("hook egress", it.1.as_str())))
+                wanted.extend(rules.network.uplinks.iter().map(|it| ("hook egress", it.1.as_str())));
             }
         }
         match wanted.into_iter().find(|(hook, name)| !has(hook, name)) {
