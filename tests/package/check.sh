@@ -71,15 +71,18 @@ files_belong_to_whom_they_should() {
   ! in_root_as apelora-worker cat /etc/apelora/server.env || { echo "the worker's user reads server.env"; return 1; }
 }
 
-only_the_shutdown_unit_is_enabled() {
+only_idle_units_are_enabled() {
   local unit
   for unit in apelora-server apelora-worker apelora-agent apelora-gateway apelora-galera-watchdog; do
     [[ $(in_root systemctl is-enabled "$unit.service") = disabled ]] || { echo "$unit is enabled"; return 1; }
   done
-  in_root systemctl is-enabled apelora-shutdown.service
+  for unit in apelora-shutdown.service apelora-lease.path apelora-lease.service; do
+    in_root systemctl is-enabled "$unit" || return 1
+  done
 }
 
-units=(/usr/lib/systemd/system/apelora-{server,worker,gateway,galera-watchdog,shutdown,agent}.service)
+units=(/usr/lib/systemd/system/apelora-{server,worker,gateway,galera-watchdog,shutdown,agent,lease,valve,incus-gate}.service
+  /usr/lib/systemd/system/apelora-lease.path)
 verifies() {
   local said
   said=$(in_root systemd-analyze verify --man=no "${units[@]}" 2>&1) || { echo "$said"; return 1; }
@@ -249,10 +252,48 @@ PYTHON
   [[ $(shutdown_locks) = 1 ]] || { booted journalctl -q --no-pager -u apelora-shutdown; return 1; }
 }
 
+# becomes UNIT STATE
+becomes() {
+  local _
+  for _ in $(seq 1 150); do
+    [[ $(shown "$1" ActiveState) != "$2" ]] || return 0
+    sleep 0.1
+  done
+  is "$1" ActiveState "$2"
+}
+
+# An empty unit of Incus' name, with a short start timeout, gets the package's drop-in.
+the_lease_sleeps_until_it_is_switched_on() {
+  printf '%s\n' '[Service]' 'ExecStart=/bin/sleep infinity' 'TimeoutStartSec=2' >"$root/etc/systemd/system/incus.service"
+  booted sh -ec 'systemctl daemon-reload; systemctl start incus; systemctl stop incus; test ! -e /run/apelora-lease' &&
+    is apelora-lease ActiveState inactive && is apelora-valve ActiveState inactive
+}
+
+# A member without a state, in a roster that is on, may have been armed. Its peers never answer.
+a_roster_starts_the_lease_and_incus_waits() {
+  printf '{"generation": 1, "phase": "on", "port": 7386, "key": "%s", "members": [%s, %s, %s]}' "$(head -c 32 /dev/urandom | base64)" \
+    '{"name": "s1", "addresses": ["127.0.0.1"]}' '{"name": "s2", "addresses": ["127.0.0.2"]}' \
+    '{"name": "s3", "addresses": ["127.0.0.3"]}' >"$root/etc/apelora/draft"
+  mv "$root/etc/apelora/draft" "$root/etc/apelora/network-lease.json"
+  becomes apelora-lease active && becomes apelora-valve active && booted systemctl --no-block start incus &&
+    journal apelora-incus-gate "Incus waits on this member" && is incus ActiveState inactive || return 1
+  ! booted systemctl stop apelora-valve || { echo "the valve's unit was stopped by hand"; return 1; }
+  booted grep -r "Incus waits" /run/motd.d
+}
+
+removal_is_refused_until_the_member_is_free() {
+  ! booted dpkg --remove apelora || { echo "the package was removed"; return 1; }
+  becomes apelora-lease active && is incus ActiveState inactive || return 1
+  booted /usr/lib/apelora/apelora-lease open && becomes incus active && booted dpkg --remove apelora || return 1
+  is incus ActiveState active && booted systemctl restart incus || return 1
+  [[ -z $(booted systemctl list-units --no-legend --state=active,activating 'apelora-*') ]] || { echo "something still runs"; return 1; }
+  booted dpkg --purge apelora && [[ ! -e $root/var/lib/apelora-lease && ! -e $root/etc/apelora/network-lease.json ]]
+}
+
 report "a clean Debian $debian is made" clean_system
 report "the package installs with what it needs" installs
 report "its files belong to whom they should" files_belong_to_whom_they_should
-report "the installation enables only the shutdown unit" only_the_shutdown_unit_is_enabled
+report "the installation enables only units that wait for a shutdown or a roster" only_idle_units_are_enabled
 report "the units are sound" verifies
 report "the server's unit passes the security review" reviewed 0 15
 report "the worker's unit passes the security review" reviewed 1 16
@@ -271,5 +312,8 @@ report "both end in good order" stops_in_good_order
 report "removal and purge stop the server and leave the database" removal_leaves_the_database
 report "a new installation goes on with it" the_database_is_found_again
 report "a shutdown takes the lock, and a restart of the unit does not" only_a_shutdown_takes_the_lock
+report "the network lease runs nothing until it is switched on" the_lease_sleeps_until_it_is_switched_on
+report "a roster starts it, and Incus waits beyond its start timeout" a_roster_starts_the_lease_and_incus_waits
+report "the package is removed only when the member does not need its agent" removal_is_refused_until_the_member_is_free
 echo "1..$count"
 exit "$failed"
