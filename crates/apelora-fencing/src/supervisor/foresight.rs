@@ -54,7 +54,7 @@ impl Supervisor {
             let (plan_doubt, is_room_assumed) = plan_of(&facts.name);
             doubts.extend(plan_doubt);
             doubts.extend(is_busy.then_some(Doubt::OtherFailure));
-            let suspect = self.swap_suspect(&facts.name, Duration::MAX, latest);
+            let suspect = self.swap_suspect(&facts.name, Duration::MAX, latest).filter(|_| facts.mapped);
             doubts.extend(suspect.map(|_| Doubt::MayBeSwapped));
             let memory = (is_overdue && is_room_assumed).then_some(Gap::Memory);
             let is_possible = |kind: &ProofKind| match kind {
