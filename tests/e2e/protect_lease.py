@@ -12,7 +12,6 @@ from harness import equal
 from incus_cluster import lives, ran_once
 from protect_lab import RECEIVER, Lab, at_once
 from protect_lease_site import (
-    AGENT,
     LEASE,
     UNDER_WAY,
     Site,
@@ -164,7 +163,7 @@ def a_cut_that_heals_after_the_restart_has_no_second_writer(lab: Lab) -> None:
             failed.cut()
             cut_at = time.time()
             closed_at = has_closed(frames, cut_at)
-            for place in "cat /dev/console", "cat /run/motd.d/*", f"journalctl --since @{cut_at:.0f} -u {AGENT}":
+            for place in "cat /dev/console", "cat /run/motd.d/*", f"journalctl --since @{cut_at:.0f} -u apelora-valve":
                 told = host.type(f"{place} | tail", {})
                 assert re.search(r"(?i)valve.* closed", words(told)), f"{place}: {told}"
             site.restarts_elsewhere(failed, cut_at, "cut-off")
@@ -272,6 +271,7 @@ def open_valve_needs_neither_peers_nor_database(lab: Lab) -> None:
             booted.boot()
             closed_at = has_closed(frames, cut_at)
             equal((valve(booted.host), booted.runs_incus()), ("holds_incus", False), f"{booted.name} and its Incus")
+            equal(booted.host.attempt("systemctl is-active incus-startup").stdout, "inactive\n", "incus-startup")
             frames.none_between(closed_at)
             for server in closed, booted:
                 assert "IF THEY HAVE" in words(server.host.type("apelora network-lease open-valve", YES))

@@ -26,6 +26,14 @@ TimeoutStopSec=15
 [Install]
 WantedBy=multi-user.target
 """
+# Debian's unit of this name would time out while Incus is held back. Only Apelora's drop-in delays this one.
+STARTUP_UNIT = """[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=true
+[Install]
+WantedBy=multi-user.target
+"""
 # What a server sends after its last service has stopped must have time to show.
 UNMOUNT_UNIT = """[Unit]
 Description=The time that a server takes to unmount its disks
@@ -51,9 +59,10 @@ class Server:
         self.ends: list[float] = []
         self.is_off, self.is_removed = threading.Event(), threading.Event()
         host.put("/etc/systemd/system/incus.service", INCUS_UNIT.encode())
+        host.put("/etc/systemd/system/incus-startup.service", STARTUP_UNIT.encode())
         host.put("/etc/systemd/system/lab-unmount.service", UNMOUNT_UNIT.encode())
         # Debian's firewall flushes all rules when it starts, reloads and stops.
-        host.run("systemctl enable lab-unmount && systemctl enable --now incus nftables")
+        host.run("systemctl enable lab-unmount && systemctl enable --now incus incus-startup nftables")
         self.watch()
         host.lab.stack.callback(self.remove)
 

@@ -45,6 +45,8 @@ class Storage:
         self.latest: dict[str, tuple[str, int]] = {}
         call("ip", "-n", self.hub, "address", "add", f"{self.address}/24", "dev", "mbr")
         call("ip", "-n", self.hub, "route", "add", "10.0.0.0/8", "dev", "mbr")
+        # As on Ceph, no lock keeps a second copy from starting.
+        lab.cluster.script("lock", "sh")
         network = {"name": self.NETWORK, "type": "macvlan"}
         for member in lab.cluster.members:
             lab.cluster.ask("POST", f"/1.0/networks?target={member}", network | {"config": {"parent": "mg0"}})
