@@ -90,7 +90,7 @@ impl PowerOff {
                 self.close_record(cx, *reason, None);
             }
             (BarStep::CommittingPermit(_), Err(_)) => {
-                self.close_record(cx, ReasonCode::StoreUnreadable, None)
+                self.close_record(cx, ReasonCode::StoreUnreadable, None);
             }
             _ => {}
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Recovery;
+use crate::cluster_view::ClusterView;
 use crate::ids::MemberName;
 use crate::network_lease::{CutOffPlan, ValveGap};
 use crate::restart_plan::{Instance, Request, RestartPlan};
@@ -21,8 +22,7 @@ pub(super) fn is_only_cut_off(supervisor: &Supervisor, member: &MemberName) -> b
 impl Recovery {
     /// Returns what the proof `cut-off` would do for each member. The worker passes that on in the next pass.
     pub fn cut_off_plans(&self, supervisor: &Supervisor) -> BTreeMap<MemberName, CutOffPlan> {
-        let members =
-            supervisor.view().filter(|_| self.is_loaded).into_iter().flat_map(|view| view.members());
+        let members = supervisor.view().filter(|_| self.is_loaded).into_iter().flat_map(ClusterView::members);
         let plan = |member: &MemberName| {
             Some(
                 if self.is_proof_needed(supervisor, member) || self.restarts_any(supervisor, member, true)? {

@@ -9,6 +9,8 @@ use crate::event::Effect;
 use crate::event_context::EventContext;
 use crate::ids::{MemberName, Ticket};
 use crate::network_lease::{CutOffPlan, LeaseInput, Unarmed};
+use crate::power_off::PowerOff;
+use crate::stored_rows::MemberRow;
 use crate::supervisor::Supervisor;
 use crate::time::BootTime;
 
@@ -66,7 +68,7 @@ impl Supervisor {
             power_off.is_bar_due(now) && Some(round.standing(power_off.member.as_str())) == armed
         });
         let is_due = now >= self.agents.next_at || is_bar_due;
-        let is_needed = self.agents.input.is_some() || self.power_off.as_ref().is_some_and(|it| it.is_bar());
+        let is_needed = self.agents.input.is_some() || self.power_off.as_ref().is_some_and(PowerOff::is_bar);
         if !is_needed || !is_due || self.agents.awaited.is_some() {
             return;
         }
@@ -124,7 +126,7 @@ impl Supervisor {
             _ if self.is_dry_run() => Err(Unarmed::DryRun),
             _ if is_locked => Err(Unarmed::PowerLocked),
             // Its restarts rely on the lease, and take away its instances one by one.
-            _ if !is_current || row.is_none_or(|row| row.is_proven_off()) => return None,
+            _ if !is_current || row.is_none_or(MemberRow::is_proven_off) => return None,
             _ if !input.is_known_to_all => Err(Unarmed::OlderProgram),
             None => return None,
             Some(CutOffPlan::Restarts) => Ok(()),

@@ -199,7 +199,7 @@ impl Supervisor {
     fn forget_ended_proofs(&mut self) {
         let Some(latest) = &self.latest else { return };
         for (member, tracked) in &mut self.tracker.members {
-            if !latest.stored.members.get(member).is_some_and(|row| row.is_proven_off()) {
+            if !latest.stored.members.get(member).is_some_and(MemberRow::is_proven_off) {
                 (tracked.bar, tracked.witness_wait) = (None, None);
             }
         }
