@@ -320,8 +320,9 @@ fn run(play: fn(u64) -> Night, seeds: Range<u64>) -> Tally {
 impl Tally {
     /// Like [`check_rules`](Self::check_rules), and every proof that needs no network lease is a goal.
     fn check(&self, goals: &[&str]) {
-        let proofs = proofs_without_lease().map(|kind| kind.as_str());
-        self.check_rules(&proofs.chain(goals.iter().copied()).collect::<Vec<_>>());
+        let proofs: Vec<_> = proofs_without_lease().map(ProofKind::as_str).collect();
+        self.check_rules(&proofs);
+        self.check_rules(goals);
     }
 
     /// Checks that no rule was broken, and that each situation of `goals` has occurred.

@@ -11,9 +11,11 @@
 use std::collections::BTreeMap;
 
 use apelora_api::Level;
+use apelora_fencing::ProofKind;
 use apelora_fencing::cluster_view::Healing;
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::forecast::Doubt;
+use apelora_fencing::restart_plan::Instance;
 use apelora_fencing::stored_rows::MemberColumns;
 
 use super::excuses::{self, Excuse};
@@ -24,7 +26,7 @@ use super::server::{BmcBehaviour, Partition};
 use super::site::Site;
 use super::stories::InstanceFault;
 use super::workers::{Action, Night};
-use super::{END, chosen_seeds, perform, prepare, tell};
+use super::{END, Generator, chosen_seeds, network_lease, perform, prepare, tell};
 
 /// The time between two looks at the instances. All times are in milliseconds.
 const TICK: u64 = 5_000;
@@ -163,25 +165,36 @@ impl Watched {
         }
         let victim = &protected[self.night.rng.index(protected.len())];
         let n = self.night.site.index(&victim.name.as_str().into());
+        let is_by = |kind: ProofKind| victim.protected_by.iter().any(|proof| *proof == kind);
+        // A member that is protected by its network lease must survive the death of its BMC.
+        let is_dark = is_by(ProofKind::CutOff) && self.night.rng.once_in(2);
+        let is_cut_off = is_dark || (is_by(ProofKind::CutOff) && !is_by(ProofKind::PowerOff));
         let guests = &self.night.guests.all;
+        let is_promised = |instance: &Instance| {
+            let is_named = |name: &String| name.rsplit('/').next() == Some(&*instance.name);
+            instance.shared_storage && !(is_cut_off && victim.past_valve.iter().any(is_named))
+        };
         let is_movable = |g: &usize| {
             let own = &guests[*g].settings;
-            own.shared_storage
+            is_promised(own)
                 && guests
                     .iter()
-                    .all(|other| other.settings.shared_storage || !other.settings.shares_volume_with(own))
+                    .all(|other| is_promised(&other.settings) || !other.settings.shares_volume_with(own))
         };
         let movable: Vec<_> = (0..guests.len())
             .filter(|g| guests[*g].is_wanted && guests[*g].runs_on.contains(&n))
             .filter(is_movable)
             .collect();
-        let (crashed_at, excuse) = (self.night.now, self.protected_excuse(n));
+        let (crashed_at, excuse) = (self.night.now, self.protected_excuse(n, is_cut_off));
         let fault = self.night.rng.pick(&[
             Fault::PowerLoss { with_bmc: false },
             Fault::Hang,
             Fault::Partition(Partition::Cluster),
             Fault::Partition(Partition::ClusterAndWorkers),
         ]);
+        if is_dark {
+            perform(&mut self.night, Action::Script(ScriptEvent::Fault(Fault::BmcAway(9 * END), n)));
+        }
         self.night.calm = true;
         perform(&mut self.night, Action::Script(ScriptEvent::Fault(fault, n)));
         let left = |night: &Night| -> Vec<usize> {
@@ -203,8 +216,20 @@ impl Watched {
             .iter()
             .all(is_refused)
             .then_some("PROTECTED limit: the only targets refuse or fail the start");
-        match excuse.or(refusal) {
-            _ if left.is_empty() => self.night.invariants.count("PROTECTED kept"),
+        let is_barred = self.night.lease_rules.bars.iter().any(|bar| bar.server == n && bar.at > crashed_at);
+        // The boot ends the proof. That strands instances if the server cannot rejoin, or if their moves have waited
+        // for a storage lease until then.
+        let site = &self.night.site;
+        let has_booted = is_barred && site.servers[n].on_at > crashed_at;
+        let early_boot = (has_booted && (!site.is_connected(n) || site.has_leases))
+            .then_some("PROTECTED limit: the barred server booted before its restarts had ended");
+        match excuse.or(refusal).or(early_boot) {
+            _ if left.is_empty() => {
+                self.night.invariants.count("PROTECTED kept");
+                if is_cut_off {
+                    self.night.invariants.count("PROTECTED kept without a BMC");
+                }
+            }
             Some(limit) => self.night.invariants.count(limit),
             None => {
                 let now = self
@@ -223,7 +248,9 @@ impl Watched {
     }
 
     /// Returns the known limit that may keep member `n` from being recovered if it crashes now.
-    fn protected_excuse(&self, n: usize) -> Excuse {
+    ///
+    /// `is_cut_off` says that its BMC plays no part.
+    fn protected_excuse(&self, n: usize, is_cut_off: bool) -> Excuse {
         let (site, now) = (&self.night.site, self.night.now);
         let server = &site.servers[n];
         let stored = self.night.store.read(self.night.db_now());
@@ -232,13 +259,13 @@ impl Watched {
         let has_bmc_fault = now < server.bmc_away_until.max(server.wrong_password_until)
             && checked_at <= Some(server.bmc_failed_at);
         match () {
-            () if site.controlled_server(n) != n && !site.capabilities.reports_hardware => {
+            () if !is_cut_off && site.controlled_server(n) != n && !site.capabilities.reports_hardware => {
                 Some("PROTECTED limit: exchanged entries, and members that do not tell their hardware")
             }
-            () if server.bmc == BmcBehaviour::Ignores => {
+            () if !is_cut_off && server.bmc == BmcBehaviour::Ignores => {
                 Some("PROTECTED limit: the BMC passes its check and ignores the power-off")
             }
-            () if server.has_lying_bmc() => {
+            () if !is_cut_off && server.has_lying_bmc() => {
                 Some("PROTECTED limit: the BMC passes its check and reads Off while the server runs")
             }
             () if proven_off().any(|other| other.reads_off_until > 0 && other.powered) => {
@@ -249,7 +276,9 @@ impl Watched {
             {
                 Some("PROTECTED limit: the cluster tells no heartbeats, so an earlier failure counts again")
             }
-            () if has_bmc_fault => Some("PROTECTED limit: the BMC failed after its latest check"),
+            () if !is_cut_off && has_bmc_fault => {
+                Some("PROTECTED limit: the BMC failed after its latest check")
+            }
             () if now < self.event_at + TIME_TO_NOTICE => {
                 Some("PROTECTED limit: another fault began in the last minute")
             }
@@ -258,8 +287,8 @@ impl Watched {
     }
 }
 
-fn night(seed: u64, verbose: bool) -> Night {
-    let (mut night, script) = prepare(seed, verbose);
+fn night(generator: Generator, seed: u64, verbose: bool) -> Night {
+    let (mut night, script) = generator(seed, verbose);
     // The rules about single faults do not expect a second one.
     let clean = std::mem::take(&mut night.is_single_fault);
     if clean && night.rng.once_in(2) {
@@ -283,11 +312,11 @@ fn night(seed: u64, verbose: bool) -> Night {
 }
 
 /// Simulates `seeds` on two threads.
-fn run(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
+fn run(generator: Generator, seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
     let half = |parity: u64| {
         let (mut counts, mut violations) = (Vec::new(), Vec::new());
         for seed in seeds.clone().filter(|seed| seed % 2 == parity) {
-            let invariants = night(seed, false).invariants;
+            let invariants = night(generator, seed, false).invariants;
             counts.extend(
                 invariants.counts.into_iter().filter(|(name, _)| name.starts_with(char::is_uppercase)),
             );
@@ -472,23 +501,42 @@ fn a_server_that_is_back_from_a_short_cut_needs_nobody() {
 #[test]
 fn an_instance_that_waits_elsewhere_for_a_boot_keeps_the_verdict_red() {
     for seed in [6_175, 13_027, 13_772, 21_702, 22_533, 23_688, 24_696] {
-        assert_eq!(night(seed, false).invariants.violations, [""; 0], "seed {seed}");
+        assert_eq!(night(prepare, seed, false).invariants.violations, [""; 0], "seed {seed}");
     }
 }
 
 #[test]
 fn the_verdict_keeps_its_promises() {
-    excuses::compare_with_file("promises", &run(0..2_000));
+    excuses::compare_with_file("promises", &run(prepare, 0..2_000));
+}
+
+#[test]
+fn the_verdict_keeps_its_promises_with_the_network_lease() {
+    let counts = run(network_lease::with_lies, 0..300);
+    assert!(counts.get("PROTECTED kept without a BMC") > Some(&50), "too rarely checked");
+    excuses::compare_with_file("lease-promises", &counts);
 }
 
 #[test]
 #[ignore = "100,000 nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
 fn the_verdict_keeps_its_promises_for_long() {
-    run(chosen_seeds(0, 100_000));
+    run(prepare, chosen_seeds(0, 100_000));
+}
+
+#[test]
+#[ignore = "50,000 nights, or APELORA_NIGHTS of them from the seed APELORA_NIGHT: on demand"]
+fn the_verdict_keeps_its_promises_with_the_network_lease_for_long() {
+    run(network_lease::with_lies, chosen_seeds(0, 50_000));
 }
 
 #[test]
 #[ignore = "tells the story of the night that APELORA_NIGHT names"]
 fn one() {
-    tell(&night(chosen_seeds(0, 1).start, true));
+    tell(&night(prepare, chosen_seeds(0, 1).start, true));
+}
+
+#[test]
+#[ignore = "tells the story of the night that APELORA_NIGHT names"]
+fn one_with_the_network_lease() {
+    tell(&night(network_lease::with_lies, chosen_seeds(0, 1).start, true));
 }

@@ -4,6 +4,7 @@
 
 mod faults;
 mod host;
+mod random;
 mod roster_change;
 mod rules;
 
@@ -17,6 +18,7 @@ use apelora_lease::{Message, Orders, Phase, Roster, Round};
 
 pub(super) use self::faults::{LeaseFault, inject};
 use self::host::{Datagram, Machine, RATES};
+pub(super) use self::random::with_lies;
 use self::roster_change::{Change, server_at};
 pub(super) use self::rules::LeaseRules;
 use super::NEVER;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use apelora_fencing::stored_rows::RecordStatus;
+use apelora_fencing::stored_rows::{MemberRow, RecordStatus};
 use apelora_lease::roster::{DEFAULT_PORT, Key, Member};
 use apelora_lease::{Orders, Phase, Report, Roster, Round, Seat};
 
@@ -60,7 +60,7 @@ fn is_in_recovery(night: &Night) -> bool {
 /// Whether every member is proven off, or gives a report that `holds`.
 fn all_confirm(night: &Night, round: &Round, holds: impl Fn(&Report) -> bool) -> bool {
     let stored = night.store.read(night.db_now());
-    let is_off = |name: &str| stored.members.get(&name.into()).is_some_and(|row| row.is_proven_off());
+    let is_off = |name: &str| stored.members.get(&name.into()).is_some_and(MemberRow::is_proven_off);
     round.members().all(|(name, report)| report.map_or_else(|| is_off(name), &holds))
 }
 

@@ -2,7 +2,8 @@
 
 use apelora_fencing::condition::MemberState;
 use apelora_fencing::memory_store::MemoryStore;
-use apelora_fencing::{Limits, ProofKind};
+use apelora_fencing::network_lease::BarFacts;
+use apelora_fencing::{Limits, ProofKind, ReasonCode};
 
 use super::{END, Fault, Incident, RESTARTED_IN, Site, VICTIM, no_bmc, play, play_armed};
 use crate::night::instances::Guest;
@@ -187,4 +188,15 @@ fn the_bar_of_an_earlier_boot_does_not_end_a_later_proof() {
             it.during(60, |it| it.valid_proof().is_some());
         },
     );
+}
+
+/// The database refuses such an intent too, so no incident shows this rule alone.
+#[test]
+fn the_decision_itself_refuses_a_bar_for_ten_minutes_after_one_of_an_earlier_boot() {
+    let armed =
+        BarFacts { is_known_to_all: true, armed_boot: Some(2), restarts: true, ..BarFacts::default() };
+    for (age, refusal) in [(599_999, Some(ReasonCode::PoweredOffRecently)), (600_000, None)] {
+        let facts = BarFacts { earlier_send: Some(super::ms(age)), ..armed };
+        assert_eq!(facts.refusal(Limits::PRODUCTION.loop_guard), refusal);
+    }
 }

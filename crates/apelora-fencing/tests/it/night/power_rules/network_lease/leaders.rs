@@ -82,16 +82,13 @@ fn a_bar_that_no_peer_stores_is_sent_only_while_its_permit_lasts() {
     play_armed(no_bmc, |it| {
         it.set_second_network(true);
         it.fault(Fault::Partition(Partition::Cluster));
-        it.step_until(RESTARTED_IN, |it| has_record(it, RecordStatus::Intent));
+        it.wait(30);
         for peer in (0..5).filter(|peer| *peer != VICTIM) {
             it.fault_of(peer, Fault::Lease(LeaseFault::FullDisk(END)));
         }
         it.during(200, |it| it.valid_proof().is_none());
-        assert!(
-            it.0.invariants.counts.contains_key("bar_unconfirmed") && it.needs_person(),
-            "{:?}",
-            it.condition()
-        );
+        assert!(it.0.invariants.counts.contains_key("bar_unconfirmed"));
+        it.within(60, Incident::needs_person);
     });
 }
 

@@ -35,7 +35,7 @@ fn a_server_that_must_not_or_need_not_be_cut_off_is_released() {
         (Unarmed::NothingToRestart, 80, |it| it.own_instances(|instance| instance.shared_storage = false)),
         (Unarmed::NothingToRestart, 80, |it| it.fault(Fault::Instances(InstanceFault::NoTargets(END)))),
         (Unarmed::Bypassed, 80, |it| {
-            it.own_instances(|instance| instance.valve_gap = Some(ValveGap::Storage))
+            it.own_instances(|instance| instance.valve_gap = Some(ValveGap::Storage));
         }),
     ];
     for (cause, seconds, set) in cases {

@@ -88,9 +88,9 @@ fn the_time_in_which_the_leader_cannot_bar_does_not_count_against_the_peers() {
             it.0.site.capabilities.probes_members = false;
             it.fault(Fault::Partition(Partition::Cluster));
             it.step_until(RESTARTED_IN, |it| !it.0.store.records.is_empty());
-            // Two peers miss the rounds until the fault has begun.
+            // Two peers miss the rounds until a little after the fault.
             for peer in [0, 4] {
-                it.fault_of(peer, Fault::Lease(LeaseFault::HiddenFromLeader(40_000)));
+                it.fault_of(peer, Fault::Lease(LeaseFault::HiddenFromLeader(115_000)));
             }
             it.step_until(20, |it| it.valid_proof() == Some(ProofKind::PowerOff));
             it.wait(after);
