@@ -60,7 +60,7 @@ impl Device {
             },
             "nic" if !self.is_accelerated => match (self.network.as_deref(), self.nic_type.as_deref()) {
                 (Some(network), _) => DevicePath::Network(network),
-                (None, Some("macvlan" | "ipvlan" | "routed" | "p2p")) => DevicePath::Kernel,
+                (None, Some("macvlan" | "routed" | "p2p")) => DevicePath::Kernel,
                 (None, _) => self.bridge.as_deref().map_or(DevicePath::Unknown, DevicePath::Bridge),
             },
             _ => DevicePath::Unknown,
@@ -144,7 +144,7 @@ mod tests {
             (r#"{"type":"nic","nictype":"bridged","parent":"br0"}"#, Bridge("br0")),
             (r#"{"type":"nic","nictype":"bridged"}"#, Unknown),
             (r#"{"type":"nic","nictype":"macvlan","parent":"eth0"}"#, Kernel),
-            (r#"{"type":"nic","nictype":"ipvlan","parent":"eth0"}"#, Kernel),
+            (r#"{"type":"nic","nictype":"ipvlan","parent":"eth0"}"#, Unknown),
             (r#"{"type":"nic","nictype":"routed"}"#, Kernel),
             (r#"{"type":"nic","nictype":"p2p"}"#, Kernel),
             (r#"{"type":"nic","nictype":"physical","parent":"eth1"}"#, Unknown),
