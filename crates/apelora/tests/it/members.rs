@@ -341,7 +341,7 @@ fn work_start_and_disable_succeed_only_once_the_release_is_confirmed() {
             if runs.iter().all(std::thread::ScopedJoinHandle::is_finished) {
                 break;
             }
-            drop(fixture.runtime.block_on(fixture.leader.renew()));
+            let _ = fixture.runtime.block_on(fixture.leader.renew());
             publish(round >= 10);
             std::thread::sleep(Duration::from_millis(500));
         }

@@ -247,7 +247,7 @@ impl<'a> Run<'a> {
                 });
             }
             Err(error) => {
-                facts.recovery = Some(format!("it is not known whether a recovery is under way: {error}"))
+                facts.recovery = Some(format!("it is not known whether a recovery is under way: {error}"));
             }
         }
         if State(&self.files).required()?.version.changed_in(&Key::NetworkLease) > self.made_in {
