@@ -1,0 +1,1 @@
+"""Members with the network lease, systemd and Ceph: in namespaces, or emulated with a kernel of their own."""

@@ -1,0 +1,55 @@
+"""The Debian system that all members run."""
+
+import pathlib
+import shutil
+
+from ..host import ROOT, cached, run, say
+from ..image import BOOT_MODULES, kernel_release, make_bootable
+
+DEBIAN = "13"
+PACKAGES = (
+    *("linux-image-cloud-amd64", "kmod", "busybox-static", "nftables", "procps", "python3"),
+    *("ceph-mon", "ceph-osd", "ceph-common", "python3-rbd"),
+    *("mariadb-server", "mariadb-backup", "galera-4", "socat"),
+    # For the host.
+    *("qemu-system-x86", "qemu-utils"),
+)
+DISABLED = ("mariadb.service", "mariadb.socket", "mariadb-extra.socket", "ssh.service")
+
+
+def image() -> pathlib.Path:
+    """Returns a folder like that of `system_image`, whose packages are installed and not only unpacked."""
+    return cached("lease-image", [repr((DEBIAN, PACKAGES, DISABLED, BOOT_MODULES)).encode()], build)
+
+
+def build(folder: pathlib.Path) -> None:
+    say(f"building the members' image from Debian {DEBIAN}")
+    tree = folder / "tree"
+    run("cp", "-a", run(ROOT / "tests/labs/debian.sh", DEBIAN, "host").strip(), tree)
+    (tree / "usr/sbin/policy-rc.d").write_text("#!/bin/sh\nexit 101\n")
+    (tree / "usr/sbin/policy-rc.d").chmod(0o755)
+    inside(tree, "apt-get", "install", "-qy", "--no-install-recommends", *PACKAGES)
+    inside(tree, "apt-get", "clean")
+    inside(tree, "systemctl", "disable", *DISABLED)
+    (tree / "usr/sbin/policy-rc.d").unlink()
+    shutil.rmtree(tree / "var/lib/apt/lists")
+    make_bootable(folder)
+
+
+def inside(tree: pathlib.Path, *command: str) -> str:
+    """Runs a command in the tree. No process that it starts outlives it."""
+    environment = (
+        "PATH=/usr/sbin:/usr/bin:/sbin:/bin",
+        "LC_ALL=C.UTF-8",
+        "DEBIAN_FRONTEND=noninteractive",
+        "INITRD=No",
+    )
+    script = 'mount -t proc proc "$0/proc" && exec chroot "$0" "$@"'
+    return run("env", "-i", *environment, "unshare", "--mount", "--pid", "--fork", "sh", "-c", script, tree, *command)
+
+
+def versions() -> str:
+    tree = image() / "tree"
+    listing = ("dpkg-query", "--show", "--showformat=${Package} ${source:Upstream-Version}\n")
+    found = run("chroot", tree, *listing, "ceph-osd", "mariadb-server", "nftables", "systemd").splitlines()
+    return ", ".join([f"Linux {kernel_release(tree)} in the guest", *found])
