@@ -130,7 +130,8 @@ fn of_running_server(
     for instance in
         placed.iter().filter(|instance| instance.member == server.name && !instance.is_immovable())
     {
-        if let Some(reason) = instance.stay_reason().filter(|reason| reason.is_temporary()) {
+        let is_weighed = server.network_lease.is_some() && ways::is_past_valve(instance);
+        if let Some(reason) = instance.stay_reason().filter(|reason| reason.is_temporary() && !is_weighed) {
             stays.entry(reason).or_default().0.push(instance.label());
         }
     }
@@ -282,13 +283,15 @@ impl Cause {
             Self::Stays(StayReason::NoRoom, instances) => {
                 return format!("no other server has room for {instances}");
             }
+            Self::PastValve(_, instances) | Self::Stays(StayReason::BypassesValve, instances) => {
+                return format!("a closed valve may not stop {instances}");
+            }
             Self::Stays(_, instances) => return format!("no other server can take {instances}"),
             Self::Unarmed { clause, has_bmc, .. } => {
                 let cause = clause.split_once("; ").map_or(clause.as_str(), |(cause, _)| cause);
                 return if *has_bmc { cause.to_owned() } else { format!("it has no BMC, and {cause}") };
             }
             Self::BarPaused => "a bar or a power-off of it was tried a moment ago",
-            Self::PastValve(_, instances) => return format!("a closed valve may not stop {instances}"),
             Self::SuccessorLacksAgents(worker) => {
                 return format!("worker {worker} could lead, and too few lease agents answer it");
             }

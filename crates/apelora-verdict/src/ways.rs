@@ -2,7 +2,7 @@
 
 use apelora_api::{NetworkLease, OpenEnum, Unarmed, ValveGap};
 use apelora_fencing::forecast::{Doubt, Forecast};
-use apelora_fencing::restart_plan::PlanKind;
+use apelora_fencing::restart_plan::{PlanKind, StayReason};
 use apelora_fencing::{ProofKind, ReasonCode};
 
 use crate::instances::Placed;
@@ -25,7 +25,9 @@ impl Cause {
 
 /// Whether the network lease cannot stop an instance that would restart elsewhere.
 pub(crate) fn is_past_valve(instance: &Placed<'_>) -> bool {
-    instance.status.valve_gap.is_some() && instance.status.plan == PlanKind::Restart
+    // The plan of a member that has only its lease leaves such an instance already.
+    let is_left = instance.stay_reason() == Some(StayReason::BypassesValve);
+    instance.status.valve_gap.is_some() && (instance.status.plan == PlanKind::Restart || is_left)
 }
 
 /// Adds a running member's network lease to what its BMC alone would give.

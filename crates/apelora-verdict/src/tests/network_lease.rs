@@ -172,6 +172,17 @@ fn an_instance_past_the_valve_needs_a_bmc() {
 }
 
 #[test]
+fn storage_that_is_not_ceph_is_named_and_not_a_lack_of_targets() {
+    let mut cluster = Cluster::armed(&[]);
+    cluster.disarm("s3", Unarmed::Bypassed, Some("released"));
+    cluster.member("s3").status.instances =
+        vec![InstanceStatus { valve_gap: Some("storage".into()), ..staying("db", "s3", "bypasses_valve") }];
+    assert_eq!(cluster.findings(), ["bypasses_valve s3"]);
+    assert!(cluster.sentence("bypasses_valve").contains("a BMC that works, or move that to Ceph."));
+    assert_eq!(cluster.verdict().servers[2].past_valve, ["db"]);
+}
+
+#[test]
 fn a_successor_needs_the_bmc_or_a_majority_of_the_agents() {
     let mut cluster = Cluster::armed(&["s1"]);
     let agents = |names: &[&str]| Some(names.iter().map(|name| (*name).into()).collect());
