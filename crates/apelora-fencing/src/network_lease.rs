@@ -60,6 +60,8 @@ impl ValveGap {
 pub struct BarFacts {
     /// Whether all workers and servers know the proof `cut-off`.
     pub is_known_to_all: bool,
+    /// Whether this leader has no recent reports of the agents, as in its first pass.
+    pub is_unasked: bool,
     /// The boot to which a majority has just reported timed promises.
     pub armed_boot: Option<u64>,
     /// Whether a majority has barred its newest boot.

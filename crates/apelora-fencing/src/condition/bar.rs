@@ -21,6 +21,10 @@ impl Situation<'_> {
         let has_failed_check = self.check.is_some_and(|check| check.reason.is_some());
         let has_bmc_failed =
             is_bmc_refused || has_failed_check || bar.is_bmc_silent || self.last_failure.is_some();
+        if has_bmc_failed && bar.is_unasked && !left.is_zero() {
+            let sentence = format!("{silent}; the other members are being asked about its network lease");
+            return Some(Condition::new(MemberState::Silent, sentence));
+        }
         let is_armed = matches!(self.verdict.network_lease, Some(Ok(()) | Err(ReasonCode::BarUnconfirmed)));
         // With a BMC, that one's failure says more than the lease's.
         if !has_bmc_failed || (!is_armed && self.facts.mapped) {

@@ -197,6 +197,17 @@ fn a_member_that_runs() {
 }
 
 #[test]
+fn a_leader_that_has_not_asked_the_agents_does_not_call_a_member_unarmed() {
+    let mut case = MemberCase::new("Offline");
+    let bar = crate::network_lease::BarFacts { is_known_to_all: true, restarts: true, ..Default::default() };
+    (case.facts().mapped, case.facts().offline_for) = (false, Some(secs(1)));
+    for (is_unasked, reason) in [(true, None), (false, Some("not_armed"))] {
+        case.facts().network_lease = Some(crate::network_lease::BarFacts { is_unasked, ..bar });
+        assert_eq!(case.condition().reason.as_deref(), reason);
+    }
+}
+
+#[test]
 fn a_member_that_is_silent() {
     use MemberState::{BeingSwitchedOff, NotProvenOff, Silent};
     let mut case = MemberCase::new("Offline");

@@ -58,6 +58,7 @@ impl Supervisor {
                 restarts: input.plans.get(name) == Some(&CutOffPlan::Restarts),
                 earlier_send: sends.map(|send| send.age).min(),
                 is_dry_run: self.is_dry_run_with(stored.enabled),
+                is_unasked: self.agents.round(now).is_none(),
                 is_paused: tracked.and_then(|it| it.bar_paused_until).is_some_and(|until| now < until),
                 is_bmc_silent: facts.mapped && self.is_bmc_silent(name),
             });
