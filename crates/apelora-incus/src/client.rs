@@ -258,13 +258,23 @@ impl Client {
     ///
     /// # Errors
     /// The error is [`RefusalKind::NotFound`] if the answering member has no such network, or hides it.
-    pub async fn network_uses_kernel(&self, project: &str, name: &str, deadline: Instant) -> Result<bool, IncusError> {
+    pub async fn network_uses_kernel(
+        &self,
+        project: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<bool, IncusError> {
         let network = self.network(Some(project), name, deadline).await?;
         Ok(network.is_some_and(|network| network.uses_kernel()))
     }
 
     /// Returns `None` for an unmanaged interface whose type Incus cannot find out.
-    async fn network(&self, project: Option<&str>, name: &str, deadline: Instant) -> Result<Option<RawNetwork>, IncusError> {
+    async fn network(
+        &self,
+        project: Option<&str>,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Option<RawNetwork>, IncusError> {
         match self.get_object::<RawNetwork>(ApiRequest::Network { project, name }, deadline).await {
             Ok((network, _)) => Ok(Some(network)),
             Err(error) if network::shows_unmanaged(&error.problem) => Ok(None),

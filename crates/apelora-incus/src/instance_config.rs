@@ -272,7 +272,15 @@ impl RawConfig {
         let devices = self.expanded_devices.map_or_else(BTreeMap::new, |devices| devices.0);
         let non_empty = |value: Option<String>| value.filter(|text| !text.is_empty());
         let seconds = |value: Option<String>| Some(Duration::from_secs(value?.parse::<u32>().ok()?.into()));
-        let raw = [settings.raw_lxc, settings.raw_qemu, settings.raw_qemu_conf, settings.raw_qmp_early, settings.raw_qmp_pre_start, settings.raw_qmp_post_start, settings.raw_qemu_scriptlet];
+        let raw = [
+            settings.raw_lxc,
+            settings.raw_qemu,
+            settings.raw_qemu_conf,
+            settings.raw_qmp_early,
+            settings.raw_qmp_pre_start,
+            settings.raw_qmp_post_start,
+            settings.raw_qemu_scriptlet,
+        ];
         Ok(Some(InstanceConfig {
             architecture: self.architecture,
             ephemeral: self.ephemeral,

@@ -169,7 +169,11 @@ impl Metrics {
                 "Time since the storage lease observer's own lease was last renewed",
                 Family::default(),
             ),
-            bars: register(r, "network_lease_bars", "Audited bars that took the place of a power-off, by outcome"),
+            bars: register(
+                r,
+                "network_lease_bars",
+                "Audited bars that took the place of a power-off, by outcome",
+            ),
             armed: register(r, "network_lease_armed", "1 while the member's network lease is armed, else 0"),
             valves: register(r, "network_lease_valve", "1 for the state of the member's valve"),
             recoveries: register(r, "recovery_instances", "Instances of fenced members by restart outcome"),

@@ -78,9 +78,9 @@ pub fn read_roster(path: &Path) -> Result<Option<Roster>, String> {
             "the roster {path} cannot be read: {error}; it must be a file that root and the group apelora-worker \
              may read"
         )),
-        Ok(_) => Roster::parse(&String::from_utf8_lossy(&bytes)).map(Some).map_err(|error| {
-            format!("the roster {path} is invalid: {error}; copy it from another host")
-        }),
+        Ok(_) => Roster::parse(&String::from_utf8_lossy(&bytes))
+            .map(Some)
+            .map_err(|error| format!("the roster {path} is invalid: {error}; copy it from another host")),
     }
 }
 

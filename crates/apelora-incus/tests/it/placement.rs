@@ -94,7 +94,11 @@ async fn only_a_linux_bridge_or_macvlan_is_known_to_use_the_kernel() {
         ("physical", json!({}), false),
     ] {
         let client = client(json!({"type": kind, "managed": true, "config": config}));
-        assert_eq!(client.network_uses_kernel("p", "n", far_deadline()).await.unwrap(), expected, "{kind} {config}");
+        assert_eq!(
+            client.network_uses_kernel("p", "n", far_deadline()).await.unwrap(),
+            expected,
+            "{kind} {config}"
+        );
     }
 }
 

@@ -175,7 +175,9 @@ pub(super) fn final_details(
     let row = &record.row;
     let sentence = event.reason.map_or("", ReasonCode::sentence);
     let summary = match event.outcome {
-        Some(RecordOutcome::Success) if row.is_bar() => format!("The bar of {} succeeded. {sentence}", row.member),
+        Some(RecordOutcome::Success) if row.is_bar() => {
+            format!("The bar of {} succeeded. {sentence}", row.member)
+        }
         Some(RecordOutcome::Failed) if row.is_bar() => {
             format!("The bar of {} was sent, and gave no proof. {sentence}", row.member)
         }
@@ -295,7 +297,10 @@ pub(super) fn fenced_summary(member: &MemberName, kind: ProofKind) -> String {
     if rules.stops_everything {
         format!("{member} is proven off: {}. Its instances may be restarted elsewhere.", rules.evidence)
     } else {
-        format!("{member} is cut off: {}. The instances that this stops may be restarted elsewhere.", rules.evidence)
+        format!(
+            "{member} is cut off: {}. The instances that this stops may be restarted elsewhere.",
+            rules.evidence
+        )
     }
 }
 

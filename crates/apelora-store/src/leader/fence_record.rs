@@ -202,7 +202,11 @@ async fn sent_after(conn: &mut Conn, after: DbTime) -> Result<Vec<StoredRecord>,
 }
 
 /// Reads the open record, and those that were or may have been sent within `period` before `now`.
-pub(super) async fn open_or_recent(conn: &mut Conn, now: DbTime, period: Duration) -> Result<Vec<RecordRow>, DbError> {
+pub(super) async fn open_or_recent(
+    conn: &mut Conn,
+    now: DbTime,
+    period: Duration,
+) -> Result<Vec<RecordRow>, DbError> {
     let sent = sent_after(conn, DbTime::from_duration(now.as_duration().saturating_sub(period))).await?;
     let open = read_open(conn).await?;
     let unsent = open.iter().filter(|open| sent.iter().all(|sent| sent.row.id != open.row.id));

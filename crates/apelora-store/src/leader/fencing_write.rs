@@ -116,7 +116,12 @@ async fn audit_takeover(mut steps: WriteSteps<'_, '_>, takeover: &LockTakeover) 
 }
 
 /// Audits the bar that follows another proof.
-async fn permit_bar(mut steps: WriteSteps<'_, '_>, member: &MemberName, incarnation: Incarnation, boot: u64) -> StoreResult {
+async fn permit_bar(
+    mut steps: WriteSteps<'_, '_>,
+    member: &MemberName,
+    incarnation: Incarnation,
+    boot: u64,
+) -> StoreResult {
     steps.lock_members([member]).await?;
     let committed = steps.apply(None).await?;
     let proof = steps.members.get(member).and_then(|row| row.proof.as_ref());
@@ -157,7 +162,8 @@ async fn open_record(mut steps: WriteSteps<'_, '_>, intent: &Intent) -> StoreRes
     steps.lock_members([&intent.member]).await?;
     // These rows can veto the intent. They need no locks, because only the holder of the lease writes records.
     let (now, loop_guard) = (steps.tx.now(), steps.config.limits.loop_guard);
-    steps.model.records = fence_record::open_or_recent(steps.tx.lock(LockLevel::Record), now, loop_guard).await?;
+    steps.model.records =
+        fence_record::open_or_recent(steps.tx.lock(LockLevel::Record), now, loop_guard).await?;
     let previous = fence_record::last_sent(steps.tx.conn(), &intent.member, intent.uuid).await?;
     steps.model.history_gap_at = status_tables::history_gap(steps.tx.conn()).await?.map(DbTime::as_duration);
     steps.lock_node_guards(&intent.member).await?;

@@ -33,7 +33,8 @@ impl Store {
                 let mut model = MemoryStore::new(&config.limits);
                 let members = read_members(&mut conn, &config.power_locking_types).await?;
                 model.members = members.into_iter().map(|(name, member)| (name, member.model)).collect();
-                model.records = fence_record::open_or_recent(&mut conn, now, config.limits.loop_guard).await?;
+                model.records =
+                    fence_record::open_or_recent(&mut conn, now, config.limits.loop_guard).await?;
                 model.history_gap_at = status_tables::history_gap(&mut conn).await?.map(DbTime::as_duration);
                 model.cluster = lease::cluster(&mut conn).await?;
                 model.enabled = lease::read(&mut conn, self.clock_offset()).await?.enabled;

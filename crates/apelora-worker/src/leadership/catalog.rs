@@ -42,7 +42,9 @@ impl IncusCluster {
     pub(super) async fn describe_instance(&self, instance: &apelora_incus::Instance) -> ListedInstance {
         let attested = &self.config.shared_pools;
         let listed = self.catalog.current().describe(instance, attested);
-        let is_unread = |settings: &Arc<Instance>| settings.valve_gap == Some(ValveGap::Unread) && self.catalog.is_lease_on();
+        let is_unread = |settings: &Arc<Instance>| {
+            settings.valve_gap == Some(ValveGap::Unread) && self.catalog.is_lease_on()
+        };
         let is_unknown = instance.config.is_some() && listed.settings.as_ref().ok().is_none_or(is_unread);
         let Some(client) = self.client().filter(|_| is_unknown) else { return listed };
         self.catalog

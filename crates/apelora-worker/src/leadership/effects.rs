@@ -85,10 +85,13 @@ impl LeaderLoop {
     }
 
     fn ask_agents(&mut self, ticket: Ticket, orders: Orders) {
-        let (agents, roster, sender) = (self.context.config.agents.clone(), self.roster.clone(), self.sender.clone());
+        let (agents, roster, sender) =
+            (self.context.config.agents.clone(), self.roster.clone(), self.sender.clone());
         self.tasks.spawn(async move {
             let round = match agents.zip(roster) {
-                Some((agents, roster)) => agents.ask(&roster, &orders).await.map_err(|error| error.to_string()),
+                Some((agents, roster)) => {
+                    agents.ask(&roster, &orders).await.map_err(|error| error.to_string())
+                }
                 None => Err("there is no roster".to_owned()),
             };
             sender.send(LoopMessage::AgentsAsked(ticket, round));

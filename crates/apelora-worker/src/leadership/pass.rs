@@ -55,7 +55,8 @@ pub(super) async fn read_pass(
     };
     let deadline = Instant::now() + LEASES_TIMEOUT;
     let leases = context.storage_leases.read(&*context.clock, deadline).await.readings;
-    let (stored, network_lease) = tokio::join!(timeout(DATABASE_TIMEOUT, context.database.persisted()), read_lease(&context));
+    let (stored, network_lease) =
+        tokio::join!(timeout(DATABASE_TIMEOUT, context.database.persisted()), read_lease(&context));
     let (stored, database_problem) = match stored {
         Ok(Ok(stored)) => (Some(stored), None),
         Ok(Err(problem)) => (None, Some(problem)),

@@ -14,7 +14,9 @@ use apelora_fencing::stored_rows::StoredState;
 use apelora_fencing::write::{
     AuditAction, AuditRow, AuditedRefusal, CommitError, Committed, Intent, Means, RecordOutcome, Write,
 };
-use apelora_fencing::{BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, RecordId, Recovery, Supervisor};
+use apelora_fencing::{
+    BootTime, Incarnation, MemberName, OpenEnum, ReasonCode, RecordId, Recovery, Supervisor,
+};
 
 use super::context::WorkerContext;
 use super::pass::PassReading;
@@ -245,7 +247,11 @@ impl Reporter {
                 self.power_off_sent_at = None;
                 if let Some((member, _)) = supervisor.in_progress() {
                     let (member, record) = (member.clone(), *record);
-                    context.notices.send(if self.is_bar(record) { Notice::BarAdopted { member, record } } else { Notice::PowerOffAdopted { member, record } });
+                    context.notices.send(if self.is_bar(record) {
+                        Notice::BarAdopted { member, record }
+                    } else {
+                        Notice::PowerOffAdopted { member, record }
+                    });
                 }
             }
             (Write::Refused(refusals), Ok(_)) => {
@@ -269,14 +275,19 @@ impl Reporter {
         self.report_audit(context, audit);
         if let Some((member, record)) = supervisor.in_progress().filter(|_| is_permitted) {
             let member = member.clone();
-            context.notices.send(if self.is_bar(record) { Notice::BarPermitted { member } } else { Notice::PermitStored { member } });
+            context.notices.send(if self.is_bar(record) {
+                Notice::BarPermitted { member }
+            } else {
+                Notice::PermitStored { member }
+            });
         }
     }
 
     fn report_audit(&mut self, context: &WorkerContext, audit: &[AuditRow]) {
         for row in audit {
             self.status.record_audit_row(context.clock.boot(), row);
-            let ends_bar = row.action == AuditAction::PowerOff && row.record.is_some_and(|it| self.is_bar(it));
+            let ends_bar =
+                row.action == AuditAction::PowerOff && row.record.is_some_and(|it| self.is_bar(it));
             if let Some((outcome, reason)) = row.outcome.zip(row.reason).filter(|_| ends_bar) {
                 context.metrics.record_bar(outcome);
                 context.notices.send(Notice::BarEnded { member: row.member.clone(), outcome, reason });
@@ -348,7 +359,9 @@ impl Reporter {
         let member = target.member.clone();
 
         // Without a power-off in progress, the reading is a regular check.
-        let is_check = supervisor.in_progress().is_none_or(|(subject, record)| *subject != member || self.is_bar(record));
+        let is_check = supervisor
+            .in_progress()
+            .is_none_or(|(subject, record)| *subject != member || self.is_bar(record));
         let unverified = context.bmcs.unverified(target).into_iter();
         let notes: Vec<_> = unverified.map(|(subject, cause)| format!("; {subject}: {cause}")).collect();
         let (JudgedReading { power, reason, detail }, has_changed) =

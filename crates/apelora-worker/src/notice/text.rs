@@ -132,16 +132,28 @@ impl fmt::Display for Notice {
                 "Another leader began to bar {member}: the agents' reports show what became of it (record {record})."
             ),
             Self::BarPermitted { member } => {
-                write!(f, "The bar of {member} is permitted: its peers are told not to renew its network lease.")
+                write!(
+                    f,
+                    "The bar of {member} is permitted: its peers are told not to renew its network lease."
+                )
             }
             Self::BarEnded { member, outcome: RecordOutcome::Success, reason } => {
                 write!(f, "The bar of {member} succeeded. {}", reason.sentence())
             }
             Self::BarEnded { member, outcome, reason } => {
-                write!(f, "The bar of {member} ended: {}. {} {}", outcome.as_str(), reason.sentence(), reason.remedy())
+                write!(
+                    f,
+                    "The bar of {member} ended: {}. {} {}",
+                    outcome.as_str(),
+                    reason.sentence(),
+                    reason.remedy()
+                )
             }
             Self::RosterUnusable { problem } => {
-                write!(f, "The network lease proves nothing, and no member is armed or released anew: {problem}.")
+                write!(
+                    f,
+                    "The network lease proves nothing, and no member is armed or released anew: {problem}."
+                )
             }
             Self::RosterUsable => f.write_str("The problem with the roster of the network lease has ended."),
             Self::AgentsUnreachable { problem } => write!(

@@ -44,7 +44,8 @@ enum Behaviour {
 }
 
 fn roster(addresses: &[Vec<IpAddr>], port: u16) -> Roster {
-    let member = |(n, addresses): (u8, &Vec<IpAddr>)| Member { name: format!("s{n}"), addresses: addresses.clone() };
+    let member =
+        |(n, addresses): (u8, &Vec<IpAddr>)| Member { name: format!("s{n}"), addresses: addresses.clone() };
     let members = (1..=u8::MAX).zip(addresses).map(member).collect();
     Roster { generation: 1, phase: Phase::Trial, port, key: Key([7; 32]), members, open_ports: Vec::new() }
 }
@@ -70,22 +71,31 @@ async fn start(members: &[&[(&str, Behaviour)]]) -> (Roster, Arc<Mutex<Vec<usize
     let sockets = bind(&addresses.concat()).await;
     let roster = roster(&addresses, sockets[0].local_addr().unwrap().port());
     let requests = Arc::new(Mutex::new(vec![0; members.len()]));
-    let seats = (0..Seat::MAX).zip(members).flat_map(|(seat, member)| member.iter().map(move |it| (seat, it.1)));
+    let seats =
+        (0..Seat::MAX).zip(members).flat_map(|(seat, member)| member.iter().map(move |it| (seat, it.1)));
     for ((seat, behaviour), socket) in seats.zip(sockets) {
         tokio::spawn(serve(socket, roster.clone(), seat, behaviour, Arc::clone(&requests)));
     }
     (roster, requests)
 }
 
-async fn serve(socket: UdpSocket, roster: Roster, seat: Seat, behaviour: Behaviour, requests: Arc<Mutex<Vec<usize>>>) {
+async fn serve(
+    socket: UdpSocket,
+    roster: Roster,
+    seat: Seat,
+    behaviour: Behaviour,
+    requests: Arc<Mutex<Vec<usize>>>,
+) {
     let (wire, started) = (Wire::new(&roster, seat), Instant::now());
-    let mut agent = Agent::start(Time::ZERO, Found::default(), Some((&roster, Some(seat))), &mut IdleHost).unwrap();
+    let mut agent =
+        Agent::start(Time::ZERO, Found::default(), Some((&roster, Some(seat))), &mut IdleHost).unwrap();
     let (mut buffer, mut first) = ([0; MAX_DATAGRAM], None);
     loop {
         let (length, from) = socket.recv_from(&mut buffer).await.unwrap();
         let Some((sender, message)) = wire.open(&buffer[..length]) else { continue };
         requests.lock().unwrap()[usize::from(seat)] += 1;
-        let answer = wire.seal(LEADER, &agent.on_message(started.elapsed(), sender, &message, &mut IdleHost).unwrap());
+        let answer =
+            wire.seal(LEADER, &agent.on_message(started.elapsed(), sender, &message, &mut IdleHost).unwrap());
         let is_first = first.is_none();
         let first = first.get_or_insert_with(|| answer.clone()).clone();
         let datagrams = match behaviour {
@@ -110,7 +120,11 @@ async fn a_round_reaches_all_addresses_carries_its_orders_and_ends_when_it_is_co
     let has_ipv6 = UdpSocket::bind("[::1]:0").await.is_ok();
     println!("IPv6 on loopback: {has_ipv6}");
     let third = if has_ipv6 { "::1" } else { "127.0.0.4" };
-    let members = [&[("127.0.0.1", Answers)][..], &[("127.0.0.2", Silent), ("127.0.0.3", Answers)], &[(third, Answers)]];
+    let members = [
+        &[("127.0.0.1", Answers)][..],
+        &[("127.0.0.2", Silent), ("127.0.0.3", Answers)],
+        &[(third, Answers)],
+    ];
     let (roster, _) = start(&members).await;
     let began = Instant::now();
     let round = ask(&roster, &Orders::default(), LONG).await.unwrap();
@@ -125,7 +139,8 @@ async fn a_round_reaches_all_addresses_carries_its_orders_and_ends_when_it_is_co
 async fn only_unanswered_requests_are_repeated_and_only_once() {
     use Behaviour::{Answers, LosesFirstRequest, Silent};
     let (roster, requests) =
-        start(&[&[("127.0.0.1", Answers)], &[("127.0.0.2", LosesFirstRequest)], &[("127.0.0.3", Silent)]]).await;
+        start(&[&[("127.0.0.1", Answers)], &[("127.0.0.2", LosesFirstRequest)], &[("127.0.0.3", Silent)]])
+            .await;
     let round = ask(&roster, &Orders::default(), SHORT).await.unwrap();
     assert_eq!((answered(&round), requests.lock().unwrap().clone()), (vec!["s1", "s2"], vec![1, 2, 2]));
 }
@@ -133,7 +148,8 @@ async fn only_unanswered_requests_are_repeated_and_only_once() {
 #[tokio::test]
 async fn an_answer_to_an_earlier_round_or_for_another_key_does_not_count() {
     use Behaviour::{Answers, Replays};
-    let (roster, _) = start(&[&[("127.0.0.1", Answers)], &[("127.0.0.2", Replays)], &[("127.0.0.3", Answers)]]).await;
+    let (roster, _) =
+        start(&[&[("127.0.0.1", Answers)], &[("127.0.0.2", Replays)], &[("127.0.0.3", Answers)]]).await;
     let orders = Orders::default();
     assert!(ask(&roster, &orders, LONG).await.unwrap().is_complete());
     assert_eq!(answered(&ask(&roster, &orders, SHORT).await.unwrap()), ["s1", "s3"]);
@@ -158,7 +174,9 @@ fn a_roster_is_missing_valid_or_named_with_its_fault() {
     assert_eq!(read_roster(&path), Ok(Some(valid.clone())));
 
     let small = Roster { members: valid.members[..2].to_vec(), ..valid.clone() };
-    for (bytes, fault) in [(vec![], "not a roster"), (vec![0xff], "not a roster"), (small.to_text().into_bytes(), "not 2")] {
+    for (bytes, fault) in
+        [(vec![], "not a roster"), (vec![0xff], "not a roster"), (small.to_text().into_bytes(), "not 2")]
+    {
         std::fs::write(&path, bytes).unwrap();
         let problem = read_roster(&path).unwrap_err();
         assert!(problem.contains(fault) && problem.contains("roster.json"), "{problem}");

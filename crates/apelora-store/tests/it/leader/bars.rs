@@ -25,7 +25,13 @@ use crate::lab::{make_node, on_every_engine, stamp, system};
 
 fn bar_intent(record: RecordId, boot_age: Option<Duration>) -> Write {
     let means = Means::Bar { boot: 4, boot_age };
-    Write::Intent(Intent { means, uuid: None, target: "boot 4".into(), map: MapSha::NONE, ..intent("a", 1, record) })
+    Write::Intent(Intent {
+        means,
+        uuid: None,
+        target: "boot 4".into(),
+        map: MapSha::NONE,
+        ..intent("a", 1, record)
+    })
 }
 
 /// Opens and permits a bar of the member `a`.
@@ -121,7 +127,8 @@ async fn a_bar_after_another_proof_needs_that_proof_and_is_audited() {
     on_every_engine(|lab| async move {
         let store = lab.store().await;
         let leader = lead(&store).await;
-        let bar = |incarnation| Write::Bar { member: "a".into(), incarnation: Incarnation(incarnation), boot: 4 };
+        let bar =
+            |incarnation| Write::Bar { member: "a".into(), incarnation: Incarnation(incarnation), boot: 4 };
         fail_member(&leader, "a").await;
         assert!(leader.commit(bar(1)).await.result.is_err(), "no proof");
         commit(&leader, watched("a", 1)).await;
@@ -145,7 +152,8 @@ async fn a_bar_whose_record_is_closed_still_gives_its_proof() {
         let leader = lead(&store).await;
         fail_member(&leader, "a").await;
         let source = ProofSource::CutOff { boot: 4 };
-        commit(&leader, Write::Proof(NewProof { member: "a".into(), incarnation: Incarnation(1), source })).await;
+        commit(&leader, Write::Proof(NewProof { member: "a".into(), incarnation: Incarnation(1), source }))
+            .await;
         assert_eq!(proof_kind(&store).await, Some(ProofKind::CutOff));
         assert_eq!(evidence(&trail(&store, "a").await[0])["boot"], 4);
     })
@@ -163,8 +171,12 @@ async fn an_instance_that_another_version_has_stored_has_a_gap() {
             leader.store_inventory(&inventory).await.unwrap();
             assert_eq!(stored().await, valve_gap);
         }
-        for (from, to, gap) in [("none", "newer", ValveGap::Device), ("valve_gap", "other", ValveGap::Unread)] {
-            lab.sql(&format!("UPDATE apelora_inventory SET instances = REPLACE(instances, '{from}', '{to}')")).await;
+        for (from, to, gap) in [("none", "newer", ValveGap::Device), ("valve_gap", "other", ValveGap::Unread)]
+        {
+            lab.sql(&format!(
+                "UPDATE apelora_inventory SET instances = REPLACE(instances, '{from}', '{to}')"
+            ))
+            .await;
             assert_eq!(stored().await, Some(gap), "{to}");
         }
     })

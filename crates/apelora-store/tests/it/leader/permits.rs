@@ -53,9 +53,24 @@ pub fn bar_request(record: RecordId) -> PermitRequest {
 /// Returns a round in which the other members hold timed promises to s1.
 fn armed_round() -> Round {
     let members = MEMBERS.map(|(name, _)| Member { name: name.to_owned(), addresses: Vec::new() }).into();
-    let roster = Roster { generation: 1, phase: Phase::On, port: 1, key: Key([0; 32]), members, open_ports: Vec::new() };
-    let record = Record { boot: 4, is_timed: true, bar: 0, promised_ms: 0, boot_known_secs: None, answers: true };
-    let report = Report { quote: Quote::default(), phase: Phase::On, valve: Valve::Open, is_wished_armed: true, hindrance: None, peers: vec![record; MEMBERS.len()] };
+    let roster = Roster {
+        generation: 1,
+        phase: Phase::On,
+        port: 1,
+        key: Key([0; 32]),
+        members,
+        open_ports: Vec::new(),
+    };
+    let record =
+        Record { boot: 4, is_timed: true, bar: 0, promised_ms: 0, boot_known_secs: None, answers: true };
+    let report = Report {
+        quote: Quote::default(),
+        phase: Phase::On,
+        valve: Valve::Open,
+        is_wished_armed: true,
+        hindrance: None,
+        peers: vec![record; MEMBERS.len()],
+    };
     let mut round = Round::new(&roster);
     round.add(1, report.clone());
     round.add(2, report);
@@ -151,7 +166,10 @@ fn pass(ticket: Ticket, now: BootTime, map: &MapState, record: RecordId) -> Pass
         cluster: None,
         reports: BTreeMap::new(),
         leases: Vec::new(),
-        network_lease: (*map == MapState::Absent).then(|| LeaseInput { is_known_to_all: true, plans: [("s1".into(), CutOffPlan::Restarts)].into() }),
+        network_lease: (*map == MapState::Absent).then(|| LeaseInput {
+            is_known_to_all: true,
+            plans: [("s1".into(), CutOffPlan::Restarts)].into(),
+        }),
         stored: Some(StoredState { members: members.into(), ..StoredState::default() }),
         map: map.clone(),
         former_ids: Vec::new(),

@@ -169,7 +169,8 @@ fn a_virtual_machine_without_a_limit_needs_what_incus_gives_it() {
 #[test]
 fn only_ceph_and_the_kernel_leave_no_gap_and_a_device_outranks_the_storage() {
     use ValveGap::{Storage, Unread};
-    let on = |network: &str| Device { kind: "nic".into(), network: Some(network.into()), ..Device::default() };
+    let on =
+        |network: &str| Device { kind: "nic".into(), network: Some(network.into()), ..Device::default() };
     let data = |pool| disk(pool, Some("data"), "/data");
     let networks = [("team", "lan", true), ("team", "ovn", false), ("default", "br0", true)];
     let networks = networks.map(|(project, name, is_good)| ((project.to_owned(), name.to_owned()), is_good));

@@ -34,7 +34,8 @@ impl Catalog {
     ///
     /// A lab forgives [`ValveGap::Storage`], so every other gap outranks it.
     pub(super) fn valve_gap(&self, project: &str, config: &InstanceConfig) -> Option<ValveGap> {
-        let is_ceph = |name: &str| self.storage.pools.get(name).and_then(Option::as_ref).is_some_and(Pool::is_ceph);
+        let is_ceph =
+            |name: &str| self.storage.pools.get(name).and_then(Option::as_ref).is_some_and(Pool::is_ceph);
         let gap = |device: &Device| match (device.outward_path(), deciding_network(project, device)) {
             (DevicePath::Kernel, _) => None,
             (DevicePath::Pool(name), _) => (!is_ceph(name)).then_some(ValveGap::Storage),
