@@ -76,7 +76,7 @@ pub(super) fn disable(args: SwitchArgs, environment: EnvVars) -> Result<(), Comm
         "Protection {}{}",
         if switch.changed { "is disabled" } else { "was disabled already" },
         match is_followed {
-            true if released.is_err() => ", but members may still be armed.",
+            _ if released.is_err() => ", but members may still be armed.",
             true => ". Until `apelora enable`, no power-off and no restart begins, and a failure needs you.",
             false => ", but not every worker follows.",
         }
