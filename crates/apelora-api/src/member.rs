@@ -92,7 +92,8 @@ pub struct Member {
 impl Member {
     /// Whether its proof is `cut-off`: it sends nothing, but may still have power.
     pub fn is_cut_off(&self) -> bool {
-        self.proof.as_ref().is_some_and(|proof| proof.stands && proof.kind == ProofKind::CutOff)
+        let kind = self.proof.as_ref().filter(|proof| proof.stands).and_then(|proof| proof.kind.known());
+        kind.is_some_and(|kind| !kind.rules().stops_everything)
     }
 
     /// Returns the power locks that people hold, without the shutdown lock.
