@@ -72,7 +72,7 @@ struct Checker {
     has_systemd: bool,
     /// The outcome of the checks that start programs, and until when it holds.
     slow: Option<(Time, Result<()>)>,
-    /// The same for a probe that has failed, with its generation.
+    /// The latest failed probe: when it may be repeated, its roster's generation, and why it failed.
     probed: Option<(Time, u64, String)>,
     silent: u32,
 }

@@ -1,4 +1,4 @@
-//! Which network devices the valve covers, and which keep a member from arming.
+//! Finds the network devices that the valve must cover, and the untested ones that keep a member from arming.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -18,7 +18,7 @@ use crate::write::{Contradiction, NewProof, ProofSource, Withdrawal, Write};
 
 /// How long a BMC's proof waits for a majority to confirm the bar, before it counts alone.
 const SECOND_WITNESS_TIME: Duration = Duration::from_secs(60);
-/// The ages of a boot and of a proof come from different clocks, and the former is rounded down.
+/// Added to a boot's age, which a peer measures on its own clock and rounds down, so that it is never too low.
 const AGE_TOLERANCE: Duration = Duration::from_secs(3);
 
 /// The bar that belongs to a member's proof.
