@@ -13,6 +13,7 @@
 //!   possible.
 
 pub mod agent;
+pub mod change;
 pub mod message;
 pub mod roster;
 pub mod round;

@@ -31,6 +31,13 @@ pub enum Standing {
     CutOff,
 }
 
+impl Standing {
+    /// Whether a majority has barred the newest boot, whether or not their promises have run out.
+    pub const fn is_barred(self) -> bool {
+        matches!(self, Self::Barred(_) | Self::CutOff)
+    }
+}
+
 /// The leader's orders for the next round. The default only asks for reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Orders {

@@ -50,7 +50,7 @@ impl Supervisor {
             facts.network_lease = Some(BarFacts {
                 is_known_to_all: input.is_known_to_all,
                 armed_boot: if let Standing::Armed(boot) = standing { Some(boot) } else { None },
-                is_barred: matches!(standing, Standing::Barred(_) | Standing::CutOff),
+                is_barred: standing.is_barred(),
                 has_outlived_lease: pass
                     .view
                     .as_ref()

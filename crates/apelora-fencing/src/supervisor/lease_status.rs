@@ -1,7 +1,7 @@
 //! Describes a member's network lease for the status document.
 
 use apelora_lease::roster::peers_for_proof;
-use apelora_lease::{Phase, Round, Standing, Valve};
+use apelora_lease::{Phase, Round, Valve};
 
 use crate::network_lease::{NetworkLeaseStatus, Unarmed};
 use crate::supervisor::Supervisor;
@@ -37,9 +37,7 @@ impl Supervisor {
         let name = member.as_str();
         let report = match round.report(name) {
             _ if !round.has(name) => return Some(Unarmed::NotInRoster),
-            _ if matches!(round.standing(name), Standing::Barred(_) | Standing::CutOff) => {
-                return Some(Unarmed::Barred);
-            }
+            _ if round.standing(name).is_barred() => return Some(Unarmed::Barred),
             None => return Some(Unarmed::AgentSilent),
             Some(report) => report,
         };

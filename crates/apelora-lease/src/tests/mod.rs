@@ -1,7 +1,8 @@
-//! `exhaustive` searches for two copies that act, `faults` and `life_cycle` play a cluster in virtual time, and
-//! `bad_input` and `formats` feed the parsers.
+//! `exhaustive` searches for two copies that act, `faults` and `life_cycle` play a cluster in virtual time,
+//! `bad_input` and `formats` feed the parsers, and `change` has the steps of a change of the roster.
 
 mod bad_input;
+mod change;
 mod cluster;
 mod exhaustive;
 mod faults;

@@ -196,7 +196,7 @@ async fn the_next_leader_finishes_a_bar_and_calls_it_no_power_off() {
     let it = LeaseLab::new(&[container("web")], false).await;
     let first = it.start_and_arm().await;
     it.lab.cluster.cut_off("s3").unwrap();
-    let is_barred = |_: &_| matches!(it.round().standing("s3"), Standing::Barred(_) | Standing::CutOff);
+    let is_barred = |_: &_| it.round().standing("s3").is_barred();
     it.lab.harness.wait_until(120, "the bar", is_barred).await;
     first.kill().await;
     assert_eq!(it.lab.harness.open_records(), 1);

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use apelora_client::Client;
 use apelora_client::api::Member;
 use apelora_fencing::condition::MemberState;
+use apelora_lease::change::{self, Facts, Step, Wanted};
 use apelora_lease::{BARRED_REBOOT, LEASE, Phase, Roster, Round, roster};
 use apelora_sharing::{HostReport, Key};
 
-use super::decide::{self, Facts, Step};
 use super::layout::{Layout, address_of};
 use crate::cli::{ConfigArgs, NetworkLeaseArgs};
 use crate::command_error::CommandError;
@@ -54,7 +54,7 @@ pub(super) fn enable(args: &NetworkLeaseArgs, environment: &EnvVars) -> Result<(
     })?;
     let hosts = run.joined.version.roster().hosts;
     let wanted = Layout::wanted(cluster, &hosts, run.roster.as_ref(), args).map_err(CommandError::escaped)?;
-    let step = decide::next(Some(&wanted), &run.look()?);
+    let step = next_step(Some(&wanted), &run.look()?);
     if step != Step::Done {
         // The way back from an interrupted release needs no other host.
         if step != Step::Enter(Phase::On) || run.phase() == Phase::Trial {
@@ -89,7 +89,7 @@ pub(super) fn disable(is_confirmed: bool, environment: &EnvVars) -> Result<(), C
     if run.phase() == Phase::Off {
         return print_line("The network lease is off already.");
     }
-    run.refuse_early(&decide::next(None, &run.look()?))?;
+    run.refuse_early(&next_step(None, &run.look()?))?;
     say(
         "",
         "This releases every member, and switches the network lease off. A member that fails then needs its BMC, or a \
@@ -98,6 +98,14 @@ pub(super) fn disable(is_confirmed: bool, environment: &EnvVars) -> Result<(), C
     setup::confirm(is_confirmed)?;
     run.carry_out(None)?;
     print_line("The network lease is off.")
+}
+
+/// Returns the next step towards `wanted`. `None` wants the lease off.
+fn next_step(wanted: Option<&Layout>, facts: &Facts) -> Step {
+    let is_present = |layout| facts.present.as_ref().is_some_and(|(roster, _)| Layout::of(roster).eq(layout));
+    let wanted =
+        wanted.map_or(Wanted::Off, |layout| if is_present(layout) { Wanted::Same } else { Wanted::Other });
+    change::next(wanted, facts)
 }
 
 fn say(prefix: &str, text: &str) -> Result<(), CommandError> {
@@ -274,7 +282,7 @@ impl<'a> Run<'a> {
     fn take_steps(&mut self, wanted: Option<&Layout>) -> Result<Option<Round>, CommandError> {
         loop {
             let facts = self.look()?;
-            match decide::next(wanted, &facts) {
+            match next_step(wanted, &facts) {
                 Step::Done => return Ok(facts.present.map(|(_, round)| round)),
                 Step::Wait => std::thread::sleep(POLL_INTERVAL),
                 Step::Enter(Phase::Releasing) => {

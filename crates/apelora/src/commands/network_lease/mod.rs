@@ -1,11 +1,10 @@
 //! `apelora network-lease`: switches the lease on and off, and shows and opens valves.
 //!
-//! A [`change`] of the roster looks at the members, [decides](decide) one step, and shares it, until it is done. All
+//! A [`change`] of the roster looks at the members, [decides](apelora_lease::change) one step, and shares it, until it is done. All
 //! its state is the shared roster, so any run can go on where another was interrupted.
 
 pub(super) mod advice;
 mod change;
-mod decide;
 mod layout;
 pub(super) mod release;
 mod show;

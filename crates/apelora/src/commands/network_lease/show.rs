@@ -28,23 +28,9 @@ struct Row<'a> {
     unheard: Vec<&'a str>,
 }
 
-/// Names the state of a valve.
-pub(super) const fn valve_text(valve: Valve) -> &'static str {
-    match valve {
-        Valve::Released => "released",
-        Valve::Open => "armed, open",
-        Valve::Releasing => "being released",
-        Valve::Closed => "CLOSED",
-        Valve::Barred => "CLOSED, barred",
-        Valve::HoldsIncus => "holding Incus back",
-        Valve::OpenedByHand => "opened by hand",
-        Valve::NotEnrolled => "not enrolled",
-    }
-}
-
 /// Names the state of a valve as the leader reports it.
 pub(in crate::commands) fn reported_valve(valve: Option<&OpenEnum<Valve>>) -> String {
-    valve.map_or("no answer", |valve| valve.known().map_or("not known", valve_text)).to_owned()
+    valve.map_or("no answer", |valve| valve.known().map_or("not known", Valve::text)).to_owned()
 }
 
 pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandError> {
@@ -61,7 +47,7 @@ pub(super) fn run(format: Format, environment: &EnvVars) -> Result<(), CommandEr
         let table = Table::new(&rows)
             .column("Member", Fit::Full, |row| row.name)
             .column("Addresses", Fit::Wrap, |row| joined(row.addresses))
-            .column("Valve", Fit::Full, |row| row.valve.map_or("no answer", valve_text))
+            .column("Valve", Fit::Full, |row| row.valve.map_or("no answer", Valve::text))
             .column("Its peers say", Fit::Full, |row| row.standing.replace('_', " "))
             .if_any("Notes", Fit::Wrap, notes);
         text += &format!("\n\n{}", table.render(terminal_width()));

@@ -70,7 +70,7 @@ impl Night {
             machines,
             worker_files: [Arc::clone(&shared), Arc::clone(&shared)],
             shared,
-            change: Some(Change::Trial),
+            change: Some(Change::new(all, self.now)),
             late: Vec::new(),
             has_second_network: rng.once_in(2),
             older_until: 0,

@@ -1,26 +1,32 @@
-//! Plays the commands `network-lease enable` and `disable`, which change the roster in two phases.
+//! Plays the commands `network-lease enable` and `disable`. Their real decisions change the roster in two phases.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
-use apelora_fencing::stored_rows::{MemberRow, RecordStatus};
+use apelora_fencing::stored_rows::RecordStatus;
+use apelora_lease::change::{self, Facts, Step, Wanted};
 use apelora_lease::roster::{DEFAULT_PORT, Key, Member};
-use apelora_lease::{Orders, Phase, Report, Roster, Round, Seat};
+use apelora_lease::{Orders, Phase, Roster, Seat};
 
 use super::NetworkLease;
 use crate::night::site::Site;
 use crate::night::workers::Night;
 
-/// How long the command waits for the members to release, in milliseconds.
-const PATIENCE: u64 = 60_000;
-
-/// A change that is under way.
+/// A command that runs.
 #[derive(Clone, Debug)]
-pub(super) enum Change {
-    /// The members release. The next roster has these servers, and is off without any.
-    Releasing { since: u64, next: Vec<usize> },
-    /// The agents take the new key.
-    Trial,
+pub(super) struct Change {
+    /// The servers of the wanted roster, which is off without any.
+    servers: Vec<usize>,
+    /// When the command found the present phase, or entered it.
+    since: u64,
+    has_asked: bool,
+}
+
+impl Change {
+    pub(super) const fn new(servers: Vec<usize>, now: u64) -> Self {
+        Self { servers, since: now, has_asked: false }
+    }
 }
 
 /// Returns a roster of `servers` that is on trial. A member's address tells its server.
@@ -57,13 +63,6 @@ fn is_in_recovery(night: &Night) -> bool {
         || night.tables.restarts.values().any(|(row, ..)| !row.step.is_final())
 }
 
-/// Whether every member is proven off, or gives a report that `holds`.
-fn all_confirm(night: &Night, round: &Round, holds: impl Fn(&Report) -> bool) -> bool {
-    let stored = night.store.read(night.db_now());
-    let is_off = |name: &str| stored.members.get(&name.into()).is_some_and(MemberRow::is_proven_off);
-    round.members().all(|(name, report)| report.map_or_else(|| is_off(name), &holds))
-}
-
 impl NetworkLease {
     fn enter(&mut self, night: &mut Night, roster: Roster) {
         night.log(|| {
@@ -76,54 +75,69 @@ impl NetworkLease {
         self.enter(night, Roster { phase, ..Roster::clone(&self.shared) });
     }
 
-    fn look(&mut self, night: &mut Night) -> Round {
-        self.ask(night, None, &Arc::clone(&self.shared), &Orders::default())
+    fn replace_roster(&mut self, night: &mut Night, servers: &[usize]) {
+        self.enter(night, roster(&night.site, self.shared.generation + 1, servers));
+        let what = if servers.is_empty() { "the lease was switched off" } else { "the roster was replaced" };
+        night.invariants.count(what);
     }
 
-    /// Begins the change to a roster of the servers `next`, unless the command refuses.
-    pub(super) fn begin_change(&mut self, night: &mut Night, next: Vec<usize>) {
-        let round = self.look(night);
-        let is_settled = round.members().filter_map(|(_, report)| report).all(|it| it.phase == Phase::On);
-        if self.change.is_some() || !is_settled || is_in_recovery(night) {
-            night.invariants.count("a change of the roster was refused");
-        } else if self.shared.phase == Phase::Off {
-            self.replace_roster(night, &next);
-        } else {
-            self.enter_phase(night, Phase::Releasing);
-            self.change = Some(Change::Releasing { since: night.now, next });
+    /// Begins the change to a new roster of `servers`, unless another command runs. They may be the same servers, as
+    /// with a new port.
+    pub(super) fn begin_change(&mut self, night: &Night, servers: Vec<usize>) {
+        self.change.get_or_insert(Change::new(servers, night.now));
+    }
+
+    fn look(&mut self, night: &mut Night, change: &Change) -> Facts {
+        let shared = Arc::clone(&self.shared);
+        let round = (shared.phase != Phase::Off).then(|| self.ask(night, None, &shared, &Orders::default()));
+        let has_installed = |n: &usize| {
+            Arc::ptr_eq(&self.machines[*n].file, &shared) && night.site.servers[*n].answers(night.now)
+        };
+        let installed = (0..self.machines.len()).filter(has_installed);
+        let off = night.store.read(night.db_now()).members.into_iter().filter(|(_, row)| row.is_proven_off());
+        Facts {
+            present: round.map(|round| (Roster::clone(&shared), round)),
+            installed: installed.map(|n| night.site.servers[n].name.to_string()).collect(),
+            off: off.map(|(name, _)| name.to_string()).collect(),
+            recovery: is_in_recovery(night).then(String::new),
+            has_asked: change.has_asked,
+            waited: Duration::from_millis(night.now - change.since),
+            ..Facts::default()
         }
     }
 
-    fn replace_roster(&mut self, night: &mut Night, next: &[usize]) {
-        let roster = roster(&night.site, self.shared.generation + 1, next);
-        self.enter(night, roster);
-        self.change = (!next.is_empty()).then_some(Change::Trial);
-        night.invariants.count(if next.is_empty() {
-            "the lease was switched off"
-        } else {
-            "the roster was replaced"
-        });
+    pub(super) fn carry_change_on(&mut self, night: &mut Night) {
+        let Some(mut change) = self.change.take() else { return };
+        let wanted = match self.shared.phase {
+            _ if change.servers.is_empty() => Wanted::Off,
+            Phase::Trial => Wanted::Same,
+            Phase::On | Phase::Releasing | Phase::Off => Wanted::Other,
+        };
+        match change::next(wanted, &self.look(night, &change)) {
+            Step::Done => return,
+            Step::Wait => {}
+            Step::Enter(Phase::Releasing) => {
+                self.enter_phase(night, Phase::Releasing);
+                (change.since, change.has_asked) = (night.now, true);
+            }
+            Step::Enter(phase) => return self.enter_phase(night, phase),
+            Step::Replace => {
+                self.replace_roster(night, &change.servers);
+                change.since = night.now;
+            }
+            Step::Refuse(_) => return self.give_up(night),
+        }
+        self.change = Some(change);
     }
 
-    pub(super) fn carry_change_on(&mut self, night: &mut Night) {
-        let Some(change) = self.change.clone() else { return };
-        let round = self.look(night);
-        match change {
-            Change::Releasing { next, .. }
-                if all_confirm(night, &round, Report::allows_new_roster) && !is_in_recovery(night) =>
-            {
-                self.replace_roster(night, &next);
-            }
-            Change::Releasing { since, .. } if night.now > since + PATIENCE => {
+    fn give_up(&mut self, night: &mut Night) {
+        match self.shared.phase {
+            Phase::On | Phase::Off => night.invariants.count("a change of the roster was refused"),
+            Phase::Releasing => {
                 night.invariants.count("a change of the roster was taken back");
                 self.enter_phase(night, Phase::On);
-                self.change = None;
             }
-            Change::Trial if all_confirm(night, &round, |_| true) => {
-                self.enter_phase(night, Phase::On);
-                self.change = None;
-            }
-            Change::Releasing { .. } | Change::Trial => {}
+            Phase::Trial => self.replace_roster(night, &[]),
         }
     }
 }

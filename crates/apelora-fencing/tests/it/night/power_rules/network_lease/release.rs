@@ -118,12 +118,22 @@ fn a_new_roster_closes_no_valve_and_protects_as_the_old_one_did() {
 }
 
 #[test]
-fn a_change_of_the_roster_is_taken_back_if_a_member_does_not_confirm() {
+fn a_change_of_the_roster_does_not_begin_while_a_member_is_silent() {
     play_armed(no_bmc, |it| {
         it.fault(Fault::Partition(Partition::Everything));
         it.lease_fault(LeaseFault::NewRoster);
-        it.wait(10);
-        it.during(50, |it| it.roster() == (1, Phase::Releasing) && it.bars() == 0);
+        it.during(60, |it| it.roster() == (1, Phase::On));
+        it.within(RESTARTED_IN - 60, Incident::acts_elsewhere);
+    });
+}
+
+#[test]
+fn a_change_of_the_roster_is_taken_back_if_a_member_does_not_confirm() {
+    play_armed(no_bmc, |it| {
+        it.lease_fault(LeaseFault::NewRoster);
+        it.step_until(5, |it| it.roster() == (1, Phase::Releasing));
+        it.fault(Fault::Partition(Partition::Everything));
+        it.during(39, |it| it.roster() == (1, Phase::Releasing) && it.bars() == 0);
         it.within(RESTARTED_IN, Incident::acts_elsewhere);
         assert_eq!(it.roster(), (1, Phase::On));
     });
@@ -135,7 +145,7 @@ fn a_barred_server_stays_closed_under_a_new_roster_until_it_boots() {
         it.fault(Fault::Partition(Partition::Everything));
         it.within(RESTARTED_IN, Incident::acts_elsewhere);
         it.wait(30);
-        it.lease_fault(LeaseFault::NewRoster);
+        it.lease_fault(LeaseFault::LeavesRoster);
         it.within(40, |it| it.roster() == (2, Phase::On));
         it.fault(Fault::Reconnect);
         it.during(300, Incident::is_shut);

@@ -1,16 +1,14 @@
-use apelora_lease::message::{Quote, Record};
-use apelora_lease::roster::{Key, Member};
+use std::collections::BTreeSet;
 
-use super::*;
-
-fn layout(port: u16) -> Layout {
-    let member = |n: u8| Member { name: format!("s{n}"), addresses: vec![[10, 0, 0, n].into()] };
-    Layout { port, members: (1..=3).map(member).collect(), open_ports: Vec::new() }
-}
+use crate::change::{Facts, Step, TRIAL_TIME, Wanted, next};
+use crate::message::{Quote, Record};
+use crate::roster::Member;
+use crate::{Phase, Report, Roster, Round, Valve};
 
 /// Three released members in `phase`, with the port 1. `edit` changes the report of each seat.
 fn facts_with(phase: Phase, edit: impl Fn(u8, Report) -> Option<Report>) -> Facts {
-    let roster = layout(1).roster(1, phase, Key([1; 32]));
+    let member = |n: u8| Member { name: format!("s{n}"), addresses: vec![[10, 0, 0, n].into()] };
+    let roster = Roster { port: 1, members: (1..=3).map(member).collect(), ..super::roster(3, 1, phase) };
     let record =
         Record { boot: 1, is_timed: false, bar: 0, promised_ms: 0, boot_known_secs: None, answers: true };
     let mut round = Round::new(&roster);
@@ -46,7 +44,7 @@ fn late(facts: &Facts) -> Facts {
 
 /// Asserts that the command waits at first, and then refuses with these words.
 #[track_caller]
-fn assert_fails(wanted: Option<&Layout>, facts: &Facts, words: &str) {
+fn assert_fails(wanted: Wanted, facts: &Facts, words: &str) {
     assert_eq!(next(wanted, facts), Step::Wait);
     let step = next(wanted, &late(facts));
     assert!(matches!(&step, Step::Refuse(causes) if causes.concat().contains(words)), "{step:?}");
@@ -61,7 +59,7 @@ fn a_run_goes_on_from_every_phase() {
         (facts(Phase::On), Done, Enter(Phase::Releasing), Enter(Phase::Releasing)),
         (facts(Phase::Releasing), Enter(Phase::On), Replace, Replace),
     ] {
-        let steps = [Some(&layout(1)), Some(&layout(2)), None].map(|wanted| next(wanted, &facts));
+        let steps = [Wanted::Same, Wanted::Other, Wanted::Off].map(|wanted| next(wanted, &facts));
         assert_eq!(steps, [same, other, off], "{facts:?}");
     }
 }
@@ -77,7 +75,7 @@ fn nobody_gets_a_new_key_until_every_remaining_member_has_confirmed_its_release(
         (Facts { installed: names(&["s1", "s2"]), ..facts(Phase::Releasing) }, "s3 lacks the newest roster"),
     ]);
     for (facts, words) in cases {
-        for wanted in [None, Some(&layout(2))] {
+        for wanted in [Wanted::Off, Wanted::Other] {
             assert_fails(wanted, &facts, words);
             assert_fails(
                 wanted,
@@ -92,7 +90,7 @@ fn nobody_gets_a_new_key_until_every_remaining_member_has_confirmed_its_release(
 
 #[test]
 fn a_member_that_has_left_gets_time_to_release_only_if_it_runs() {
-    let left = |facts| next(None, &Facts { gone: names(&["s3"]), ..facts });
+    let left = |facts| next(Wanted::Off, &Facts { gone: names(&["s3"]), ..facts });
     assert_eq!(left(with_valve(Phase::Releasing, Valve::Open)), Step::Wait);
     assert_eq!(left(with_s3(Phase::Releasing, |_| None)), Step::Replace);
 }
@@ -100,30 +98,32 @@ fn a_member_that_has_left_gets_time_to_release_only_if_it_runs() {
 #[test]
 fn the_protection_stays_if_a_member_could_not_confirm() {
     let outdated = with_s3(Phase::On, |report| Some(Report { phase: Phase::Releasing, ..report }));
-    assert_fails(None, &outdated, "s3 lacks the newest roster");
+    assert_fails(Wanted::Off, &outdated, "s3 lacks the newest roster");
     let facts = with_s3(Phase::On, |_| None);
-    assert_fails(None, &facts, "`apelora member confirm-off s3`");
-    assert_eq!(next(None, &Facts { off: names(&["s3"]), ..facts }), Step::Enter(Phase::Releasing));
+    assert_fails(Wanted::Off, &facts, "`apelora member confirm-off s3`");
+    assert_eq!(next(Wanted::Off, &Facts { off: names(&["s3"]), ..facts }), Step::Enter(Phase::Releasing));
 }
 
 #[test]
 fn a_recovery_or_a_bar_stops_a_change() {
     for facts in [Facts::default(), facts(Phase::On), facts(Phase::Releasing)] {
         let facts = Facts { recovery: Some("s2 is recovered".into()), ..facts };
-        assert_eq!(next(Some(&layout(2)), &facts), Step::Refuse(vec!["s2 is recovered".into()]));
+        assert_eq!(next(Wanted::Other, &facts), Step::Refuse(vec!["s2 is recovered".into()]));
     }
     let barred = facts_with(Phase::On, |_, mut report| {
         (report.peers[2].is_timed, report.peers[2].bar) = (true, 1);
         Some(report)
     });
-    assert!(matches!(next(None, &barred), Step::Refuse(causes) if causes[0].starts_with("s3 is barred")));
+    assert!(
+        matches!(next(Wanted::Off, &barred), Step::Refuse(causes) if causes[0].starts_with("s3 is barred"))
+    );
     let interrupted = Facts { recovery: Some(String::new()), ..facts(Phase::Releasing) };
-    assert_eq!(next(Some(&layout(1)), &interrupted), Step::Enter(Phase::On));
+    assert_eq!(next(Wanted::Same, &interrupted), Step::Enter(Phase::On));
 }
 
 #[test]
 fn a_member_that_has_lost_its_state_gets_a_new_generation() {
-    let same = Some(&layout(1));
+    let same = Wanted::Same;
     assert_eq!(next(same, &with_valve(Phase::On, Valve::NotEnrolled)), Step::Enter(Phase::Releasing));
     assert_eq!(next(same, &with_valve(Phase::Releasing, Valve::NotEnrolled)), Step::Replace);
     let report_lost = Facts { has_asked: true, ..with_s3(Phase::Releasing, |_| None) };
@@ -132,7 +132,7 @@ fn a_member_that_has_lost_its_state_gets_a_new_generation() {
 
 #[test]
 fn a_trial_passes_only_if_every_member_takes_part_and_one_can_arm() {
-    let same = Some(&layout(1));
+    let same = Wanted::Same;
     let deaf = |mut report: Report| {
         report.peers[0].answers = false;
         Some(report)

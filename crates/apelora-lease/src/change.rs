@@ -1,46 +1,53 @@
-//! Decides the next step of a change of the roster. Nothing here has an effect.
-
-#[cfg(test)]
-mod tests;
+//! Decides the next step of a change of the roster: all members release, and only then does anybody get a new key.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apelora_lease::{Phase, Report, Roster, Round, Standing, Valve};
-
-use super::layout::Layout;
-use super::show::valve_text;
+use crate::{Phase, Report, Roster, Round, Valve};
 
 /// How long the members may take to answer, before any is asked to release.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 /// How long they may take to get the new phase and to release.
 const RELEASE_TIME: Duration = Duration::from_secs(40);
 /// How long their agents may take to start and to probe their valves.
-const TRIAL_TIME: Duration = Duration::from_secs(60);
+pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(60);
+
+/// What a person asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// No lease.
+    Off,
+    /// A lease with the members and ports of the present roster.
+    Same,
+    /// A lease with others.
+    Other,
+}
 
 /// What the command has found.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Facts {
+pub struct Facts {
     /// The shared roster with its agents' reports; `None` while the lease is off.
-    pub(super) present: Option<(Roster, Round)>,
+    pub present: Option<(Roster, Round)>,
     /// The roster's members that have left the cluster, or their address.
-    pub(super) gone: BTreeSet<String>,
+    pub gone: BTreeSet<String>,
     /// The members that are proven off.
-    pub(super) off: BTreeSet<String>,
+    pub off: BTreeSet<String>,
     /// The hosts that have installed the shared roster. Another may report a phase that it is about to leave.
-    pub(super) installed: BTreeSet<String>,
+    pub installed: BTreeSet<String>,
     /// The recovery that is under way, or why that is not known, with the remedy.
-    pub(super) recovery: Option<String>,
+    pub recovery: Option<String>,
     /// Whether this run has asked the members to release.
-    pub(super) has_asked: bool,
+    pub has_asked: bool,
     /// How long this run has known the present phase.
-    pub(super) waited: Duration,
+    pub waited: Duration,
 }
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
+    /// Nothing: the roster is as wanted.
     Done,
+    /// Look again.
     Wait,
     /// Share the present roster in this phase.
     Enter(Phase),
@@ -50,13 +57,13 @@ pub(super) enum Step {
     Refuse(Vec<String>),
 }
 
-/// Returns the next step towards `wanted`. `None` wants the lease off.
-pub(super) fn next(wanted: Option<&Layout>, facts: &Facts) -> Step {
+/// Returns the next step towards `wanted`.
+pub fn next(wanted: Wanted, facts: &Facts) -> Step {
     let refusal = facts.recovery.clone().map(|cause| Step::Refuse(vec![cause]));
     let Some((roster, round)) = &facts.present else {
-        return if wanted.is_some() { refusal.unwrap_or(Step::Replace) } else { Step::Done };
+        return if wanted == Wanted::Off { Step::Done } else { refusal.unwrap_or(Step::Replace) };
     };
-    let is_wanted = wanted == Some(&Layout::of(roster));
+    let is_wanted = wanted == Wanted::Same;
     let has_lost_state =
         round.members().filter_map(|(_, report)| report).any(|it| it.valve == Valve::NotEnrolled);
     let stays = is_wanted && !has_lost_state && !facts.has_asked;
@@ -97,8 +104,7 @@ fn behind(name: &str) -> String {
 
 /// A change that is bound to be refused must not take the protection away meanwhile.
 fn before_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
-    let is_barred = |name| matches!(round.standing(name), Standing::Barred(_) | Standing::CutOff);
-    if let Some((name, _)) = remaining(round, facts).find(|(name, _)| is_barred(name)) {
+    if let Some((name, _)) = remaining(round, facts).find(|(name, _)| round.standing(name).is_barred()) {
         return Step::Refuse(vec![format!("{name} is barred; wait until `apelora status` calls it off")]);
     }
     let fault = |(name, report): (&str, Option<&Report>)| match report {
@@ -122,7 +128,7 @@ fn after_release(roster: &Roster, round: &Round, facts: &Facts) -> Step {
         Some(report) if report.allows_new_roster() => None,
         Some(report) => Some(format!(
             "{name} is not released, and its valve is: {}. See `journalctl -u apelora-lease` there",
-            valve_text(report.valve)
+            report.valve.text()
         )),
     };
     let causes: Vec<_> = remaining(round, facts).filter_map(fault).collect();
@@ -151,10 +157,9 @@ fn after_trial(roster: &Roster, round: &Round, waited: Duration) -> Step {
                 unheard.join(", "),
                 roster.port
             )),
-            valve => Some(format!(
-                "{name} cannot take part, because its valve is: {}. Reboot it",
-                valve_text(valve)
-            )),
+            valve => {
+                Some(format!("{name} cannot take part, because its valve is: {}. Reboot it", valve.text()))
+            }
         }
     };
     let (mut causes, hindrances) = (Vec::from_iter(round.members().filter_map(fault)), hindrances(round));
