@@ -142,6 +142,15 @@ impl Round {
         ages?.into_iter().max().map(|secs| Duration::from_secs(secs.into()))
     }
 
+    /// Whether a majority has barred the boot before the newest one.
+    ///
+    /// That boot could not release, so the member's Incus has waited until one of this majority knew the newest.
+    pub fn follows_barred_boot(&self, member: &str) -> bool {
+        let boot = self.newest_boot(member);
+        let barring = self.records(member).filter(|(_, record)| record.bar > 0 && record.bar + 1 == boot);
+        barring.count() >= self.majority()
+    }
+
     /// The age of the youngest promise to the member.
     pub fn last_promise(&self, member: &str) -> Option<Duration> {
         self.records(member).map(|(_, record)| record.promised()).min()

@@ -164,6 +164,14 @@ impl<'a> MemberView<'a> {
         (round.standing(self.name.as_str()) == Standing::CutOff).then_some(began)
     }
 
+    /// The time until which its Incus has certainly waited in its newest boot, if the one before was barred.
+    pub(crate) fn incus_held_until(self, now: BootTime) -> Option<BootTime> {
+        let (_, round) = self.supervisor.agents.round(now)?;
+        let age = self.supervisor.boot_age(now, self.name)?;
+        // A peer's clock may be slower by a tenth.
+        round.follows_barred_boot(self.name.as_str()).then(|| now.earlier(age + age / 10))
+    }
+
     /// Whether its proof relies on its network lease, and no round has begun after `at`.
     pub(crate) fn awaits_round_after(self, at: BootTime) -> bool {
         let agents = &self.supervisor.agents;

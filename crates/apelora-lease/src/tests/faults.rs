@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, Stage};
 use super::server::Trouble;
-use crate::Valve;
+use crate::{Phase, Round, Valve};
 
 /// Plays `fault` on clusters of three to five members, ends it, and expects all to be protected again.
 ///
@@ -56,6 +56,24 @@ fn a_member_that_was_cut_off_is_replaced_and_reboots() {
         assert_eq!((cluster.report(0).valve, cluster.harm()), (Valve::Barred, (0, 1)));
     };
     play(fault, ONE_RESET);
+}
+
+#[test]
+fn only_a_majoritys_bar_of_the_previous_boot_shows_that_incus_has_waited() {
+    let mut cluster = Cluster::armed(3, 0);
+    let mut follows = |records: [(u64, u64); 2]| {
+        let mut round = Round::new(&super::roster(3, 1, Phase::On));
+        for (seat, (boot, bar)) in (1..).zip(records) {
+            let mut report = cluster.report(usize::from(seat));
+            (report.peers[0].boot, report.peers[0].bar) = (boot, bar);
+            round.add(seat, report);
+        }
+        round.follows_barred_boot("m0")
+    };
+    assert!(follows([(4, 3), (4, 3)]) && follows([(4, 3), (3, 3)]));
+    for records in [[(4, 3), (4, 0)], [(3, 3), (3, 3)], [(5, 3), (5, 3)], [(1, 0), (1, 0)]] {
+        assert!(!follows(records), "{records:?}");
+    }
 }
 
 #[test]

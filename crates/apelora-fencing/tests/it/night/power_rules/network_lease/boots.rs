@@ -127,6 +127,41 @@ fn a_boot_that_hears_no_peer_starts_nothing_and_the_proof_stands() {
     });
 }
 
+/// As after a power cut of one rack, whose switch needs longer than its server.
+#[test]
+fn a_kernel_that_is_older_than_the_move_is_no_double_run_if_its_incus_has_waited() {
+    play_armed(blind, |it| {
+        it.fault(DARK);
+        it.wait(5);
+        it.boot_victim(10_000);
+        it.victim_mut().partition = Some(Partition::Everything);
+        it.within(RESTARTED_IN, Incident::is_recovered);
+        it.wait(60);
+        it.fault(Fault::Reconnect);
+        it.during(200, |it| it.0.store.members[&it.victim().name].double_run.is_none());
+        assert_eq!(it.condition().state, MemberState::Healthy);
+    });
+}
+
+#[test]
+fn a_moved_instance_starts_although_the_barred_server_boots_and_cannot_rejoin() {
+    play_armed(no_bmc, |it| {
+        let g = it.first_instance();
+        // The others wait for its delay, which outlasts the barred boot.
+        (it.0.guests.all[g].edit().priority, it.0.guests.all[g].edit().delay) = (100, super::ms(280_000));
+        it.victim_mut().boot_duration = 40_000;
+        it.wait(70);
+        it.set_second_network(true);
+        it.fault(Fault::Partition(Partition::Cluster));
+        it.within(super::BARRED_AND_RESTARTED_IN, |it| !it.nothing_started());
+        it.within(180, |it| it.0.lease_rules.reboots.len() == 1);
+        it.within(60, |it| it.valid_proof().is_none());
+        assert!(!it.acts_elsewhere());
+        it.within(200, Incident::acts_elsewhere);
+        assert!(!it.0.site.is_connected(VICTIM));
+    });
+}
+
 #[test]
 fn a_bmc_that_reads_off_and_on_does_not_end_the_proof() {
     play_armed(
