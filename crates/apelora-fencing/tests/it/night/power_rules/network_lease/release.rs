@@ -130,6 +130,8 @@ fn a_change_of_the_roster_does_not_begin_while_a_member_is_silent() {
 #[test]
 fn a_change_of_the_roster_is_taken_back_if_a_member_does_not_confirm() {
     play_armed(no_bmc, |it| {
+        // It cannot store its release, and is cut off then.
+        it.lease_fault(LeaseFault::FullDisk(END));
         it.lease_fault(LeaseFault::NewRoster);
         it.step_until(5, |it| it.roster() == (1, Phase::Releasing));
         it.fault(Fault::Partition(Partition::Everything));
