@@ -12,6 +12,8 @@ const ARPHRD_LOOPBACK: u16 = 772;
 
 /// The kinds of devices that the valve was tested with. Hardware has no kind.
 const TESTED: [&str; 9] = ["", "veth", "tun", "bridge", "bond", "vlan", "macvlan", "macvtap", "vxlan"];
+/// The same for the modes of a bond: active-backup and 802.3ad.
+const TESTED_BOND_MODES: [u8; 2] = [1, 4];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
@@ -92,6 +94,9 @@ pub fn untested(links: &[Link]) -> Option<String> {
             _ if link.medium == ARPHRD_INFINIBAND => "is InfiniBand".to_owned(),
             "" if link.medium != ARPHRD_ETHER => "is not Ethernet".to_owned(),
             kind if !TESTED.contains(&kind) => format!("is of the type {kind}"),
+            "bond" if !link.bond_mode.is_some_and(|mode| TESTED_BOND_MODES.contains(&mode)) => {
+                "is a bond in a mode other than 802.3ad and active-backup".to_owned()
+            }
             "vlan" if is(find(link.lower), "vlan") => "is a VLAN within a VLAN".to_owned(),
             _ if link.is_switch_port && is_bridged => "can bridge in hardware (switchdev)".to_owned(),
             _ if link.has_xdp => "has an XDP program".to_owned(),
@@ -151,9 +156,9 @@ mod tests {
         let switch_port = |master| Link { is_switch_port: true, ..port(master) };
         let around = [
             link(3, "br0", "bridge"),
-            Link { master: Some(3), ..link(4, "bond0", "bond") },
+            Link { master: Some(3), bond_mode: Some(4), ..link(4, "bond0", "bond") },
             Link { lower: Some(5), ..link(6, "bond1.7", "vlan") },
-            link(5, "bond1", "bond"),
+            Link { bond_mode: Some(1), ..link(5, "bond1", "bond") },
             Link { is_up: false, ..link(7, "sit0", "sit") },
         ];
         let with = |link| untested(&[&around[..], &[link]].concat());
@@ -166,6 +171,7 @@ mod tests {
             (Link { medium: ARPHRD_INFINIBAND, ..link(1, "ib0", "ipoib") }, "InfiniBand"),
             (Link { has_xdp: true, ..port(3) }, "XDP"),
             (Link { lower: Some(6), ..link(1, "inner", "vlan") }, "within a VLAN"),
+            (Link { bond_mode: Some(6), ..link(1, "bond2", "bond") }, "mode other than"),
             (link(1, "team0", "team"), "of the type team"),
         ] {
             assert!(with(link).unwrap().contains(words), "{words}");

@@ -1,6 +1,8 @@
 //! Asks the kernel about devices, addresses and routes, and deletes tables without `nft`.
 //!
 //! The numbers are those of `linux/netlink.h`, `rtnetlink.h`, `if_link.h`, `if_addr.h` and `netfilter/nf_tables.h`.
+//! `netlink-packet-route` decodes every attribute, and one that it does not expect has failed whole messages. That
+//! would close a valve after a kernel update, so only the few attributes that are needed are read here.
 
 use std::io;
 use std::net::IpAddr;
@@ -34,6 +36,8 @@ const IFLA_PHYS_SWITCH_ID: u16 = 36;
 const IFLA_LINK_NETNSID: u16 = 37;
 const IFLA_XDP: u16 = 43;
 const IFLA_INFO_KIND: u16 = 1;
+const IFLA_INFO_DATA: u16 = 2;
+const IFLA_BOND_MODE: u16 = 1;
 const IFLA_XDP_ATTACHED: u16 = 2;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
@@ -64,6 +68,8 @@ pub struct Link {
     pub lower: Option<u32>,
     pub is_switch_port: bool,
     pub has_xdp: bool,
+    /// A bond's `BOND_MODE_` number.
+    pub bond_mode: Option<u8>,
 }
 
 pub fn links() -> io::Result<Vec<Link>> {
@@ -71,10 +77,12 @@ pub fn links() -> io::Result<Vec<Link>> {
         let (head, rest) = body.split_at_checked(16)?;
         let nested = |outer, inner| attribute(attribute(rest, outer)?, inner);
         let index = |kind| number(attribute(rest, kind)?);
+        let kind = nested(IFLA_LINKINFO, IFLA_INFO_KIND).map(text).unwrap_or_default();
+        let bond = nested(IFLA_LINKINFO, IFLA_INFO_DATA).filter(|_| kind == "bond");
         Some(Link {
             index: number(&head[4..])?,
             name: text(attribute(rest, IFLA_IFNAME)?),
-            kind: nested(IFLA_LINKINFO, IFLA_INFO_KIND).map(text).unwrap_or_default(),
+            kind,
             medium: short(&head[2..])?,
             is_up: number(&head[8..])? & 1 != 0,
             mac: attribute(rest, IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()),
@@ -82,6 +90,7 @@ pub fn links() -> io::Result<Vec<Link>> {
             lower: index(IFLA_LINK).filter(|_| index(IFLA_LINK_NETNSID).is_none()),
             is_switch_port: attribute(rest, IFLA_PHYS_SWITCH_ID).is_some(),
             has_xdp: nested(IFLA_XDP, IFLA_XDP_ATTACHED).is_some_and(|mode| mode != [0]),
+            bond_mode: bond.and_then(|data| attribute(data, IFLA_BOND_MODE)?.first().copied()),
         })
     })
 }
