@@ -149,23 +149,31 @@ impl Situation<'_> {
             let unprotected = Condition::new(MemberState::Unprotected, format!("running, but {cause}"));
             unprotected.with_needs_person(true).with_reason(reason.as_str())
         };
+        let without_bmc = |reason: ReasonCode, cause: String| {
+            let unprotected = unprotected(reason, cause);
+            if !self.is_protected_by_lease() {
+                return unprotected;
+            }
+            Condition { state: MemberState::Healthy, ..unprotected }
+                .with_clause("only its network lease protects it")
+        };
         if self.facts.mapped && self.facts.hardware == HardwareMatch::Different {
             let own_uuid = self.row.and_then(|row| row.hardware);
             let uuid_note =
                 own_uuid.map(|uuid| format!(" (its own hardware UUID is {uuid})")).unwrap_or_default();
             let cause =
                 format!("its BMC belongs to another server{uuid_note}: correct its entry in the BMC map");
-            return unprotected(ReasonCode::HardwareMismatch, cause);
+            return without_bmc(ReasonCode::HardwareMismatch, cause);
         }
         if self.facts.distrusted {
             let cause = format!(
                 "its BMC may belong to another server and is not trusted: correct cables, address or UUID, then \
                  `apelora bmc trust {name}`"
             );
-            return unprotected(ReasonCode::Distrusted, cause);
+            return without_bmc(ReasonCode::Distrusted, cause);
         }
         let state = self.world.view.healing;
-        if self.facts.mapped && state != Healing::Off {
+        if (self.facts.mapped || self.facts.network_lease.is_some()) && state != Healing::Off {
             let cause = format!("if it fails, nothing restarts: {}", Obstacle::Healing(state));
             return unprotected(ReasonCode::IncusHealingOn, cause);
         }
@@ -176,7 +184,7 @@ impl Situation<'_> {
             let cause = format!(
                 "if it fails, it cannot be switched off: {cause}. On the worker's host, `apelora bmc check {name}` says more"
             );
-            return unprotected(reason, cause);
+            return without_bmc(reason, cause);
         }
         if self.facts.disable_power_off {
             let cause =
@@ -445,7 +453,8 @@ impl Situation<'_> {
         let off = format!("{verb} {ago} ago{source}");
         let restarts = RestartSummary::from_instances(self.instances);
         let progress = |state| {
-            let sentence = format!("{off}, {}", restarts.describe(&self.facts.name));
+            let is_cut_off = !proof.kind.rules().stops_everything;
+            let sentence = format!("{off}, {}", restarts.describe(&self.facts.name, is_cut_off));
             Condition::new(state, sentence).with_needs_person(restarts.needs_person())
         };
         let blocked = |cause: &str| {

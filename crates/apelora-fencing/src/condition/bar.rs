@@ -4,10 +4,19 @@ use std::time::Duration;
 
 use super::reason_text::{inspection_hint, persistent_reason_text, transient_reason_text};
 use super::{Condition, MemberState, Situation};
+use crate::cluster_view::Healing;
 use crate::reason::ReasonCode;
+use crate::restart_plan::PlanKind;
 use crate::time::format_duration;
 
 impl Situation<'_> {
+    /// Whether the member is armed, and a bar would restart all that a power-off would.
+    pub(super) fn is_protected_by_lease(&self) -> bool {
+        self.verdict.network_lease == Some(Ok(()))
+            && self.world.view.healing == Healing::Off
+            && self.instances.iter().all(|it| it.valve_gap.is_none() || it.plan != PlanKind::Restart)
+    }
+
     /// Returns `None` if the BMC is expected to switch the member off, or the lease cannot help either.
     ///
     /// `left` is the rest of the grace period.

@@ -78,8 +78,8 @@ impl<'a> RestartSummary<'a> {
         !self.stuck.is_empty() || !self.down.is_empty() || !self.given_up.is_empty()
     }
 
-    /// Describes the progress of the restarts.
-    pub(super) fn describe(&self, member: &MemberName) -> String {
+    /// Describes the progress of the restarts. A member that is only cut off may be on already.
+    pub(super) fn describe(&self, member: &MemberName, is_cut_off: bool) -> String {
         let mut parts = match (self.to_restart, self.cannot_move) {
             (0, 0) if self.ended_since > 0 => Vec::new(),
             (0, immovable) if self.ended_since > 0 => vec![format!("{immovable} cannot run elsewhere")],
@@ -103,19 +103,16 @@ impl<'a> RestartSummary<'a> {
             parts.push(format!("{} {wait}: {}", with_others(first, others.len()), clause(cause)));
         }
         let progress = parts.join(", ");
-        match self.down.as_slice() {
-            [] => progress,
-            [only] => format!("{progress}; {only} is down until {member} is switched on"),
-            [first, second] => {
-                format!("{progress}; {first} and {second} are down until {member} is switched on")
-            }
-            [first, others @ ..] => {
-                format!(
-                    "{progress}; {} are down until {member} is switched on",
-                    with_others(first, others.len())
-                )
-            }
-        }
+        let down = match self.down.as_slice() {
+            [] => return progress,
+            [only] => format!("{only} is"),
+            [first, second] => format!("{first} and {second} are"),
+            [first, others @ ..] => format!("{} are", with_others(first, others.len())),
+        };
+        format!(
+            "{progress}; {down} down until {member} is {}",
+            if is_cut_off { "back" } else { "switched on" }
+        )
     }
 
     /// Describes the progress of the restarts, and adds that the remaining instances are waiting.

@@ -197,6 +197,31 @@ fn a_member_that_runs() {
 }
 
 #[test]
+fn an_armed_member_whose_bmc_fails_is_not_called_unprotected() {
+    let mut case = MemberCase::new("Online").with_instance("web", None, None, "");
+    case.check =
+        Some(CheckStatus { age_ms: 0, reason: Some("bmc_unreachable".into()), detail: String::new() });
+    let bar = crate::network_lease::BarFacts { is_known_to_all: true, restarts: true, ..Default::default() };
+    case.facts().network_lease = Some(bar);
+    assert_eq!(case.condition().state, MemberState::Unprotected);
+    case.facts().network_lease = Some(crate::network_lease::BarFacts { armed_boot: Some(1), ..bar });
+    let condition = case.condition();
+    assert_eq!((condition.state, condition.needs_person), (MemberState::Healthy, true));
+    assert!(condition.sentence.ends_with("says more; only its network lease protects it"), "{condition:?}");
+    case.instances[0].valve_gap = Some("storage".into());
+    assert_eq!(case.condition().state, MemberState::Unprotected);
+}
+
+#[test]
+fn nobody_is_told_to_switch_on_a_member_that_is_only_cut_off() {
+    for (kind, end) in [(ProofKind::PowerOff, "switched on"), (ProofKind::CutOff, "back")] {
+        let mut case = MemberCase::new("Offline").proven(kind).with_instance("db", None, None, "");
+        (case.instances[0].plan, case.instances[0].needs_person) = ("stay".into(), true);
+        assert!(case.condition().sentence.ends_with(&format!("db is down until s4 is {end}")));
+    }
+}
+
+#[test]
 fn a_leader_that_has_not_asked_the_agents_does_not_call_a_member_unarmed() {
     let mut case = MemberCase::new("Offline");
     let bar = crate::network_lease::BarFacts { is_known_to_all: true, restarts: true, ..Default::default() };
