@@ -43,6 +43,8 @@ pub(crate) struct TrackedMember {
     pub(crate) bar_paused_until: Option<BootTime>,
     /// When the promises for the member's network lease ran out, unless its agent has reported since.
     pub(crate) lease_ended_at: Option<BootTime>,
+    /// Since when its lease agent has answered no round. It is for display only.
+    pub(crate) agent_silent_since: Option<BootTime>,
     /// The bar that belongs to the member's proof.
     pub(crate) bar: Option<BarOfProof>,
     /// For how long this leader has been able to send that bar, and when it last counted.

@@ -133,6 +133,8 @@ pub enum Unarmed {
     NotInRoster,
     /// Its boot is barred.
     Barred,
+    /// Its agent has only just stopped answering, as at the beginning of every failure.
+    AgentJustSilent,
     /// Its agent does not answer.
     AgentSilent,
     /// Its lease has ended, so it sends nothing or its Incus waits.
@@ -166,6 +168,7 @@ impl Unarmed {
                 "it takes no part in the network lease; run `apelora network-lease enable` again"
             }
             Self::Barred => "its boot is barred, so it sends nothing until it has rebooted",
+            Self::AgentJustSilent => "its agent has just stopped answering",
             Self::AgentSilent => {
                 "its agent does not answer; see `systemctl status apelora-lease` there, and open the agents' UDP port"
             }

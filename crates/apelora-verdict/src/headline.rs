@@ -84,6 +84,7 @@ pub(crate) fn compose(facts: &Facts<'_>, placed: &[Placed<'_>], status: &Status)
     for (codes, sentence) in [
         (&["not_joined"][..], "Not every server has joined."),
         (&["lease_agent_silent", "peers_unheard", "roster_unusable"], "The network lease has a fault."),
+        (&["bmc_unusable"], "A BMC cannot be used."),
         (&["roster_changing"], "The roster is being changed."),
         (&["no_shutdown_lock"], "A clean reboot would be switched off."),
         (

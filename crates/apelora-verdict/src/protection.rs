@@ -180,7 +180,9 @@ pub(crate) fn findings(facts: &Facts<'_>, leading: &CurrentPass<'_>, causes: &Ca
     // Hosts that have joined by a file run workers, and are no hosts of the shared configuration.
     let all_share = facts.workers.iter().all(|worker| hosts::shares(facts, worker));
     let awaited = awaited.filter(|_| all_share || facts.workers.len() == 1).collect();
-    let has_silent_agent = !valves::unarmed(facts, Unarmed::AgentSilent).is_empty();
+    let has_silent_agent = [Unarmed::AgentJustSilent, Unarmed::AgentSilent]
+        .into_iter()
+        .any(|why| !valves::unarmed(facts, why).is_empty());
     let context = RemedyContext {
         leading,
         away,
@@ -333,17 +335,22 @@ impl Cause {
     }
 
     /// Says that one of the two ways to a proof would fail, if that lasts until a person acts.
+    ///
+    /// A BMC that fails calls a person, as it does without the lease: any release leaves the member with nothing.
     fn note(&self, members: &Names, context: &RemedyContext<'_>) -> Option<Finding> {
         let Remedy::Person(text, command) = self.remedy(members.first(), context)? else { return None };
-        let (code, way) = match self {
-            Self::Refused(_) | Self::Doubt(_) | Self::SuccessorLacksBmc(_) => ("bmc_unusable", "a BMC"),
-            _ => ("needs_bmc", "the network lease"),
+        let (code, way, level) = match self {
+            Self::Refused(_) | Self::Doubt(_) | Self::SuccessorLacksBmc(_) => {
+                ("bmc_unusable", "a BMC", Level::AtRisk)
+            }
+            _ => ("needs_bmc", "the network lease", Level::Protected),
         };
         let (is, because) = (members.is(), members.pick(":", ". For each,"));
         let fully = if matches!(self, Self::PastValve(..)) { " fully" } else { "" };
         let sentence =
             format!("{members} {is} not{fully} protected by {way}{because} {}. {text}", self.summary());
-        Some(finding(code, Level::Protected, sentence).about(members).with_command(command).into())
+        let draft = finding(code, level, sentence).about(members).needing_person_if(level == Level::AtRisk);
+        Some(draft.with_command(command).into())
     }
 
     /// `member` is one of the members that have this cause. Returns `None` if another finding has the remedy.
@@ -482,6 +489,7 @@ fn unarmed_remedy(why: Unarmed, clause: &str, has_bmc: bool, context: &RemedyCon
         Unarmed::Arming | Unarmed::NotAsked | Unarmed::Barred | Unarmed::DryRun | Unarmed::PowerLocked => {
             Remedy::None("That passes by itself.".to_owned())
         }
+        Unarmed::AgentJustSilent => Remedy::None("You are called if that lasts.".to_owned()),
         Unarmed::TooFewPeers if context.is_unsettled() => Remedy::None(WHEN_BACK.to_owned()),
         // A finding about the valves calls the person.
         Unarmed::AgentSilent | Unarmed::Closed | Unarmed::RosterChanging => Remedy::None(text),

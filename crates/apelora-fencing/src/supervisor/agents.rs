@@ -111,6 +111,7 @@ impl Supervisor {
         }
         if let Some(round) = &round {
             self.remember_ended_leases(began, round);
+            self.remember_silent_agents(began, round);
         }
         self.agents.latest = Some((began, round.map(Arc::new)));
         self.follow_proofs(now);

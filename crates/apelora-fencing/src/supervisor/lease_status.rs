@@ -1,5 +1,7 @@
 //! Describes a member's network lease for the status document.
 
+use std::time::Duration;
+
 use apelora_lease::roster::peers_for_proof;
 use apelora_lease::{Phase, Round, Valve};
 
@@ -7,7 +9,21 @@ use crate::network_lease::{NetworkLeaseStatus, Unarmed};
 use crate::supervisor::Supervisor;
 use crate::{BootTime, MemberName, OpenEnum};
 
+/// How long a silent agent needs nobody. By then, the cluster lists a failed server as Offline, and systemd has replaced
+/// an agent that hangs.
+const AGENT_TOLERANCE: Duration = Duration::from_secs(30);
+
 impl Supervisor {
+    /// Notes since when each agent has not answered.
+    pub(super) fn remember_silent_agents(&mut self, began: BootTime, round: &Round) {
+        for (name, report) in round.members() {
+            if let Some(tracked) = self.tracker.members.get_mut(&MemberName::from(name)) {
+                let since = tracked.agent_silent_since.unwrap_or(began);
+                tracked.agent_silent_since = report.is_none().then_some(since);
+            }
+        }
+    }
+
     /// Describes the network lease of `member`; `None` while the lease is off.
     pub(crate) fn lease_status(&self, now: BootTime, member: &MemberName) -> Option<NetworkLeaseStatus> {
         self.agents.input.as_ref()?;
@@ -38,7 +54,11 @@ impl Supervisor {
         let report = match round.report(name) {
             _ if !round.has(name) => return Some(Unarmed::NotInRoster),
             _ if round.standing(name).is_barred() => return Some(Unarmed::Barred),
-            None => return Some(Unarmed::AgentSilent),
+            None => {
+                let since = self.tracker.members.get(member).and_then(|tracked| tracked.agent_silent_since);
+                let is_new = since.is_some_and(|since| now.since(since) < AGENT_TOLERANCE);
+                return Some(if is_new { Unarmed::AgentJustSilent } else { Unarmed::AgentSilent });
+            }
             Some(report) => report,
         };
         let members = round.members().count();

@@ -77,9 +77,8 @@ fn nothing_new_is_said_while_the_lease_is_off() {
 }
 
 #[test]
-fn one_way_is_enough_and_the_other_gets_a_note() {
+fn one_way_is_enough_and_the_other_gets_a_finding() {
     let mut cluster = Cluster::armed(&NAMES);
-    cluster.break_bmc("s1");
     cluster.disarm("s2", Unarmed::Hindered, Some("released"));
     cluster.lease("s2").clause = "its probe has failed; load nft_meta".to_owned();
     cluster.assert(
@@ -87,6 +86,8 @@ fn one_way_is_enough_and_the_other_gets_a_note() {
         false,
         "4 of 4 servers are protected. s2 depends on its BMC. Nothing is needed from you.",
     );
+    cluster.break_bmc("s1");
+    cluster.assert(1, true, "4 of 4 servers are protected. s2 depends on its BMC. A BMC cannot be used.");
     assert_eq!(cluster.findings(), ["bmc_unusable s1", "needs_bmc s2"]);
     assert_eq!(
         cluster.sentence("needs_bmc"),
@@ -95,7 +96,7 @@ fn one_way_is_enough_and_the_other_gets_a_note() {
     assert_eq!(cluster.protection("s1").unwrap(), "network lease");
 
     cluster.break_bmc("s2");
-    cluster.assert(1, true, "3 of 4 servers are protected.");
+    cluster.assert(1, true, "3 of 4 servers are protected. A BMC cannot be used.");
     assert_eq!(cluster.findings(), ["bmc_unreachable s2", "bmc_unusable s1", "needs_bmc s2"]);
     assert_eq!(cluster.protection("s2"), None);
 }
@@ -240,6 +241,17 @@ fn what_could_close_all_valves_is_a_risk_even_with_bmcs() {
         true,
         "4 of 4 servers are protected. s4 depends on its BMC. The roster is being changed.",
     );
+}
+
+#[test]
+fn the_first_seconds_of_a_failure_send_nobody_to_its_agent() {
+    for with_bmc in [&[][..], &NAMES] {
+        let mut cluster = Cluster::armed(with_bmc);
+        cluster.disarm("s2", Unarmed::AgentJustSilent, None);
+        cluster.disarm("s3", Unarmed::TooFewPeers, Some("released"));
+        cluster.lease("s1").unheard = vec!["s2".into()];
+        assert!(!cluster.verdict().needs_person, "{:?}", cluster.findings());
+    }
 }
 
 #[test]

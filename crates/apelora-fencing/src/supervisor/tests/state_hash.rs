@@ -166,6 +166,7 @@ impl Supervisor {
                 lease_ended_at: _,
                 bar: _,
                 witness_wait: _,
+                agent_silent_since: _,
             } = tracked;
             let life = life.map(|(sign, at)| (sign, now.age(at, limits.fence_after)));
             // A reading of a running server matters only for a proof that is not yet stored, or not yet read.

@@ -84,6 +84,16 @@ fn a_killed_or_frozen_agent_closes_the_valve_unless_it_is_back_in_time() {
 }
 
 #[test]
+fn a_silent_agent_calls_a_person_only_once_a_failed_server_would_be_offline() {
+    play_armed(no_bmc, |it| {
+        it.lease_fault(LeaseFault::HiddenFromLeader(END));
+        it.within(5, |it| it.is_unarmed(Unarmed::AgentJustSilent));
+        it.during(25, |it| !it.0.verdict(false).unwrap().needs_person);
+        it.within(10, |it| it.is_unarmed(Unarmed::AgentSilent));
+    });
+}
+
+#[test]
 fn all_links_down_for_two_minutes_reset_and_move_nothing() {
     let faults = [LeaseFault::NetworkDown, LeaseFault::AllPortsBlocked, LeaseFault::AllKilled];
     for (fault, has_bmcs) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
