@@ -93,7 +93,7 @@ impl Member {
     /// Whether its proof is `cut-off`: it sends nothing, but may still have power.
     pub fn is_cut_off(&self) -> bool {
         let kind = self.proof.as_ref().filter(|proof| proof.stands).and_then(|proof| proof.kind.known());
-        kind.is_some_and(|kind| !kind.rules().stops_everything)
+        kind.is_some_and(ProofKind::is_cut_off)
     }
 
     /// Returns the power locks that people hold, without the shutdown lock.

@@ -162,6 +162,11 @@ impl ProofKind {
         }
     }
 
+    /// Whether a member with such a proof only sends nothing, and may still have power.
+    pub const fn is_cut_off(self) -> bool {
+        !self.rules().stops_everything
+    }
+
     /// Why a member with such a proof is not switched off.
     pub(crate) const fn refusal(self) -> ReasonCode {
         if self.rules().is_persons_word { ReasonCode::PersonConfirmed } else { ReasonCode::AlreadyFenced }

@@ -176,7 +176,7 @@ impl<'a> Server<'a> {
 
     /// Whether it counts as off only because it sends nothing.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.is_off() && self.proof.is_some_and(|kind| !kind.rules().stops_everything)
+        self.is_off() && self.proof.is_some_and(ProofKind::is_cut_off)
     }
 
     /// Whether the leader's BMC map lacks it.

@@ -16,7 +16,7 @@ pub(super) fn valve_gap(supervisor: &Supervisor, instance: &Instance) -> Option<
 
 /// Whether the member's proof covers only what a closed valve stops.
 pub(super) fn is_only_cut_off(supervisor: &Supervisor, member: &MemberName) -> bool {
-    supervisor.member(member).proof().is_some_and(|proof| !proof.kind.rules().stops_everything)
+    supervisor.member(member).proof().is_some_and(|proof| proof.kind.is_cut_off())
 }
 
 impl Recovery {

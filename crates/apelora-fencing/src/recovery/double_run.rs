@@ -87,6 +87,9 @@ impl Recovery {
             key.member == *member
                 && (first..row.incarnation).contains(&key.incarnation)
                 && (restart.row.moved || restart.row.step == RestartStep::Done)
+                && !restart
+                    .moved_at
+                    .is_some_and(|at| self.old_servers[member].has_waited_past(key.incarnation, at))
         });
         taken
             .map(|(key, restart)| {

@@ -1,8 +1,8 @@
 //! Decides whether an instance can still be running on the server that it was taken from.
 //!
 //! It cannot if that server is proven off and shows no sign of life. It also cannot if the server began to
-//! boot after the move, because Incus starts only the instances that its database assigns to a server. After a barred
-//! boot, the end of Incus' wait for the network lease counts as the beginning of the next.
+//! boot after the move, because Incus starts only the instances that its database assigns to a server. After the proof
+//! `cut-off`, it is enough that Incus has waited for the network lease until after the move.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -135,8 +135,10 @@ pub(super) struct OldServer {
     uptime_failures: u64,
     /// The member is known to have begun a boot after this time.
     booted_after: BootTime,
-    /// Its Incus has not run between a barred boot and this time, although its kernel may have.
-    held_until: BootTime,
+    /// The incarnation that this leader has seen cut off, and until when Incus has waited in the next boot.
+    ///
+    /// No other proof will do: only this one is refused to a member whose Incus a person has let start.
+    held: Option<(Incarnation, BootTime)>,
     /// Whether operators were told in this incarnation that the member may run instances a second time.
     pub(super) has_warned: bool,
 }
@@ -144,8 +146,9 @@ pub(super) struct OldServer {
 impl OldServer {
     /// Takes over the supervisor's latest knowledge of the member.
     pub(super) fn update(&mut self, cx: &RecoveryContext<'_>, member: &MemberName) {
-        let held_until = cx.supervisor.member(member).incus_held_until(cx.now);
-        self.held_until = self.held_until.max(held_until.unwrap_or_default());
+        if let Some((_, until)) = &mut self.held {
+            *until = cx.supervisor.member(member).incus_held_until(cx.now).unwrap_or_default().max(*until);
+        }
         let (Some(row), Some(read_at)) = (cx.supervisor.member(member).row(), cx.supervisor.decided_at())
         else {
             return;
@@ -158,6 +161,9 @@ impl OldServer {
             self.proof = None;
             return;
         };
+        if stored.kind.is_cut_off() {
+            self.held = Some((stored.incarnation, BootTime::default()));
+        }
         let proven_at = read_at.earlier(stored.age);
         let is_same = |known: &Proof| {
             let distance = known.proven_at.since(proven_at).max(proven_at.since(known.proven_at));
@@ -243,7 +249,7 @@ impl OldServer {
         moved_at: Option<BootTime>,
         is_behind_valve: impl FnOnce() -> bool,
     ) -> Clearance {
-        if moved_at.is_some_and(|at| self.booted_after.max(self.held_until) > at) {
+        if moved_at.is_some_and(|at| self.booted_after > at || self.has_waited_past(incarnation, at)) {
             return Clearance::Clear;
         }
         // Once the instance has left, a proof for any later incarnation covers it too.
@@ -301,9 +307,14 @@ impl OldServer {
             && boot.time_left(supervisor.limits().boot_time).is_some()
     }
 
-    /// Whether the latest uptime or the network lease shows a boot after `time`.
+    /// Whether the member was cut off in `incarnation`, and its Incus has not started again until after `time`.
+    pub(super) fn has_waited_past(&self, incarnation: Incarnation, time: BootTime) -> bool {
+        self.held.is_some_and(|(cut_off, until)| cut_off == incarnation && until > time)
+    }
+
+    /// Whether the latest uptime shows a boot after `time`.
     pub(super) fn has_booted_since(&self, time: BootTime) -> bool {
-        self.held_until > time || self.uptime.is_some_and(|read| read.uptime < read.requested_at.since(time))
+        self.uptime.is_some_and(|read| read.uptime < read.requested_at.since(time))
     }
 
     /// Sends [`Write::ReturnChecked`]. It is repeated until a pass has read its effect.

@@ -164,7 +164,8 @@ impl<'a> MemberView<'a> {
         (round.standing(self.name.as_str()) == Standing::CutOff).then_some(began)
     }
 
-    /// The time until which its Incus has certainly waited in its newest boot, if the one before was barred.
+    /// The time until which its Incus has waited in its newest boot, if the one before was barred and no person has
+    /// opened its valve.
     pub(crate) fn incus_held_until(self, now: BootTime) -> Option<BootTime> {
         let (_, round) = self.supervisor.agents.round(now)?;
         let age = self.supervisor.boot_age(now, self.name)?;

@@ -5,9 +5,11 @@ use apelora_fencing::memory_store::MemoryStore;
 use apelora_fencing::network_lease::BarFacts;
 use apelora_fencing::{Limits, ProofKind, ReasonCode};
 
-use super::{END, Fault, Incident, RESTARTED_IN, Site, VICTIM, no_bmc, play, play_armed};
+use super::{END, Fault, Incident, LeaseFault, RESTARTED_IN, Site, VICTIM, no_bmc, play, play_armed};
 use crate::night::instances::Guest;
+use crate::night::script::ScriptEvent;
 use crate::night::server::{BmcBehaviour, Daemon, Partition};
+use crate::night::workers::Action;
 
 const DARK: Fault = Fault::PowerLoss { with_bmc: true };
 
@@ -20,6 +22,10 @@ fn blind(site: &mut Site) {
 impl Incident {
     fn first_instance(&self) -> usize {
         self.0.guests.all.iter().position(|guest| guest.location == VICTIM).unwrap()
+    }
+
+    fn has_double_run(&self) -> bool {
+        self.0.store.members[&self.victim().name].double_run.is_some()
     }
 
     /// Boots the victim so quickly that it runs its instances within a second, and then cuts it off.
@@ -90,7 +96,7 @@ fn a_start_needs_a_majority_that_still_confirms_the_bar() {
         it.fault(DARK);
         it.step_until(RESTARTED_IN, |it| it.0.rules.is_awaited(g));
         for peer in [0, 4] {
-            it.fault_of(peer, Fault::Lease(super::LeaseFault::Frozen(30_000)));
+            it.fault_of(peer, Fault::Lease(LeaseFault::Frozen(30_000)));
         }
         it.during(29, Incident::nothing_started);
         it.within(RESTARTED_IN + 60, Incident::is_recovered);
@@ -115,8 +121,9 @@ fn a_boot_between_the_move_and_the_start_lets_the_instance_start() {
     });
 }
 
+/// As after a power cut of one rack, whose switch needs longer than its server. The kernel is older than the moves.
 #[test]
-fn a_boot_that_hears_no_peer_starts_nothing_and_the_proof_stands() {
+fn a_boot_that_hears_no_peer_starts_nothing_and_is_no_double_run() {
     play_armed(blind, |it| {
         it.fault(DARK);
         it.wait(5);
@@ -124,22 +131,36 @@ fn a_boot_that_hears_no_peer_starts_nothing_and_the_proof_stands() {
         it.victim_mut().partition = Some(Partition::Everything);
         it.within(RESTARTED_IN, Incident::is_recovered);
         it.during(100, |it| it.victim().is_incus_held && it.valid_proof() == Some(ProofKind::CutOff));
+        it.fault(Fault::Reconnect);
+        it.during(200, |it| !it.has_double_run());
+        assert_eq!(it.condition().state, MemberState::Healthy);
     });
 }
 
-/// As after a power cut of one rack, whose switch needs longer than its server.
 #[test]
-fn a_kernel_that_is_older_than_the_move_is_no_double_run_if_its_incus_has_waited() {
+fn a_boot_that_was_opened_by_hand_has_not_waited_and_its_double_run_is_told() {
     play_armed(blind, |it| {
         it.fault(DARK);
-        it.wait(5);
+        it.step_until(RESTARTED_IN, |it| it.bars() == 1);
+        it.0.guests.placement.closed = (0..5).collect();
+        it.within(20, |it| it.valid_proof() == Some(ProofKind::CutOff));
+        it.lease_fault(LeaseFault::PortBlocked(END));
         it.boot_victim(10_000);
-        it.victim_mut().partition = Some(Partition::Everything);
-        it.within(RESTARTED_IN, Incident::is_recovered);
-        it.wait(60);
+        it.wait(20);
+        it.lease_fault(LeaseFault::OpenedByHand);
+        it.within(60, |it| it.0.site.is_connected(VICTIM) && it.valid_proof().is_none());
+        it.0.guests.placement.closed.clear();
+        it.wait(100);
+
+        it.fault(Fault::Partition(Partition::Everything));
+        let confirm = ScriptEvent::Confirm { target: VICTIM, checks_power: false };
+        it.0.schedule(it.0.now + 60_000, Action::Script(confirm));
+        it.within(150, |it| !it.nothing_started());
+        it.wait(30);
+        it.lease_fault(LeaseFault::PortBlocked(0));
         it.fault(Fault::Reconnect);
-        it.during(200, |it| it.0.store.members[&it.victim().name].double_run.is_none());
-        assert_eq!(it.condition().state, MemberState::Healthy);
+        it.within(60, Incident::has_double_run);
+        it.during(60, Incident::has_double_run);
     });
 }
 
