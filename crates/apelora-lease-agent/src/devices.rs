@@ -12,8 +12,8 @@ const ARPHRD_LOOPBACK: u16 = 772;
 
 /// The kinds of devices that the valve was tested with. Hardware has no kind.
 const TESTED: [&str; 9] = ["", "veth", "tun", "bridge", "bond", "vlan", "macvlan", "macvtap", "vxlan"];
-/// The same for the modes of a bond: active-backup and 802.3ad.
-const TESTED_BOND_MODES: [u8; 2] = [1, 4];
+/// The same for the modes of a bond.
+const TESTED_BONDS: [&str; 2] = ["active-backup", "802.3ad"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
@@ -94,8 +94,8 @@ pub fn untested(links: &[Link]) -> Option<String> {
             _ if link.medium == ARPHRD_INFINIBAND => "is InfiniBand".to_owned(),
             "" if link.medium != ARPHRD_ETHER => "is not Ethernet".to_owned(),
             kind if !TESTED.contains(&kind) => format!("is of the type {kind}"),
-            "bond" if !link.bond_mode.is_some_and(|mode| TESTED_BOND_MODES.contains(&mode)) => {
-                "is a bond in a mode other than 802.3ad and active-backup".to_owned()
+            "bond" if !TESTED_BONDS.contains(&link.bond_mode) => {
+                format!("is a bond in the mode {}", link.bond_mode)
             }
             "vlan" if is(find(link.lower), "vlan") => "is a VLAN within a VLAN".to_owned(),
             _ if link.is_switch_port && is_bridged => "can bridge in hardware (switchdev)".to_owned(),
@@ -156,9 +156,9 @@ mod tests {
         let switch_port = |master| Link { is_switch_port: true, ..port(master) };
         let around = [
             link(3, "br0", "bridge"),
-            Link { master: Some(3), bond_mode: Some(4), ..link(4, "bond0", "bond") },
+            Link { master: Some(3), bond_mode: "802.3ad", ..link(4, "bond0", "bond") },
             Link { lower: Some(5), ..link(6, "bond1.7", "vlan") },
-            Link { bond_mode: Some(1), ..link(5, "bond1", "bond") },
+            Link { bond_mode: "active-backup", ..link(5, "bond1", "bond") },
             Link { is_up: false, ..link(7, "sit0", "sit") },
         ];
         let with = |link| untested(&[&around[..], &[link]].concat());
@@ -171,7 +171,7 @@ mod tests {
             (Link { medium: ARPHRD_INFINIBAND, ..link(1, "ib0", "ipoib") }, "InfiniBand"),
             (Link { has_xdp: true, ..port(3) }, "XDP"),
             (Link { lower: Some(6), ..link(1, "inner", "vlan") }, "within a VLAN"),
-            (Link { bond_mode: Some(6), ..link(1, "bond2", "bond") }, "mode other than"),
+            (Link { bond_mode: "balance-alb", ..link(1, "bond2", "bond") }, "in the mode balance-alb"),
             (link(1, "team0", "team"), "of the type team"),
         ] {
             assert!(with(link).unwrap().contains(words), "{words}");

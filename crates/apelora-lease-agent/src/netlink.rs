@@ -45,6 +45,10 @@ const RTA_DST: u16 = 1;
 const RTA_GATEWAY: u16 = 5;
 const RTA_VIA: u16 = 18;
 
+/// By their numbers in `linux/if_bonding.h`.
+const BOND_MODES: [&str; 7] =
+    ["balance-rr", "active-backup", "balance-xor", "broadcast", "802.3ad", "balance-tlb", "balance-alb"];
+
 const NFNL_MSG_BATCH_BEGIN: u16 = 16;
 const NFNL_MSG_BATCH_END: u16 = 17;
 const NFNL_SUBSYS_NFTABLES: u8 = 10;
@@ -68,8 +72,8 @@ pub struct Link {
     pub lower: Option<u32>,
     pub is_switch_port: bool,
     pub has_xdp: bool,
-    /// A bond's `BOND_MODE_` number.
-    pub bond_mode: Option<u8>,
+    /// What `ip link` calls its mode, if it is a bond.
+    pub bond_mode: &'static str,
 }
 
 pub fn links() -> io::Result<Vec<Link>> {
@@ -79,6 +83,8 @@ pub fn links() -> io::Result<Vec<Link>> {
         let index = |kind| number(attribute(rest, kind)?);
         let kind = nested(IFLA_LINKINFO, IFLA_INFO_KIND).map(text).unwrap_or_default();
         let bond = nested(IFLA_LINKINFO, IFLA_INFO_DATA).filter(|_| kind == "bond");
+        let mode =
+            bond.and_then(|data| BOND_MODES.get(usize::from(*attribute(data, IFLA_BOND_MODE)?.first()?)));
         Some(Link {
             index: number(&head[4..])?,
             name: text(attribute(rest, IFLA_IFNAME)?),
@@ -90,7 +96,7 @@ pub fn links() -> io::Result<Vec<Link>> {
             lower: index(IFLA_LINK).filter(|_| index(IFLA_LINK_NETNSID).is_none()),
             is_switch_port: attribute(rest, IFLA_PHYS_SWITCH_ID).is_some(),
             has_xdp: nested(IFLA_XDP, IFLA_XDP_ATTACHED).is_some_and(|mode| mode != [0]),
-            bond_mode: bond.and_then(|data| attribute(data, IFLA_BOND_MODE)?.first().copied()),
+            bond_mode: mode.copied().unwrap_or("unknown"),
         })
     })
 }
